@@ -79,16 +79,16 @@ pub(super) fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
     ctx.note_deferred_hook();
     ctx.report_upstream_selector();
     let mut locals = ctx.locals();
-    let recorded = locals.get_or_insert_default::<DeferredHooks>();
+    let deferred = locals.get_or_insert_default::<DeferredHooks>();
     // Avoid duplicates, because an application's `Answer` may send a request through the same layer
     // twice.
-    if !recorded
+    if !deferred
         .hooks
         .iter()
         .any(|existing| Arc::ptr_eq(existing, hooks))
     {
-        recorded.hooks.insert(recorded.position, hooks.clone());
-        recorded.position += 1;
+        deferred.hooks.insert(deferred.position, hooks.clone());
+        deferred.position += 1;
     }
 }
 
@@ -102,14 +102,14 @@ pub fn enter_chosen_service(
     is_plugin_of_own_service: impl Fn(&str) -> bool,
 ) {
     ctx.take_target();
-    if let Some(recorded) = ctx.locals().get_mut::<DeferredHooks>() {
+    if let Some(deferred) = ctx.locals().get_mut::<DeferredHooks>() {
         if is_nested {
-            recorded.hooks.drain(..recorded.position);
+            deferred.hooks.drain(..deferred.position);
         }
-        recorded
+        deferred
             .hooks
             .retain(|hooks| !is_plugin_of_own_service(hooks.name()));
-        recorded.position = 0;
+        deferred.position = 0;
     }
 }
 
@@ -124,7 +124,7 @@ impl Exchange {
         let locals = self.locals();
         locals
             .get::<DeferredHooks>()
-            .is_some_and(|recorded| !recorded.hooks.is_empty())
+            .is_some_and(|deferred| !deferred.hooks.is_empty())
     }
 
     /// Leaves the choice of an endpoint to the load balancer.
@@ -179,10 +179,10 @@ impl<X: Send, S: Step<X> + OfferEndpoints<X>> Step<X> for FetchUpstream<S> {
         if call.ctx.has_target() {
             call.target = call.ctx.target().map(Box::new);
         } else if call.ctx.has_deferred_hook()
-            && let Some(recorded) = call.ctx.call_var::<DeferredHooks>()
+            && let Some(deferred) = call.ctx.call_var::<DeferredHooks>()
         {
             self.0.inner.offer_endpoints(&call.ctx, state);
-            let interrupted = choose_target(&recorded.hooks, call, &mut original_headers).await;
+            let interrupted = choose_target(&deferred.hooks, call, &mut original_headers).await;
             self.0.inner.withdraw_endpoints(&call.ctx);
             if let Some(result) = interrupted {
                 restore_headers(call, original_headers);

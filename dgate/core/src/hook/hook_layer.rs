@@ -151,6 +151,7 @@ impl std::fmt::Debug for HookLayer {
     }
 }
 
+/// Calls a request handler with the inner service as its `Next`.
 struct CallHandler {
     untraced: Arc<dyn Handler>,
     /// The same handler with a span, for traced requests.

@@ -77,7 +77,7 @@ impl ModuleLayer {
         }
     }
 
-    /// Leaves `request_handler` to the caller.
+    /// Excludes `request_handler` from this layer, for callers that run it themselves.
     pub(super) fn without_handler(self) -> Self {
         let skipped = HookSet::REQUEST_HANDLER;
         Self { skipped, ..self }

@@ -75,7 +75,7 @@ impl RangeRequest {
     }
 }
 
-/// The request extension behind [`is_repeated`].
+/// A request extension that marks a request as resent without its range. See [`is_repeated`].
 #[derive(Clone, Copy)]
 struct Repeated;
 

@@ -1,6 +1,6 @@
-//! Calls the tower and axum services that an application adds to a pipeline, and gives them what
-//! they expect from a server: extensions for extractors, upgrades, and 413 for a body that is too
-//! large.
+//! Adapts an application's tower and axum services for use in a pipeline. The adapters provide the request extensions that axum extractors need, support protocol upgrades, and report an oversized body as 413.
+//!
+//! Each adapter stores a `Recipient`, the kind of service that it wraps, which determines the extensions to add.
 
 use super::{Answer, Inner, call_when_ready};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
@@ -16,7 +16,7 @@ pub(crate) use crate::exchange::route_internals::Recipient;
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 
-/// The service of a layer around a pipeline. Each request gets a clone.
+/// Adapts the service produced by a tower layer, cloning it for each request.
 pub(super) struct Layered<S>(pub(super) S, pub(super) Recipient);
 
 impl<S: Inner> Answer for Layered<S> {
@@ -27,7 +27,7 @@ impl<S: Inner> Answer for Layered<S> {
     }
 }
 
-/// The innermost service of a pipeline. Each request gets a clone.
+/// Adapts a pipeline's innermost service, cloning it for each request.
 pub(super) struct Cloned<S>(pub(super) S, pub(super) Recipient);
 
 impl<S: Inner> Answer for Cloned<S> {
@@ -36,7 +36,7 @@ impl<S: Inner> Answer for Cloned<S> {
     }
 }
 
-/// A service for one request. The first call goes to the instance that was polled for readiness.
+/// Adapts a service on which `poll_ready` has already succeeded. As tower requires, the first call uses that instance rather than a clone.
 pub(super) struct Polled<S>(pub(super) Mutex<S>, pub(super) Recipient);
 
 impl<S: Inner> Answer for Polled<S> {
@@ -52,7 +52,7 @@ pub(super) fn take_polled<S: Clone>(service: &mut S) -> S {
     std::mem::replace(service, clone)
 }
 
-/// Calls a service that may respond itself.
+/// Calls an innermost service, with support for extractors, upgrades and body limit errors.
 pub(super) fn call<S: Inner>(
     mut service: S,
     recipient: Recipient,

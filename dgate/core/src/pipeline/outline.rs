@@ -1,5 +1,4 @@
-//! Structural metadata about a pipeline, which lets a layer warn about an unsafe position when the
-//! stack is built.
+//! Describes the layers inside a pipeline, so that a new outer layer can warn about an unsafe order when the stack is built, such as a cache that responds before authentication.
 
 use std::fmt::Arguments;
 use std::sync::Arc;

@@ -91,6 +91,7 @@ pub(crate) trait Step<X>: Send + Sync {
 
 /// Adds layers around a step.
 pub(crate) trait Around: Sized {
+    /// Wraps this step in `layer`.
     fn inside<L: Layer<Self>>(self, layer: L) -> L::Service {
         layer.layer(self)
     }

@@ -38,7 +38,7 @@ use name::Name;
 use url::{Url, UrlForm};
 use values::Values;
 
-const RAW: &str = "raw.";
+const RAW_PREFIX: &str = "raw.";
 
 /// A parsed string template with placeholders.
 #[derive(Clone, Debug)]
@@ -80,23 +80,24 @@ impl Template {
             let (before, braces) = rest.split_at(open);
             quoting = quoting.after(before);
             push_text(&mut parts, before);
-            let double_braced = in_braces(&braces[1..]).filter(|(_, after)| after.starts_with('}'));
+            let double_braced =
+                split_braced_name(&braces[1..]).filter(|(_, after)| after.starts_with('}'));
             rest = if let Some((word, after)) = double_braced {
-                match Name::parse(without_raw(word)) {
+                match Name::parse(strip_raw_prefix(word)) {
                     Ok(None) => push_text(&mut parts, &format!("{{{{{word}}}}}")),
                     Ok(Some(Name::Bare(name))) => parts.push(Part::EscapedParameter(name)),
                     _ => push_text(&mut parts, &format!("{{{word}}}")),
                 }
                 &after[1..]
-            } else if let Some((word, after)) = in_braces(braces)
-                && let Some(name) = Name::parse(without_raw(word))?
+            } else if let Some((word, after)) = split_braced_name(braces)
+                && let Some(name) = Name::parse(strip_raw_prefix(word))?
             {
                 let source = format!("{{{word}}}");
                 parts.push(Part::Value {
                     name,
                     source,
                     quoting,
-                    is_raw: word.starts_with(RAW),
+                    is_raw: word.starts_with(RAW_PREFIX),
                 });
                 after
             } else {
@@ -256,13 +257,13 @@ fn push_text(parts: &mut Vec<Part>, text: &str) {
 }
 
 /// Removes `raw.` from a word such as `raw.request.uri`.
-fn without_raw(word: &str) -> &str {
-    let rest = word.strip_prefix(RAW);
+fn strip_raw_prefix(word: &str) -> &str {
+    let rest = word.strip_prefix(RAW_PREFIX);
     rest.filter(|rest| rest.contains('.')).unwrap_or(word)
 }
 
 /// If `text` starts with `{NAME}`, returns the name and the remaining input.
-fn in_braces(text: &str) -> Option<(&str, &str)> {
+fn split_braced_name(text: &str) -> Option<(&str, &str)> {
     let text = text.strip_prefix('{')?;
     let end = text.find(|c: char| c.is_whitespace() || "{}\"\\".contains(c))?;
     Some((&text[..end], text[end..].strip_prefix('}')?))

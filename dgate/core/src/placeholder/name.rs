@@ -59,7 +59,7 @@ pub(super) enum Name {
     Bare(String),
 }
 
-const FIXED: [(&str, Name); 38] = [
+const EXACT_NAMES: [(&str, Name); 38] = [
     ("client.ip", Name::ClientIp),
     ("client.node", Name::ClientNode),
     ("client.port", Name::ClientPort),
@@ -131,7 +131,9 @@ impl Name {
         if !matches!(first, "client" | "request" | "consumer" | "params") {
             return Ok(None);
         }
-        let fixed_match = FIXED.into_iter().find(|(candidate, _)| *candidate == word);
+        let fixed_match = EXACT_NAMES
+            .into_iter()
+            .find(|(candidate, _)| *candidate == word);
         let prefix_match = || {
             let mut prefixes = PREFIXES.iter();
             prefixes.find_map(|(prefix, parse_name)| {
@@ -183,8 +185,8 @@ fn closest_match(word: &str) -> String {
             [prefix, name.unwrap_or("NAME")].concat(),
         )
     });
-    let fixed_match =
-        FIXED.map(|(candidate, _)| (strsim::osa_distance(word, candidate), candidate.to_owned()));
+    let fixed_match = EXACT_NAMES
+        .map(|(candidate, _)| (strsim::osa_distance(word, candidate), candidate.to_owned()));
     let closest_match = fixed_match
         .into_iter()
         .chain(prefix_match)

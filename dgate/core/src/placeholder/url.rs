@@ -100,6 +100,7 @@ impl Url {
         let is_path = matches!(name, Name::Path | Name::Uri | Name::SentUri);
         let mut begins_path =
             self.is_location && self.form == UrlForm::Relative && self.out.is_empty();
+        // The text after `//` tells whether the value is in the scheme, the host or the path.
         match self.after_slashes() {
             None if self.form == UrlForm::WithHost => {
                 self.push(&value, RESERVED);
@@ -214,6 +215,7 @@ impl Url {
         self.out.get(at + 2..)
     }
 
+    /// Appends a value to the host, rejecting characters that could end the host or introduce user info.
     fn push_host(&mut self, name: &Name, value: &[u8]) -> Result<(), Error> {
         // A redirect may keep the port that the client has used.
         let is_host_header = matches!(name, Name::Header(header) if header == http::header::HOST);

@@ -53,6 +53,7 @@ impl RequestParts {
     }
 
     /// Copies the required parts of the request into the exchange, unless they are already there.
+    #[doc(alias = "capture")]
     pub fn keep<B>(self, ctx: &Exchange, req: &http::Request<B>) {
         if self == Self::Nothing {
             return;
@@ -367,6 +368,7 @@ fn chain(headers: &HeaderMap, client: IpAddr) -> String {
     }
 }
 
+/// Extracts the user name from `Authorization: Basic`, without verifying the password.
 fn claimed_user(headers: &HeaderMap) -> Option<Vec<u8>> {
     let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = value.split_once(' ')?;

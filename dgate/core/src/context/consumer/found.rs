@@ -356,8 +356,9 @@ impl Consumers {
     pub fn by_key(&self, key: impl AsRef<[u8]>) -> Option<Found<'_>> {
         let key = key.as_ref();
         let found = self.find(&LookupKey::for_api_key(key, &self.hasher))?;
-        let same = matches!(found.credential, Credential::Key(stored) if stored.as_bytes() == key);
-        same.then_some(found)
+        let is_equal =
+            matches!(found.credential, Credential::Key(stored) if stored.as_bytes() == key);
+        is_equal.then_some(found)
     }
 
     /// Finds a consumer by user name. The caller still has to verify the password.

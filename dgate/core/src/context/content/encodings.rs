@@ -1,5 +1,10 @@
-//! Lets a cache store the compressed variants of a response body, which the `compress` plugin
-//! produces in an outer layer.
+//! Lets a cache store compressed variants (such as gzip or Brotli) of a response body, so that a cache hit need not be compressed again.
+//!
+//! The `compress` plugin runs in a layer outside the cache, and the two communicate through the request's `Exchange`:
+//!
+//! 1. Before forwarding the request, `compress` calls `Encodings::announce` to record that compression is enabled.
+//! 2. The cache checks that flag with `is_announced`, and attaches its entry's `Encodings` to the exchange with `offer`.
+//! 3. `compress` takes them with `of`, and calls `get_or_make` to reuse or create the variant that the client accepts.
 
 use crate::exchange::Exchange;
 use bytes::Bytes;
@@ -19,6 +24,7 @@ struct CompressionEnabled(bool);
 
 impl Encodings {
     /// The maximum number of compressed variants per body.
+    #[doc(alias = "MAX_VARIANTS")]
     pub const FORMS: usize = 3;
 
     /// Wraps an uncompressed body. `on_variant_added` is called each time a compressed variant is
@@ -31,20 +37,23 @@ impl Encodings {
         }
     }
 
-    /// Tells inner layers whether an outer layer will compress the response.
-    pub fn announce(ctx: &Exchange, compresses: bool) {
-        ctx.locals().insert(CompressionEnabled(compresses));
+    /// Records in the exchange whether response compression is enabled, for an inner cache to read.
+    #[doc(alias = "set_compression_enabled")]
+    pub fn announce(ctx: &Exchange, is_enabled: bool) {
+        ctx.locals().insert(CompressionEnabled(is_enabled));
     }
 
     /// Returns whether an outer layer will compress the response, in which case a cache needs to
     /// store only the uncompressed body.
+    #[doc(alias = "is_compression_enabled")]
     pub fn is_announced(ctx: &Exchange) -> bool {
         ctx.locals()
             .get::<CompressionEnabled>()
-            .is_some_and(|announced| announced.0)
+            .is_some_and(|enabled| enabled.0)
     }
 
-    /// Makes the cached body and its compressed variants available to outer layers.
+    /// Attaches the cached body and its compressed variants to the exchange, for the compression layer to take.
+    #[doc(alias = "attach")]
     pub fn offer(self: Arc<Self>, ctx: &Exchange) {
         ctx.request_locals().insert(self);
     }
@@ -52,27 +61,26 @@ impl Encodings {
     /// Takes the compressed variants that a cache offered for this exchange. Returns `None` if
     /// there are none, or if `body` is no longer the cached body.
     pub fn of(ctx: &Exchange, body: &Bytes) -> Option<Arc<Self>> {
-        let offered = ctx.request_locals().remove::<Arc<Self>>()?;
-        std::ptr::eq(&*offered.uncompressed, &**body).then_some(offered)
+        let attached = ctx.request_locals().remove::<Arc<Self>>()?;
+        std::ptr::eq(&*attached.uncompressed, &**body).then_some(attached)
     }
 
-    /// Returns the compressed variant at index `form` (less than [`Self::FORMS`]), creating it with
-    /// `make` if necessary. Concurrent callers wait for a single `make` to finish.
+    /// Returns the compressed variant at `index`, running `compress` to create it if necessary. The caller assigns each compression algorithm an index below [`Self::FORMS`]. Concurrent callers share one compression.
     ///
     /// # Errors
-    /// Returns the error if `make` fails.
+    /// Returns the error if `compress` fails.
     pub async fn get_or_make<E>(
         &self,
-        form: usize,
-        make: impl Future<Output = Result<Bytes, E>>,
+        index: usize,
+        compress: impl Future<Output = Result<Bytes, E>>,
     ) -> Result<Bytes, E> {
-        let Some(cell) = self.variants.get(form) else {
-            return make.await;
+        let Some(cell) = self.variants.get(index) else {
+            return compress.await;
         };
         let mut is_new = false;
         let variant = cell.get_or_try_init(|| {
             is_new = true;
-            make
+            compress
         });
         let bytes = variant.await?.clone();
         if is_new {

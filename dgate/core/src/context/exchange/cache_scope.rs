@@ -1,6 +1,6 @@
-//! Determines whether a route's cached responses survive a configuration change. All versions of a
-//! route that produce the same responses share one [`CacheScope`]. The scope also records recent
-//! misses, so that rollout analysis can compensate for a cold cache.
+//! Lets a route's cached responses survive configuration changes that do not affect them: all such versions of the route share one [`CacheScope`].
+//!
+//! The scope also records the latency of recent cache misses. A rollout compares a new (candidate) configuration with the live one, and uses these samples so that it does not mistake the candidate's empty cache for a slowdown.
 
 use super::{Exchange, RouteInfo};
 use parking_lot::Mutex;
@@ -117,7 +117,7 @@ impl Exchange {
 
     /// Records that the request missed the cache and is waiting for a response.
     pub fn begin_cache_miss(&self) {
-        if let Some(misses) = self.observed_misses() {
+        if let Some(misses) = self.rollout_miss_counter() {
             misses.fetch_add(1, Relaxed);
         }
     }
@@ -126,7 +126,7 @@ impl Exchange {
     /// [`Self::begin_cache_miss`].
     pub fn end_cache_miss(&self, end: MissEnd) {
         if end != MissEnd::Shared
-            && let Some(misses) = self.observed_misses()
+            && let Some(misses) = self.rollout_miss_counter()
         {
             misses.fetch_sub(1, Relaxed);
         }
@@ -138,13 +138,13 @@ impl Exchange {
         }
     }
 
-    /// Whether the observer has counted a miss.
+    /// Returns whether rollout statistics have counted a miss for this request that a warm cache might have avoided.
     pub(crate) fn has_observed_miss(&self) -> bool {
-        self.observed_misses()
+        self.rollout_miss_counter()
             .is_some_and(|misses| misses.load(Relaxed) > 0)
     }
 
-    fn observed_misses(&self) -> Option<&AtomicU32> {
+    fn rollout_miss_counter(&self) -> Option<&AtomicU32> {
         self.observer()?.cache_misses()
     }
 }

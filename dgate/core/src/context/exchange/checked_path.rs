@@ -1,7 +1,6 @@
-//! Rejects a path that means one thing to a hook, and may mean another to the upstream.
+//! Prevents `..` segments from bypassing a hook's path-based access check.
 //!
-//! Hooks see `/u/bob/../ann` as `/u/ann`. The upstream receives the original, in which frameworks
-//! such as Express find the parameter `bob`.
+//! Hooks see `/u/bob/../ann` as `/u/ann`, but the upstream receives the original path, in which frameworks such as Express find the parameter `bob`. A hook could thus authorize access to `ann` while the upstream serves `bob`. The path is therefore marked as *checked* when a hook reads it, and a checked path that still contains `..` is rejected.
 
 use super::Exchange;
 use crate::error::{Error, ErrorKind};
@@ -38,7 +37,7 @@ impl Exchange {
         Err(rejection(self))
     }
 
-    /// Like [`Self::param`], for code that makes no access decision.
+    /// Like [`Self::param`], but does not mark the path as checked. Never use the result for access control.
     pub(crate) fn unchecked_param(&self, name: &str) -> Option<&str> {
         let (_, value) = self
             .unchecked_params()

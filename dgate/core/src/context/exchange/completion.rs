@@ -1,5 +1,6 @@
-//! Tells completion hooks how a client request ended. `hook/request_complete` registers the
-//! listeners, and the access record calls them.
+//! Notifies `request_complete` hooks when a client request has finished.
+//!
+//! Each hook registers a listener on the exchange, and the trace layer calls the listeners when the response ends. For an upgraded connection (a tunnel), such as a WebSocket, the hooks wait until it closes.
 
 use super::Exchange;
 use crate::error::ErrorKind;
@@ -28,7 +29,7 @@ pub struct Completion {
     pub upstream: Option<String>,
 }
 
-/// The part of a [`Completion`] that the exchange does not know.
+/// The response details that the trace layer passes to listeners, from which a [`Completion`] is built.
 #[derive(Clone, Copy)]
 pub(crate) struct ResponseEnd {
     pub(crate) status: StatusCode,
@@ -39,7 +40,7 @@ pub(crate) struct ResponseEnd {
     pub(crate) error: Option<ErrorKind>,
 }
 
-/// Receives the outermost exchange, and a token to hold until the hook has finished.
+/// A callback that starts one hook. It receives the request's exchange, the response details, and a guard to hold until the hook finishes.
 type Listener = Box<dyn FnOnce(&Exchange, ResponseEnd, Arc<()>) + Send>;
 
 /// The completion hooks of one client request.
@@ -47,7 +48,7 @@ type Listener = Box<dyn FnOnce(&Exchange, ResponseEnd, Arc<()>) + Send>;
 pub(super) struct CompletionState {
     /// Each listener with its ID, which is the memory address of its hooks.
     listeners: Vec<(usize, Listener)>,
-    /// Set when the listeners are called, and alive while their hooks run.
+    /// Set once the listeners have been called. Its strong count is nonzero while any hook is running.
     running: Option<Weak<()>>,
     /// Each open tunnel holds a receiver of this channel.
     tunnels: Option<watch::Sender<()>>,
@@ -124,7 +125,7 @@ impl Exchange {
         }
     }
 
-    /// The channel of all [tunnel tokens](Self::tunnel_token).
+    /// Returns a channel that closes when all [tunnel tokens](Self::tunnel_token) have been dropped.
     pub(crate) fn tunnels(&self) -> Option<watch::Sender<()>> {
         self.existing_extras()?.completion.tunnels.clone()
     }

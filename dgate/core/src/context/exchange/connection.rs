@@ -1,7 +1,6 @@
-//! Access to the client's connection, for interim responses and for state that belongs to one
-//! client.
+//! Gives request processing access to the client's connection, to send interim (1xx) responses and to store per-connection state, such as NTLM-authenticated upstream connections.
 //!
-//! A listener implements [`Link`] and sets [`Client::connection`](super::Client::connection).
+//! A listener implements the [`Link`] trait for each connection that it accepts, and owns that connection's state in a `Belongings` value. Requests reach both through the weak handle in [`Client::connection`](super::Client::connection).
 
 use super::interim;
 use http::{HeaderMap, StatusCode, Version};
@@ -13,8 +12,10 @@ use std::sync::{Arc, OnceLock, Weak};
 #[doc(alias = "ClientConnection")]
 pub trait Link: Send + Sync + 'static {
     /// Sends an interim response (1xx) for the current request. `false` if that is not possible.
+    #[doc(alias = "send_interim_response")]
     fn inform(&self, status: StatusCode, headers: &HeaderMap) -> bool;
     /// Returns the per-connection state, which is dropped with the connection.
+    #[doc(alias = "connection_state")]
     fn belongings(&self) -> &Belongings;
     /// Whether the client has closed its sending side.
     fn has_ended(&self) -> bool {

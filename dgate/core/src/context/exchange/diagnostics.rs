@@ -109,8 +109,10 @@ impl ResponseSource {
     }
 }
 
+/// The endpoint and progress of a request's most recent upstream attempt.
 pub(crate) struct LastAttempt {
     pub(crate) endpoint: Arc<dyn Destination>,
+    /// Whether the endpoint comes from the configuration rather than from a hook.
     pub(crate) configured: bool,
     pub(crate) state: AttemptState,
 }
@@ -157,7 +159,7 @@ impl Exchange {
     }
 
     /// Clears the service and endpoint, so that the log does not attribute them to a later route.
-    pub(super) fn clear_upstream_notes(&self) {
+    pub(super) fn clear_upstream_diagnostics(&self) {
         self.note_service_choice(None);
         *self.last_attempt() = None;
     }

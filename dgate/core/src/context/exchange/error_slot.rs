@@ -1,7 +1,6 @@
-//! Holds the typed error behind an error response.
+//! Preserves the original `Error` after it has been converted to an HTTP response, so that outer layers can still retry, handle or log it.
 //!
-//! The response carries the slot in its extensions. The client request refers to the latest slot
-//! too, so that the error is logged even if an application's layer replaces the response.
+//! The error is stored in a shared slot in the response's extensions. The exchange also refers to the latest slot, so the error is logged even if an application's layer replaces the response.
 
 use super::Exchange;
 use crate::error::Error;

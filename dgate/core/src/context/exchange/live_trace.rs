@@ -81,20 +81,20 @@ impl Exchange {
         step
     }
 
-    /// Shows a span as a step. `timing` is `None` if the request has too many spans.
+    /// Adds a step that is timed by the given span. `span_guard` is `None` if the request has reached its span limit, in which case the step is only counted as omitted.
     pub(crate) fn add_step(
         &self,
-        timing: Option<&mut SpanGuard>,
+        span_guard: Option<&mut SpanGuard>,
         name: &str,
         phase: Phase,
     ) -> Option<Step> {
         let capture = self.capture()?;
-        let Some(timing) = timing else {
+        let Some(span_guard) = span_guard else {
             capture.count_omitted_step();
             return None;
         };
         let step = capture.begin(name, phase, self.stored_step().as_ref())?;
-        timing.set_step(step.clone());
+        span_guard.set_step(step.clone());
         Some(step)
     }
 

@@ -1,5 +1,6 @@
-//! Records an exchange's [timeline](crate::timeline) of spans, and propagates its trace context to
-//! the subrequests that hooks send.
+//! Records an exchange's [timeline](crate::timeline) of spans, and propagates its trace context to the subrequests that hooks send.
+//!
+//! A `Recording` holds a request's tracing state. Its spans are used for OpenTelemetry export, for the `Server-Timing` header that a debug token enables, and for live traces (`dgate trace`).
 
 use super::{Client, Exchange, RouteInfo};
 use crate::timeline::live::{Phase, Subscribers};
@@ -29,13 +30,13 @@ impl Exchange {
     /// Starts a span for time spent waiting, if the exchange is being recorded.
     #[inline]
     pub(crate) fn start_span(&self, metric: &'static str, description: &str) -> Option<SpanGuard> {
-        let mut timing = self.timeline()?.begin(metric, description);
-        if let Some(step) = self.add_step(timing.as_mut(), metric, Phase::Queue)
+        let mut span_guard = self.timeline()?.begin(metric, description);
+        if let Some(step) = self.add_step(span_guard.as_mut(), metric, Phase::Queue)
             && !description.is_empty()
         {
             step.add_note(description);
         }
-        timing
+        span_guard
     }
 
     /// Sets the recording of a new exchange.

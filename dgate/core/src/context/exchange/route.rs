@@ -74,7 +74,7 @@ impl Exchange {
                 return;
             }
             self.report_route(&Arc::new(matched.clone()));
-            self.clear_upstream_notes();
+            self.clear_upstream_diagnostics();
         }
         let _ = self.0.call.routing.initial_match.set(matched);
     }

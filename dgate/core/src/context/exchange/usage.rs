@@ -1,8 +1,6 @@
 //! Tracks an exchange's LLM token usage.
 //!
-//! The `token-usage` plugin reports usage to the exchange, and budget plugins register with the
-//! exchange to be charged. Because they communicate only through the exchange, the plugins can be
-//! listed in any order.
+//! The `token-usage` plugin registers a `UsageMeter`, which counts tokens and reports them to the exchange. Quota plugins each register a `UsagePayer`, a token budget to which the reported usage is charged. Because they communicate only through the exchange, the plugins can be listed in any order.
 
 use super::Exchange;
 use super::log_fields;
@@ -18,6 +16,7 @@ pub trait UsageMeter: Send + Sync {
     ///
     /// The access log entry is written when the last clone of `record` is dropped, so a meter that
     /// is still waiting for usage data can hold `record` until the data arrives.
+    #[doc(alias = "finish")]
     fn settle(self: Arc<Self>, record: Arc<dyn Send + Sync>);
 }
 
@@ -27,6 +26,7 @@ pub trait UsagePayer: Send + Sync {
     /// Returns an account ID that distinguishes this budget from the exchange's other budgets.
     fn account(&self) -> u128;
     /// Charges additional token usage to the budget. Called before the response to the client ends.
+    #[doc(alias = "charge")]
     fn pay(&self, usage: TokenUsage, service: Option<&str>);
     /// Returns the error with which to reject a token-consuming request, if the budget is
     /// exhausted.

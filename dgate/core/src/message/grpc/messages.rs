@@ -24,7 +24,7 @@ pub(crate) struct MessageFramer {
     /// The number of payload bytes still expected, once the prefix is complete.
     remaining: usize,
     /// Whether the message is longer than [`MAX_BUFFERED_MESSAGE`].
-    is_long: bool,
+    exceeds_buffer_limit: bool,
     has_trailers: bool,
     buffered: BytesMut,
 }
@@ -57,7 +57,7 @@ impl MessageFramer {
                 }
                 let [_, length @ ..] = self.prefix;
                 self.remaining = u32::from_be_bytes(length) as usize;
-                self.is_long = self.remaining > MAX_BUFFERED_MESSAGE;
+                self.exceeds_buffer_limit = self.remaining > MAX_BUFFERED_MESSAGE;
             }
             let taken = self.remaining.min(data.len() - offset);
             offset += taken;
@@ -66,7 +66,7 @@ impl MessageFramer {
                 self.prefix_len = 0;
                 self.has_trailers |= self.prefix[0] & TRAILERS != 0;
             }
-            if self.remaining == 0 || self.is_long {
+            if self.remaining == 0 || self.exceeds_buffer_limit {
                 ready = offset;
             }
         }

@@ -1,10 +1,9 @@
-//! Fails a request that would skip a deferred request handler, because that handler may perform
-//! authentication.
+//! Detects when a tower layer has discarded a request's deferred handlers, and fails the request, because a skipped handler may have been responsible for authentication.
 //!
-//! Deferred handlers are stored in the exchange, so a layer that rebuilds the request without its
-//! extensions loses them. A layer added to a pipeline gets a [`Checkpoint`] as its inner service to
-//! detect this. No checkpoint can be inserted between layers inside a prebuilt service, so there
-//! [`Tracked`] lets the end of the stack check whether the original request still exists.
+//! A *deferred* handler is registered by an outer layer but runs just before the innermost service. Until then it is stored in the request's extensions, so a layer that rebuilds the request without them loses it. There are two checks:
+//!
+//! - A layer added to a pipeline is placed between a `CheckpointTrigger` and a [`Checkpoint`], which verifies that the exchange passed through the layer.
+//! - A prebuilt service cannot be instrumented inside, so [`Tracked`] puts a token into the extensions. If the token is dropped before the handlers have run, they were lost.
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
@@ -80,14 +79,14 @@ tokio::task_local! {
 #[derive(Clone)]
 struct TrackedRequest {
     ctx: Exchange,
-    calls_before: Option<u32>,
+    handler_runs_before: Option<u32>,
     token: Weak<Token>,
 }
 
 /// Lives as long as the extensions of a tracked request.
 struct Token;
 
-/// A service that is assumed to consist of layers around the end of the stack.
+/// Wraps a prebuilt service and tracks its requests for `has_lost_handler`.
 pub(super) struct Tracked<A>(pub(super) A);
 
 impl<A: Answer> Answer for Tracked<A> {
@@ -98,7 +97,7 @@ impl<A: Answer> Answer for Tracked<A> {
         };
         let token = req.extensions_mut().get_or_insert_with(|| Arc::new(Token));
         let tracked = TrackedRequest {
-            calls_before: handler_run_count(&ctx),
+            handler_runs_before: handler_run_count(&ctx),
             token: Arc::downgrade(token),
             ctx,
         };
@@ -111,7 +110,8 @@ impl<A: Answer> Answer for Tracked<A> {
 /// subrequest, which is not expected to run the handlers.
 pub(crate) fn has_lost_handler() -> bool {
     let is_lost = TRACKED.try_with(|tracked| {
-        tracked.token.strong_count() == 0 && handler_run_count(&tracked.ctx) == tracked.calls_before
+        tracked.token.strong_count() == 0
+            && handler_run_count(&tracked.ctx) == tracked.handler_runs_before
     });
     is_lost.unwrap_or(false)
 }

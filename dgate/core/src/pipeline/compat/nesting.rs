@@ -66,8 +66,11 @@ const LAYERS_WITH_STATE: [(&str, usize); 6] = [
 pub(super) enum Nesting {
     /// A pipeline or an upstream, with nothing but DGate's hook layers around it.
     Native,
+    /// Other layers around a DGate service, which runs the handlers.
     Layers,
+    /// The innermost service. The handlers run before it.
     End,
+    /// A type that contains a DGate service but does not reveal its structure.
     Opaque,
 }
 

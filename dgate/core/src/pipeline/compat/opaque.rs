@@ -36,6 +36,7 @@ pub(super) fn holds_marker<S: Clone>(service: &S) -> bool {
     CLONED.get()
 }
 
+/// Calls an opaque service, then runs the deferred handlers if the service did not.
 pub(super) struct Opaque(pub(super) Pipeline);
 
 impl Answer for Opaque {
@@ -47,7 +48,7 @@ impl Answer for Opaque {
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let Some(calls_before) = handler_run_count(&ctx) else {
+        let Some(handler_runs_before) = handler_run_count(&ctx) else {
             return self.0.answer_in(ctx, req);
         };
         let service = self.0.clone();
@@ -56,7 +57,9 @@ impl Answer for Opaque {
         let future = service.answer_in(ctx.clone(), Request::from_parts(head.clone(), body.lend()));
         Box::pin(async move {
             let response = future.await?;
-            if !response.status().is_success() || handler_run_count(&ctx) != Some(calls_before) {
+            if !response.status().is_success()
+                || handler_run_count(&ctx) != Some(handler_runs_before)
+            {
                 return Ok(response);
             }
             let rest = Pipeline::of(PrefetchedResponse {

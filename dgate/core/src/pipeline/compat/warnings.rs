@@ -1,4 +1,6 @@
-//! Warns about stacks in which a deferred request handler may not run where its author expects it.
+//! Warns when a stack is built if a request handler may run in an unexpected position.
+//!
+//! `ModuleLayer` and `plugin::layer` *defer* their handler until just before the innermost service, regardless of where the layer was added. The stack's `outline` records whether that position is known, and which layers precede it.
 
 use crate::pipeline::Pipeline;
 use crate::pipeline::outline::{End, WarnOnce};
@@ -15,8 +17,8 @@ impl DeferredHandler<'_> {
     /// Checks the handler of a `ModuleLayer` or a `plugin::layer` around `inner`.
     pub(crate) fn check_layer(&self, inner: &Pipeline, warning: &WarnOnce) {
         let outline = inner.outline();
-        let problem = match self.ambiguity(outline.end) {
-            Some(ambiguity) => ambiguity,
+        let problem = match self.placement_risk(outline.end) {
+            Some(placement_risk) => placement_risk,
             None if outline.has_tower_layer || outline.end == End::Router => {
                 "runs inside the layers that are written after it, such as timeouts and circuit breakers"
             }
@@ -34,7 +36,7 @@ impl DeferredHandler<'_> {
 
     /// Checks the handler of a global plugin around the stack of a route that is defined in code.
     pub fn check_route(&self, route: &str, stack: &Pipeline, warning: &WarnOnce) {
-        if let Some(problem) = self.ambiguity(stack.outline().end) {
+        if let Some(problem) = self.placement_risk(stack.outline().end) {
             warning.warn(format_args!(
                 "on route `{route}`, the request handler of `{}` {problem}: add the route's layers with \
                  `Pipeline::builder().layer(…)`, and wrap its innermost service in `Pipeline::end(…)`",
@@ -43,7 +45,8 @@ impl DeferredHandler<'_> {
         }
     }
 
-    fn ambiguity(&self, end: End) -> Option<&'static str> {
+    /// Describes the risk if the handler's position had to be guessed from the service's type.
+    fn placement_risk(&self, end: End) -> Option<&'static str> {
         match end {
             End::InsideService => Some(
                 "runs inside the inner service, so it is skipped or late if that service responds itself",

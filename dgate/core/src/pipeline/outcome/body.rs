@@ -29,12 +29,12 @@ impl Outcome {
 }
 
 impl OutcomeClassifier {
-    /// Calls `report` once, when the response body ends, fails or is dropped. `at_head` is the
+    /// Calls `report` once, when the response body ends, fails or is dropped. `head_outcome` is the
     /// provisional outcome based on the response headers.
     pub(crate) fn follow(
         &self,
         call: &Call,
-        at_head: Outcome,
+        head_outcome: Outcome,
         response: &mut Response,
         report: impl FnOnce(Outcome) + Send + Unpin + 'static,
     ) {
@@ -50,8 +50,8 @@ impl OutcomeClassifier {
             head_time: Instant::now(),
             has_data: false,
             last_frame: None,
-            unread_time: Duration::ZERO,
-            outcome: at_head,
+            client_read_wait: Duration::ZERO,
+            outcome: head_outcome,
             report: Some(report),
         });
         observe(response.body_mut(), move |polled, rest| {
@@ -80,7 +80,7 @@ struct PendingOutcome<F: FnOnce(Outcome)> {
     /// When the last frame was yielded. Cleared when the client polls for the next one.
     last_frame: Option<Instant>,
     /// The total time spent waiting for the client to read.
-    unread_time: Duration,
+    client_read_wait: Duration,
     outcome: Outcome,
     report: Option<F>,
 }
@@ -93,7 +93,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
         is_last: bool,
     ) -> bool {
         if let Some(last_frame) = self.last_frame.take() {
-            self.unread_time += last_frame.elapsed();
+            self.client_read_wait += last_frame.elapsed();
         }
         match polled {
             Poll::Pending => return false,
@@ -121,10 +121,10 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
         let Some(code) = Code::from_headers(trailers) else {
             return;
         };
-        self.outcome = self
-            .classifier
-            .failed_call(self.request, code, self.outcome.waited);
-        if self.outcome.is_failure() && self.is_long() {
+        self.outcome =
+            self.classifier
+                .classify_grpc_failure(self.request, code, self.outcome.waited);
+        if self.outcome.is_failure() && self.is_long_lived() {
             self.outcome.blame = Blame::Unclear;
         }
     }
@@ -141,21 +141,22 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
             ..self.outcome
         };
         if outcome.is_failure() {
-            self.classifier.check_client(self.request, &mut outcome);
+            self.classifier
+                .adjust_blame_for_client(self.request, &mut outcome);
         }
         let is_expected_end = if kind == ErrorKind::UpstreamTimeout {
             self.may_be_idle
         } else {
-            self.is_long()
+            self.is_long_lived()
         };
-        let has_slow_reader = self.unread_time >= SLOW_CLIENT;
+        let has_slow_reader = self.client_read_wait >= SLOW_CLIENT;
         if outcome.is_failure() && (is_expected_end || has_slow_reader) {
             outcome.blame = Blame::Unclear;
         }
         self.outcome = outcome;
     }
 
-    fn is_long(&self) -> bool {
+    fn is_long_lived(&self) -> bool {
         self.head_time.elapsed() >= LONG_BODY
     }
 

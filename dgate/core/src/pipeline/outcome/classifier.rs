@@ -113,10 +113,10 @@ impl OutcomeClassifier {
         let status = response.status();
         let waited = self.waited_until(time);
         if let Some(code) = code_in_head(response, call.is_grpc) {
-            return self.failed_call(call.into(), code, waited);
+            return self.classify_grpc_failure(call.into(), code, waited);
         }
         if status.as_u16() >= 400 {
-            return self.error_status(call, status, waited);
+            return self.classify_error_status(call, status, waited);
         }
         Outcome {
             ending: OutcomeKind::Response(status),
@@ -149,7 +149,7 @@ impl OutcomeClassifier {
         } else if error.is_rejection() {
             outcome.blame = Blame::Request;
         } else if !error.unsent() {
-            self.check_client(call.into(), &mut outcome);
+            self.adjust_blame_for_client(call.into(), &mut outcome);
         }
         outcome
     }
@@ -181,14 +181,14 @@ impl OutcomeClassifier {
 
     /// Returns the outcome of a response with status 400 or higher.
     #[cold]
-    fn error_status(&self, call: &Call, status: StatusCode, waited: Duration) -> Outcome {
+    fn classify_error_status(&self, call: &Call, status: StatusCode, waited: Duration) -> Outcome {
         let mut outcome = Outcome {
             ending: OutcomeKind::Response(status),
             blame: blame_for(status, is_unsupported_request(status)),
             waited,
         };
         if outcome.is_failure() || status == StatusCode::REQUEST_TIMEOUT {
-            self.check_client(call.into(), &mut outcome);
+            self.adjust_blame_for_client(call.into(), &mut outcome);
             if self.is_stalled(call.is_grpc) {
                 call.ctx.blame_client();
             }
@@ -198,7 +198,7 @@ impl OutcomeClassifier {
 
     /// Returns the outcome of a gRPC call that the upstream failed with `code`.
     #[cold]
-    pub(super) fn failed_call(
+    pub(super) fn classify_grpc_failure(
         &self,
         request: RequestKind,
         code: Code,
@@ -217,13 +217,13 @@ impl OutcomeClassifier {
             || request.deadline.is_some_and(Deadline::is_near)
             || self.upload.has_failed();
         if status.is_server_error() && may_be_caused_by_client {
-            self.check_client(request, &mut outcome);
+            self.adjust_blame_for_client(request, &mut outcome);
         }
         outcome
     }
 
     /// Stops attributing a failure to the upstream if the client caused it, or may have.
-    pub(super) fn check_client(&self, request: RequestKind, outcome: &mut Outcome) {
+    pub(super) fn adjust_blame_for_client(&self, request: RequestKind, outcome: &mut Outcome) {
         if self.upload.has_failed() || self.is_stalled(request.is_grpc) {
             outcome.blame = Blame::Client;
         } else if request.deadline.is_some_and(Deadline::is_near) {
@@ -240,6 +240,7 @@ impl OutcomeClassifier {
         !is_grpc && self.upload.current_wait() >= Some(SLOW_CLIENT)
     }
 
+    /// Returns the time elapsed until `time`, excluding time spent waiting for the client's request body.
     #[inline]
     pub(crate) fn waited_until(&self, time: Instant) -> Duration {
         let elapsed = time.saturating_duration_since(self.begun);
