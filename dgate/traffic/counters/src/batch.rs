@@ -1,5 +1,6 @@
-//! Encodes the arguments and decodes the reply of `batch.lua`, which updates a batch of counts in
-//! Redis.
+//! Encodes the arguments and decodes the reply of `batch.lua`, the Redis script that updates a batch of rate limit counters, called *counts*.
+//!
+//! For calendar quotas, the script also maintains the *usage report*: Redis hashes with one entry (*row*) per consumer account. Usage that a gateway recorded locally before it used Redis is imported into the count once.
 //!
 //! Each gateway gives its batches sequence numbers, and Redis stores the last one that it applied.
 //! The gateway uses that number to determine whether a batch with a lost reply was applied, and
@@ -31,7 +32,7 @@ pub(crate) struct QuotaCount {
     pub(crate) stored_usage: f64,
     /// How much of that locally stored usage has already been added to the count in Redis, if
     /// known.
-    pub(crate) inherited: Option<f64>,
+    pub(crate) imported_usage: Option<f64>,
 }
 
 impl QuotaCount {
@@ -69,8 +70,8 @@ pub(crate) fn parse_report_row(value: &str) -> Option<UsageRow> {
     Some(row)
 }
 
-/// Parses a usage report value of the form `<count key>=<inherited amount>`.
-pub(crate) fn parse_inherited(value: &str) -> Option<(u128, f64)> {
+/// Parses a usage report value of the form `<count key>=<imported usage>`.
+pub(crate) fn parse_imported_usage(value: &str) -> Option<(u128, f64)> {
     let (key, amount) = value.split_once('=')?;
     Some((u128::from_str_radix(key, 16).ok()?, amount.parse().ok()?))
 }
@@ -87,14 +88,15 @@ pub(crate) struct Update {
     pub(crate) rate: Option<f64>,
     /// The minimum to which the amount is raised.
     pub(crate) floor: f64,
+    /// The amount to add.
     pub(crate) added: f64,
     /// `added` does not raise the amount above this.
     pub(crate) max: Option<f64>,
     /// Reserves up to `needed + spare` tokens.
     pub(crate) claim: Claim,
     /// The last known amount and rate, used to restore a count that Redis has evicted.
-    pub(crate) known: f64,
-    pub(crate) known_rate: f64,
+    pub(crate) cached_amount: f64,
+    pub(crate) cached_rate: f64,
     pub(crate) quota: Option<Box<QuotaCount>>,
 }
 
@@ -115,26 +117,28 @@ pub(crate) struct UpdateResult {
     pub(crate) rate: f64,
     pub(crate) tokens: u64,
     /// When the hash with the count's report row was created, or 0 if that is unknown.
-    pub(crate) report_created: u64,
-    /// See [`QuotaCount::inherited`].
-    pub(crate) inherited: Option<f64>,
+    pub(crate) report_created_at: u64,
+    /// See [`QuotaCount::imported_usage`].
+    pub(crate) imported_usage: Option<f64>,
 }
 
+/// One invocation of `batch.lua`.
 pub(crate) struct Batch<'a> {
     /// The random id of this process.
-    pub(crate) gateway: u64,
+    pub(crate) gateway_id: u64,
     /// The sequence number. Redis rejects batches that arrive out of order.
-    pub(crate) number: u64,
+    pub(crate) sequence: u64,
     /// The last batch known to be applied. If Redis has lost that batch, it applies no updates.
-    pub(crate) confirmed: u64,
+    pub(crate) last_confirmed: u64,
     pub(crate) updates: &'a [Update],
     /// The current Unix time in seconds.
     pub(crate) now: u64,
 }
 
 impl Batch<'_> {
+    /// Builds the `EVAL` command. `prefix` is prepended to all Redis keys.
     pub(crate) fn command(&self, prefix: &str) -> Cmd {
-        let gateway = format!("{:016x}", self.gateway);
+        let gateway = format!("{:016x}", self.gateway_id);
         let mut keys = vec![
             format!("{prefix}gateways"),
             format!("{prefix}gateway:{gateway}"),
@@ -154,7 +158,10 @@ impl Batch<'_> {
         }
         let mut command = redis::cmd("EVAL");
         command.arg(SCRIPT).arg(keys.len()).arg(keys);
-        command.arg(gateway).arg(self.number).arg(self.confirmed);
+        command
+            .arg(gateway)
+            .arg(self.sequence)
+            .arg(self.last_confirmed);
         for (update, report_index) in self.updates.iter().zip(report_indexes) {
             match update.rate {
                 Some(rate) => command.arg(rate),
@@ -169,8 +176,8 @@ impl Batch<'_> {
                 .arg(claim.interval.max(1))
                 .arg(claim.needed.saturating_add(claim.spare))
                 .arg(claim.returned.unwrap_or_default())
-                .arg(update.known)
-                .arg(update.known_rate);
+                .arg(update.cached_amount)
+                .arg(update.cached_rate);
             match &update.quota {
                 Some(quota) => command
                     .arg(self.millis_until(quota.period.end + QUOTA_TTL_MARGIN_SECONDS))
@@ -179,7 +186,7 @@ impl Batch<'_> {
                     .arg(quota.stored_usage)
                     .arg(
                         quota
-                            .inherited
+                            .imported_usage
                             .map_or(String::new(), |amount| amount.to_string()),
                     )
                     .arg(quota.report_row().unwrap_or_default()),
@@ -201,13 +208,15 @@ impl Batch<'_> {
     }
 }
 
+/// The decoded result of `batch.lua`.
 pub(crate) struct Reply {
     /// The sequence number of this gateway's last previously applied batch, or 0.
-    pub(crate) applied: u64,
+    pub(crate) last_applied: u64,
     /// The sequence number of this gateway's last previously received batch, or 0.
-    pub(crate) received: u64,
+    pub(crate) last_received: u64,
     /// The number of gateways that use the prefix.
-    pub(crate) gateways: u64,
+    pub(crate) gateway_count: u64,
+    /// One result for each update, in order.
     pub(crate) counts: Vec<UpdateResult>,
     /// Why the usage report was not updated, or empty.
     pub(crate) report_error: String,
@@ -215,23 +224,29 @@ pub(crate) struct Reply {
 
 impl Reply {
     pub(crate) fn from_value(value: Value) -> Result<Self, ParsingError> {
-        let (applied, gateways, rows, report_error, received): (u64, u64, Vec<Value>, String, u64) =
-            redis::from_redis_value(value)?;
+        let (last_applied, gateway_count, rows, report_error, last_received): (
+            u64,
+            u64,
+            Vec<Value>,
+            String,
+            u64,
+        ) = redis::from_redis_value(value)?;
         let mut counts = Vec::with_capacity(rows.len());
         for row in rows {
-            let (amount, rate, tokens, report_created, inherited) = redis::from_redis_value(row)?;
+            let (amount, rate, tokens, report_created_at, imported_usage) =
+                redis::from_redis_value(row)?;
             counts.push(UpdateResult {
                 amount,
                 rate,
                 tokens,
-                report_created,
-                inherited,
+                report_created_at,
+                imported_usage,
             });
         }
         Ok(Self {
-            applied,
-            received,
-            gateways,
+            last_applied,
+            last_received,
+            gateway_count,
             counts,
             report_error,
         })

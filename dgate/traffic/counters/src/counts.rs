@@ -34,7 +34,7 @@ const MAX_AGE: Duration = Duration::from_millis(800);
 struct Count {
     amount: f64,
     /// When `amount` was last updated.
-    at: Instant,
+    updated_at: Instant,
     /// The decay rate per second.
     rate: f64,
     /// The amount added since the last batch, or `None` if the count is unchanged.
@@ -53,10 +53,10 @@ struct Count {
 }
 
 impl Count {
-    fn new(at: Instant) -> Self {
+    fn new(updated_at: Instant) -> Self {
         Self {
             amount: 0.0,
-            at,
+            updated_at,
             rate: 0.0,
             unsent: None,
             needs_restore: false,
@@ -68,7 +68,7 @@ impl Count {
     }
 
     fn amount_at(&self, now: Instant) -> f64 {
-        let elapsed = now.saturating_duration_since(self.at).as_secs_f64();
+        let elapsed = now.saturating_duration_since(self.updated_at).as_secs_f64();
         (self.amount - elapsed * self.rate).max(0.0)
     }
 
@@ -84,7 +84,7 @@ impl Count {
                 row: None,
                 counts_towards_limit: false,
                 stored_usage: 0.0,
-                inherited: None,
+                imported_usage: None,
             })
         })
     }
@@ -117,7 +117,7 @@ impl Shard {
         }
         let count = self.counts.entry(key).or_insert_with(|| Count::new(now));
         count.amount = count.amount_at(now);
-        count.at = now;
+        count.updated_at = now;
         // Usage that has decayed during an outage no longer needs to be sent.
         count.unsent = count.unsent.map(|unsent| unsent.min(count.amount));
         count
@@ -151,8 +151,8 @@ impl Shard {
         let mut update = Update {
             key,
             max: count.capacity,
-            known: count.amount - count.unsent.unwrap_or_default(),
-            known_rate: count.rate,
+            cached_amount: count.amount - count.unsent.unwrap_or_default(),
+            cached_rate: count.rate,
             quota: count.quota.clone(),
             ..Update::default()
         };
@@ -162,7 +162,7 @@ impl Shard {
         }
         if take(&mut count.needs_restore) {
             update.rate = Some(count.rate);
-            update.floor = update.known;
+            update.floor = update.cached_amount;
         }
         update
     }
@@ -255,14 +255,16 @@ impl Counts {
         let returned = claim.returned.unwrap_or_default() as f64 * claim.interval as f64;
         count.amount = (count.amount - returned).max(0.0);
         count.unsent = count.unsent.map(|unsent| (unsent - returned).max(0.0));
-        let tokens = grant(claim, 0, count.amount).remaining.min(claim.needed);
+        let tokens = build_grant(claim, 0, count.amount)
+            .remaining
+            .min(claim.needed);
         if tokens == 0 {
-            return grant(claim, 0, count.amount);
+            return build_grant(claim, 0, count.amount);
         }
         count.rate = BUCKET_RATE;
         count.capacity = Some(claim.capacity as f64);
         count.add(tokens as f64 * claim.interval as f64);
-        let granted = grant(claim, tokens, count.amount);
+        let granted = build_grant(claim, tokens, count.amount);
         shard.due.insert(claim.bucket);
         granted
     }
@@ -283,7 +285,7 @@ impl Counts {
             return count.amount;
         };
         let sent = count.amount - count.unsent.unwrap_or_default();
-        count.amount + (quota.stored_usage - quota.inherited.unwrap_or(sent)).max(0.0)
+        count.amount + (quota.stored_usage - quota.imported_usage.unwrap_or(sent)).max(0.0)
     }
 
     pub(crate) fn open_quota(&self, key: u128, period: CalendarPeriod, stored_usage: f64) {
@@ -398,9 +400,9 @@ impl Counts {
         update.claim = claim;
         if claim.returned.is_some() {
             // This claim returns tokens, so the amount in Redis can legitimately fall below the
-            // cached one. Clear `known`, so that the script does not mistake that for an eviction.
+            // cached one. Clear `cached_amount`, so that the script does not mistake that for an eviction.
             // After a real eviction, the limit's account is restored separately.
-            update.known = 0.0;
+            update.cached_amount = 0.0;
         }
         update
     }
@@ -418,16 +420,16 @@ impl Counts {
     }
 
     /// Adopts the amount from Redis, preserving local charges made since the batch was sent.
-    pub(crate) fn confirm(&self, key: u128, updated: UpdateResult) {
+    pub(crate) fn confirm(&self, key: u128, result: UpdateResult) {
         let mut shard = self.shard(key);
         let count = shard.entry(key);
-        count.amount = updated.amount + count.unsent.unwrap_or_default();
-        count.read_at = Some(count.at);
+        count.amount = result.amount + count.unsent.unwrap_or_default();
+        count.read_at = Some(count.updated_at);
         if let Some(quota) = &mut count.quota {
-            quota.inherited = updated.inherited;
+            quota.imported_usage = result.imported_usage;
         }
         if count.unsent.is_none() {
-            count.rate = updated.rate;
+            count.rate = result.rate;
         }
     }
 
@@ -463,7 +465,7 @@ impl Counts {
 }
 
 /// Builds the grant for a claim that received `tokens` and left its bucket at `amount`.
-pub(crate) fn grant(claim: &Claim, tokens: u64, amount: f64) -> Grant {
+pub(crate) fn build_grant(claim: &Claim, tokens: u64, amount: f64) -> Grant {
     let interval = claim.interval.max(1);
     let mut grant = Grant::default();
     grant.tokens = tokens;
@@ -494,8 +496,8 @@ mod tests {
                 amount,
                 rate: 1.0,
                 tokens: 0,
-                report_created: 0,
-                inherited: None,
+                report_created_at: 0,
+                imported_usage: None,
             },
         );
     }

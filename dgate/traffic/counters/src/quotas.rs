@@ -1,8 +1,9 @@
-//! Stores calendar quotas in Redis. Each account has one count per period. For the usage report,
-//! `batch.lua` copies each consumer's total into a hash that outlives the period.
+//! Stores calendar quotas (limits per day, month or similar period) in Redis. Each account, such as a consumer, has one counter per period. For the usage report, `batch.lua` also copies each consumer's total into a Redis hash that outlives the period.
+//!
+//! The gateway may have usage in local storage as well, recorded before Redis was enabled or restored from a backup. That usage is imported into Redis and must not be counted twice.
 
 use crate::RedisStore;
-use crate::batch::{parse_inherited, parse_report_row, report_key};
+use crate::batch::{parse_imported_usage, parse_report_row, report_key};
 use dgate_core::internal::quota::{
     Accounts, CalendarPeriod, Durability, RemoteAccounts, UsageCharge, UsageRow,
 };
@@ -37,25 +38,29 @@ impl Accounts for RedisStore {
 }
 
 impl RemoteAccounts for RedisStore {
+    /// Returns a future that reloads the account's counter from Redis, or `None` if the cached value is still fresh.
     fn refresh(
         &self,
         period: CalendarPeriod,
         key: u128,
-        earlier: &dyn Accounts,
+        local_accounts: &dyn Accounts,
     ) -> Option<BoxFuture<()>> {
-        let count = count_key(period, key);
-        let is_current = self.is_current(count);
+        let counter_key = count_key(period, key);
+        let is_current = self.is_current(counter_key);
         // Restoring a backup can increase the locally stored usage at any time.
-        let stored_usage = earlier.used(period, key);
+        let stored_usage = local_accounts.used(period, key);
         if !is_current || stored_usage > 0.0 {
-            self.shared.counts.open_quota(count, period, stored_usage);
+            self.shared
+                .counts
+                .open_quota(counter_key, period, stored_usage);
         }
         if is_current {
             return None;
         }
-        Some(self.load(count, 0.0, 0.0))
+        Some(self.load(counter_key, 0.0, 0.0))
     }
 
+    /// Reads one partition of the usage report. `stored` contains the rows from local storage.
     fn report(
         &self,
         period: CalendarPeriod,
@@ -73,9 +78,9 @@ impl RemoteAccounts for RedisStore {
             let mut connection = connection.ok_or("the gateway is not connected")?;
             let reply = command.query_async::<Vec<String>>(&mut connection);
             let values = tokio::time::timeout(REPORT_TIMEOUT, reply).await??;
-            let inherited: HashMap<u128, f64> = values
+            let imported_usage: HashMap<u128, f64> = values
                 .iter()
-                .filter_map(|value| parse_inherited(value))
+                .filter_map(|value| parse_imported_usage(value))
                 .collect();
             let mut rows: Vec<_> = values
                 .iter()
@@ -85,7 +90,7 @@ impl RemoteAccounts for RedisStore {
             // usage that was already imported into Redis, so that it is not counted twice.
             for row in &mut rows {
                 let mut overlap = stored_usage.get(&row.key).copied().unwrap_or_default();
-                if let Some(amount) = inherited.get(&count_key(period, row.key)) {
+                if let Some(amount) = imported_usage.get(&count_key(period, row.key)) {
                     overlap = overlap.min(*amount);
                 }
                 row.used = (row.used - overlap).max(0.0);

@@ -1,9 +1,9 @@
-//! The background thread that synchronizes counts with Redis. It sends one batch at a time,
-//! containing the queries and changes collected since the previous batch. After a failure, requests
-//! use local counts until a new connection responds within the timeout.
+//! The background thread that synchronizes rate limit counters (*counts*) with Redis. It sends one batch at a time, containing the local changes since the previous batch and the *queries* that requests are waiting for. After a failure, requests use local counts until a new connection responds within the timeout.
+//!
+//! Batches have sequence numbers, and each reply includes the number of the last batch that Redis applied before. A number above `last_confirmed` means that only a reply was lost. A lower number means that Redis has lost data, so the counts are restored from the local copy.
 
 use crate::batch::{Batch, Reply, Update, UpdateResult};
-use crate::counts::grant;
+use crate::counts::build_grant;
 use crate::report_watch::ReportWatch;
 use crate::server::{Connection, Server};
 use crate::{Query, Shared};
@@ -42,10 +42,10 @@ pub(crate) fn start(
     let session = Session {
         server,
         shared,
-        gateway: getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?,
-        gateways: 1,
-        number: 0,
-        confirmed: 0,
+        gateway_id: getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?,
+        gateway_count: 1,
+        sequence: 0,
+        last_confirmed: 0,
         last_replied: 0,
         unconfirmed: Vec::new(),
         calendar: Calendar::default(),
@@ -62,15 +62,18 @@ pub(crate) fn start(
     Ok(())
 }
 
-/// State that persists across reconnects. See [`Batch`] and [`Reply`] for the IDs and sequence
-/// numbers.
+/// State that persists across reconnects.
 struct Session {
     server: Server,
     shared: Arc<Shared>,
-    gateway: u64,
-    gateways: u64,
-    number: u64,
-    confirmed: u64,
+    /// The random ID of this process.
+    gateway_id: u64,
+    /// The number of gateways that share the counters.
+    gateway_count: u64,
+    /// The sequence number of the last batch sent.
+    sequence: u64,
+    /// The sequence number of the last batch that Redis is known to have applied.
+    last_confirmed: u64,
     /// The last batch with a reply. Empty batches count, so an idle gateway also notices data loss.
     last_replied: u64,
     /// The updates from a batch that received no reply.
@@ -80,6 +83,7 @@ struct Session {
     /// Makes the next connection skip `INFO`, because some proxies disconnect on unsupported
     /// commands.
     disconnected_on_info: bool,
+    /// Whether the current connection skips `INFO`.
     skips_info: bool,
 }
 
@@ -122,6 +126,7 @@ impl Session {
         Ok(connection)
     }
 
+    /// Reads the server's eviction and persistence settings for status reports.
     async fn inspect(&self, connection: &mut Connection) -> Result<(), BoxError> {
         if self.skips_info {
             return Ok(());
@@ -168,8 +173,8 @@ impl Session {
                 let Some(counts) = self.apply(&mut connection, updates).await? else {
                     continue;
                 };
-                for (query, updated) in waiting.drain(..).zip(counts) {
-                    complete_query(query, updated);
+                for (query, result) in waiting.drain(..).zip(counts) {
+                    complete_query(query, result);
                 }
             }
             self.shared.is_sending.store(false, SeqCst);
@@ -196,7 +201,8 @@ impl Session {
         match *query {
             Query::Load(account, _) => self.shared.counts.take_update(account),
             Query::Claim(mut claim, _) => {
-                claim.spare /= self.gateways;
+                // Divide the tokens reserved for future requests evenly among the gateways.
+                claim.spare /= self.gateway_count;
                 self.shared.counts.take_update_for(claim)
             }
         }
@@ -212,22 +218,22 @@ impl Session {
         let reply = self.send(connection, &updates).await;
         self.unconfirmed = updates;
         let reply = reply?;
-        if reply.applied < self.confirmed {
+        if reply.last_applied < self.last_confirmed {
             self.reconcile(&reply);
             return Ok(None);
         }
         if !self.unconfirmed.is_empty() {
-            self.confirmed = self.number;
+            self.last_confirmed = self.sequence;
         }
         if !reply.report_error.is_empty() {
             *self.shared.report_failure.lock() = Some(reply.report_error);
         } else if self.unconfirmed.iter().any(Update::changes_report) {
             *self.shared.report_failure.lock() = None;
         }
-        for (update, updated) in self.unconfirmed.drain(..).zip(&reply.counts) {
-            self.shared.counts.confirm(update.key, *updated);
+        for (update, result) in self.unconfirmed.drain(..).zip(&reply.counts) {
+            self.shared.counts.confirm(update.key, *result);
             self.report_watch
-                .observe(&update, *updated, &self.shared.counts);
+                .observe(&update, *result, &self.shared.counts);
         }
         Ok(Some(reply.counts))
     }
@@ -237,36 +243,36 @@ impl Session {
         connection: &mut Connection,
         updates: &[Update],
     ) -> Result<Reply, BoxError> {
-        self.number += 1;
+        self.sequence += 1;
         let batch = Batch {
-            gateway: self.gateway,
-            number: self.number,
-            confirmed: self.confirmed,
+            gateway_id: self.gateway_id,
+            sequence: self.sequence,
+            last_confirmed: self.last_confirmed,
             updates,
             now: self.calendar.now(),
         };
         let reply = self.server.send(connection, &batch).await?;
-        if reply.received < self.last_replied {
+        if reply.last_received < self.last_replied {
             self.shared.durability.lock().lost_at = Some(self.calendar.now());
         }
-        self.last_replied = self.number;
-        self.gateways = reply.gateways.max(1);
+        self.last_replied = self.sequence;
+        self.gateway_count = reply.gateway_count.max(1);
         Ok(reply)
     }
 
     /// Requeues the changes that Redis is missing, without applying any change twice.
     fn reconcile(&mut self, reply: &Reply) {
         let unconfirmed = std::mem::take(&mut self.unconfirmed);
-        if reply.applied <= self.confirmed {
+        if reply.last_applied <= self.last_confirmed {
             for update in &unconfirmed {
                 self.shared.counts.requeue(update);
             }
         }
-        if reply.applied < self.confirmed {
+        if reply.last_applied < self.last_confirmed {
             tracing::warn!(target: LOG_TARGET, server = self.server.name(), "Redis has lost counts: restoring them from the local copy");
             self.shared.counts.schedule_restore();
         }
-        self.confirmed = reply.applied;
+        self.last_confirmed = reply.last_applied;
     }
 
     fn report_success(&self) {
@@ -288,10 +294,10 @@ impl Session {
     }
 }
 
-fn complete_query(query: Query, updated: UpdateResult) {
+fn complete_query(query: Query, result: UpdateResult) {
     match query {
         Query::Claim(claim, sender) => {
-            let _ = sender.send(grant(&claim, updated.tokens, updated.amount));
+            let _ = sender.send(build_grant(&claim, result.tokens, result.amount));
         }
         Query::Load(_, sender) => {
             let _ = sender.send(());

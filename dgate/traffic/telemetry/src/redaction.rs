@@ -44,7 +44,7 @@ impl EventRedactor {
         Some(redactor)
     }
 
-    pub(crate) fn hide<'t>(&self, field: &str, text: &'t str) -> Cow<'t, str> {
+    pub(crate) fn redact<'t>(&self, field: &str, text: &'t str) -> Cow<'t, str> {
         if IDENTIFIERS.contains(&field) {
             return Cow::Borrowed(text);
         }

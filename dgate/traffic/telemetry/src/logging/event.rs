@@ -59,15 +59,15 @@ impl Record<'_> {
     /// Adds an event's fields and redacts plugin secrets.
     pub(super) fn add_event(&mut self, event: &Event<'_>) {
         event.record(self);
-        let Some(secrets) = EventRedactor::from_event(event) else {
+        let Some(redactor) = EventRedactor::from_event(event) else {
             return;
         };
-        self.spans = secrets.hide("spans", &self.spans).into_owned();
+        self.spans = redactor.redact("spans", &self.spans).into_owned();
         for (name, value) in &mut self.fields {
             if let FieldValue::Quoted(text) | FieldValue::Bare(text) = value
-                && let Cow::Owned(hidden) = secrets.hide(name, text)
+                && let Cow::Owned(redacted) = redactor.redact(name, text)
             {
-                *text = hidden.into();
+                *text = redacted.into();
             }
         }
     }

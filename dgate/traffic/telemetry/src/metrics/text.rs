@@ -66,7 +66,7 @@ pub(crate) fn write(recorder: &Recorder, format: Format) -> String {
             continue;
         };
         let built_in = catalog::find(&family.original_name);
-        let kind = built_in.map_or(kind_of(first), |metric| metric.kind);
+        let kind = built_in.map_or(metric_type(first), |metric| metric.kind);
         let custom_help = recorder.help(&family.original_name);
         let help = built_in
             .map(|metric| metric.help)
@@ -77,7 +77,7 @@ pub(crate) fn write(recorder: &Recorder, format: Format) -> String {
         // several types.
         for (labels, value) in series
             .iter()
-            .filter(|(_, value)| kind_of(value) == kind_of(first))
+            .filter(|(_, value)| metric_type(value) == metric_type(first))
         {
             let exemplars: &[Exemplar] = match exemplars.get(labels) {
                 Some(exemplars) if name == DURATION => exemplars,
@@ -92,7 +92,7 @@ pub(crate) fn write(recorder: &Recorder, format: Format) -> String {
     text
 }
 
-fn kind_of(value: &Value) -> &'static str {
+fn metric_type(value: &Value) -> &'static str {
     match value {
         Value::Counter(_) => "counter",
         Value::Gauge(_) => "gauge",

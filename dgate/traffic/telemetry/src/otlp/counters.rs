@@ -52,12 +52,12 @@ impl ExportCounters {
         self.pending.fetch_add(count, Relaxed);
     }
 
-    pub(super) fn exported(&self, count: u64) {
+    pub(super) fn record_exported(&self, count: u64) {
         self.pending.fetch_sub(count, Relaxed);
         self.exported.increment(count);
     }
 
-    pub(super) fn dropped(&self, count: u64, reason: DropReason) {
+    pub(super) fn record_dropped(&self, count: u64, reason: DropReason) {
         self.pending.fetch_sub(count, Relaxed);
         self.dropped[reason as usize].increment(count);
         if matches!(reason, DropReason::QueueFull) {

@@ -40,7 +40,7 @@ pub(crate) enum Field<'a> {
 
 /// Enables or disables log export to this queue. Disabling does not affect another gateway's queue
 /// in the same process.
-pub(super) fn connect(queue: &Arc<Queue<Batch>>, is_enabled: bool) {
+pub(super) fn set_export_enabled(queue: &Arc<Queue<Batch>>, is_enabled: bool) {
     if is_enabled {
         QUEUE.store(Some(queue.clone()))
     } else {
@@ -52,8 +52,8 @@ pub(super) fn connect(queue: &Arc<Queue<Batch>>, is_enabled: bool) {
 /// feedback loop.
 pub(crate) fn should_export(event: &Metadata<'_>) -> bool {
     // HTTP/2, TLS and DNS libraries log from their own tasks, where `EXPORTING` is not set.
-    let is_detail = *event.level() > Level::INFO && !event.target().starts_with("dgate");
-    QUEUE.load().is_some() && !is_detail && EXPORTING.try_with(|_| ()).is_err()
+    let is_library_debug = *event.level() > Level::INFO && !event.target().starts_with("dgate");
+    QUEUE.load().is_some() && !is_library_debug && EXPORTING.try_with(|_| ()).is_err()
 }
 
 /// Exports a `tracing` event.
@@ -67,9 +67,9 @@ pub(crate) fn event<'a>(
     let mut batch = Batch::default();
     let mut record = RecordEncoder::default();
     record.begin(time, *event.level());
-    record.attribute("dgate.", "target", Field::Text(event.target()));
+    record.add_attribute("dgate.", "target", Field::Text(event.target()));
     for (name, value) in fields {
-        record.field(name, value);
+        record.add_field(name, value);
     }
     record.end(&mut batch);
     queue.push(batch);
@@ -83,7 +83,7 @@ pub(crate) fn access<'a>(records: impl Iterator<Item = (SystemTime, &'a AccessRe
     let mut record = RecordEncoder::default();
     for (time, access) in records {
         record.begin(time, Level::INFO);
-        record.access(access);
+        record.add_access_record(access);
         record.end(&mut batch);
         if batch.bytes.len() >= BATCH_BYTES / 4 {
             queue.push(std::mem::take(&mut batch));
@@ -112,6 +112,7 @@ impl Item for Batch {
 /// Encodes one log record at a time, reusing its buffers.
 #[derive(Default)]
 struct RecordEncoder {
+    /// The record's timestamps, severity and trace context.
     head: LogRecord,
     /// The encoded body and attributes.
     encoded: Vec<u8>,
@@ -144,23 +145,23 @@ impl RecordEncoder {
         batch.count += 1;
     }
 
-    fn access(&mut self, access: &AccessRecord) {
+    fn add_access_record(&mut self, access: &AccessRecord) {
         // Use a request summary as the body, because backends display it and all access records
         // have the same message.
         let text = |which| access.text(which).unwrap_or_default();
         let mut status = itoa::Buffer::new();
         let status = status.format(access.status());
         let summary = [&*text(Text::Method), &text(Text::Path), status].join(" ");
-        self.field("message", Field::Text(summary.trim_start()));
-        self.attribute("dgate.", "target", Field::Text("dgate::access"));
+        self.add_field("message", Field::Text(summary.trim_start()));
+        self.add_attribute("dgate.", "target", Field::Text("dgate::access"));
         access.fields(&mut |name: &'static str, value: Value<'_>| match value {
             Value::Text(text) => match str::from_utf8(text) {
-                Ok(text) => self.request_field(name, Field::Text(text)),
-                Err(_) => self.request_field(name, Field::Text(&String::from_utf8_lossy(text))),
+                Ok(text) => self.add_request_field(name, Field::Text(text)),
+                Err(_) => self.add_request_field(name, Field::Text(&String::from_utf8_lossy(text))),
             },
-            Value::Number(number) => self.request_field(name, Field::Int(number.cast_signed())),
-            Value::Thousandths(number) => self.field(name, Field::Double(number as f64 / 1e3)),
-            Value::Address(ip) => self.field(name, Field::Text(&ip.to_string())),
+            Value::Number(number) => self.add_request_field(name, Field::Int(number.cast_signed())),
+            Value::Thousandths(number) => self.add_field(name, Field::Double(number as f64 / 1e3)),
+            Value::Address(ip) => self.add_field(name, Field::Text(&ip.to_string())),
         });
         for (name, value) in access.added() {
             let field = match value {
@@ -171,12 +172,12 @@ impl RecordEncoder {
                     None => Field::Double(number.as_f64().unwrap_or_default()),
                 },
             };
-            self.attribute("dgate.", name, field);
+            self.add_attribute("dgate.", name, field);
         }
     }
 
     /// Adds a field of an access record. In other records, these names can have other meanings.
-    fn request_field(&mut self, name: &str, value: Field<'_>) {
+    fn add_request_field(&mut self, name: &str, value: Field<'_>) {
         let (key, value) = match (name, value) {
             ("method", _) => ("http.request.method", value),
             ("path", _) => ("url.path", value),
@@ -196,17 +197,18 @@ impl RecordEncoder {
                 if let Some((name, port)) = text.rsplit_once(':')
                     && let Ok(port) = port.parse::<u16>()
                 {
-                    self.attribute("", "server.port", Field::Int(port.into()));
+                    self.add_attribute("", "server.port", Field::Int(port.into()));
                     host = name;
                 }
                 ("server.address", Field::Text(host.trim_matches(['[', ']'])))
             }
-            _ => return self.field(name, value),
+            _ => return self.add_field(name, value),
         };
-        self.attribute("", key, value);
+        self.add_attribute("", key, value);
     }
 
-    fn field(&mut self, name: &str, value: Field<'_>) {
+    /// Adds a log field as the record's body, its trace context or an attribute, depending on `name`.
+    fn add_field(&mut self, name: &str, value: Field<'_>) {
         match (name, value) {
             ("message", _) => write_any_value(&mut self.encoded, BODY, value),
             ("trace_id", Field::Text(hex)) => set_id(&mut self.head.trace_id, hex, 16),
@@ -215,13 +217,13 @@ impl RecordEncoder {
                 // Set the W3C `sampled` flag, because only sampled requests have a span.
                 self.head.flags = 1;
             }
-            ("client", _) => self.attribute("", "client.address", value),
-            ("error.kind", _) => self.attribute("", "error.type", value),
-            _ => self.attribute("dgate.", name, value),
+            ("client", _) => self.add_attribute("", "client.address", value),
+            ("error.kind", _) => self.add_attribute("", "error.type", value),
+            _ => self.add_attribute("dgate.", name, value),
         }
     }
 
-    fn attribute(&mut self, prefix: &str, name: &str, value: Field<'_>) {
+    fn add_attribute(&mut self, prefix: &str, name: &str, value: Field<'_>) {
         let out = &mut self.encoded;
         let key = prefix.len() + name.len();
         begin_field(out, ATTRIBUTES, field_size(key) + field_size(value.size()));

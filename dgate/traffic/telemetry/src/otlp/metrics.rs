@@ -73,7 +73,7 @@ impl MetricsReader {
         };
         let snapshots = crate::metrics::read(|| self.source.publish_metrics());
         for (name, snapshot) in snapshots {
-            writer.metric(&name, &snapshot, self);
+            writer.write_metric(&name, &snapshot, self);
         }
         self.last_read_at = writer.now;
         self.totals = writer.totals;
@@ -111,7 +111,7 @@ impl MetricsReader {
 
     /// Returns a series' start time. A decreased value resets it, because the resource was deleted
     /// and recreated.
-    fn start(&self, hash: u64, total: f64) -> u64 {
+    fn start_time(&self, hash: u64, total: f64) -> u64 {
         match self.totals.get(&hash) {
             Some(previous) if total >= previous.total => previous.start,
             _ => self.last_read_at,
@@ -120,7 +120,8 @@ impl MetricsReader {
 }
 
 impl BatchWriter<'_> {
-    fn metric(&mut self, name: &str, snapshot: &MetricSnapshot, reader: &MetricsReader) {
+    /// Converts each series of a metric to a data point.
+    fn write_metric(&mut self, name: &str, snapshot: &MetricSnapshot, reader: &MetricsReader) {
         let Some((_, first)) = snapshot.series.first() else {
             return;
         };
@@ -132,7 +133,7 @@ impl BatchWriter<'_> {
             }
             let attributes = names::attributes(key, snapshot.is_built_in, self.state);
             let mut start = |total: f64| {
-                let start = reader.start(key.get_hash(), total);
+                let start = reader.start_time(key.get_hash(), total);
                 self.totals
                     .insert(key.get_hash(), SeriesTotal { start, total });
                 start
@@ -159,7 +160,7 @@ impl BatchWriter<'_> {
                     };
                     points.size += point.encoded_len();
                     points.histograms.push(point);
-                    self.end_if_full(name, snapshot, first, &mut points);
+                    self.flush_if_full(name, snapshot, first, &mut points);
                     continue;
                 }
             };
@@ -171,13 +172,13 @@ impl BatchWriter<'_> {
             };
             points.size += point.encoded_len();
             points.numbers.push(point);
-            self.end_if_full(name, snapshot, first, &mut points);
+            self.flush_if_full(name, snapshot, first, &mut points);
         }
-        self.add(name, snapshot, first, points);
+        self.append_points(name, snapshot, first, points);
     }
 
     /// Starts a new batch if the current one is full, splitting the metric across batches.
-    fn end_if_full(
+    fn flush_if_full(
         &mut self,
         name: &str,
         snapshot: &MetricSnapshot,
@@ -185,12 +186,19 @@ impl BatchWriter<'_> {
         points: &mut Points,
     ) {
         if self.batch.bytes.len() + points.size >= BATCH_BYTES {
-            self.add(name, snapshot, kind, take(points));
+            self.append_points(name, snapshot, kind, take(points));
             self.full_batches.push(take(&mut self.batch));
         }
     }
 
-    fn add(&mut self, name: &str, snapshot: &MetricSnapshot, kind: &Sample, points: Points) {
+    /// Appends `points` to the current batch as one metric. `kind` is any sample of the metric, and determines its type.
+    fn append_points(
+        &mut self,
+        name: &str,
+        snapshot: &MetricSnapshot,
+        kind: &Sample,
+        points: Points,
+    ) {
         let count = points.numbers.len() + points.histograms.len();
         if count == 0 {
             return;

@@ -54,8 +54,8 @@ pub struct Exporter {
     source: Arc<dyn Source>,
     state: watch::Sender<ExporterState>,
     spans: Arc<Queue<Trace>>,
-    records: Arc<Queue<Batch>>,
-    points: Arc<ExportCounters>,
+    log_records: Arc<Queue<Batch>>,
+    metric_counters: Arc<ExportCounters>,
     tasks: JoinSet<()>,
 }
 
@@ -67,28 +67,31 @@ impl Exporter {
             is_shutting_down: false,
         });
         let spans = Queue::new(Signal::Traces);
-        let records = Queue::new(Signal::Logs);
-        let points = Arc::new(ExportCounters::new(Signal::Metrics));
+        let log_records = Queue::new(Signal::Logs);
+        let metric_counters = Arc::new(ExportCounters::new(Signal::Metrics));
         let sender =
             |counters: &Arc<ExportCounters>| Sender::new(counters.clone(), updates.clone());
         let reader = metrics::MetricsReader::new(source.clone());
         let mut tasks = JoinSet::new();
-        tasks.spawn(exporting(send_queue(
+        tasks.spawn(without_log_export(send_queue(
             sender(&spans.counters),
             spans.clone(),
         )));
-        let send_logs = send_queue(sender(&records.counters), records.clone());
-        tasks.spawn(exporting(send_logs));
-        tasks.spawn(exporting(send_metrics(sender(&points), reader)));
+        let send_logs = send_queue(sender(&log_records.counters), log_records.clone());
+        tasks.spawn(without_log_export(send_logs));
+        tasks.spawn(without_log_export(send_metrics(
+            sender(&metric_counters),
+            reader,
+        )));
         let exporter = Self {
             source,
             state,
             spans,
-            records,
-            points,
+            log_records,
+            metric_counters,
             tasks,
         };
-        exporter.connect();
+        exporter.attach_queues();
         exporter
     }
 
@@ -97,13 +100,18 @@ impl Exporter {
         if *self.state.borrow().settings != settings {
             self.state
                 .send_modify(|state| state.settings = Arc::new(settings));
-            self.connect();
+            self.attach_queues();
         }
     }
 
     /// Returns a function that lists the failing signals and their errors.
     pub fn failure_reader(&self) -> impl Fn() -> Vec<(Signal, String)> + Send + use<> {
-        let all = [&self.spans.counters, &self.points, &self.records.counters].map(Arc::clone);
+        let all = [
+            &self.spans.counters,
+            &self.metric_counters,
+            &self.log_records.counters,
+        ]
+        .map(Arc::clone);
         move || {
             let mut failures = Vec::new();
             for counters in &all {
@@ -115,7 +123,7 @@ impl Exporter {
     }
 
     /// Connects the gateway and the log to the queues of the enabled signals.
-    fn connect(&self) {
+    fn attach_queues(&self) {
         let settings = self.state.borrow().settings.clone();
         let tracer = settings
             .export(Signal::Traces)
@@ -123,7 +131,7 @@ impl Exporter {
         self.source.set_tracer(tracer);
         let recorder = Metrics::installed().and_then(|metrics| metrics.own_recorder());
         set_exports_durations(settings.has_metrics() && recorder.is_some());
-        logs::connect(&self.records, settings.export(Signal::Logs).is_some());
+        logs::set_export_enabled(&self.log_records, settings.export(Signal::Logs).is_some());
         for warning in &settings.warnings {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
@@ -141,7 +149,7 @@ impl Exporter {
     pub fn end(self, limit: Duration) -> impl Future<Output = ()> {
         // The last access records are still in the log queue.
         self.source.collect_logs();
-        logs::connect(&self.records, false);
+        logs::set_export_enabled(&self.log_records, false);
         self.source.set_tracer(None);
         set_exports_durations(false);
         self.state
@@ -153,7 +161,11 @@ impl Exporter {
         let all = async { while self.tasks.join_next().await.is_some() {} };
         let _ = timeout(limit, all).await;
         self.tasks.shutdown().await;
-        for counters in [&self.spans.counters, &self.points, &self.records.counters] {
+        for counters in [
+            &self.spans.counters,
+            &self.metric_counters,
+            &self.log_records.counters,
+        ] {
             if let dropped @ 1.. = counters.pending() {
                 let signal = counters.signal.name();
                 tracing::warn!(target: LOG_TARGET, signal, dropped, "the exporter stopped with unsent telemetry");
@@ -164,12 +176,12 @@ impl Exporter {
 
 impl Drop for Exporter {
     fn drop(&mut self) {
-        logs::connect(&self.records, false);
+        logs::set_export_enabled(&self.log_records, false);
     }
 }
 
 /// Runs a task with its log records excluded from export.
-async fn exporting(task: impl Future<Output = ()>) {
+async fn without_log_export(task: impl Future<Output = ()>) {
     logs::EXPORTING.scope((), task).await;
 }
 
@@ -217,7 +229,7 @@ async fn send_metrics(mut sender: Sender, mut reader: metrics::MetricsReader) {
                 } else if !sender.is_shutting_down() {
                     sender
                         .counters
-                        .dropped(batch.count, DropReason::Unavailable);
+                        .record_dropped(batch.count, DropReason::Unavailable);
                 }
             }
         }

@@ -49,7 +49,8 @@ impl<T: Item> Queue<T> {
         let bytes_after = bytes_before + item_bytes;
         if bytes_after > MAX_QUEUE_BYTES {
             self.queued_bytes.fetch_sub(item_bytes, Relaxed);
-            self.counters.dropped(item.count(), DropReason::QueueFull);
+            self.counters
+                .record_dropped(item.count(), DropReason::QueueFull);
             return;
         }
         // The receiver lives as long as the sender.

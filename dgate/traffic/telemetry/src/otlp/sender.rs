@@ -129,11 +129,11 @@ impl Sender {
             self.report_overflow();
             let (text, delay) = match outcome.unwrap_or_else(|e| Outcome::Rejected(e.to_string())) {
                 Outcome::Accepted { rejected, text } => {
-                    self.accepted(count, rejected.min(count), &text);
+                    self.record_accepted(count, rejected.min(count), &text);
                     return true;
                 }
                 Outcome::Rejected(text) => {
-                    self.counters.dropped(count, DropReason::Rejected);
+                    self.counters.record_dropped(count, DropReason::Rejected);
                     self.set_failure(Some(&text));
                     self.warn("the collector has rejected telemetry", &text, count);
                     return true;
@@ -151,13 +151,13 @@ impl Sender {
             self.retry_delay = RETRY_BACKOFF.after(self.retry_delay);
             let requested_delay = delay.unwrap_or_default().min(MAX_RETRY_TIME);
             self.next_attempt = Instant::now() + retry_delay.max(requested_delay);
-            let gives_up = self.state.is_shutting_down || self.next_attempt > deadline;
-            let dropped = if gives_up { count } else { 0 };
+            let is_final_attempt = self.state.is_shutting_down || self.next_attempt > deadline;
+            let dropped = if is_final_attempt { count } else { 0 };
             self.warn("cannot export telemetry", &text, dropped);
-            if gives_up {
+            if is_final_attempt {
                 // At shutdown, the items stay pending and are reported in a single warning.
                 if !self.state.is_shutting_down {
-                    self.counters.dropped(count, DropReason::Unavailable);
+                    self.counters.record_dropped(count, DropReason::Unavailable);
                 }
                 return false;
             }
@@ -187,10 +187,10 @@ impl Sender {
         Ok(export.collector.send(client, body).await)
     }
 
-    fn accepted(&mut self, count: u64, rejected: u64, text: &str) {
+    fn record_accepted(&mut self, count: u64, rejected: u64, text: &str) {
         self.retry_delay = RETRY_BACKOFF.initial();
-        self.counters.exported(count - rejected);
-        self.counters.dropped(rejected, DropReason::Rejected);
+        self.counters.record_exported(count - rejected);
+        self.counters.record_dropped(rejected, DropReason::Rejected);
         let failure = (rejected > 0).then(|| format!("{rejected} of {count} rejected: {text}"));
         self.set_failure(failure.as_deref());
         if rejected > 0 || !text.is_empty() {

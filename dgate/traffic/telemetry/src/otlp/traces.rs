@@ -21,7 +21,7 @@ pub(super) fn tracer(sampling: Sampling, queue: Arc<Queue<Trace>>) -> Tracer {
             queue.counters.add_pending(trace.dropped.into());
             queue
                 .counters
-                .dropped(trace.dropped.into(), DropReason::SpanLimit);
+                .record_dropped(trace.dropped.into(), DropReason::SpanLimit);
         }
         if !trace.spans.is_empty() {
             queue.push(trace);
@@ -39,7 +39,7 @@ impl Item for Trace {
     }
 
     fn add_to(mut self, batch: &mut Batch) {
-        hide_secrets(&mut self);
+        redact_secrets(&mut self);
         let spans = self.spans.into_iter().map(|span| {
             let kind = match span.kind {
                 Kind::Server => SpanKind::Server,
@@ -88,7 +88,7 @@ impl Item for Trace {
 }
 
 /// Redacts plugin secrets from all strings except `dgate.*` attributes.
-fn hide_secrets(trace: &mut Trace) {
+fn redact_secrets(trace: &mut Trace) {
     if !secrets::exist() {
         return;
     }

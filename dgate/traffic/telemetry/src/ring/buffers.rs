@@ -109,7 +109,7 @@ struct Buffer {
     outcomes_evicted_until: Option<SystemTime>,
 }
 
-fn has_outcome(line: &Line) -> bool {
+fn has_status_or_latency(line: &Line) -> bool {
     match &line.content {
         Content::Json(_, positions) => {
             !positions.status.is_empty() || !positions.latency.is_empty()
@@ -143,7 +143,7 @@ impl Buffers {
             if line_class == class {
                 let buffer = &mut self.0[class as usize];
                 buffer.evicted_until = Some(oldest.time).max(buffer.evicted_until);
-                if class == RetentionClass::Message && has_outcome(&oldest) {
+                if class == RetentionClass::Message && has_status_or_latency(&oldest) {
                     buffer.outcomes_evicted_until = buffer.evicted_until;
                 }
                 evicted.push(oldest);
@@ -200,10 +200,10 @@ impl Buffers {
         let classes = RetentionClass::ALL
             .into_iter()
             .filter(|class| class.may_match(filter));
-        let needs_outcome = filter.status.is_some() || filter.min_latency.is_some();
+        let filters_by_status_or_latency = filter.status.is_some() || filter.min_latency.is_some();
         let until = classes
             .filter_map(|class| match class {
-                RetentionClass::Message if needs_outcome => {
+                RetentionClass::Message if filters_by_status_or_latency => {
                     self.0[class as usize].outcomes_evicted_until
                 }
                 _ => self.0[class as usize].evicted_until,

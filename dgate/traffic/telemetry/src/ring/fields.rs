@@ -1,4 +1,4 @@
-//! Writes the fields of tracing events and access records as JSON.
+//! Serializes the fields of tracing events and access records as JSON for the in-memory log. Also records the byte ranges of filterable values, so that log queries need not parse the JSON.
 
 use super::json::{FILTER_FIELDS, FieldPositions, escape, quote};
 use crate::redaction::EventRedactor;
@@ -15,9 +15,9 @@ const MAX_FIELD_BYTES: usize = 16 << 10;
 /// Formats an access record's fields in the same JSON form as an event's fields.
 pub(crate) fn access_record_json(record: &AccessRecord) -> String {
     let mut fields = Fields::default();
-    fields.string("message", AccessRecord::MESSAGE);
+    fields.write_string("message", AccessRecord::MESSAGE);
     record.fields(&mut |name: &'static str, value: Value<'_>| match value {
-        Value::Text(text) => fields.string(name, &String::from_utf8_lossy(text)),
+        Value::Text(text) => fields.write_string(name, &String::from_utf8_lossy(text)),
         Value::Number(number) => fields.write_literal(name, number),
         Value::Thousandths(number) => fields.write_literal(name, number as f64 / 1000.0),
         Value::Address(ip) => fields.write_literal(name, format_args!("\"{ip}\"")),
@@ -35,11 +35,11 @@ pub(crate) struct Fields {
     pub(crate) positions: FieldPositions,
     /// The target of the event.
     pub(crate) target: &'static str,
-    pub(crate) secrets: Option<EventRedactor>,
+    pub(crate) redactor: Option<EventRedactor>,
 }
 
 impl Fields {
-    fn name(&mut self, field: &str) {
+    fn write_name(&mut self, field: &str) {
         if !self.text.is_empty() {
             self.text.push(',');
         }
@@ -55,7 +55,7 @@ impl Fields {
 
     /// Writes a value whose `Display` output is valid JSON.
     fn write_literal(&mut self, field: &str, value: impl fmt::Display) {
-        self.name(field);
+        self.write_name(field);
         let from = self.text.len();
         // Writing to a string cannot fail.
         let _ = write!(self.text, "{value}");
@@ -66,13 +66,13 @@ impl Fields {
         }
     }
 
-    fn string(&mut self, field: &str, value: &str) {
+    fn write_string(&mut self, field: &str, value: &str) {
         let redacted = self
-            .secrets
+            .redactor
             .as_ref()
-            .map(|secrets| secrets.hide(field, value));
+            .map(|redactor| redactor.redact(field, value));
         let value = redacted.as_deref().unwrap_or(value);
-        self.name(field);
+        self.write_name(field);
         let from = self.text.len();
         if value.len() <= MAX_FIELD_BYTES {
             quote(&mut self.text, value);
@@ -84,6 +84,7 @@ impl Fields {
         } else if field == "path" {
             self.positions.path = self.range_from(from);
         }
+        // The first value wins, except that `service` overrides an earlier `upstream`.
         if let Some(index) = filter_index(field)
             && (field == "service" || self.positions.strings[index].is_empty())
         {
@@ -114,10 +115,11 @@ fn filter_index(field: &str) -> Option<usize> {
 
 impl Visit for Fields {
     fn record_str(&mut self, field: &Field, value: &str) {
+        // Fields with client IP addresses may be masked or omitted, depending on `log.client`.
         if !policy::restricts(self.target, field.name()) {
-            self.string(field.name(), value);
+            self.write_string(field.name(), value);
         } else if let Some(address) = policy::field(value) {
-            self.string(field.name(), &address);
+            self.write_string(field.name(), &address);
         }
     }
 
@@ -142,14 +144,15 @@ impl Visit for Fields {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        let needs_whole_text = self.secrets.is_some()
+        // Redaction and filters need the complete string. Other values are written without an intermediate copy.
+        let needs_whole_text = self.redactor.is_some()
             || matches!(field.name(), "client" | "path")
             || filter_index(field.name()).is_some()
             || policy::restricts(self.target, field.name());
         if needs_whole_text {
             return self.record_str(field, &format!("{value:?}"));
         }
-        self.name(field.name());
+        self.write_name(field.name());
         TruncatingWriter::quote(&mut self.text, format_args!("{value:?}"));
     }
 }

@@ -48,7 +48,7 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             text: String::with_capacity(384),
             positions: FieldPositions::default(),
             target: meta.target(),
-            secrets: EventRedactor::from_event(event),
+            redactor: EventRedactor::from_event(event),
         };
         event.record(&mut fields);
         (self.0)(Line::new(level, source, fields.text, fields.positions));

@@ -207,6 +207,7 @@ impl Filter {
         }
     }
 
+    /// Restricts the filter to lines from the `visible` namespaces. `None` allows all lines.
     pub fn within(self, visible: Option<BTreeSet<String>>) -> Self {
         Self { visible, ..self }
     }
@@ -420,7 +421,8 @@ impl Inner {
         line.number = self.next;
         self.next += 1;
         let line = Arc::new(line);
-        self.followers.retain(|follower| follower.offer(&line));
+        self.followers
+            .retain(|follower| follower.send_if_matching(&line));
         self.buffers.push(line)
     }
 }
@@ -434,7 +436,7 @@ struct Follower {
 
 impl Follower {
     /// Sends a line. Returns `false` if the reader is gone.
-    fn offer(&self, line: &Arc<Line>) -> bool {
+    fn send_if_matching(&self, line: &Arc<Line>) -> bool {
         if !self.filter.matches(line) {
             return true;
         }
