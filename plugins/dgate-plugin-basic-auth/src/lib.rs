@@ -147,7 +147,7 @@ impl BasicAuth {
 
     /// Looks up a user's consumer and credential. For an unknown user, returns another user's
     /// credential, so that verification takes the same time.
-    fn user<'a>(
+    fn find_user<'a>(
         &'a self,
         ctx: &'a Exchange,
         local_users: &'a Option<Arc<Consumers>>,
@@ -179,7 +179,7 @@ impl BasicAuth {
     /// Builds the proof for a verified user. Users from `users_file` inherit the groups and
     /// metadata of the consumer with the same name. Inline `users` do not, because their author may
     /// lack permission to manage consumers.
-    fn proof(&self, ctx: &Exchange, found: Found<'_>) -> Proof {
+    fn build_proof(&self, ctx: &Exchange, found: Found<'_>) -> Proof {
         if matches!(self.local_users, Some(LocalUsers::File(_)))
             && let Some(consumers) = self.access.consumers(ctx)
             && let Some(identity) = consumers.by_name(&found.consumer.name)
@@ -255,7 +255,7 @@ static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| {
 
 /// Whether the password can be accepted without slow hashing, because it is cached or matches a
 /// plaintext credential.
-fn is_known(basic: &BasicCredential, password: &str) -> bool {
+fn passes_fast_check(basic: &BasicCredential, password: &str) -> bool {
     match (&basic.password_hash, &basic.password) {
         (Some(hash), _) => VERIFIER.is_known(hash, password),
         // Plaintext credentials only come from embedding applications and are never stored.
@@ -284,7 +284,7 @@ async fn verify(
             let client = CLIENTS.of(ctx, &HeaderMap::new());
             VERIFIER.verify(hash, password, exists, client).await
         }
-        None if exists && is_known(basic, &password) => Verdict::Right,
+        None if exists && passes_fast_check(basic, &password) => Verdict::Right,
         None => Verdict::Wrong,
     }
 }
@@ -351,10 +351,10 @@ impl Plugin for BasicAuth {
                 return Ok(Guard::Undecided);
             }
             PresentedCredentials::User { name, password } => {
-                match self.user(ctx, &self.current_users()?, &name) {
+                match self.find_user(ctx, &self.current_users()?, &name) {
                     None => WRONG_CREDENTIALS,
-                    Some((Some(found), basic)) if is_known(basic, &password) => {
-                        self.proof(ctx, found)
+                    Some((Some(found), basic)) if passes_fast_check(basic, &password) => {
+                        self.build_proof(ctx, found)
                     }
                     Some(_) => return Ok(Guard::Undecided),
                 }
@@ -373,11 +373,15 @@ impl Plugin for BasicAuth {
             file.refresh().await;
         }
         let local_users = self.current_users()?;
-        let proof = match self.user(ctx, &local_users, &name) {
+        let proof = match self.find_user(ctx, &local_users, &name) {
             None => WRONG_CREDENTIALS,
-            Some((Some(found), basic)) if is_known(basic, &password) => self.proof(ctx, found),
+            Some((Some(found), basic)) if passes_fast_check(basic, &password) => {
+                self.build_proof(ctx, found)
+            }
             Some((found, basic)) => match verify(basic, password, found.is_some(), ctx).await {
-                Verdict::Right => found.map_or(WRONG_CREDENTIALS, |found| self.proof(ctx, found)),
+                Verdict::Right => {
+                    found.map_or(WRONG_CREDENTIALS, |found| self.build_proof(ctx, found))
+                }
                 Verdict::Wrong => WRONG_CREDENTIALS,
                 Verdict::Busy => {
                     return Err(Error::new(ErrorKind::Overloaded)

@@ -139,16 +139,16 @@ pub(crate) struct CacheableRequest {
     pub(crate) client_identity_level: IdentityLevel,
     pub(crate) is_head: bool,
     /// Whether the `compress` plugin will process the response.
-    pub(crate) is_compressed: bool,
+    pub(crate) will_be_compressed: bool,
     /// The client's original `Accept-Encoding`, saved while the header is replaced with `identity`.
-    pub(crate) withheld_encodings: Option<HeaderValue>,
+    pub(crate) original_accept_encoding: Option<HeaderValue>,
     /// Set if the next handler may authenticate the request.
     pub(crate) handler_report: Option<Arc<HandlerReport>>,
     /// Defers caching the next handler's subrequests until that handler has responded. Set together
     /// with `handler_report`.
     pub(crate) review: Option<Arc<Review>>,
     /// For a handler's subrequest, the review that the response must pass before it is stored.
-    pub(crate) caller: Option<Arc<Review>>,
+    pub(crate) caller_review: Option<Arc<Review>>,
 }
 
 impl CacheableRequest {
@@ -169,6 +169,7 @@ impl CacheableRequest {
         let rewritten_target = if_different(path_and_query(req.uri()), path_and_query(&target));
         let path = req.uri().path();
         let original_path = if_different(dgate_core::authenticate::shown_path(ctx, path), path);
+        // The scope's memory address identifies the current version of the route.
         let route = ctx
             .cache_scope()
             .map_or(0, |scope| Arc::as_ptr(scope).addr());
@@ -176,6 +177,7 @@ impl CacheableRequest {
             .extensions()
             .get::<dgate_core::exchange::ServiceChoice>();
         let may_require_auth = ctx.route().is_some_and(|route| route.may_require_auth);
+        // Everything that can make the same route and URL produce a different response.
         let overrides = (
             ctx.diverting_rollout(),
             ctx.chosen_service(),
@@ -205,11 +207,11 @@ impl CacheableRequest {
             identity_level,
             client_identity_level: identity_level,
             is_head: req.method() == http::Method::HEAD,
-            is_compressed: Encodings::is_announced(ctx),
-            withheld_encodings: None,
+            will_be_compressed: Encodings::is_announced(ctx),
+            original_accept_encoding: None,
             handler_report: None,
             review: None,
-            caller: None,
+            caller_review: None,
         }
     }
 
@@ -306,7 +308,7 @@ impl CacheableRequest {
     }
 
     /// Whether a stored response matches a request with these headers.
-    pub(crate) fn selects(&self, entry: &Entry, headers: &HeaderMap) -> bool {
+    pub(crate) fn matches_entry(&self, entry: &Entry, headers: &HeaderMap) -> bool {
         entry.origin == self.origin && entry.variant == self.variant_key(&entry.vary, headers)
     }
 
@@ -370,7 +372,8 @@ impl CacheableRequest {
         if conditions::is_partial(request) {
             conditions::apply(request, self.is_head, &mut status, &mut headers, &mut body);
         }
-        if self.is_compressed {
+        if self.will_be_compressed {
+            // Let the `compress` plugin reuse or store compressed copies of this body.
             let encodings = entry.encodings.get_or_init(|| self.new_encodings(entry));
             encodings.clone().offer(&self.ctx);
         }

@@ -1,5 +1,4 @@
-//! Captures the client's original request before plugins and modules rename or remove its
-//! credentials.
+//! Captures the client's original request before plugins and modules rename or remove its credentials. The cache lookup runs after them, and could otherwise mistake an authenticated request for an anonymous one.
 
 use crate::cacheable::CacheState;
 use crate::policy::IdentityLevel;
@@ -17,9 +16,9 @@ use std::sync::Arc;
 pub(crate) struct ClientRequest {
     /// The memory address that identifies the cache instance.
     owner: usize,
-    /// `None` if the request bypasses the cache.
+    /// Whether the request is anonymous or carries cookies or credentials. `None` if it bypasses the cache.
     pub(crate) identity_level: Option<IdentityLevel>,
-    /// See [`CacheState::credentials`].
+    /// A hash of the request's credentials, or 0 unless `per_consumer` is enabled.
     pub(crate) credentials: CacheKey,
     pub(crate) original_target: Uri,
     /// The request target after earlier plugins have run, but before `upstream_path` is applied.
@@ -69,7 +68,7 @@ pub(crate) fn without_dropped_parameters(ctx: &Exchange, target: &Uri) -> Option
         .ok()
 }
 
-/// A service that wraps all plugins and stores a [`ClientRequest`] in a call variable.
+/// A service that runs before all plugins and stores a [`ClientRequest`] in the request context.
 pub(crate) struct RecordRequest {
     pub(crate) shared: Arc<CacheState>,
     pub(crate) inner: Pipeline,

@@ -1,5 +1,6 @@
-//! Uses a request handler's response headers to decide whether, and for how long, the responses to
-//! its subrequests can be cached.
+//! Uses a request handler's response headers to decide whether, and for how long, the responses to its subrequests can be cached.
+//!
+//! For example, a module may forward a request to the service and add `Cache-Control: private` to the result. The cache sits between the module and the service, so it must apply that header to the service's response before storing it.
 
 use crate::directives::CDN_CACHE_CONTROL;
 use crate::entry::{EntryDraft, read_tags};
@@ -59,27 +60,29 @@ pub(crate) struct HandlerConstraints {
     caching_headers: HeaderMap,
     /// The `Vary` headers, with their values in the handler's request.
     vary: Vec<(HeaderName, Vec<HeaderValue>)>,
+    /// The purge tags of the handler's response.
     tags: Vec<u8>,
     /// Whether the handler's response is derived from its only subrequest. Otherwise, a subrequest
     /// might be an authentication check, which is cached only if its response specifies a lifetime.
-    uses_only_call: bool,
+    is_from_sole_subrequest: bool,
 }
 
 impl HandlerConstraints {
-    /// `None` if nothing may be stored.
+    /// Derives the constraints from a handler's response. `sole_subrequest` is set if the handler made exactly one subrequest. Returns `None` if nothing may be stored.
     pub(crate) fn new(
         request: &http::Request<()>,
         response: &Response,
-        only_call: Option<SubrequestResult>,
+        sole_subrequest: Option<SubrequestResult>,
     ) -> Option<Self> {
         let headers = response.headers();
         if headers.contains_key(header::SET_COOKIE) {
             return None;
         }
         let mut caching_headers = extract_caching_headers(headers);
-        if let Some(call) = &only_call {
+        // Ignore headers that the handler merely copied from the subrequest's response.
+        if let Some(subrequest) = &sole_subrequest {
             for name in CACHING_HEADERS {
-                if call.caching_headers.get_all(&name) == headers.get_all(&name) {
+                if subrequest.caching_headers.get_all(&name) == headers.get_all(&name) {
                     caching_headers.remove(name);
                 }
             }
@@ -98,20 +101,21 @@ impl HandlerConstraints {
             caching_headers,
             vary,
             tags: read_tags(headers),
-            uses_only_call: only_call.is_some_and(|call| call.is_used_for(request.uri(), response)),
+            is_from_sole_subrequest: sole_subrequest
+                .is_some_and(|subrequest| subrequest.is_used_for(request.uri(), response)),
         })
     }
 
     /// Applies the constraints to the response of a subrequest with the headers
     /// `subrequest_headers`. Returns `None` if the response must not be stored.
-    pub(crate) fn amend(
+    pub(crate) fn apply_to(
         &self,
         mut draft: EntryDraft,
         policy: &Policy,
         identity_level: IdentityLevel,
         subrequest_headers: &HeaderMap,
     ) -> Option<EntryDraft> {
-        if draft.reuse.source != LifetimeSource::Response && !self.uses_only_call {
+        if draft.reuse.source != LifetimeSource::Response && !self.is_from_sole_subrequest {
             return None;
         }
         if !self.caching_headers.is_empty() {

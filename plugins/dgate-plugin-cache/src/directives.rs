@@ -72,7 +72,8 @@ impl Directives {
         let mut directives = Self::default();
         for (name, entry) in &dictionary {
             let name = name.as_str().as_bytes();
-            let mut probe = Self::default();
+            // Used only to check whether the directive requires a duration. If so, a non-integer value invalidates the whole header.
+            let mut scratch = Self::default();
             let value = match entry {
                 sfv::ListEntry::Item(item) => Some(&item.bare_item),
                 _ => None,
@@ -80,7 +81,7 @@ impl Directives {
             let number = value
                 .and_then(sfv::BareItem::as_integer)
                 .and_then(|number| u64::try_from(i64::from(number)).ok());
-            if number.is_none() && probe.duration_field(name).is_some() {
+            if number.is_none() && scratch.duration_field(name).is_some() {
                 return None;
             }
             if value.and_then(sfv::BareItem::as_boolean) != Some(false) {

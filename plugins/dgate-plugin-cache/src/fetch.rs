@@ -230,6 +230,7 @@ impl Fetch {
     }
 
     async fn fetch_upstream(&mut self, req: Request) -> Result<FetchOutcome, BoxError> {
+        // The fallback counters change if a circuit breaker's fallback serves this request.
         let fallbacks = self.cacheable.ctx.fallbacks();
         let mut response = self.run_with_review(req).await?;
         if self.cacheable.was_forwarded() {
@@ -341,7 +342,7 @@ impl Fetch {
         let delay = arrived - self.started;
         let reuse =
             policy.reuse_policy(status, headers, self.cacheable.client_identity_level, delay)?;
-        let may_get_lifetime = self.cacheable.caller.is_some() && status == StatusCode::OK;
+        let may_get_lifetime = self.cacheable.caller_review.is_some() && status == StatusCode::OK;
         if reuse.source == LifetimeSource::Missing && !may_get_lifetime {
             return Err("the response has no `max-age` or Expires, and no `ttl` applies");
         }
@@ -381,7 +382,7 @@ impl Fetch {
         if declared_length(&draft.headers).is_some_and(|length| length != body.len() as u64) {
             return (self.entry(draft, body, encodings), false);
         }
-        let Some(caller) = self.cacheable.caller.clone() else {
+        let Some(caller_review) = self.cacheable.caller_review.clone() else {
             let entry = self.entry(draft, body, encodings);
             let is_stored = self.put_in_store(&entry);
             return (entry, is_stored);
@@ -389,17 +390,18 @@ impl Fetch {
         let entry = self.entry(draft.clone(), body, encodings);
         let unreviewed = entry.clone();
         let mut fetch = self.clone_with_flight();
-        let is_stored = caller.submit(PendingEntry {
+        let is_stored = caller_review.submit(PendingEntry {
             flight: fetch.flight.take(),
             commit: Box::new(move |handler_constraints| {
-                fetch.put_reviewed(draft, &unreviewed, handler_constraints)
+                fetch.store_reviewed(draft, &unreviewed, handler_constraints)
             }),
             handler_constraints: Vec::new(),
         });
         (entry, is_stored)
     }
 
-    fn put_reviewed(
+    /// Stores a subrequest's response after review. `handler_constraints` is `None` if a handler forbade caching.
+    fn store_reviewed(
         &self,
         draft: EntryDraft,
         unreviewed: &Entry,
@@ -424,7 +426,7 @@ impl Fetch {
         let policy = &self.cacheable.shared.policy;
         let request_headers = self.request_head.headers();
         for constraints in handler_constraints {
-            draft = constraints.amend(
+            draft = constraints.apply_to(
                 draft,
                 policy,
                 self.cacheable.client_identity_level,
@@ -434,6 +436,7 @@ impl Fetch {
         (draft.reuse.source != LifetimeSource::Missing).then_some(draft)
     }
 
+    /// Builds the cache entry, adding the `Vary` names that keep different users' responses separate.
     fn entry(
         &self,
         draft: EntryDraft,
@@ -514,7 +517,7 @@ impl Fetch {
             // A response fetched with added credentials must not replace one fetched without them.
             let serves_other_audience = entry.vary.last() == Some(&ADDED_CREDENTIALS)
                 && old.reuse.audience < cacheable.identity_level;
-            !serves_other_audience && cacheable.selects(old, self.request_head.headers())
+            !serves_other_audience && cacheable.matches_entry(old, self.request_head.headers())
         };
         let is_stored = shared
             .store
@@ -602,7 +605,7 @@ impl Fetch {
             tokio::spawn(async move {
                 let _permit = permit;
                 let (fetch, result) = sending.await;
-                fetch.store_without_client(result).await;
+                fetch.store_background_response(result).await;
             });
         }
         Err(Error::new(ErrorKind::UpstreamTimeout))
@@ -610,7 +613,7 @@ impl Fetch {
 
     /// Fetches the response for a waiting client. `flight` ends when the response is stored or
     /// given up.
-    pub(crate) async fn for_client(
+    pub(crate) async fn fetch_for_client(
         mut self,
         req: Request,
         flight: Option<Flight>,
@@ -683,7 +686,7 @@ impl Fetch {
             // Fetch the full response in the background, because conditional and range requests
             // would otherwise never populate the cache.
             if self.should_fetch_full_response(&response, tags) {
-                self.in_background();
+                self.spawn_background_refresh();
             }
             return report_miss(response, "");
         }
@@ -765,7 +768,7 @@ impl Fetch {
 
     /// Fetches the whole response in a task, unless another request is fetching it or has stored
     /// it.
-    pub(crate) fn in_background(mut self) {
+    pub(crate) fn spawn_background_refresh(mut self) {
         let shared = &self.cacheable.shared;
         let Ok(permit) = shared.background.clone().try_acquire_owned() else {
             return;
@@ -788,11 +791,11 @@ impl Fetch {
             let req = self.revalidation_request();
             let deadline = self.started + MAX_FILL_TIME;
             let result = self.send(req, Some(deadline)).await;
-            self.store_without_client(result).await;
+            self.store_background_response(result).await;
         });
     }
 
-    async fn store_without_client(mut self, result: Result<FetchOutcome, Error>) {
+    async fn store_background_response(mut self, result: Result<FetchOutcome, Error>) {
         let Ok(FetchOutcome::Received(response, tags)) = result else {
             return;
         };

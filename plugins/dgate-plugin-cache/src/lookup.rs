@@ -124,10 +124,11 @@ pub(crate) async fn serve(
     cacheable.ignore_added_credentials(before_plugins);
     cacheable.separate_by_consumer(credentials, &req);
     auth_handlers.attach(&mut cacheable, &mut next);
-    if cacheable.is_compressed && !is_signed(&req) {
+    if cacheable.will_be_compressed && !is_signed(&req) {
         // One uncompressed response serves all encodings.
         let identity = HeaderValue::from_static("identity");
-        cacheable.withheld_encodings = req.headers_mut().insert(header::ACCEPT_ENCODING, identity);
+        cacheable.original_accept_encoding =
+            req.headers_mut().insert(header::ACCEPT_ENCODING, identity);
     }
 
     let cached_entry = find_in_any_encoding(&mut cacheable, req.headers_mut());
@@ -145,7 +146,7 @@ pub(crate) async fn serve(
 
     // Responses with `Set-Cookie` are never stored, so defer adding the load balancer's sticky
     // session cookie until the cache has processed the response.
-    let is_outermost = cacheable.caller.is_none();
+    let is_outermost = cacheable.caller_review.is_none();
     if is_outermost {
         HoldCookies::begin(ctx);
     }
@@ -192,14 +193,14 @@ fn find_in_any_encoding(
     headers: &mut HeaderMap,
 ) -> Option<Arc<Entry>> {
     let unencoded_entry = cacheable.find(headers);
-    if unencoded_entry.is_some() || cacheable.withheld_encodings.is_none() {
+    if unencoded_entry.is_some() || cacheable.original_accept_encoding.is_none() {
         return unencoded_entry;
     }
     let flights = &cacheable.shared.flights;
     if !has_encoded_entry(cacheable) && !flights.is_unshared(flight_key(cacheable, headers)) {
         return None;
     }
-    let accepted = cacheable.withheld_encodings.take()?;
+    let accepted = cacheable.original_accept_encoding.take()?;
     headers.insert(header::ACCEPT_ENCODING, accepted);
     cacheable.find(headers)
 }
@@ -250,7 +251,7 @@ fn flight_key(cacheable: &CacheableRequest, headers: &HeaderMap) -> CacheKey {
         .find(|entry| entry.origin == cacheable.origin);
     let names = stored.map_or(&*shared.policy.vary_headers, |entry| &entry.vary);
     let variant = cacheable.variant_key(names, headers);
-    let encodings = if cacheable.is_compressed {
+    let encodings = if cacheable.will_be_compressed {
         headers.get(header::ACCEPT_ENCODING)
     } else {
         None
@@ -288,7 +289,7 @@ async fn miss(
                 format_args!("hit; ttl=-{seconds_stale}"),
             );
             if age < reuse.lifetime + reuse.stale_while_revalidate {
-                Fetch::new(cacheable, key, cached_entry, &req, next).in_background();
+                Fetch::new(cacheable, key, cached_entry, &req, next).spawn_background_refresh();
             }
             return Ok(response);
         }
@@ -403,7 +404,7 @@ async fn wait_or_fetch(
         }
     }
     Fetch::new(cacheable, key, cached_entry, &req, next)
-        .for_client(req, flight, directives)
+        .fetch_for_client(req, flight, directives)
         .await
 }
 

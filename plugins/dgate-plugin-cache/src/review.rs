@@ -23,7 +23,9 @@ type StoreAfterReview = Box<dyn FnOnce(Option<&[Arc<HandlerConstraints>]>) -> bo
 /// A complete response awaiting review by every enclosing handler.
 pub(crate) struct PendingEntry {
     pub(crate) commit: StoreAfterReview,
+    /// The in-progress fetch that coalesced requests wait for. Dropping it wakes them.
     pub(crate) flight: Option<Flight>,
+    /// The constraints of the handlers that have responded so far.
     pub(crate) handler_constraints: Vec<Arc<HandlerConstraints>>,
 }
 
@@ -44,10 +46,13 @@ pub(crate) struct Review {
 
 #[derive(Default)]
 struct ReviewProgress {
-    calls: usize,
-    only_call: Option<SubrequestResult>,
+    subrequest_count: usize,
+    /// The subrequest's result, if there was exactly one.
+    sole_subrequest: Option<SubrequestResult>,
     pending: Vec<PendingEntry>,
+    /// Whether the handler has responded, failed or been cancelled.
     has_ended: bool,
+    /// The caching constraints from the handler's response. After the review ends, `None` denies caching.
     constraints: Option<Arc<HandlerConstraints>>,
 }
 
@@ -61,15 +66,15 @@ impl Review {
 
     /// Registers a subrequest and returns the review for its response. If the handler has already
     /// responded, the returned review denies caching.
-    pub(crate) fn begin_call(self: &Arc<Self>) -> Arc<Self> {
+    pub(crate) fn begin_subrequest(self: &Arc<Self>) -> Arc<Self> {
         let mut state = self.state.lock();
         if state.has_ended {
             let denying = Self::new(None);
             denying.conclude(None);
             return denying;
         }
-        state.calls += 1;
-        state.only_call = None;
+        state.subrequest_count += 1;
+        state.sole_subrequest = None;
         state
             .pending
             .iter_mut()
@@ -77,10 +82,10 @@ impl Review {
         self.clone()
     }
 
-    pub(crate) fn end_call(&self, result: SubrequestResult) {
+    pub(crate) fn end_subrequest(&self, result: SubrequestResult) {
         let mut state = self.state.lock();
-        if state.calls == 1 {
-            state.only_call = Some(result);
+        if state.subrequest_count == 1 {
+            state.sole_subrequest = Some(result);
         }
     }
 
@@ -88,7 +93,7 @@ impl Review {
     pub(crate) fn submit(&self, mut pending: PendingEntry) -> bool {
         let mut state = self.state.lock();
         if !state.has_ended {
-            if state.calls > 1 {
+            if state.subrequest_count > 1 {
                 pending.release_waiters();
             }
             if state.pending.len() < MAX_PENDING {
@@ -123,11 +128,12 @@ impl Review {
 pub(crate) struct ReviewGuard(pub(crate) Arc<Review>);
 
 impl ReviewGuard {
-    /// Stores what the handler's response allows.
+    /// Ends the review with the handler's response, and stores the pending entries that it allows to be cached.
     pub(crate) fn conclude(self, request: &http::Request<()>, response: &mut Response) {
         let review = &self.0;
-        let only_call = review.state.lock().only_call.take();
-        let all_pending = review.conclude(HandlerConstraints::new(request, response, only_call));
+        let sole_subrequest = review.state.lock().sole_subrequest.take();
+        let all_pending =
+            review.conclude(HandlerConstraints::new(request, response, sole_subrequest));
         let mut is_stored = !all_pending.is_empty();
         for pending in all_pending {
             is_stored &= review.submit(pending);

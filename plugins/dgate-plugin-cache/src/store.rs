@@ -172,10 +172,17 @@ impl Store {
         self.update(url, None, |_| true);
     }
 
-    fn update(&self, url: CacheKey, new: Option<&Arc<Entry>>, keeps: impl Fn(&Entry) -> bool) {
+    fn update(
+        &self,
+        url: CacheKey,
+        new: Option<&Arc<Entry>>,
+        should_keep: impl Fn(&Entry) -> bool,
+    ) {
         let max_weight = self.urls.shard_capacity() / 4 * 3;
         let merged = |old: &[Arc<Entry>]| {
-            let all = new.into_iter().chain(old.iter().filter(|old| keeps(old)));
+            let all = new
+                .into_iter()
+                .chain(old.iter().filter(|old| should_keep(old)));
             let mut weight = URL_OVERHEAD;
             let is_within_limit = |entry: &&Arc<Entry>| {
                 let total = weight + entry.weight();

@@ -78,31 +78,32 @@ pub(crate) async fn compress(
     response: Response,
 ) -> io::Result<Response> {
     let (mut head, mut body) = response.into_parts();
-    let start = read_prefix(&mut body).await;
-    if matches!(start.final_frame, Some(None)) {
-        if (start.data.len() as u64) < rules.min_bytes {
-            return Ok(Response::from_parts(head, Body::from(start.data)));
+    let prefix = read_prefix(&mut body).await;
+    if matches!(prefix.final_frame, Some(None)) {
+        if (prefix.data.len() as u64) < rules.min_bytes {
+            return Ok(Response::from_parts(head, Body::from(prefix.data)));
         }
-        let encoding_cache = Encodings::of(ctx, &start.data);
-        if encoding_cache.is_some() || start.data.len() <= 2 * MAX_BUFFERED {
+        // If the body came from the `cache` plugin, its compressed copies are cached too.
+        let encoding_cache = Encodings::of(ctx, &prefix.data);
+        if encoding_cache.is_some() || prefix.data.len() <= 2 * MAX_BUFFERED {
             let encoding = negotiated.preferred;
             let Some(compressed) =
-                compress_or_reuse(rules, encoding, &start.data, encoding_cache.as_deref()).await?
+                compress_or_reuse(rules, encoding, &prefix.data, encoding_cache.as_deref()).await?
             else {
-                return Ok(skip(rules, head, Body::from(start.data)));
+                return Ok(skip_compression(rules, head, Body::from(prefix.data)));
             };
             set_encoding_headers(&mut head.headers, encoding, Some(compressed.len()));
             return Ok(Response::from_parts(head, Body::from(compressed)));
         }
     }
-    let Some((encoding, permit)) = admit_stream(negotiated).await else {
-        return Ok(skip(rules, head, uncompressed(start, body)));
+    let Some((encoding, permit)) = reserve_stream_encoder(negotiated).await else {
+        return Ok(skip_compression(rules, head, reassemble_body(prefix, body)));
     };
     set_encoding_headers(&mut head.headers, encoding, None);
     let state = CompressedStream {
         encoder: Some((Encoder::new(encoding, rules.levels, None)?, permit)),
-        input: start.data,
-        final_frame: start.final_frame,
+        input: prefix.data,
+        final_frame: prefix.final_frame,
         body,
         flush_at: None,
     };
@@ -129,7 +130,7 @@ async fn compress_or_reuse(
     encoding_cache: Option<&Encodings>,
 ) -> io::Result<Option<Bytes>> {
     let encoding_index = encoding as usize;
-    // A cached result needs no encoder capacity.
+    // A cached result needs no encoder capacity. Passing a future that fails makes this a lookup only.
     if let Some(encoding_cache) = encoding_cache
         && let Ok(existing) = encoding_cache
             .get_or_make(encoding_index, ready(Err(())))
@@ -159,7 +160,9 @@ async fn compress_or_reuse(
 
 /// Selects the encoding of a streaming body and reserves its encoder. `None` if the worker has no
 /// capacity.
-async fn admit_stream(negotiated: Negotiated) -> Option<(Encoding, OwnedSemaphorePermit)> {
+async fn reserve_stream_encoder(
+    negotiated: Negotiated,
+) -> Option<(Encoding, OwnedSemaphorePermit)> {
     if !capacity::wait_for_cpu().await {
         return None;
     }
@@ -173,7 +176,7 @@ async fn admit_stream(negotiated: Negotiated) -> Option<(Encoding, OwnedSemaphor
 }
 
 /// Returns and counts a response that is not compressed for lack of capacity.
-fn skip(rules: &CompressionRules, head: Parts, body: Body) -> Response {
+fn skip_compression(rules: &CompressionRules, head: Parts, body: Body) -> Response {
     if let Some(skipped) = &rules.skipped {
         skipped.add(1);
     }
@@ -181,19 +184,19 @@ fn skip(rules: &CompressionRules, head: Parts, body: Body) -> Response {
 }
 
 /// Reassembles a partially read body.
-fn uncompressed(start: BufferedPrefix, body: Body) -> Body {
-    let unread = if start.final_frame.is_some() {
+fn reassemble_body(prefix: BufferedPrefix, body: Body) -> Body {
+    let unread = if prefix.final_frame.is_some() {
         Body::empty()
     } else {
         body
     };
     let rest = BodyStream::new(unread).map(|frame| frame.map_err(|error| error.into_inner()));
-    let first = if start.data.is_empty() {
+    let first = if prefix.data.is_empty() {
         None
     } else {
-        Some(Ok(Frame::data(start.data)))
+        Some(Ok(Frame::data(prefix.data)))
     };
-    let already_read = first.into_iter().chain(start.final_frame.flatten());
+    let already_read = first.into_iter().chain(prefix.final_frame.flatten());
     Body::new(StreamBody::new(stream::iter(already_read).chain(rest)))
 }
 
@@ -239,6 +242,7 @@ impl CompressedStream {
                 (None, None) => Some(next_frame(&mut self.body).await),
             };
             match next {
+                // No input arrived before `flush_at`, so send what the encoder has buffered.
                 None => {
                     self.flush_at = None;
                     encoder.flush()?;
@@ -249,6 +253,7 @@ impl CompressedStream {
                 }
                 // Leave the compressed stream unterminated, so that the client detects the error.
                 Some(Some(Err(error))) => return Err(error),
+                // The body ended, possibly with trailers.
                 end => {
                     self.final_frame = end;
                     let rest = self.encoder.take().map(|(encoder, _)| encoder.finish());

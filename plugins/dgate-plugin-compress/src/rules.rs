@@ -175,6 +175,7 @@ impl CompressionRules {
         }
         let encoding = request_info.encoding?;
         if status == StatusCode::NOT_MODIFIED && request_info.has_weak_tag {
+            // The client cached a compressed response, so the 304 must carry the same weak ETag.
             about_another_body(headers, true);
         }
         let has_full_body = !matches!(status.as_u16(), 204..=206 | 304)
@@ -236,6 +237,7 @@ pub(crate) fn set_encoding_headers(
     encoding: Encoding,
     length: Option<usize>,
 ) {
+    // Weaken the ETag and remove headers that describe the uncompressed bytes.
     about_another_body(headers, false);
     headers.insert(
         header::CONTENT_ENCODING,

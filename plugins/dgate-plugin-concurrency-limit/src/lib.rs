@@ -38,7 +38,7 @@ use dgate_core::{
 use http::{HeaderValue, header};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use slots::Slots;
+use slots::KeyedLimiters;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -110,12 +110,15 @@ impl ConcurrencyLimitConfig {
 /// Limits concurrent requests. Use it as a tower layer or as the `concurrency-limit` plugin. Clones
 /// share one limit.
 #[derive(Clone, Debug)]
-pub struct ConcurrencyLimitLayer(Arc<Slots>);
+pub struct ConcurrencyLimitLayer(Arc<KeyedLimiters>);
 
 impl ConcurrencyLimitLayer {
     /// Creates a concurrency limit layer from its configuration.
     pub fn new(config: ConcurrencyLimitConfig) -> Self {
-        Self(Arc::new(Slots::new(config.by.clone(), config.allowance())))
+        Self(Arc::new(KeyedLimiters::new(
+            config.by.clone(),
+            config.allowance(),
+        )))
     }
 }
 
@@ -130,13 +133,14 @@ impl Plugin for ConcurrencyLimitLayer {
         if let Some(fact) = Fact::from_key(&config.by) {
             setup.reads_even_if_hidden("/by", fact);
         }
-        let live = setup.handover.live::<Slots>();
-        let slots = Arc::new(match live.filter(|live| *live.keys.by() == config.by) {
-            Some(live) => Slots::sharing_with(&live, config.allowance()),
-            None => Slots::new(config.by.clone(), config.allowance()),
+        // A rollout candidate shares the live version's limiters, so that the two limits do not add up.
+        let live = setup.handover.live::<KeyedLimiters>();
+        let limiters = Arc::new(match live.filter(|live| *live.keys.by() == config.by) {
+            Some(live) => KeyedLimiters::sharing_with(&live, config.allowance()),
+            None => KeyedLimiters::new(config.by.clone(), config.allowance()),
         });
-        setup.handover.offer(&slots);
-        Ok(Self(slots))
+        setup.handover.offer(&limiters);
+        Ok(Self(limiters))
     }
 
     fn layer(&self) -> Option<PipelineLayer> {
@@ -149,7 +153,7 @@ impl<S> Layer<S> for ConcurrencyLimitLayer {
     fn layer(&self, inner: S) -> ConcurrencyLimit<S> {
         ConcurrencyLimit {
             inner,
-            slots: self.0.clone(),
+            limiters: self.0.clone(),
         }
     }
 }
@@ -158,7 +162,7 @@ impl<S> Layer<S> for ConcurrencyLimitLayer {
 #[derive(Clone, Debug)]
 pub struct ConcurrencyLimit<S> {
     inner: S,
-    slots: Arc<Slots>,
+    limiters: Arc<KeyedLimiters>,
 }
 
 impl<S: Inner> Service<Request> for ConcurrencyLimit<S> {
@@ -173,19 +177,20 @@ impl<S: Inner> Service<Request> for ConcurrencyLimit<S> {
     fn call(&mut self, mut req: Request) -> Self::Future {
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
-        let slots = self.slots.clone();
+        let limiters = self.limiters.clone();
         Box::pin(async move {
             let ctx = Exchange::ensure(&mut req);
             if ctx.is_shadow() {
                 return Ok(inner.call(req).await.map_err(Into::into)?.into_response());
             }
-            let key = slots.keys.of(&ctx, req.headers());
-            let limits = slots.allowance.limits_for(|| ctx.is_candidate());
-            let Some(permit) = slots.enter(key, limits).await else {
+            let key = limiters.keys.of(&ctx, req.headers());
+            let limits = limiters.allowance.limits_for(|| ctx.is_candidate());
+            let Some(permit) = limiters.acquire(key, limits).await else {
                 return Err(overloaded_error(limits.max_in_flight()).into());
             };
             let response = inner.call(req).await.map_err(Into::into)?;
             let mut response = response.into_response();
+            // Keep the permit until the response body ends.
             hold(&mut response, permit);
             Ok(response)
         })

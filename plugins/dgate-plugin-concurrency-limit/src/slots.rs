@@ -3,7 +3,7 @@
 
 use dgate_core::Key;
 use dgate_core::key::{Bits, Keys};
-use dgate_core::places::{self, AdmissionLimits, Allowance, Places};
+use dgate_core::places::{AdmissionLimits, Allowance, Place as Permit, Places as Limiter};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
@@ -12,31 +12,33 @@ use std::sync::Arc;
 /// Number of shards, so that requests with different keys rarely need the same lock.
 const SHARDS: usize = 64;
 
-type Shard = HashMap<u128, Arc<Places>, BuildHasherDefault<Bits>>;
+type Shard = HashMap<u128, Arc<Limiter>, BuildHasherDefault<Bits>>;
 
 /// The limiters for all keys. Only keys with an active or queued request are stored, which bounds
 /// memory usage.
 #[derive(Debug)]
-pub(crate) struct Slots {
+pub(crate) struct KeyedLimiters {
+    /// Computes a request's key, such as a hash of its IP address.
     pub(crate) keys: Keys,
+    /// The concurrency limit, queue length and queue timeout for each key.
     pub(crate) allowance: Allowance,
-    by_key: ByKey,
+    by_key: LimiterMap,
 }
 
 /// Maps keys to limiters. Clones share the same limiters.
 #[derive(Clone, Debug)]
-enum ByKey {
+enum LimiterMap {
     /// All requests share one key, which needs no map.
-    One(Arc<Places>),
-    Many(Arc<[Mutex<Shard>]>),
+    Global(Arc<Limiter>),
+    Sharded(Arc<[Mutex<Shard>]>),
 }
 
-impl Slots {
+impl KeyedLimiters {
     pub(crate) fn new(by: Key, allowance: Allowance) -> Self {
         Self {
             by_key: match by {
-                Key::Global => ByKey::One(Arc::default()),
-                _ => ByKey::Many((0..SHARDS).map(|_| Mutex::default()).collect()),
+                Key::Global => LimiterMap::Global(Arc::default()),
+                _ => LimiterMap::Sharded((0..SHARDS).map(|_| Mutex::default()).collect()),
             },
             keys: Keys::new(by),
             allowance,
@@ -53,13 +55,13 @@ impl Slots {
     }
 
     /// Waits for a permit in FIFO order. Returns `None` if the queue is full or the wait times out.
-    pub(crate) async fn enter(
+    pub(crate) async fn acquire(
         self: &Arc<Self>,
         key: u128,
         limits: AdmissionLimits,
     ) -> Option<KeyedPermit> {
         let entry = self.entry(key);
-        let permit = entry.slot.as_ref()?.enter(limits).await?;
+        let permit = entry.limiter.as_ref()?.enter(limits).await?;
         Some(KeyedPermit {
             _permit: permit,
             _entry: entry,
@@ -68,26 +70,26 @@ impl Slots {
 
     fn shard(&self, key: u128) -> Option<&Mutex<Shard>> {
         match &self.by_key {
-            ByKey::One(_) => None,
+            LimiterMap::Global(_) => None,
             // The map uses the lower half of the key as its hash.
-            ByKey::Many(shards) => Some(&shards[(key >> 64) as usize % SHARDS]),
+            LimiterMap::Sharded(shards) => Some(&shards[(key >> 64) as usize % SHARDS]),
         }
     }
 
     /// Returns a reference to a key's limiter without acquiring a permit.
     fn entry(self: &Arc<Self>, key: u128) -> EntryRef {
-        let slot = match &self.by_key {
-            ByKey::One(slot) => slot.clone(),
-            ByKey::Many(shards) => shards[(key >> 64) as usize % SHARDS]
+        let limiter = match &self.by_key {
+            LimiterMap::Global(limiter) => limiter.clone(),
+            LimiterMap::Sharded(shards) => shards[(key >> 64) as usize % SHARDS]
                 .lock()
                 .entry(key)
                 .or_default()
                 .clone(),
         };
         EntryRef {
-            slots: self.clone(),
+            limiters: self.clone(),
             key,
-            slot: Some(slot),
+            limiter: Some(limiter),
         }
     }
 
@@ -95,8 +97,8 @@ impl Slots {
     #[cfg(test)]
     fn key_count(&self) -> usize {
         match &self.by_key {
-            ByKey::One(_) => 1,
-            ByKey::Many(shards) => shards.iter().map(|s| s.lock().len()).sum(),
+            LimiterMap::Global(_) => 1,
+            LimiterMap::Sharded(shards) => shards.iter().map(|s| s.lock().len()).sum(),
         }
     }
 }
@@ -104,24 +106,24 @@ impl Slots {
 /// Keeps the entry of a key from being removed.
 #[derive(Debug)]
 struct EntryRef {
-    slots: Arc<Slots>,
+    limiters: Arc<KeyedLimiters>,
     key: u128,
     /// `None` only during drop.
-    slot: Option<Arc<Places>>,
+    limiter: Option<Arc<Limiter>>,
 }
 
 impl Drop for EntryRef {
     fn drop(&mut self) {
-        if let Some(slot) = self.slot.take()
-            && let Some(shard) = self.slots.shard(self.key)
+        if let Some(limiter) = self.limiter.take()
+            && let Some(shard) = self.limiters.shard(self.key)
         {
             // The reference count only changes under this lock, so the last user sees exactly two
             // references: its own and the map's.
             let mut shard = shard.lock();
-            if Arc::strong_count(&slot) == 2 {
+            if Arc::strong_count(&limiter) == 2 {
                 shard.remove(&self.key);
             }
-            drop(slot);
+            drop(limiter);
         }
     }
 }
@@ -131,7 +133,7 @@ impl Drop for EntryRef {
 pub(crate) struct KeyedPermit {
     /// References the key's limiter, so it must be dropped before `_entry` checks the reference
     /// count.
-    _permit: places::Place,
+    _permit: Permit,
     _entry: EntryRef,
 }
 
@@ -141,44 +143,46 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
     use std::time::Duration;
 
-    fn slots(limit: u32, queue: u32) -> Arc<Slots> {
+    fn limiters(limit: u32, queue: u32) -> Arc<KeyedLimiters> {
         let allowance = Allowance::new(limit, queue, Duration::from_secs(1));
-        Arc::new(Slots::new(Key::ClientIp, allowance))
+        Arc::new(KeyedLimiters::new(Key::ClientIp, allowance))
     }
 
-    async fn enter(slots: &Arc<Slots>, key: u128) -> Option<KeyedPermit> {
-        slots.enter(key, slots.allowance.limits_for(|| false)).await
+    async fn acquire(limiters: &Arc<KeyedLimiters>, key: u128) -> Option<KeyedPermit> {
+        limiters
+            .acquire(key, limiters.allowance.limits_for(|| false))
+            .await
     }
 
     #[tokio::test]
     async fn removes_keys_without_requests() {
-        let slots = slots(1, 0);
-        let first = enter(&slots, 7).await.unwrap();
-        assert!(enter(&slots, 7).await.is_none());
-        let other = enter(&slots, 8).await.unwrap();
-        assert_eq!(slots.key_count(), 2);
+        let limiters = limiters(1, 0);
+        let first = acquire(&limiters, 7).await.unwrap();
+        assert!(acquire(&limiters, 7).await.is_none());
+        let other = acquire(&limiters, 8).await.unwrap();
+        assert_eq!(limiters.key_count(), 2);
         drop(first);
-        assert_eq!(slots.key_count(), 1);
-        assert!(enter(&slots, 7).await.is_some());
+        assert_eq!(limiters.key_count(), 1);
+        assert!(acquire(&limiters, 7).await.is_some());
         drop(other);
-        assert_eq!(slots.key_count(), 0);
+        assert_eq!(limiters.key_count(), 0);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 16)]
     async fn threads_never_exceed_the_limit() {
-        let slots = slots(3, 4);
-        let by_key = Arc::new(AtomicU32::new(0));
+        let limiters = limiters(3, 4);
+        let in_flight = Arc::new(AtomicU32::new(0));
         let peak = Arc::new(AtomicU32::new(0));
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..16 {
-            let slots = slots.clone();
-            let by_key = by_key.clone();
+            let limiters = limiters.clone();
+            let in_flight = in_flight.clone();
             let peak = peak.clone();
             tasks.spawn(async move {
                 for _ in 0..2_000 {
-                    if let Some(permit) = enter(&slots, 7).await {
-                        peak.fetch_max(by_key.fetch_add(1, Relaxed) + 1, Relaxed);
-                        by_key.fetch_sub(1, Relaxed);
+                    if let Some(permit) = acquire(&limiters, 7).await {
+                        peak.fetch_max(in_flight.fetch_add(1, Relaxed) + 1, Relaxed);
+                        in_flight.fetch_sub(1, Relaxed);
                         drop(permit);
                     }
                 }
@@ -186,15 +190,15 @@ mod tests {
         }
         tasks.join_all().await;
         assert!((1..=3).contains(&peak.load(Relaxed)));
-        assert_eq!(slots.key_count(), 0);
+        assert_eq!(limiters.key_count(), 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn removes_keys_after_a_waiting_request_times_out() {
-        let slots = slots(1, 1);
-        let permit = enter(&slots, 7).await.unwrap();
-        assert!(enter(&slots, 7).await.is_none());
+        let limiters = limiters(1, 1);
+        let permit = acquire(&limiters, 7).await.unwrap();
+        assert!(acquire(&limiters, 7).await.is_none());
         drop(permit);
-        assert_eq!(slots.key_count(), 0);
+        assert_eq!(limiters.key_count(), 0);
     }
 }

@@ -133,7 +133,7 @@ impl Layer<Pipeline> for ErrorPagesLayer {
         let pages = self.0.clone();
         let prepare = move |ctx: &Exchange, req: &Request| {
             for page in pages.pages.values() {
-                page.keep(ctx, req);
+                page.capture_placeholders(ctx, req);
             }
             let pages = pages.clone();
             let accept = req.headers().get(header::ACCEPT).cloned();

@@ -188,7 +188,7 @@ impl PreparedPage {
     }
 
     /// Captures the request values that the placeholders need.
-    pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
+    pub(crate) fn capture_placeholders(&self, ctx: &Exchange, req: &Request) {
         if let Content::Template(template) = &self.content {
             template.keep(ctx, req);
         }

@@ -2,7 +2,7 @@
 //! does not match.
 
 use crate::signed::{Message, UnverifiedSignature};
-use crate::standard::{bytes, dictionary};
+use crate::standard::{as_byte_sequence, parse_dictionary};
 use bytes::Bytes;
 use dgate_core::base64;
 use dgate_core::{Body, Error};
@@ -34,10 +34,11 @@ impl Digest {
         signed: &UnverifiedSignature,
     ) -> Result<Option<Self>, String> {
         if signed.covers("content-digest") {
-            let digests = dictionary("Content-Digest", &message.signed_header("content-digest")?)?;
-            let supported = digests
-                .iter()
-                .find_map(|(name, entry)| Self::new(name.as_str(), bytes(entry)?.into()));
+            let digests =
+                parse_dictionary("Content-Digest", &message.signed_header("content-digest")?)?;
+            let supported = digests.iter().find_map(|(name, entry)| {
+                Self::new(name.as_str(), as_byte_sequence(entry)?.into())
+            });
             return Ok(Some(supported.ok_or(
                 "`Content-Digest` needs `sha-256=:BASE64:` or `sha-512=:BASE64:`",
             )?));

@@ -14,8 +14,9 @@ pub(crate) fn parse(
     input: &[u8],
     is_known: impl Fn(&str) -> bool,
 ) -> Result<UnverifiedSignature, String> {
-    let inputs = dictionary("Signature-Input", input)?;
-    let signatures = dictionary("Signature", &message.header(&SIGNATURE).unwrap_or_default())?;
+    let inputs = parse_dictionary("Signature-Input", input)?;
+    let signatures =
+        parse_dictionary("Signature", &message.header(&SIGNATURE).unwrap_or_default())?;
     let mut candidates = inputs.iter().filter_map(|(label, entry)| match entry {
         ListEntry::InnerList(list) => Some((label, entry, list)),
         ListEntry::Item(_) => None,
@@ -26,13 +27,13 @@ pub(crate) fn parse(
     let (label, entry, list) = known
         .or_else(|| candidates.next())
         .ok_or("`Signature-Input` contains no component list")?;
-    let signature = signatures.get(label).and_then(bytes);
+    let signature = signatures.get(label).and_then(as_byte_sequence);
     let signature =
         signature.ok_or_else(|| format!("`Signature` needs `{}=:BASE64:`", label.as_str()))?;
     if parameter(list, "alg").is_some() && string_parameter(list, "alg") != Some("hmac-sha256") {
         return Err("`alg` must be `hmac-sha256`".into());
     }
-    let components = names(list)?;
+    let components = component_names(list)?;
     let base = signature_base(message, &components, entry)?;
     let time = |name| {
         let number = |item: &BareItem| {
@@ -71,7 +72,7 @@ fn signature_base(
 ) -> Result<Vec<u8>, String> {
     let mut base = Vec::new();
     for component in components {
-        let value = value(message, component)?;
+        let value = component_value(message, component)?;
         let line = [&b"\""[..], component.as_bytes(), b"\": ", &value, b"\n"].concat();
         base.extend(line);
     }
@@ -83,13 +84,13 @@ fn signature_base(
 }
 
 /// Parses a header that is a dictionary (RFC 9651).
-pub(crate) fn dictionary(name: &str, value: &[u8]) -> Result<Dictionary, String> {
+pub(crate) fn parse_dictionary(name: &str, value: &[u8]) -> Result<Dictionary, String> {
     Parser::new(value)
         .parse()
         .map_err(|error| format!("invalid header `{name}`: {error}"))
 }
 
-pub(crate) fn bytes(entry: &ListEntry) -> Option<&[u8]> {
+pub(crate) fn as_byte_sequence(entry: &ListEntry) -> Option<&[u8]> {
     match entry {
         ListEntry::Item(item) => item.bare_item.as_byte_sequence(),
         ListEntry::InnerList(_) => None,
@@ -107,7 +108,7 @@ fn string_parameter<'a>(list: &'a InnerList, name: &str) -> Option<&'a str> {
     Some(parameter(list, name)?.as_string()?.as_str())
 }
 
-fn names(list: &InnerList) -> Result<Vec<String>, String> {
+fn component_names(list: &InnerList) -> Result<Vec<String>, String> {
     let names = list.items.iter().map(|item| {
         let name = item
             .bare_item
@@ -128,7 +129,7 @@ fn names(list: &InnerList) -> Result<Vec<String>, String> {
 }
 
 /// Returns a component's value (RFC 9421 §2.1, §2.2).
-fn value(message: &Message<'_>, name: &str) -> Result<Vec<u8>, String> {
+fn component_value(message: &Message<'_>, name: &str) -> Result<Vec<u8>, String> {
     Ok(match name {
         "@method" => message.method().into(),
         "@scheme" => message.scheme().into(),

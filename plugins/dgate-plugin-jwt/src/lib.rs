@@ -193,17 +193,17 @@ impl Plugin for Jwt {
             setup.warn("/refresh", detail);
         }
         let locations = TokenLocations::new(&config)?;
-        let mut login = Login::new(locations.facts());
+        let mut login = Login::new(locations.credential_fields());
         login.is_optional = config.anonymous.is_some();
         login.hides_credentials = config.hide_credentials;
         setup.authenticates(login);
         let settings = config.clone();
         let searched = locations.clone();
-        setup.recognizes(Arc::new(move |place, value, consumers| {
+        setup.recognizes(Arc::new(move |field, value, consumers| {
             let Ok(value) = HeaderValue::from_str(value) else {
                 return Recognition::Refused;
             };
-            match searched.in_constant(place, &value) {
+            match searched.token_in_constant(field, &value) {
                 Some(token) => recognize(&settings, token, consumers),
                 None => Recognition::Ignored,
             }
@@ -297,7 +297,7 @@ impl Jwt {
         let has_token = matches!(proof, Proof::Of { .. });
         self.access.admit(ctx, req.headers_mut(), proof)?;
         if has_token {
-            self.locations.hide(ctx, req, authorization)?;
+            self.locations.strip_tokens(ctx, req, authorization)?;
         }
         Ok(())
     }

@@ -41,14 +41,15 @@ impl TokenLocations {
         })
     }
 
-    pub(crate) fn facts(&self) -> Vec<Fact> {
-        let mut facts = vec![Fact::header(AUTHORIZATION)];
-        facts.extend(self.parameters.iter().map(Fact::query));
-        facts.extend(self.cookies.iter().cloned().map(Fact::Cookie));
-        facts
+    /// Lists the request fields that can carry a token, for the gateway's plugin order checks.
+    pub(crate) fn credential_fields(&self) -> Vec<Fact> {
+        let mut credential_fields = vec![Fact::header(AUTHORIZATION)];
+        credential_fields.extend(self.parameters.iter().map(Fact::query));
+        credential_fields.extend(self.cookies.iter().cloned().map(Fact::Cookie));
+        credential_fields
     }
 
-    /// Returns the first token that is not empty, even if an outer plugin has hidden it.
+    /// Returns the first non-empty token in the client's original request, even if an earlier plugin has stripped it. If tokens are forwarded, differing tokens are an error.
     pub(crate) fn find<'a>(
         &self,
         ctx: &Exchange,
@@ -83,7 +84,7 @@ impl TokenLocations {
         }
         if !self.cookies.is_empty() {
             let lines = shown(ctx, req.headers(), &COOKIE);
-            for token in self.in_cookies(&lines) {
+            for token in self.tokens_in_cookies(&lines) {
                 consider(token)?;
             }
         }
@@ -91,22 +92,22 @@ impl TokenLocations {
     }
 
     /// Extracts the token from a constant value that another plugin writes to the request field
-    /// `place`.
-    pub(crate) fn in_constant<'a>(
+    /// `field`.
+    pub(crate) fn token_in_constant<'a>(
         &'a self,
-        place: &Fact,
+        field: &Fact,
         value: &'a HeaderValue,
     ) -> Option<&'a [u8]> {
-        if Fact::header(AUTHORIZATION).includes(place) {
+        if Fact::header(AUTHORIZATION).includes(field) {
             return bearer::find(slice::from_ref(value)).ok()?;
         }
-        if matches!(place, Fact::Header(_)) {
-            return self.in_cookies(slice::from_ref(value)).next();
+        if matches!(field, Fact::Header(_)) {
+            return self.tokens_in_cookies(slice::from_ref(value)).next();
         }
         Some(value.as_bytes()).filter(|token| !token.is_empty())
     }
 
-    fn in_cookies<'a>(&'a self, lines: &'a [HeaderValue]) -> impl Iterator<Item = &'a [u8]> {
+    fn tokens_in_cookies<'a>(&'a self, lines: &'a [HeaderValue]) -> impl Iterator<Item = &'a [u8]> {
         let matching_cookies = self.cookies.iter().flat_map(move |name| {
             let all = lines.iter().flat_map(cookie::in_line);
             all.filter(move |cookie| cookie.name == name.as_bytes())
@@ -119,7 +120,7 @@ impl TokenLocations {
     }
 
     /// Removes all tokens, unless they are forwarded. Other `Authorization` schemes stay.
-    pub(crate) fn hide(
+    pub(crate) fn strip_tokens(
         &self,
         ctx: &Exchange,
         req: &mut Request,

@@ -47,15 +47,15 @@ impl EmailAllowlist {
             Email::Verified(address) | Email::Private(address) if self.0.contains(address) => {
                 Ok(())
             }
-            Email::Verified(address) if self.has_domain_of(address) => Ok(()),
-            Email::Private(address) if self.has_domain_of(address) => Err(PRIVATE_ACCOUNT),
+            Email::Verified(address) if self.allows_domain(address) => Ok(()),
+            Email::Private(address) if self.allows_domain(address) => Err(PRIVATE_ACCOUNT),
             Email::Verified(_) | Email::Private(_) => Err("your e-mail address is not allowed"),
             Email::Unverified => Err("the provider has not verified your e-mail address"),
             Email::Unknown => Err(UNKNOWN_EMAIL),
         }
     }
 
-    fn has_domain_of(&self, address: &str) -> bool {
+    fn allows_domain(&self, address: &str) -> bool {
         let domain = address.rfind('@').map(|at| &address[at..]);
         domain.is_some_and(|domain| self.0.contains(domain))
     }

@@ -64,7 +64,7 @@ pub(crate) fn carried_over(earlier: Claims, new: &Claims) -> Claims {
 
 /// Removes the `earlier` claims that the userinfo response (`extra`) replaces. An unchanged email
 /// address keeps its verification flags.
-pub(crate) fn supersede(earlier: &mut Claims, extra: &Claims) {
+pub(crate) fn remove_superseded(earlier: &mut Claims, extra: &Claims) {
     let has_other_email = extra
         .get("email")
         .is_some_and(|email| earlier.get("email") != Some(email));
@@ -92,7 +92,7 @@ fn find<'a>(claims: &'a Claims, name: &str) -> Option<&'a Value> {
 const OMISSION_MARKERS: [&str; 2] = ["_claim_names", "hasgroups"];
 
 /// Copies the claim `name` to `groups`, wrapping a single string in a list.
-pub(crate) fn put_groups(claims: &mut Claims, name: &str) {
+pub(crate) fn normalize_groups(claims: &mut Claims, name: &str) {
     match find(claims, name).cloned() {
         Some(one @ Value::String(_)) => claims.insert("groups".to_owned(), vec![one].into()),
         Some(list) => claims.insert("groups".to_owned(), list),

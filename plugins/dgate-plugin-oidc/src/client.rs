@@ -8,7 +8,7 @@ use crate::assurance::Assurance;
 use crate::config::OidcConfig;
 use crate::cookies::{self, CookieJar, MAX_CHUNKED_VALUE};
 use crate::failure::Failure;
-use crate::history::{MAX_WEIGHT, RefreshHistory};
+use crate::history::{MAX_SESSION_BYTES, RefreshHistory};
 use crate::logouts::{Logouts, Registration};
 use crate::provider::{Provider, ProviderMetadata};
 use crate::refresher::Refresher;
@@ -41,12 +41,14 @@ pub(crate) struct Client {
     pub(crate) config: OidcConfig,
     /// The session cookie's name without its prefix. Also prefixes the `state` parameter.
     pub(crate) name: String,
-    /// Distinguishes clients with the same name.
-    pub(crate) variant: String,
+    /// A short digest of all settings, which distinguishes clients that share a cookie name.
+    pub(crate) settings_id: String,
+    /// The namespace, issuer and client ID, which scope logouts.
     pub(crate) registration: Registration,
+    /// The required strength and recency of a login.
     pub(crate) assurance: Assurance,
     cookie_domain: Option<Arc<str>>,
-    pub(crate) seal: CookieCipher,
+    pub(crate) cipher: CookieCipher,
     pub(crate) provider: Provider,
     /// Whether the provider requires a different client authentication method than its discovery
     /// document suggests.
@@ -155,17 +157,17 @@ impl Clients {
             .insert(config.groups_claim.clone());
         let client = Arc::new(Client {
             name,
-            variant: short_hex(&settings_digest),
+            settings_id: short_hex(&settings_digest),
             registration: Registration::new(&setup.namespace, &config),
             assurance: Assurance::from_parameters(&config.parameters),
             cookie_domain: config.cookie_domain.as_deref().map(Arc::from),
-            seal: CookieCipher::new(setup.secret_key(), token_digest)?,
+            cipher: CookieCipher::new(setup.secret_key(), token_digest)?,
             provider: Provider::new(&config, setup)?,
             uses_other_auth_method: AtomicBool::new(false),
             history,
             refresher: setup.shared(|| Refresher::new(&setup.records()))?,
             logouts: setup.shared(|| Logouts::new(setup.records()))?,
-            session_cache: ExpiringCache::with_weight(SESSION_CACHE_BYTES, MAX_WEIGHT),
+            session_cache: ExpiringCache::with_weight(SESSION_CACHE_BYTES, MAX_SESSION_BYTES),
             config,
         });
         clients.insert(settings_digest, Arc::downgrade(&client));
@@ -185,7 +187,7 @@ impl Clients {
         });
         let simplest = candidates
             .into_iter()
-            .min_by_key(|other| (other.config.parameters.len(), other.variant.clone()));
+            .min_by_key(|other| (other.config.parameters.len(), other.settings_id.clone()));
         simplest.unwrap_or_else(|| client.clone())
     }
 
@@ -242,7 +244,7 @@ impl Client {
             now() < self.session_end(&session.content) && !session.is_logged_out(&self.logouts)
         };
         jar.get_chunked(site, &self.name)
-            .find_map(|cookie| self.open(&cookie, site.scope()).filter(is_alive))
+            .find_map(|cookie| self.decrypt_session(&cookie, site.scope()).filter(is_alive))
     }
 
     /// Returns the session's expiry, capped because a client with a longer `session` may have
@@ -255,7 +257,7 @@ impl Client {
     }
 
     /// The session in a cookie, from the cache or by decrypting it. It may have ended.
-    pub(crate) fn open(&self, cookie: &[u8], scope: &str) -> Option<Arc<Session>> {
+    pub(crate) fn decrypt_session(&self, cookie: &[u8], scope: &str) -> Option<Arc<Session>> {
         let id = session_id(cookie)?;
         if let Some(cached) = self.session_cache.get(&id)
             && cached.cookie.as_bytes() == cookie
@@ -263,7 +265,7 @@ impl Client {
         {
             return Some(cached);
         }
-        let content = self.seal.open(SESSION, scope, cookie)?;
+        let content = self.cipher.open(SESSION, scope, cookie)?;
         let cookie = str::from_utf8(cookie).ok()?;
         self.cache_session(cookie.to_owned(), scope, content)
     }
@@ -293,7 +295,7 @@ impl Client {
         content: SessionData,
     ) -> Result<Arc<Session>, Failure> {
         let cookie = self
-            .seal
+            .cipher
             .seal(SESSION, scope, &content)
             .map_err(|error| Failure::Unavailable(error.to_string()))?;
         if cookie.len() > MAX_CHUNKED_VALUE {

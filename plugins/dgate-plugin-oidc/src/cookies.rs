@@ -172,7 +172,7 @@ pub(crate) fn remove(site: &Site, name: &str) -> Option<HeaderValue> {
 
 /// Strips the plugin's cookies from the upstream request. Other plugin instances can still read
 /// them.
-pub(crate) fn hide(ctx: &Exchange, headers: &mut HeaderMap) {
+pub(crate) fn strip_from_request(ctx: &Exchange, headers: &mut HeaderMap) {
     let is_plugin_cookie =
         |cookie: &Cookie<'_>| without_browser_prefix(cookie.name).starts_with(PREFIX.as_bytes());
     let others =

@@ -15,11 +15,11 @@ const DELIVERED_TTL: Duration = Duration::from_secs(60);
 /// token was consumed.
 const UNDELIVERED_TTL: Duration = Duration::from_secs(86_400);
 /// The size of the refresh cache, in bytes.
-const MAX_RECENT: u64 = 64 * 1024 * 1024;
+const MAX_CACHE_BYTES: u64 = 64 * 1024 * 1024;
 /// The capacity for rejected refreshes. At least the newest 100,000 are retained.
 const MAX_REJECTED: u64 = 150_000;
 /// Maximum memory per session, in bytes.
-pub(crate) const MAX_WEIGHT: u64 = 1024 * 1024;
+pub(crate) const MAX_SESSION_BYTES: u64 = 1024 * 1024;
 
 /// The result of a token refresh.
 #[derive(Clone)]
@@ -35,16 +35,18 @@ pub(crate) enum RefreshOutcome {
 /// A running or completed refresh, shared by concurrent requests.
 #[derive(Clone)]
 pub(crate) struct SharedRefresh {
+    /// The start time, in Unix milliseconds.
     pub(crate) began: u64,
+    /// The approximate memory usage in bytes.
     pub(crate) weight: u32,
     pub(crate) result: Shared<BoxFuture<'static, RefreshOutcome>>,
-    /// See [`RefreshHistory::settle`].
-    pub(crate) is_settled: bool,
+    /// Whether the refresh has failed or its new cookie was sent to the browser. The entry then only needs a short TTL.
+    pub(crate) has_short_ttl: bool,
 }
 
 impl SharedRefresh {
     pub(crate) fn into_entry(self) -> Entry<Self> {
-        let lifetime = if self.is_settled {
+        let lifetime = if self.has_short_ttl {
             DELIVERED_TTL
         } else {
             UNDELIVERED_TTL
@@ -58,6 +60,7 @@ impl SharedRefresh {
 pub(crate) struct RefreshHistory {
     /// Recent refreshes. A failed entry's TTL also acts as the retry delay.
     pub(crate) refreshes: ExpiringCache<SessionId, SharedRefresh>,
+    /// The sessions whose refresh token the provider rejected.
     pub(crate) rejected: ExpiringCache<SessionId, ()>,
     /// The `groups_claim` of all clients that share the sessions.
     pub(crate) groups_claims: Mutex<BTreeSet<String>>,
@@ -66,18 +69,18 @@ pub(crate) struct RefreshHistory {
 impl RefreshHistory {
     pub(crate) fn new() -> Self {
         Self {
-            refreshes: ExpiringCache::with_weight(MAX_RECENT, MAX_WEIGHT),
+            refreshes: ExpiringCache::with_weight(MAX_CACHE_BYTES, MAX_SESSION_BYTES),
             rejected: ExpiringCache::with_count(MAX_REJECTED),
             groups_claims: Mutex::default(),
         }
     }
 
     /// Shortens a refresh's TTL to one minute once it has failed or its cookie was delivered.
-    pub(crate) fn settle(&self, id: &SessionId) {
+    pub(crate) fn shorten_ttl(&self, id: &SessionId) {
         if let Some(mut refresh) = self.refreshes.get(id)
-            && !refresh.is_settled
+            && !refresh.has_short_ttl
         {
-            refresh.is_settled = true;
+            refresh.has_short_ttl = true;
             self.refreshes.insert(*id, refresh.into_entry());
         }
     }

@@ -164,7 +164,7 @@ impl Plugin for Oidc {
     /// A renewed session must reach the browser even if the upstream fails.
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
         let err = with_forbidden_page(ctx, err);
-        match PendingRenewals::deliver(ctx) {
+        match PendingRenewals::take_cookies(ctx) {
             Some(cookies) => Err(pages::with_cookies(err, cookies)),
             None => Err(err),
         }
@@ -193,7 +193,7 @@ impl Oidc {
         // A shadow request would consume the refresh token.
         reject_shadow(ctx)?;
         match refresh::refresh_if_due(&self.client, session).await {
-            SessionStatus::Same(session) => Ok(Some(session)),
+            SessionStatus::Unchanged(session) => Ok(Some(session)),
             SessionStatus::Renewed(session, replaced) => {
                 let renewal = Renewal {
                     cookies: self
@@ -249,7 +249,7 @@ impl Oidc {
         if let Err(reason) = self.emails.admit(user) {
             return Err(Error::new(ErrorKind::Forbidden).with_detail(reason));
         }
-        cookies::hide(ctx, req.headers_mut());
+        cookies::strip_from_request(ctx, req.headers_mut());
         self.access
             .admit(ctx, req.headers_mut(), user.proof.clone())
     }
@@ -272,7 +272,7 @@ fn warn_of_missing_callback(client: &Client, setup: &Setup) {
 }
 
 fn add_renewed_cookies(ctx: &Exchange, res: &mut Response) {
-    if let Some(cookies) = PendingRenewals::deliver(ctx) {
+    if let Some(cookies) = PendingRenewals::take_cookies(ctx) {
         pages::set_cookies(res, cookies);
     }
 }

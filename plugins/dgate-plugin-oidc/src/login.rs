@@ -44,14 +44,14 @@ struct StateParameter {
     attempt_name: String,
     /// The redirect target to use if the attempt's cookie is missing.
     target: String,
-    /// See [`Client::variant`].
-    variant: String,
+    /// See [`Client::settings_id`].
+    settings_id: String,
 }
 
 impl StateParameter {
     fn seal(&self, client: &Client, site: &Site) -> Result<String, Error> {
-        let fields = [&self.attempt_name, &self.target, &self.variant];
-        let sealed = client.seal.seal("state", site.scope(), &fields)?;
+        let fields = [&self.attempt_name, &self.target, &self.settings_id];
+        let sealed = client.cipher.seal("state", site.scope(), &fields)?;
         Ok(format!("{}.{sealed}", client.name))
     }
 
@@ -61,17 +61,19 @@ impl StateParameter {
         let candidates = clients.with_name(client_name);
         let first = candidates.first()?;
         let site = first.site(site.clone());
-        let (attempt_name, target, variant) =
-            first.seal.open("state", site.scope(), sealed.as_bytes())?;
+        let (attempt_name, target, settings_id) =
+            first
+                .cipher
+                .open("state", site.scope(), sealed.as_bytes())?;
         let state = Self {
             attempt_name,
             target,
-            variant,
+            settings_id,
         };
         // The settings may have changed during the login.
         let client = candidates
             .iter()
-            .find(|client| client.variant == state.variant)
+            .find(|client| client.settings_id == state.settings_id)
             .unwrap_or(first);
         Some((state, client.clone()))
     }
@@ -142,7 +144,7 @@ pub(crate) async fn begin(
     let state = StateParameter {
         attempt_name: name.clone(),
         target: short_target.to_owned(),
-        variant: client.variant.clone(),
+        settings_id: client.settings_id.clone(),
     };
     let state = state.seal(client, site)?;
     let mut attempt = Attempt {
@@ -152,11 +154,11 @@ pub(crate) async fn begin(
         target,
         has_failed: false,
     };
-    let mut sealed = client.seal.seal(&name, site.scope(), &attempt)?;
+    let mut sealed = client.cipher.seal(&name, site.scope(), &attempt)?;
     for shorter in [path, start_page] {
         if sealed.len() > MAX_VALUE {
             attempt.target = shorter;
-            sealed = client.seal.seal(&name, site.scope(), &attempt)?;
+            sealed = client.cipher.seal(&name, site.scope(), &attempt)?;
         }
     }
     let mut cookies = remove_oldest_attempts(site, &browser.jar);
@@ -238,7 +240,7 @@ pub(crate) async fn callback(
     let name = &state.attempt_name;
     let attempt = jar
         .get(site, name)
-        .and_then(|sealed| client.seal.open::<Attempt>(name, site.scope(), sealed));
+        .and_then(|sealed| client.cipher.open::<Attempt>(name, site.scope(), sealed));
     let Some(mut attempt) = attempt.filter(|attempt| now() < attempt.ends_at) else {
         // Redirecting without a session would start another login, which loops forever if cookies
         // are disabled.
@@ -257,7 +259,7 @@ pub(crate) async fn callback(
         set_cookies(&mut response, attempt_removal);
         return Ok(response);
     }
-    let failure = match finish(&client, site, query, &attempt).await {
+    let failure = match complete_login(&client, site, query, &attempt).await {
         Ok(session) => {
             let mut cookies = client.cookies_for(&session, site, jar);
             cookies.extend(attempt_removal);
@@ -269,7 +271,7 @@ pub(crate) async fn callback(
     let cookie = match failure {
         Failure::Unavailable(_) | Failure::UnknownClient(_) => {
             attempt.has_failed = true;
-            let sealed = client.seal.seal(name, site.scope(), &attempt)?;
+            let sealed = client.cipher.seal(name, site.scope(), &attempt)?;
             cookies::set(site, name, &sealed, ATTEMPT_SECONDS)
         }
         Failure::Rejected(_) | Failure::Invalid(_) => attempt_removal,
@@ -312,7 +314,7 @@ fn remove_abandoned_sessions(clients: &Clients, site: &Site, jar: &CookieJar) ->
 }
 
 /// Validates the callback parameters and redeems the authorization code.
-async fn finish(
+async fn complete_login(
     client: &Client,
     site: &Site,
     query: &HashMap<String, String>,

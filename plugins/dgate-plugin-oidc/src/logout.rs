@@ -43,7 +43,7 @@ pub(crate) async fn serve(
     join_all(
         sessions
             .iter()
-            .map(|(session, client)| end(client, session)),
+            .map(|(session, client)| revoke_session(client, session)),
     )
     .await;
     let cookies = remove_cookies(&owners, browser);
@@ -56,7 +56,7 @@ pub(crate) async fn serve(
 }
 
 /// Ends a session for all copies of its cookie.
-async fn end(client: &Client, session: &Session) {
+async fn revoke_session(client: &Client, session: &Session) {
     let content = &session.content;
     let logout = Logout {
         at: content.began,

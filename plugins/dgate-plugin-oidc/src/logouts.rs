@@ -1,6 +1,6 @@
-//! The cluster-wide session revocation list. A session cookie remains decryptable after logout, so
-//! every request is checked against this list. Each logout is stored as a plugin record until all
-//! affected sessions have expired.
+//! The cluster-wide session revocation list. A session cookie remains decryptable after logout, so every request is checked against this list. Each logout is stored as a replicated plugin record until all affected sessions have expired.
+//!
+//! A logout targets a *subject*: one login, one provider session or a user. A session is revoked if it began no later than a logout of any of its subjects.
 
 use crate::config::OidcConfig;
 use crate::seal::{RecordId, record_id};
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The capacity for logouts in memory. At least the newest 100,000 are retained.
-const MAX_KNOWN: u64 = 150_000;
+const MAX_CACHED_LOGOUTS: u64 = 150_000;
 /// The timeout for persisting a logout.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -43,7 +43,7 @@ enum Subject<'a> {
 pub(crate) struct Subjects {
     ids: Vec<RecordId>,
     /// The last [`KnownLogouts::version`] at which the session was known to be valid.
-    valid_at: AtomicU64,
+    valid_at_version: AtomicU64,
 }
 
 impl Registration {
@@ -55,10 +55,12 @@ impl Registration {
         record_id(json!([self.0, subject]).to_string().as_bytes())
     }
 
+    /// Returns the subject ID of a single login.
     pub(crate) fn login(&self, login: u64) -> RecordId {
         self.id(Subject::Login(login))
     }
 
+    /// Returns the subjects that a session or token with these claims belongs to.
     pub(crate) fn subjects(&self, claims: &Claims, login: Option<u64>) -> Subjects {
         let user = claims.get("sub").unwrap_or(&Value::Null);
         let session = match claims.get("sid") {
@@ -69,7 +71,7 @@ impl Registration {
         ids.extend(login.map(|login| self.login(login)));
         Subjects {
             ids,
-            valid_at: AtomicU64::new(0),
+            valid_at_version: AtomicU64::new(0),
         }
     }
 
@@ -144,7 +146,7 @@ impl KnownLogouts {
 impl Logouts {
     pub(crate) fn new(records: Records) -> Result<Self, BoxError> {
         let known = Arc::new(KnownLogouts {
-            by_subject: ExpiringCache::with_count(MAX_KNOWN),
+            by_subject: ExpiringCache::with_count(MAX_CACHED_LOGOUTS),
             version: AtomicU64::new(0),
         });
         let watcher = known.clone();
@@ -165,24 +167,29 @@ impl Logouts {
     /// Whether a logout has ended a session that began at this time.
     pub(crate) fn is_revoked(&self, subjects: &Subjects, began: u64) -> bool {
         let version = self.known.version.load(Ordering::Acquire);
-        if subjects.valid_at.load(Ordering::Relaxed) == version {
+        if subjects.valid_at_version.load(Ordering::Relaxed) == version {
             return false;
         }
-        if self.latest(subjects).is_some_and(|at| began <= at) {
+        if self
+            .latest_logout_time(subjects)
+            .is_some_and(|at| began <= at)
+        {
             return true;
         }
-        subjects.valid_at.store(version, Ordering::Relaxed);
+        subjects.valid_at_version.store(version, Ordering::Relaxed);
         false
     }
 
     /// Returns a new session's start time, which follows all known logouts even if another node's
     /// clock is ahead.
     pub(crate) fn start_time(&self, subjects: &Subjects) -> u64 {
-        let after_logouts = self.latest(subjects).map_or(0, |at| at.saturating_add(1));
+        let after_logouts = self
+            .latest_logout_time(subjects)
+            .map_or(0, |at| at.saturating_add(1));
         now().max(after_logouts)
     }
 
-    fn latest(&self, subjects: &Subjects) -> Option<u64> {
+    fn latest_logout_time(&self, subjects: &Subjects) -> Option<u64> {
         let logouts = subjects
             .ids
             .iter()

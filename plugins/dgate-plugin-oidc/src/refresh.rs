@@ -20,11 +20,11 @@ use tokio::time::timeout;
 const MAX_WAIT_MS: u64 = 5_000;
 /// Maximum length of the refresh chain that one request follows. Short-lived tokens are refreshed
 /// several times a minute.
-const MAX_STEPS: usize = 64;
+const MAX_REFRESH_CHAIN: usize = 64;
 
 /// The state of a session after any due refresh.
 pub(crate) enum SessionStatus {
-    Same(Arc<Session>),
+    Unchanged(Arc<Session>),
     /// The new session, which must be sent to the browser, and the IDs of the sessions it replaces.
     Renewed(Arc<Session>, Vec<SessionId>),
     Ended,
@@ -37,7 +37,7 @@ pub(crate) async fn refresh_if_due(
 ) -> SessionStatus {
     let requested_at = now();
     let mut replaced = Vec::new();
-    for _ in 0..MAX_STEPS {
+    for _ in 0..MAX_REFRESH_CHAIN {
         if !session.needs_refresh(requested_at) {
             break;
         }
@@ -48,7 +48,7 @@ pub(crate) async fn refresh_if_due(
             .history
             .refreshes
             .get_or_insert_with(&session.id, || {
-                begin(client.clone(), session.clone()).into_entry()
+                spawn_refresh(client.clone(), session.clone()).into_entry()
             });
         let time_left = Duration::from_millis((refresh.began + MAX_WAIT_MS).saturating_sub(now()));
         let Ok(result) = timeout(time_left, refresh.result).await else {
@@ -57,19 +57,19 @@ pub(crate) async fn refresh_if_due(
         let cookie = match result {
             RefreshOutcome::Renewed(cookie) => cookie,
             RefreshOutcome::Rejected => {
-                client.history.settle(&session.id);
+                client.history.shorten_ttl(&session.id);
                 return SessionStatus::Ended;
             }
             RefreshOutcome::Postponed => {
                 // The refresh task also shortens the entry's TTL, but it may have finished before
                 // the entry was inserted.
-                client.history.settle(&session.id);
+                client.history.shorten_ttl(&session.id);
                 break;
             }
         };
         // Reopen the cookie, because the refresh may have run on a client that uses different
         // claims.
-        let Some(new) = client.open(cookie.as_bytes(), &session.scope) else {
+        let Some(new) = client.decrypt_session(cookie.as_bytes(), &session.scope) else {
             return SessionStatus::Ended;
         };
         replaced.push(session.id);
@@ -78,7 +78,7 @@ pub(crate) async fn refresh_if_due(
     if session.is_logged_out(&client.logouts) {
         SessionStatus::Ended
     } else if replaced.is_empty() {
-        SessionStatus::Same(session)
+        SessionStatus::Unchanged(session)
     } else {
         SessionStatus::Renewed(session, replaced)
     }
@@ -86,21 +86,21 @@ pub(crate) async fn refresh_if_due(
 
 /// Starts a refresh in its own task, so that cancelling the request cannot lose the result after
 /// the token was consumed. Every step has a timeout.
-fn begin(client: Arc<Client>, session: Arc<Session>) -> SharedRefresh {
+fn spawn_refresh(client: Arc<Client>, session: Arc<Session>) -> SharedRefresh {
     let weight = session.weight;
     let task = tokio::spawn(async move {
         let refresh = refresh_with_provider(&client, &session);
         let outcome = client
             .refresher
-            .run_once(&session, &client.seal, refresh)
+            .run_once(&session, &client.cipher, refresh)
             .await;
         match outcome {
             RefreshOutcome::Renewed(_) => {}
             RefreshOutcome::Rejected => {
                 client.history.rejected.insert(session.id, Entry::new(()));
-                client.history.settle(&session.id);
+                client.history.shorten_ttl(&session.id);
             }
-            RefreshOutcome::Postponed => client.history.settle(&session.id),
+            RefreshOutcome::Postponed => client.history.shorten_ttl(&session.id),
         }
         outcome
     });
@@ -108,7 +108,7 @@ fn begin(client: Arc<Client>, session: Arc<Session>) -> SharedRefresh {
     SharedRefresh {
         began: now(),
         weight,
-        is_settled: false,
+        has_short_ttl: false,
         result: result.boxed().shared(),
     }
 }
@@ -161,7 +161,7 @@ impl PendingRenewals {
 
     /// Takes the request's pending cookies. Skips sessions that were refreshed again or logged out,
     /// which a slow response must not restore.
-    pub(crate) fn deliver(ctx: &Exchange) -> Option<Vec<HeaderValue>> {
+    pub(crate) fn take_cookies(ctx: &Exchange) -> Option<Vec<HeaderValue>> {
         let Self(renewals) = ctx.vars().remove()?;
         let mut cookies = Vec::new();
         for renewal in renewals {
@@ -170,7 +170,7 @@ impl PendingRenewals {
                 continue;
             }
             for id in &renewal.replaced {
-                client.history.settle(id);
+                client.history.shorten_ttl(id);
             }
             if !renewal.session.is_logged_out(&client.logouts) {
                 cookies.extend(renewal.cookies);

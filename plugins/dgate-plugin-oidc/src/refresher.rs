@@ -56,6 +56,7 @@ enum ClaimResult {
     Claimed,
     /// This node refreshes without coordination.
     Uncoordinated,
+    /// Another node has already completed the refresh.
     Done(RefreshOutcome),
 }
 
@@ -96,23 +97,23 @@ impl Refresher {
         self.replaced.get(&record_id(&session.id)).is_some()
     }
 
-    /// Runs `refresh` unless another node does. `seal` must be the session's cipher.
+    /// Runs `refresh` unless another node does. `cipher` must be the session's cipher.
     pub(crate) async fn run_once(
         &self,
         session: &Session,
-        seal: &CookieCipher,
+        cipher: &CookieCipher,
         refresh: impl Future<Output = RefreshOutcome>,
     ) -> RefreshOutcome {
         let id = record_id(&session.id);
         self.replaced.insert(id.clone(), Entry::new(()));
-        let claim = timeout(MAX_WAIT, self.claim_or_wait(&id, session, seal)).await;
+        let claim = timeout(MAX_WAIT, self.claim_or_wait(&id, session, cipher)).await;
         let outcome = match claim.unwrap_or(ClaimResult::Done(RefreshOutcome::Postponed)) {
             ClaimResult::Done(outcome) => outcome,
             ClaimResult::Uncoordinated => refresh.await,
             ClaimResult::Claimed => {
                 let outcome = self.keep_claim_during(&id, refresh).await;
                 if let Ok(Err(error)) =
-                    timeout(STORE_TIMEOUT, self.store(&id, &outcome, session, seal)).await
+                    timeout(STORE_TIMEOUT, self.store(&id, &outcome, session, cipher)).await
                 {
                     tracing::warn!(%error, "cannot share a session refresh with the other nodes");
                 }
@@ -144,7 +145,12 @@ impl Refresher {
         }
     }
 
-    async fn claim_or_wait(&self, id: &str, session: &Session, seal: &CookieCipher) -> ClaimResult {
+    async fn claim_or_wait(
+        &self,
+        id: &str,
+        session: &Session,
+        cipher: &CookieCipher,
+    ) -> ClaimResult {
         if !self.records.are_replicated() {
             return ClaimResult::Uncoordinated;
         }
@@ -153,7 +159,7 @@ impl Refresher {
                 Some(Progress::Running) => {}
                 Some(Progress::Renewed(sealed)) => {
                     let cookie =
-                        seal.open::<String>(SEALED_COOKIE, &session.scope, sealed.as_bytes());
+                        cipher.open::<String>(SEALED_COOKIE, &session.scope, sealed.as_bytes());
                     return ClaimResult::Done(cookie.map_or(RefreshOutcome::Postponed, |cookie| {
                         RefreshOutcome::Renewed(cookie.into())
                     }));
@@ -202,11 +208,11 @@ impl Refresher {
         id: &str,
         outcome: &RefreshOutcome,
         session: &Session,
-        seal: &CookieCipher,
+        cipher: &CookieCipher,
     ) -> Result<(), BoxError> {
         let (progress, ttl) = match outcome {
             RefreshOutcome::Renewed(cookie) => {
-                let sealed = seal.seal(SEALED_COOKIE, &session.scope, &&**cookie)?;
+                let sealed = cipher.seal(SEALED_COOKIE, &session.scope, &&**cookie)?;
                 (Progress::Renewed(sealed), OUTCOME_TTL)
             }
             RefreshOutcome::Rejected => (Progress::Refused, OUTCOME_TTL),

@@ -1,7 +1,7 @@
 //! Exchanges an authorization code or refresh token for tokens, and builds the session data from
 //! them.
 
-use crate::claims::{AccessGroups, additional_claims, carried_over, supersede};
+use crate::claims::{AccessGroups, additional_claims, carried_over, remove_superseded};
 use crate::client::Client;
 use crate::config::ForwardToken;
 use crate::failure::Failure;
@@ -125,7 +125,7 @@ pub(crate) async fn refresh(
         }
         _ => additional_claims(content.more_claims, &claims),
     };
-    supersede(&mut content.earlier_claims, &content.more_claims);
+    remove_superseded(&mut content.earlier_claims, &content.more_claims);
     Ok(with_tokens(client, content, tokens, new_claims.as_ref()))
 }
 

@@ -1,6 +1,6 @@
 //! Extracts the user attributes needed for authorization from a session's or bearer token's claims.
 
-use crate::claims::{has_verification, put_groups, verified_email};
+use crate::claims::{has_verification, normalize_groups, verified_email};
 use crate::config::{GOOGLE, OidcConfig};
 use dgate_core::authenticate::{Proof, omits_claim};
 use dgate_core::jwt::{Claims, proof_of};
@@ -34,7 +34,7 @@ impl User {
         lacks_userinfo: bool,
     ) -> Option<Self> {
         let has_unknown_groups = omits_claim(&claims, &config.groups_claim);
-        put_groups(&mut claims, &config.groups_claim);
+        normalize_groups(&mut claims, &config.groups_claim);
         // Without userinfo, the user probably has no groups, but that is not certain. Mark the
         // claim as omitted, so that `acl` rejects the user wherever a `deny` list applies.
         if lacks_userinfo && !claims.contains_key("groups") {

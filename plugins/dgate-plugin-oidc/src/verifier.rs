@@ -118,7 +118,7 @@ impl Verifier {
         if !claims.get("sub").is_some_and(Value::is_string) {
             return Err(Failure::Invalid("the token has no sub"));
         }
-        age_of(&claims)?;
+        token_age(&claims)?;
         Ok(claims)
     }
 
@@ -148,7 +148,7 @@ impl Verifier {
         if !is_logout_token(&claims) || claims.contains_key("nonce") {
             return Err(Failure::Invalid("the token is not a logout token"));
         }
-        if age_of(&claims)? > MAX_LOGOUT_AGE && !claims.contains_key("exp") {
+        if token_age(&claims)? > MAX_LOGOUT_AGE && !claims.contains_key("exp") {
             return Err(Failure::Invalid(Rejected::Expired.text()));
         }
         Ok(claims)
@@ -182,7 +182,7 @@ fn is_logout_token(claims: &Claims) -> bool {
 }
 
 /// The seconds since a token was issued.
-fn age_of(claims: &Claims) -> Result<f64, Failure> {
+fn token_age(claims: &Claims) -> Result<f64, Failure> {
     let issued_at = claims.get("iat").and_then(Value::as_f64);
     let issued_at = issued_at.ok_or(Failure::Invalid("the token has no iat"))?;
     let age = now() as f64 / 1000.0 - issued_at;

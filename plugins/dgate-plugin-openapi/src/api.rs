@@ -4,7 +4,7 @@
 use crate::body::BodyRules;
 use crate::document::{Document, entries, items};
 use crate::mock::{Mock, MockCompiler};
-use crate::parameters::{Parameter, Parameters, Shapes};
+use crate::parameters::{Parameter, Parameters, ShapeCache};
 use crate::paths::{PathTree, Template};
 use crate::schema::{SchemaCompiler, Schemas};
 use dgate_core::{Request, query};
@@ -23,10 +23,10 @@ const MAX_PARTS: usize = 500_000;
 const MAX_OPERATION_ID_CHARS: usize = 256;
 const MAX_PARAMETERS: usize = 1000;
 
-/// A path's operations, by method. They are sorted by query, so one without a query is first.
+/// A path's operation indexes, by method and then by the query string in the path template. The map is sorted, so the operation without a query comes first.
 type Methods = BTreeMap<String, BTreeMap<String, usize>>;
 
-/// Some documents distinguish operations by a fixed query, as in `/responses?beta=true`.
+/// Selects the operation whose query parameters all appear in the request, or else the first one. Some documents distinguish operations by a fixed query, as in `/responses?beta=true`.
 fn select_by_query(variants: &BTreeMap<String, usize>, request_query: &str) -> Option<usize> {
     let matching = variants.iter().rfind(|(fixed, _)| {
         query::parameters(fixed).all(|pair| {
@@ -48,6 +48,7 @@ pub(crate) struct Operation {
     pub(crate) mock: Mock,
 }
 
+/// A compiled OpenAPI document.
 pub(crate) struct Api {
     paths: PathTree<Methods>,
     pub(crate) operations: Vec<Operation>,
@@ -64,7 +65,7 @@ impl Api {
         let mut compiler = ApiCompiler {
             document: &document,
             schemas: SchemaCompiler::new(&document),
-            shapes: Shapes::default(),
+            shapes: ShapeCache::default(),
             mocks: with_mocks.then(MockCompiler::default),
             paths: PathTree::default(),
             operations: Vec::new(),
@@ -131,7 +132,7 @@ impl Api {
 struct ApiCompiler<'a> {
     document: &'a Document<'a>,
     schemas: SchemaCompiler<'a>,
-    shapes: Shapes,
+    shapes: ShapeCache,
     mocks: Option<MockCompiler>,
     paths: PathTree<Methods>,
     operations: Vec<Operation>,
@@ -139,6 +140,7 @@ struct ApiCompiler<'a> {
 }
 
 impl<'a> ApiCompiler<'a> {
+    /// Compiles the operations of one Path Item Object.
     fn add_path(&mut self, path: &str, item: &'a Value) -> Result<(), String> {
         let Some(template) = Template::parse(path) else {
             self.document
@@ -146,6 +148,7 @@ impl<'a> ApiCompiler<'a> {
             return Ok(());
         };
         let mut definitions = BTreeMap::new();
+        // If the item's `$ref` cannot be resolved, accept every method without validation.
         let referenced = self.document.resolve(item).unwrap_or_else(|| {
             definitions.insert(ANY.to_owned(), &Value::Null);
             item
@@ -171,6 +174,7 @@ impl<'a> ApiCompiler<'a> {
             let index = *variants
                 .entry(query.to_owned())
                 .or_insert(self.operations.len());
+            // Duplicate operations are ambiguous, so disable their validation.
             if index < self.operations.len() {
                 self.document.warn(
                     item,
@@ -181,7 +185,7 @@ impl<'a> ApiCompiler<'a> {
                 continue;
             }
             let mut operation = match self.document.resolve(definition) {
-                Some(definition) => self.operation(definition, inherited, &template)?,
+                Some(definition) => self.compile_operation(definition, inherited, &template)?,
                 None => Operation::default(),
             };
             if operation.name.is_empty() {
@@ -192,7 +196,7 @@ impl<'a> ApiCompiler<'a> {
         Ok(())
     }
 
-    fn operation(
+    fn compile_operation(
         &mut self,
         definition: &'a Value,
         inherited: &'a [Value],

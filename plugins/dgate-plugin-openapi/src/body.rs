@@ -1,8 +1,10 @@
 //! Validates a request body according to its media type.
+//!
+//! `prepare` selects the media type and starts recording the body. After authentication, `receive` waits for the complete body and `check` validates it against the schema.
 
 use crate::document::{Document, entries};
 use crate::media::{essence, has_form_charset, includes, is_json};
-use crate::parameters::{Form, Shapes};
+use crate::parameters::{Form, ShapeCache};
 use crate::recording::Recording;
 use crate::schema::{SchemaCompiler, SchemaId, Schemas};
 use crate::violation::{Violation, rejection, with_body_violation};
@@ -24,8 +26,10 @@ enum Format {
     Opaque,
 }
 
-struct Content {
-    range: String,
+/// An entry in a request body's `content` map.
+struct MediaTypeRule {
+    /// A media type, possibly with a wildcard, such as `image/*`.
+    media_range: String,
     format: Format,
 }
 
@@ -33,7 +37,7 @@ struct Content {
 pub(crate) struct BodyRules {
     is_required: bool,
     /// The most specific range comes first.
-    contents: Vec<Content>,
+    media_types: Vec<MediaTypeRule>,
 }
 
 /// The body validation to perform after authentication.
@@ -62,34 +66,47 @@ impl BodyRules {
         document: &Document<'a>,
         definition: &'a Value,
         schemas: &mut SchemaCompiler<'a>,
-        shapes: &mut Shapes,
+        shapes: &mut ShapeCache,
     ) -> Option<Self> {
-        let mut contents = Vec::new();
+        let mut media_types = Vec::new();
         for (name, media) in entries(&definition["content"]) {
-            let range = essence(name).to_ascii_lowercase();
+            let media_range = essence(name).to_ascii_lowercase();
             let schema = &media["schema"];
-            let parts = document.with_bases(schema);
+            let parts = document.with_inherited(schema);
             let is_file = parts.iter().any(|part| part["format"] == "binary");
             let is_text = schema.is_null() || parts.iter().any(|part| part["type"] == "string");
-            let format = if range == FORM
+            let format = if media_range == FORM
                 && let Some(form) = Form::new(document, media, shapes)
             {
                 Format::Form(schemas.add(schema), form)
-            } else if !is_file && (is_json(&range) || range.ends_with('*') && !is_text) {
+            } else if !is_file && (is_json(&media_range) || media_range.ends_with('*') && !is_text)
+            {
                 Format::Json(schemas.add(schema))
             } else {
                 Format::Opaque
             };
-            contents.push(Content { range, format });
+            media_types.push(MediaTypeRule {
+                media_range,
+                format,
+            });
         }
-        if contents.is_empty() || contents.iter().any(|content| !content.range.contains('/')) {
+        if media_types.is_empty()
+            || media_types
+                .iter()
+                .any(|content| !content.media_range.contains('/'))
+        {
             document.warn(definition, "`content` must be a map of media types");
             return None;
         }
-        contents.sort_by_key(|content| (content.range.contains('*'), Reverse(content.range.len())));
+        media_types.sort_by_key(|content| {
+            (
+                content.media_range.contains('*'),
+                Reverse(content.media_range.len()),
+            )
+        });
         Some(Self {
             is_required: definition["required"] == true,
-            contents,
+            media_types,
         })
     }
 
@@ -110,17 +127,17 @@ impl BodyRules {
             None if headers.contains_key(header::CONTENT_TYPE) => None,
             None => Some("application/octet-stream"),
         };
-        let is_declared = |content: &Content| {
-            request_type.is_some_and(|request_type| includes(&content.range, request_type))
+        let is_declared = |content: &MediaTypeRule| {
+            request_type.is_some_and(|request_type| includes(&content.media_range, request_type))
         };
-        let Some(index) = self.contents.iter().position(is_declared) else {
+        let Some(index) = self.media_types.iter().position(is_declared) else {
             return Some(BodyCheck::Undeclared(Recording::start(
                 ctx,
                 req.body_mut(),
                 0,
             )));
         };
-        let is_readable = match self.contents[index].format {
+        let is_readable = match self.media_types[index].format {
             Format::Json(_) if request_type.is_some_and(is_json) => {
                 JsonBody::check_request_headers(headers).is_ok()
             }
@@ -152,7 +169,7 @@ impl BodyRules {
             BodyCheck::Content(recording, index) => {
                 let bytes = recording.finish().await?;
                 // An empty body is a form without fields, so validate it if a body is required.
-                let is_form = matches!(self.contents[*index].format, Format::Form(..));
+                let is_form = matches!(self.media_types[*index].format, Format::Form(..));
                 if !bytes.is_empty() || is_form && self.is_required {
                     return Ok(Some((*index, bytes)));
                 }
@@ -165,7 +182,11 @@ impl BodyRules {
     }
 
     fn unsupported_type(&self) -> Error {
-        let ranges = Vec::from_iter(self.contents.iter().map(|content| content.range.as_str()));
+        let ranges = Vec::from_iter(
+            self.media_types
+                .iter()
+                .map(|content| content.media_range.as_str()),
+        );
         Error::new(ErrorKind::UnsupportedMediaType).with_detail(format!(
             "Content-Type must be one of: {}",
             ranges.join(", ")
@@ -175,11 +196,11 @@ impl BodyRules {
     /// Validates a body. Media types that differ only in parameters, such as `version`, are treated
     /// as alternatives.
     pub(crate) fn check(&self, schemas: &Schemas, index: usize, body: &Bytes) -> Result<(), Error> {
-        let first = &self.contents[index];
+        let first = &self.media_types[index];
         let result = first.check(schemas, body);
-        let mut others = self.contents[index + 1..]
+        let mut others = self.media_types[index + 1..]
             .iter()
-            .filter(|other| other.range == first.range);
+            .filter(|other| other.media_range == first.media_range);
         if result.is_err() && others.any(|other| other.check(schemas, body).is_ok()) {
             return Ok(());
         }
@@ -187,7 +208,7 @@ impl BodyRules {
     }
 }
 
-impl Content {
+impl MediaTypeRule {
     fn check(&self, schemas: &Schemas, body: &Bytes) -> Result<(), Error> {
         let result = match &self.format {
             Format::Json(schema) => {

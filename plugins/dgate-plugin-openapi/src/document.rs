@@ -9,8 +9,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 const MAX_REFERENCE_CHAIN: usize = 32;
 const MAX_SERVER_URL_PARTS: usize = 32;
 const MAX_WARNINGS: usize = 20;
-/// The maximum number of schemas that [`Document::related`] returns.
-const MAX_RELATED: usize = 1024;
+/// The maximum number of schemas that [`Document::reachable_schemas`] returns.
+const MAX_REACHABLE_SCHEMAS: usize = 1024;
 
 /// Identifies a value in the document by its memory address.
 pub(crate) type NodeId = *const Value;
@@ -46,7 +46,8 @@ pub(crate) struct Document<'a> {
     pub(crate) root: &'a Value,
     /// Version 3.0 ignores the keywords next to a `$ref`.
     pub(crate) is_3_0: bool,
-    defects: RefCell<HashMap<NodeId, BTreeSet<String>>>,
+    /// The reasons why parts of the document cannot be validated.
+    unchecked_parts: RefCell<HashMap<NodeId, BTreeSet<String>>>,
 }
 
 impl<'a> Document<'a> {
@@ -70,7 +71,7 @@ impl<'a> Document<'a> {
         Ok(Self {
             root,
             is_3_0: matches!(numbers.next(), None | Some("0")),
-            defects: RefCell::default(),
+            unchecked_parts: RefCell::default(),
         })
     }
 
@@ -142,13 +143,17 @@ impl<'a> Document<'a> {
     }
 
     /// Returns the schemas in `start` and all schemas reachable through `$ref` and `keywords`.
-    pub(crate) fn related(&self, start: &[&'a Value], keywords: &[&str]) -> Vec<&'a Value> {
+    pub(crate) fn reachable_schemas(
+        &self,
+        start: &[&'a Value],
+        keywords: &[&str],
+    ) -> Vec<&'a Value> {
         let mut found = start.to_vec();
         let mut seen = HashSet::new();
         let mut next = 0;
         while let Some(&schema) = found.get(next) {
             let members = keywords.iter().flat_map(|name| one_or_many(&schema[*name]));
-            let room = MAX_RELATED.saturating_sub(found.len());
+            let room = MAX_REACHABLE_SCHEMAS.saturating_sub(found.len());
             let included = self.target(schema).into_iter().chain(members).take(room);
             found.extend(included.filter(|member| seen.insert(node_id(member))));
             next += 1;
@@ -156,22 +161,22 @@ impl<'a> Document<'a> {
         found
     }
 
-    /// A schema with everything that it inherits.
-    pub(crate) fn with_bases(&self, schema: &'a Value) -> Vec<&'a Value> {
-        self.related(&[schema], &["allOf"])
+    /// Returns a schema and all schemas that it inherits through `$ref` and `allOf`.
+    pub(crate) fn with_inherited(&self, schema: &'a Value) -> Vec<&'a Value> {
+        self.reachable_schemas(&[schema], &["allOf"])
     }
 
     /// Whether a schema sets or inherits a flag such as `readOnly`.
     pub(crate) fn has_flag(&self, schema: &'a Value, flag: &str) -> bool {
-        self.with_bases(schema)
+        self.with_inherited(schema)
             .iter()
             .any(|part| part[flag] == true)
     }
 
     /// Records why a part of the document is not checked.
     pub(crate) fn warn(&self, part: &Value, cause: impl Into<String>) {
-        let mut defects = self.defects.borrow_mut();
-        defects
+        let mut unchecked_parts = self.unchecked_parts.borrow_mut();
+        unchecked_parts
             .entry(node_id(part))
             .or_default()
             .insert(cause.into());
@@ -179,9 +184,14 @@ impl<'a> Document<'a> {
 
     /// The warnings, each with its location.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let total: usize = self.defects.borrow().values().map(BTreeSet::len).sum();
+        let total: usize = self
+            .unchecked_parts
+            .borrow()
+            .values()
+            .map(BTreeSet::len)
+            .sum();
         let mut found = Vec::new();
-        self.locate(
+        self.collect_warnings(
             self.root,
             &mut Vec::new(),
             total.min(MAX_WARNINGS),
@@ -196,12 +206,19 @@ impl<'a> Document<'a> {
         found
     }
 
-    fn locate(&self, value: &Value, keys: &mut Vec<String>, limit: usize, found: &mut Vec<String>) {
+    /// Walks the document to find the JSON Pointer of each value with a warning. `keys` is the path to `value`.
+    fn collect_warnings(
+        &self,
+        value: &Value,
+        keys: &mut Vec<String>,
+        limit: usize,
+        found: &mut Vec<String>,
+    ) {
         if found.len() >= limit {
             return;
         }
         for cause in self
-            .defects
+            .unchecked_parts
             .borrow()
             .get(&node_id(value))
             .into_iter()
@@ -216,7 +233,7 @@ impl<'a> Document<'a> {
         let numbered = items(value).iter().enumerate();
         for (key, child) in fields.chain(numbered.map(|(at, child)| (at.to_string(), child))) {
             keys.push(key);
-            self.locate(child, keys, limit, found);
+            self.collect_warnings(child, keys, limit, found);
             keys.pop();
         }
     }

@@ -84,13 +84,18 @@ struct Inspection {
     /// The instance's memory address, because a route can have several instances.
     instance: usize,
     request_match: RequestMatch,
+    /// The previous instance's result on the same request.
     earlier: Option<Arc<Inspection>>,
 }
 
 enum RequestMatch {
+    /// The request is forwarded without validation.
     Exempt,
+    /// The request is for the published OpenAPI document.
     Document(Arc<Publication>),
-    UnknownOperation { allowed_methods: String },
+    UnknownOperation {
+        allowed_methods: String,
+    },
     Operation(OperationRequest),
 }
 

@@ -28,12 +28,13 @@ fn first_segment(path: &str) -> Option<(&str, &str)> {
     Some(path.split_at(path.find('/').unwrap_or(path.len())))
 }
 
+/// A parsed path template, such as `/pets/{id}`.
 pub(crate) struct Template {
-    /// For each segment, the literals around its variables.
+    /// For each segment, the literals around its variables. `{name}.json` becomes `["", ".json"]`.
     segments: Vec<Vec<String>>,
     pub(crate) variables: Vec<String>,
     /// Whether a last variable, written as `{path+}` or `{*path}`, matches all further segments.
-    has_tail: bool,
+    has_catch_all: bool,
 }
 
 impl Template {
@@ -46,7 +47,7 @@ impl Template {
         let mut template = Self {
             segments: Vec::new(),
             variables: Vec::new(),
-            has_tail: false,
+            has_catch_all: false,
         };
         for mut rest in path.strip_prefix('/')?.split('/') {
             let is_greedy = rest.starts_with("{*") || rest.ends_with("+}");
@@ -60,20 +61,23 @@ impl Template {
                 rest = after;
             }
             literals.push(decode(rest).into_owned());
-            template.has_tail = is_greedy && literals == ["", ""];
+            template.has_catch_all = is_greedy && literals == ["", ""];
             template.segments.push(literals);
         }
-        if template.has_tail {
+        if template.has_catch_all {
             template.segments.pop();
         }
         (template.segments.len() <= MAX_SEGMENTS).then_some(template)
     }
 }
 
+/// A trie of path templates with one level per segment.
 #[derive(Default)]
 pub(crate) struct PathTree<T> {
+    /// The value of the template that ends at this node.
     value: T,
-    tail: T,
+    /// The value of the template that continues with a catch-all variable.
+    catch_all: T,
     literals: HashMap<String, PathTree<T>>,
     /// Segments with variables, ordered by decreasing literal length.
     patterns: Vec<(Vec<String>, PathTree<T>)>,
@@ -98,15 +102,14 @@ impl<T: Default> PathTree<T> {
             });
             node = &mut patterns[index].1;
         }
-        if template.has_tail {
-            &mut node.tail
+        if template.has_catch_all {
+            &mut node.catch_all
         } else {
             &mut node.value
         }
     }
 
-    /// Offers the matching entries to `select`, most specific first, until it returns a result.
-    /// `variables` then contains the undecoded values of that template's variables.
+    /// Calls `select` for each matching entry, most specific first, until it returns a result. `variables` then contains the undecoded values of that template's variables.
     pub(crate) fn find<'t, 'p, R>(
         &'t self,
         path: &'p str,
@@ -123,21 +126,25 @@ impl<T: Default> PathTree<T> {
             return Some(found);
         }
         for (literals, child) in &self.patterns {
-            if capture(literals, segment, variables).is_some()
+            if capture_variables(literals, segment, variables).is_some()
                 && let Some(found) = child.find(rest, variables, select)
             {
                 return Some(found);
             }
             variables.truncate(count);
         }
-        let found = select(&self.tail)?;
+        let found = select(&self.catch_all)?;
         variables.push(&path[1..]);
         Some(found)
     }
 }
 
 /// Matches a segment from its end, so that `{name}.{type}` splits `a.b.json` at the last dot.
-fn capture<'p>(literals: &[String], segment: &'p str, variables: &mut Vec<&'p str>) -> Option<()> {
+fn capture_variables<'p>(
+    literals: &[String],
+    segment: &'p str,
+    variables: &mut Vec<&'p str>,
+) -> Option<()> {
     let (last, others) = literals.split_last()?;
     let mut rest = strip_literal(segment, last)?;
     let position = variables.len();

@@ -1,34 +1,36 @@
-//! Derives an example value from a response schema.
+//! Generates an example value from a JSON Schema, for mock responses that have no explicit example.
 
 use crate::document::{Document, NodeId, entries, items, node_id, one_or_many};
 use serde_json::{Map, Value};
 
 const MAX_DEPTH: usize = 32;
 /// The approximate size limit of one value, in bytes.
-const BUDGET: usize = 64 * 1024;
-const COST_PER_SCHEMA: usize = 32;
+const MAX_SAMPLE_BYTES: usize = 64 * 1024;
+/// The size charged for each visited schema, which bounds the work even if it produces no output.
+const BYTES_PER_SCHEMA: usize = 32;
 /// Limits the effect of `minItems` and `minLength`.
-const MAX_LENGTH: u64 = 256;
+const MAX_ITEMS_OR_CHARS: u64 = 256;
 
 pub(crate) fn from_schema<'a>(document: &'a Document<'a>, schema: &'a Value) -> Option<Value> {
     Sampler {
         document,
         ancestors: Vec::new(),
-        budget: BUDGET,
+        remaining_bytes: MAX_SAMPLE_BYTES,
     }
     .sample(schema)
 }
 
 struct Sampler<'a> {
     document: &'a Document<'a>,
+    /// The schemas being expanded, used to detect recursion.
     ancestors: Vec<NodeId>,
-    budget: usize,
+    remaining_bytes: usize,
 }
 
 impl<'a> Sampler<'a> {
     /// Returns `None` for a recursive or unconstrained schema.
     fn sample(&mut self, schema: &'a Value) -> Option<Value> {
-        self.budget = self.budget.checked_sub(COST_PER_SCHEMA)?;
+        self.remaining_bytes = self.remaining_bytes.checked_sub(BYTES_PER_SCHEMA)?;
         let explicit_values = [
             &schema["const"],
             &schema["example"],
@@ -37,13 +39,14 @@ impl<'a> Sampler<'a> {
             &schema["enum"][0],
         ];
         if let Some(value) = explicit_values.into_iter().find(|value| !value.is_null()) {
-            self.budget = self.budget.saturating_sub(value.to_string().len());
+            self.remaining_bytes = self.remaining_bytes.saturating_sub(value.to_string().len());
             return Some(value.clone());
         }
         if self.ancestors.len() >= MAX_DEPTH || self.ancestors.contains(&node_id(schema)) {
             return None;
         }
         self.ancestors.push(node_id(schema));
+        // Generate a value for the first usable `oneOf` or `anyOf` branch, each inherited schema and the schema itself. Objects are then merged, and otherwise the first value wins.
         let mut parts = Vec::new();
         let mut branches = items(&schema["oneOf"])
             .iter()
@@ -57,7 +60,7 @@ impl<'a> Sampler<'a> {
         {
             parts.extend(self.sample(base));
         }
-        parts.extend(self.by_type(schema));
+        parts.extend(self.sample_by_type(schema));
         self.ancestors.pop();
         parts.into_iter().reduce(|mut merged, part| {
             if let (Value::Object(fields), Value::Object(more)) = (&mut merged, part) {
@@ -67,7 +70,8 @@ impl<'a> Sampler<'a> {
         })
     }
 
-    fn by_type(&mut self, schema: &'a Value) -> Option<Value> {
+    /// Generates a value from the schema's `type`, preferring a type other than null.
+    fn sample_by_type(&mut self, schema: &'a Value) -> Option<Value> {
         let names = one_or_many(&schema["type"])
             .iter()
             .filter_map(Value::as_str);
@@ -77,7 +81,7 @@ impl<'a> Sampler<'a> {
                 "object" => {
                     let mut object = Map::new();
                     for (name, property) in entries(&schema["properties"]) {
-                        if self.budget < COST_PER_SCHEMA
+                        if self.remaining_bytes < BYTES_PER_SCHEMA
                             || self.document.has_flag(property, "writeOnly")
                         {
                             continue;
@@ -86,22 +90,27 @@ impl<'a> Sampler<'a> {
                         if value.is_some()
                             || items(&schema["required"]).iter().any(|item| item == name)
                         {
-                            self.budget = self.budget.saturating_sub(name.len());
+                            self.remaining_bytes = self.remaining_bytes.saturating_sub(name.len());
                             object.insert(name.clone(), value.unwrap_or_default());
                         }
                     }
                     Value::Object(object)
                 }
                 "array" => {
-                    let first = items(&schema["prefixItems"]);
-                    let count =
-                        length(first.len().max(1), &schema["minItems"], &schema["maxItems"]);
+                    let prefix_items = items(&schema["prefixItems"]);
+                    let count = clamp_length(
+                        prefix_items.len().max(1),
+                        &schema["minItems"],
+                        &schema["maxItems"],
+                    );
                     (0..count)
-                        .filter_map(|at| self.sample(first.get(at).unwrap_or(&schema["items"])))
+                        .filter_map(|at| {
+                            self.sample(prefix_items.get(at).unwrap_or(&schema["items"]))
+                        })
                         .collect()
                 }
-                "string" => string(schema).into(),
-                "integer" | "number" => number(schema),
+                "string" => sample_string(schema).into(),
+                "integer" | "number" => sample_number(schema),
                 "boolean" => true.into(),
                 _ => Value::Null,
             },
@@ -109,12 +118,15 @@ impl<'a> Sampler<'a> {
     }
 }
 
-fn length(preferred: usize, min: &Value, max: &Value) -> usize {
-    let bound = |limit: &Value, default| limit.as_u64().unwrap_or(default).min(MAX_LENGTH) as usize;
-    preferred.max(bound(min, 0)).min(bound(max, MAX_LENGTH))
+fn clamp_length(preferred: usize, min: &Value, max: &Value) -> usize {
+    let bound =
+        |limit: &Value, default| limit.as_u64().unwrap_or(default).min(MAX_ITEMS_OR_CHARS) as usize;
+    preferred
+        .max(bound(min, 0))
+        .min(bound(max, MAX_ITEMS_OR_CHARS))
 }
 
-fn string(schema: &Value) -> String {
+fn sample_string(schema: &Value) -> String {
     let text = match schema["format"].as_str().unwrap_or_default() {
         "date" => "2025-01-01",
         "date-time" => "2025-01-01T00:00:00Z",
@@ -129,16 +141,16 @@ fn string(schema: &Value) -> String {
         "byte" => "c3RyaW5n",
         _ => "string",
     };
-    let count = length(text.len(), &schema["minLength"], &schema["maxLength"]);
+    let count = clamp_length(text.len(), &schema["minLength"], &schema["maxLength"]);
     text.chars().cycle().take(count).collect()
 }
 
 /// A number within the bounds, preferably zero.
-fn number(schema: &Value) -> Value {
+fn sample_number(schema: &Value) -> Value {
     let bound = |inclusive: &str, exclusive: &str| {
         schema[exclusive].as_f64().or(schema[inclusive].as_f64())
     };
-    let includes = |exclusive: &str| schema[exclusive].is_null() || schema[exclusive] == false;
+    let is_inclusive = |exclusive: &str| schema[exclusive].is_null() || schema[exclusive] == false;
     let low = bound("minimum", "exclusiveMinimum").unwrap_or(f64::MIN);
     let high = bound("maximum", "exclusiveMaximum").unwrap_or(f64::MAX);
     let step = schema["multipleOf"].as_f64().unwrap_or(1.0);
@@ -146,8 +158,8 @@ fn number(schema: &Value) -> Value {
     let found = [nearest, nearest + step, nearest - step]
         .into_iter()
         .find(|&value| {
-            (value > low || value == low && includes("exclusiveMinimum"))
-                && (value < high || value == high && includes("exclusiveMaximum"))
+            (value > low || value == low && is_inclusive("exclusiveMinimum"))
+                && (value < high || value == high && is_inclusive("exclusiveMaximum"))
         });
     let value = found.unwrap_or(low.midpoint(high));
     if value.fract() == 0.0 {

@@ -24,7 +24,7 @@ type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 
 /// Returns the layers to place around authentication, or `None` for a limit that is never
 /// reordered.
-pub(crate) fn watch(limiter: &Arc<Limiter>) -> Option<LoginWatch> {
+pub(crate) fn monitoring_layers(limiter: &Arc<Limiter>) -> Option<LoginWatch> {
     let failures = Arc::new(FailureLimit {
         counter: limiter.auth_failures.clone()?,
         limiter: limiter.clone(),
@@ -56,16 +56,16 @@ struct FailureLimit {
 impl FailureLimit {
     /// Returns an error if the client's IP address has exhausted the limit.
     fn limit_error(&self, ctx: &Exchange) -> Option<Error> {
-        let verdict = self.counter.exhausted(ctx, &HeaderMap::new())?;
+        let verdict = self.counter.check_exhausted(ctx, &HeaderMap::new())?;
         Some(self.limiter.limit_error(verdict))
     }
 }
 
-/// A call variable that records whether the current attempt has reached its [`AfterAuth`].
-struct Admission {
+/// Request state through which [`AfterAuth`] tells [`BeforeAuth`] that authentication succeeded.
+struct AuthStatus {
     has_passed: Arc<AtomicBool>,
     /// The state of an enclosing rate limit that monitors the same authentication plugin.
-    outer: Option<Arc<Admission>>,
+    outer: Option<Arc<AuthStatus>>,
 }
 
 /// An authentication attempt in progress. It counts as failed if the client disconnects, because
@@ -101,7 +101,7 @@ impl Attempt {
             let verdict = self
                 .failures
                 .counter
-                .count_everywhere(&self.ctx, &HeaderMap::new())
+                .count_locally_and_in_cluster(&self.ctx, &HeaderMap::new())
                 .await;
             if !verdict.allowed() {
                 return Err(self.failures.limiter.limit_error(verdict).into());
@@ -121,6 +121,7 @@ impl Drop for Attempt {
     }
 }
 
+/// Runs before authentication. Rejects blocked IP addresses and counts failed attempts.
 struct BeforeAuth {
     failures: Arc<FailureLimit>,
     inner: Pipeline,
@@ -139,7 +140,7 @@ impl Answer for BeforeAuth {
             return Box::pin(ready(Err(error.into())));
         }
         let has_passed = Arc::<AtomicBool>::default();
-        ctx.set_call_var(Admission {
+        ctx.set_call_var(AuthStatus {
             has_passed: has_passed.clone(),
             outer: ctx.call_var(),
         });
@@ -158,6 +159,7 @@ impl Answer for BeforeAuth {
     }
 }
 
+/// Runs after successful authentication. Marks the attempt as passed and checks the limit again.
 struct AfterAuth {
     failures: Arc<FailureLimit>,
     inner: Pipeline,
@@ -172,10 +174,9 @@ impl Answer for AfterAuth {
         if ctx.is_shadow() {
             return self.inner.answer_in(ctx, req);
         }
-        let innermost = ctx.call_var::<Admission>();
-        for admission in std::iter::successors(innermost.as_deref(), |inner| inner.outer.as_deref())
-        {
-            admission.has_passed.store(true, Relaxed);
+        let innermost = ctx.call_var::<AuthStatus>();
+        for status in std::iter::successors(innermost.as_deref(), |inner| inner.outer.as_deref()) {
+            status.has_passed.store(true, Relaxed);
         }
         match self.failures.limit_error(&ctx) {
             Some(error) => Box::pin(ready(Err(error.into()))),

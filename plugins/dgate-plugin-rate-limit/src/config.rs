@@ -310,7 +310,7 @@ impl RateLimitConfig {
     }
 
     /// Names the limit in logs, metrics and the Admin API.
-    pub(crate) fn displayed_place(&self, setup: &Setup) -> String {
+    pub(crate) fn display_location(&self, setup: &Setup) -> String {
         match &self.zone {
             Some(zone) if !setup.is_secret("/zone") => format!("zone/{zone}"),
             _ if !setup.place.is_empty() => setup.place.clone(),

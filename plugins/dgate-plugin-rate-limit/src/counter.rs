@@ -1,5 +1,6 @@
-//! Counts the requests of one rate limit: in the cluster if the limit is shared, and otherwise on
-//! this node.
+//! Counts the requests of one rate limit. A cluster-wide limit spends tokens leased from shared buckets, and any other limit uses token buckets on this node. The local buckets are also the fallback when the cluster is unavailable.
+//!
+//! During a rollout, a limit has two versions: the *live* one and the *candidate* that may replace it.
 
 use crate::gcra::{Buckets, Rate, Verdict};
 use crate::lease::{Decision, Leases};
@@ -11,6 +12,7 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub(crate) struct Counter {
+    /// Computes a request's bucket key, such as a hash of its IP address.
     pub(crate) keys: Keys,
     pub(crate) rate: Rate,
     buckets: Buckets,
@@ -64,10 +66,10 @@ impl Counter {
     }
 
     /// Creates a combined counter for both versions of a rollout, which must use the same keys.
-    pub(crate) fn joint(&self, live: &Self) -> Self {
-        let rate = self.rate.covering(live.rate);
+    pub(crate) fn combine_with(&self, live: &Self) -> Self {
+        let rate = self.rate.most_permissive(live.rate);
         let leases = match (&self.leases, &live.leases) {
-            (Some(self_leases), Some(live)) => Some(Arc::new(self_leases.joint(live, rate))),
+            (Some(self_leases), Some(live)) => Some(Arc::new(self_leases.combine_with(live, rate))),
             _ => None,
         };
         Self {
@@ -78,22 +80,22 @@ impl Counter {
         }
     }
 
-    /// Whether both have the same buckets in a cluster.
+    /// Whether both counters use the same cluster-wide buckets.
     pub(crate) fn shares_buckets_with(&self, other: &Self) -> bool {
-        match (self.in_cluster(), other.in_cluster()) {
+        match (self.cluster_leases(), other.cluster_leases()) {
             (Some(self_leases), Some(other)) => self_leases.name == other.name,
             _ => false,
         }
     }
 
     /// Returns the leases if requests are counted cluster-wide.
-    fn in_cluster(&self) -> Option<&Arc<Leases>> {
+    fn cluster_leases(&self) -> Option<&Arc<Leases>> {
         self.leases.as_ref().filter(|leases| leases.in_cluster())
     }
 
     /// Counts a request, unless it is above the limit.
     pub(crate) fn count(&self, ctx: &Exchange, headers: &HeaderMap) -> Decision {
-        match self.in_cluster() {
+        match self.cluster_leases() {
             Some(leases) => leases.take(|name| self.keys.shared(name, ctx, headers)),
             None => Decision::Now(self.count_locally(ctx, headers)),
         }
@@ -115,7 +117,7 @@ impl Counter {
     }
 
     /// Like [`Self::count`], but waits for the cluster.
-    pub(crate) async fn verdict(&self, ctx: &Exchange, headers: &HeaderMap) -> Verdict {
+    pub(crate) async fn count_and_wait(&self, ctx: &Exchange, headers: &HeaderMap) -> Verdict {
         match self.count(ctx, headers) {
             Decision::Now(verdict) => verdict,
             Decision::Later(pending) => pending
@@ -124,30 +126,34 @@ impl Counter {
         }
     }
 
-    /// Counts locally and then in the cluster, so that [`Self::exhausted`] sees the request while
+    /// Counts locally and then in the cluster, so that [`Self::check_exhausted`] sees the request while
     /// the cluster call is pending.
-    pub(crate) async fn count_everywhere(&self, ctx: &Exchange, headers: &HeaderMap) -> Verdict {
+    pub(crate) async fn count_locally_and_in_cluster(
+        &self,
+        ctx: &Exchange,
+        headers: &HeaderMap,
+    ) -> Verdict {
         let local = self.count_locally(ctx, headers);
-        if !local.allowed() || self.in_cluster().is_none() {
+        if !local.allowed() || self.cluster_leases().is_none() {
             return local;
         }
-        self.verdict(ctx, headers).await
+        self.count_and_wait(ctx, headers).await
     }
 
     /// Returns the rejecting verdict if this node knows that the limit is exhausted. Does not count
     /// the request.
-    pub(crate) fn exhausted(&self, ctx: &Exchange, headers: &HeaderMap) -> Option<Verdict> {
+    pub(crate) fn check_exhausted(&self, ctx: &Exchange, headers: &HeaderMap) -> Option<Verdict> {
         let local = self.buckets.peek(self.keys.of(ctx, headers));
         if !local.allowed() {
             return Some(local);
         }
-        let leases = self.in_cluster()?;
-        leases.exhausted(self.keys.shared(&leases.name, ctx, headers))
+        let leases = self.cluster_leases()?;
+        leases.check_exhausted(self.keys.shared(&leases.name, ctx, headers))
     }
 
     /// Refunds a counted request.
     pub(crate) fn refund(&self, ctx: &Exchange, headers: &HeaderMap) {
-        match self.in_cluster() {
+        match self.cluster_leases() {
             Some(leases) => leases.refund(self.keys.shared(&leases.name, ctx, headers)),
             None => self.buckets.refund(self.keys.of(ctx, headers)),
         }

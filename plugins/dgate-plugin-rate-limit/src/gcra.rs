@@ -98,7 +98,7 @@ impl Rate {
     }
 
     /// Combines the higher of the two rates with the larger of the two bursts.
-    pub(crate) fn covering(self, other: Self) -> Self {
+    pub(crate) fn most_permissive(self, other: Self) -> Self {
         let interval = self.interval.min(other.interval);
         Self {
             interval,

@@ -48,7 +48,7 @@ pub(crate) struct Leases {
     shards: Box<[Mutex<Shard>]>,
     previous: Option<PreviousVersion>,
     /// Whether nodes [release](Self::release) tokens of this limit.
-    has_returns: bool,
+    allows_token_returns: bool,
 }
 
 /// The limit that was live when a rollout created this one. Each key inherits its count from that
@@ -156,7 +156,7 @@ impl Leases {
             name,
             quota: setup.quota.clone(),
             rate,
-            has_returns: config.by == Key::Consumer && config.has_long_window(),
+            allows_token_returns: config.by == Key::Consumer && config.has_long_window(),
             max_spare: tenth.min(MAX_RESERVED_TIME / interval),
             started: Instant::now(),
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
@@ -164,7 +164,7 @@ impl Leases {
     }
 
     /// Creates combined leases for both versions of a rollout. The buckets start full.
-    pub(crate) fn joint(&self, live: &Self, rate: Rate) -> Self {
+    pub(crate) fn combine_with(&self, live: &Self, rate: Rate) -> Self {
         Self {
             name: format!("{} and {}", live.name, self.name),
             quota: self.quota.clone(),
@@ -173,7 +173,7 @@ impl Leases {
             started: Instant::now(),
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
             previous: None,
-            has_returns: false,
+            allows_token_returns: false,
         }
     }
 
@@ -217,7 +217,7 @@ impl Leases {
     }
 
     /// Returns a rejecting verdict if the key's bucket is known to be empty.
-    pub(crate) fn exhausted(&self, key: u128) -> Option<Verdict> {
+    pub(crate) fn check_exhausted(&self, key: u128) -> Option<Verdict> {
         let now = self.now();
         let mut shard = self.shard(key);
         let lease = shard.get_mut(&key)?;
@@ -306,7 +306,7 @@ impl Leases {
         claim.bucket = key;
         claim.interval = self.rate.interval;
         claim.capacity = self.rate.capacity;
-        claim.returned = self.has_returns.then_some(0);
+        claim.returned = self.allows_token_returns.then_some(0);
         claim
     }
 
@@ -336,7 +336,7 @@ impl Leases {
                 claimed_at.saturating_add(wait.max(min_wait))
             }
         };
-        lease.next_claim_at = if self.has_returns {
+        lease.next_claim_at = if self.allows_token_returns {
             lease.empty_until.min(now.saturating_add(RECHECK_INTERVAL))
         } else {
             lease.empty_until

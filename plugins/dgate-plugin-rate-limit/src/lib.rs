@@ -102,7 +102,7 @@ impl RateLimitLayer {
                 None => Limiter::new(&config, status, setup, None)?,
             };
             if config.enforce
-                && let Some(watch) = auth_failures::watch(&limiter)
+                && let Some(watch) = auth_failures::monitoring_layers(&limiter)
             {
                 setup.watch_logins(watch);
             }
@@ -164,7 +164,7 @@ impl Limiter {
             _zones: zones,
         });
         if let Some(live) = &live {
-            let joint = live_counter.map(|live| Arc::new(limiter.counter.joint(live)));
+            let joint = live_counter.map(|live| Arc::new(limiter.counter.combine_with(live)));
             live.other_versions.add(&limiter, joint.clone());
             limiter.other_versions.add(live, joint);
         }

@@ -16,7 +16,7 @@ impl OverageReport {
         if config.enforce {
             return None;
         }
-        let place = config.displayed_place(setup);
+        let place = config.display_location(setup);
         let labels = [
             ("namespace", setup.namespace.as_str()),
             ("place", place.as_str()),

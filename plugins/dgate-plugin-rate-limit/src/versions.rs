@@ -95,12 +95,12 @@ impl OtherVersion {
     ) -> Verdict {
         let counter = &serving_version.counter;
         let other = &self.version.counter;
-        let verdict = counter.verdict(ctx, headers).await;
+        let verdict = counter.count_and_wait(ctx, headers).await;
         if !verdict.allowed() || counter.shares_buckets_with(other) {
             return verdict;
         }
         if let Some(joint) = &self.joint {
-            let joint_verdict = joint.verdict(ctx, headers).await;
+            let joint_verdict = joint.count_and_wait(ctx, headers).await;
             if !joint_verdict.allowed() {
                 counter.refund(ctx, headers);
                 return joint_verdict;
@@ -110,7 +110,7 @@ impl OtherVersion {
             .other_versions
             .add_weight(weight(counter.rate, other.rate))
         {
-            other.verdict(ctx, headers).await;
+            other.count_and_wait(ctx, headers).await;
         }
         verdict
     }

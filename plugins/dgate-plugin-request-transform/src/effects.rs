@@ -1,5 +1,6 @@
-//! Declares which request fields the operations read and modify, so that the gateway can check
-//! their order relative to a route's authentication plugins.
+//! Declares which request fields the plugin's operations read and modify, so that the gateway can check their order relative to a route's authentication plugins.
+//!
+//! A `Fact` identifies a request field, such as a header or query parameter, and an `Effect` describes how the plugin changes it.
 
 use crate::RequestTransformConfig;
 use crate::keep::ALWAYS_ALLOWED;
@@ -33,14 +34,14 @@ pub(crate) fn declare(config: &RequestTransformConfig, setup: &Setup) {
             Effect::Overwrites,
         );
     }
-    declare_part(
+    declare_operations(
         transform_operations!(config.headers),
         &config.set.headers,
         Fact::Header,
         config.placeholders,
         setup,
     );
-    declare_part(
+    declare_operations(
         transform_operations!(config.query),
         &config.set.query,
         Fact::Query,
@@ -49,21 +50,22 @@ pub(crate) fn declare(config: &RequestTransformConfig, setup: &Setup) {
     );
 }
 
-fn declare_part(
+/// Declares the operations on either headers or query parameters. `to_fact` converts a field name to the corresponding `Fact`.
+fn declare_operations(
     operations: Operations<'_, String>,
     set_values: &BTreeMap<String, String>,
-    fact: fn(String) -> Fact,
+    to_fact: fn(String) -> Fact,
     has_placeholders: bool,
     setup: &Setup,
 ) {
-    let set = |name: &String, text: &str, literal: Effect| {
+    let declare_write = |name: &String, text: &str, literal_effect: Effect| {
         let effect = if has_placeholders {
-            effect_of_placeholders(text)
+            template_effect(text)
         } else {
             None
         };
         if effect.is_some() && !copies_client_value(name, text) {
-            let behavior = if matches!(fact(name.clone()), Fact::Header(_)) {
+            let behavior = if matches!(to_fact(name.clone()), Fact::Header(_)) {
                 Behavior::ComputesHeader(name.clone())
             } else {
                 Behavior::ComputesQuery(name.clone())
@@ -71,39 +73,40 @@ fn declare_part(
             setup.declare("", behavior);
         }
         match effect {
-            Some(effect) => setup.changes(fact(name.clone()), Vec::new(), effect),
-            None => setup.sets_constant(fact(name.clone()), text, literal),
+            Some(effect) => setup.changes(to_fact(name.clone()), Vec::new(), effect),
+            None => setup.sets_constant(to_fact(name.clone()), text, literal_effect),
         }
     };
     for name in operations.remove {
-        setup.overwrites(fact(name.clone()));
+        setup.overwrites(to_fact(name.clone()));
     }
     for (old, new) in operations.rename {
-        setup.reads("/rename", fact(old.clone()));
-        setup.overwrites(fact(old.clone()));
-        setup.provides(fact(new.clone()));
+        setup.reads("/rename", to_fact(old.clone()));
+        setup.overwrites(to_fact(old.clone()));
+        setup.provides(to_fact(new.clone()));
     }
     for (name, text) in operations.replace {
+        // `replace` depends on the field being present, unless `add` supplies it otherwise.
         if !operations
             .add
             .keys()
             .any(|added| added.eq_ignore_ascii_case(name))
         {
-            setup.reads("/replace", fact(name.clone()));
+            setup.reads("/replace", to_fact(name.clone()));
         }
-        set(name, text, Effect::SetsConstant);
+        declare_write(name, text, Effect::SetsConstant);
     }
     for (name, text) in set_values {
-        setup.overwrites(fact(name.clone()));
-        set(name, text, Effect::SetsConstant);
+        setup.overwrites(to_fact(name.clone()));
+        declare_write(name, text, Effect::SetsConstant);
     }
     for (name, text) in operations.add {
-        set(name, text, Effect::SetsDefault);
+        declare_write(name, text, Effect::SetsDefault);
     }
     for (name, text) in operations.append {
         // Authentication plugins reject duplicate credentials, but allow additional cookies.
         let is_cookie = name.eq_ignore_ascii_case("cookie");
-        set(
+        declare_write(
             name,
             text,
             if is_cookie {
@@ -131,7 +134,7 @@ pub(crate) fn credential_source(config: &RequestTransformConfig) -> Option<Crede
         .flat_map(|values| &values.headers);
     let mut source = None;
     for (_, text) in written_headers.filter(|(name, _)| is_credential(name)) {
-        if config.placeholders && effect_of_placeholders(text).is_some() {
+        if config.placeholders && template_effect(text).is_some() {
             return Some(CredentialSource::Request);
         }
         source = Some(CredentialSource::Configuration);
@@ -145,17 +148,16 @@ fn is_credential(header: &str) -> bool {
         .any(|name| header.eq_ignore_ascii_case(name))
 }
 
-/// Whether a template is a single placeholder whose value `require_auth` attributes to the client.
-/// An authentication scheme or a cookie's name may precede the placeholder.
+/// Whether a template merely copies one client-supplied value, as in `Bearer {request.cookie.token}`. `require_auth` treats such a value as coming from the client. An authentication scheme or a cookie's name may precede the placeholder.
 fn copies_client_value(field: &str, template: &str) -> bool {
-    const NAMES: [&str; 5] = [
+    const CLIENT_PLACEHOLDERS: [&str; 5] = [
         "client.ip",
         "request.id",
         "request.path",
         "request.query",
         "request.uri",
     ];
-    const FAMILIES: [&str; 4] = [
+    const CLIENT_PLACEHOLDER_PREFIXES: [&str; 4] = [
         "params.",
         "request.cookie.",
         "request.header.",
@@ -175,13 +177,15 @@ fn copies_client_value(field: &str, template: &str) -> bool {
     };
     let is_path_parameter = !name.contains('.');
     let is_from_client = is_path_parameter
-        || NAMES.contains(&name)
-        || FAMILIES.iter().any(|family| name.starts_with(family));
+        || CLIENT_PLACEHOLDERS.contains(&name)
+        || CLIENT_PLACEHOLDER_PREFIXES
+            .iter()
+            .any(|prefix| name.starts_with(prefix));
     is_from_client && !name.contains('{')
 }
 
 /// Returns the effect of writing a templated value, or `None` if it has no placeholders.
-fn effect_of_placeholders(text: &str) -> Option<Effect> {
+fn template_effect(text: &str) -> Option<Effect> {
     let template = Template::parse(text, Escape::None).ok()?;
     template.placeholders().next()?;
     // A value derived from the consumer cannot be an input to the plugin that authenticates the

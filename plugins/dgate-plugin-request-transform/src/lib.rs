@@ -220,9 +220,9 @@ impl Plugin for RequestTransform {
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
         self.headers.keep(ctx, &req);
-        self.query.keep(ctx, &req);
+        self.query.capture_placeholders(ctx, &req);
         if let Some(query_string) = &self.query_string {
-            query_string.keep(ctx, &req);
+            query_string.capture_placeholders(ctx, &req);
         }
         if let Some(method) = self.method {
             method.apply(ctx, &mut req)?;

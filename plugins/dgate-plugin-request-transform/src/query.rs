@@ -62,7 +62,7 @@ impl QueryOperations {
     }
 
     /// Captures the request values that the placeholders need.
-    pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
+    pub(crate) fn capture_placeholders(&self, ctx: &Exchange, req: &Request) {
         self.operations.keep(ctx, req);
     }
 

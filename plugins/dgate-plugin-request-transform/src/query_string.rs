@@ -26,7 +26,7 @@ impl QueryString {
     }
 
     /// Captures the request values that the placeholders need.
-    pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
+    pub(crate) fn capture_placeholders(&self, ctx: &Exchange, req: &Request) {
         if let Text::Template(template) = &self.0 {
             template.keep(ctx, req);
         }

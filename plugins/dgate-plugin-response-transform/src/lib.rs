@@ -47,7 +47,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use text::TextRule;
 use urls::UrlRule;
-use validators::ClientTags;
+use validators::ClientEtags;
 
 /// Maximum number of entries in each of `replace_urls` and `replace_text`.
 const MAX_RULES: usize = 100;
@@ -223,7 +223,7 @@ impl Plugin for ResponseTransform {
     }
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
-        self.0.keep(ctx, &req);
+        self.0.capture_placeholders(ctx, &req);
         if self.0.changes_bodies() {
             self.request_transformable_body(ctx, &mut req);
         }
@@ -233,7 +233,7 @@ impl Plugin for ResponseTransform {
     async fn response_modifier(&self, ctx: &Exchange, res: Response) -> Flow<Response> {
         let mut res = self.0.apply(ctx, res).await?;
         if self.0.changes_bodies() {
-            ClientTags::revalidate(ctx, &mut res, self.instance());
+            ClientEtags::revalidate(ctx, &mut res, self.instance());
         }
         Ok(res)
     }
@@ -247,7 +247,7 @@ impl ResponseTransform {
         let transforms = self.0.clone();
         PipelineLayer::new(OnResponseLayer::new(
             move |ctx: &Exchange, req: &Request| {
-                transforms.keep(ctx, req);
+                transforms.capture_placeholders(ctx, req);
                 let transforms = transforms.clone();
                 move |ctx: Exchange, res: Response| async move {
                     if is_for_error(&res) {
@@ -288,7 +288,7 @@ impl ResponseTransform {
         if !is_conditional_or_range {
             return;
         }
-        ClientTags::keep(ctx, req, self.instance());
+        ClientEtags::capture(ctx, req, self.instance());
         let transforms = self.0.clone();
         let types = validators::likely_types(req);
         let is_likely_transformed = types.is_empty()
@@ -353,13 +353,13 @@ fn overwritten_headers(config: &ResponseTransformConfig) -> Vec<HeaderName> {
 
 impl Transforms {
     /// Captures the request values that the placeholders need.
-    fn keep(&self, ctx: &Exchange, req: &Request) {
+    fn capture_placeholders(&self, ctx: &Exchange, req: &Request) {
         self.headers.keep(ctx, req);
         for rule in &self.urls {
-            rule.keep(ctx, req);
+            rule.capture_placeholders(ctx, req);
         }
         for rule in &self.text_rules {
-            rule.keep(ctx, req);
+            rule.capture_placeholders(ctx, req);
         }
     }
 
@@ -397,7 +397,11 @@ impl Transforms {
         }
         let (mut head, body) = res.into_parts();
         if self.body.applies_to(&head.headers) {
-            validators::renew(&mut head.headers, self.json_hash, body.is_end_stream());
+            validators::update_for_transformed_body(
+                &mut head.headers,
+                self.json_hash,
+                body.is_end_stream(),
+            );
         }
         let body = self.body.apply(&mut head.headers, body).await?.into_body();
         let body = self.replace_text(ctx, &mut head, body)?;
@@ -430,13 +434,17 @@ impl Transforms {
             // data and corrupt the file.
             return Err("`replace_text` cannot transform a partial response: remove `Range` with `request-transform`".into());
         }
-        let searches = text::searches(&self.text_rules, ctx, &head.headers);
-        validators::renew(&mut head.headers, hash(&searches), body.is_end_stream());
+        let rendered_rules = text::render_rules(&self.text_rules, ctx, &head.headers);
+        validators::update_for_transformed_body(
+            &mut head.headers,
+            hash(&rendered_rules),
+            body.is_end_stream(),
+        );
         if body.is_end_stream() {
             return Ok(body);
         }
         head.headers.remove(header::CONTENT_LENGTH);
-        Ok(text::replace(searches, body))
+        Ok(text::replace(rendered_rules, body))
     }
 
     fn set_expires(&self, headers: &mut HeaderMap) {

@@ -32,7 +32,7 @@ impl RuleText {
     }
 
     /// Captures the request values that the placeholders need.
-    pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
+    pub(crate) fn capture_placeholders(&self, ctx: &Exchange, req: &Request) {
         if let Self::Template(template) = self {
             template.keep(ctx, req);
         }

@@ -69,9 +69,9 @@ impl TextRule {
     }
 
     /// Captures the request values that the placeholders need.
-    pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
-        self.from.keep(ctx, req);
-        self.to.keep(ctx, req);
+    pub(crate) fn capture_placeholders(&self, ctx: &Exchange, req: &Request) {
+        self.from.capture_placeholders(ctx, req);
+        self.to.capture_placeholders(ctx, req);
     }
 }
 
@@ -80,7 +80,7 @@ fn is_searchable(text: &[u8]) -> bool {
 }
 
 /// Renders the rules for the current request, escaping values for the response's media type.
-pub(crate) fn searches(
+pub(crate) fn render_rules(
     rules: &[TextRule],
     ctx: &Exchange,
     headers: &HeaderMap,
@@ -97,21 +97,21 @@ pub(crate) fn searches(
         },
         once: rule.once,
     };
-    let mut searches = Vec::from_iter(rules.iter().map(render));
-    searches.retain(|search| is_searchable(&search.from));
-    searches
+    let mut rendered_rules = Vec::from_iter(rules.iter().map(render));
+    rendered_rules.retain(|rule| is_searchable(&rule.from));
+    rendered_rules
 }
 
 /// Wraps `body` to apply the replacements. If several rules match at one position, the first wins.
-pub(crate) fn replace(searches: Vec<RenderedRule>, body: Body) -> Body {
+pub(crate) fn replace(rendered_rules: Vec<RenderedRule>, body: Body) -> Body {
     let mut starts_match = [false; 256];
-    for first in searches.iter().filter_map(|search| search.from.first()) {
+    for first in rendered_rules.iter().filter_map(|rule| rule.from.first()) {
         starts_match[usize::from(first.to_ascii_lowercase())] = true;
         starts_match[usize::from(first.to_ascii_uppercase())] = true;
     }
     Body::new(ReplacedBody {
         inner: body,
-        searches,
+        rendered_rules,
         starts_match,
         unsent: Bytes::new(),
         has_all_data: false,
@@ -129,7 +129,7 @@ pub(crate) struct RenderedRule {
 
 struct ReplacedBody {
     inner: Body,
-    searches: Vec<RenderedRule>,
+    rendered_rules: Vec<RenderedRule>,
     /// For each byte, whether a match can start with it.
     starts_match: [bool; 256],
     unsent: Bytes,
@@ -140,7 +140,7 @@ struct ReplacedBody {
 impl ReplacedBody {
     /// Takes the data that is ready to send. It is empty if more data has to arrive first.
     fn take_ready(&mut self) -> Bytes {
-        if self.searches.is_empty() {
+        if self.rendered_rules.is_empty() {
             return std::mem::take(&mut self.unsent);
         }
         let mut ready = Vec::new();
@@ -153,19 +153,21 @@ impl ReplacedBody {
                 self.unsent.advance(start);
                 continue;
             }
-            let mut searches = self.searches.iter();
-            let Some(index) = searches.position(|search| self.may_start_with(&search.from)) else {
+            let mut rendered_rules = self.rendered_rules.iter();
+            let Some(index) = rendered_rules.position(|rule| self.may_start_with(&rule.from))
+            else {
                 ready.push(self.unsent.get_u8());
                 continue;
             };
-            let search = &self.searches[index];
-            if search.from.len() > self.unsent.len() {
+            let rule = &self.rendered_rules[index];
+            // The match is incomplete, so wait for more data.
+            if rule.from.len() > self.unsent.len() {
                 break;
             }
-            ready.extend_from_slice(&search.to);
-            self.unsent.advance(search.from.len());
-            if search.once {
-                self.searches.remove(index);
+            ready.extend_from_slice(&rule.to);
+            self.unsent.advance(rule.from.len());
+            if rule.once {
+                self.rendered_rules.remove(index);
             }
         }
         ready.into()

@@ -88,13 +88,13 @@ impl UrlRule {
     }
 
     /// Captures the request values that the placeholders need.
-    pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
+    pub(crate) fn capture_placeholders(&self, ctx: &Exchange, req: &Request) {
         if let Pattern::Prefix(start) = &self.pattern {
-            start.keep(ctx, req);
+            start.capture_placeholders(ctx, req);
         }
         for part in &self.to {
             if let Part::Text(text) = part {
-                text.keep(ctx, req);
+                text.capture_placeholders(ctx, req);
             }
         }
     }

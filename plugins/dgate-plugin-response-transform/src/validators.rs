@@ -10,7 +10,8 @@ use http::header::{ACCEPT, CONTENT_LENGTH, ETAG, IF_NONE_MATCH, LAST_MODIFIED, T
 use http::{HeaderMap, HeaderValue, StatusCode};
 
 /// Replaces the original body's validators. `hash` identifies the transformation.
-pub(crate) fn renew(headers: &mut HeaderMap, hash: u64, is_empty: bool) {
+pub(crate) fn update_for_transformed_body(headers: &mut HeaderMap, hash: u64, is_empty: bool) {
+    // Weaken the ETag and remove headers that describe the original bytes.
     about_another_body(headers, is_empty);
     headers.remove(LAST_MODIFIED);
     if let Some(tag) = headers.remove(ETAG)
@@ -22,15 +23,16 @@ pub(crate) fn renew(headers: &mut HeaderMap, hash: u64, is_empty: bool) {
 
 /// The `If-None-Match` of a request.
 #[derive(Clone)]
-pub(crate) struct ClientTags {
+pub(crate) struct ClientEtags {
     lines: Vec<HeaderValue>,
     /// The plugin instance that evaluates the header. Only the outermost instance sees every ETag
     /// suffix.
     instance: usize,
 }
 
-impl ClientTags {
-    pub(crate) fn keep(ctx: &Exchange, req: &Request, instance: usize) {
+impl ClientEtags {
+    /// Saves the request's `If-None-Match`, unless an outer instance has already done so.
+    pub(crate) fn capture(ctx: &Exchange, req: &Request, instance: usize) {
         if req.method().is_safe()
             && req.headers().contains_key(IF_NONE_MATCH)
             && ctx.call_var::<Self>().is_none()

@@ -21,18 +21,22 @@ use tokio::time::timeout;
 /// Maximum decompressed size of a chunk. Larger chunks would block the worker for too long.
 const MAX_DECODED_CHUNK: usize = 16 << 20;
 
-/// Feeds the response body to `meter`. `hides_usage` removes the usage event, which the client did
+/// Feeds the response body to `meter`. `strips_usage_event` removes the usage event, which the client did
 /// not request.
-pub(crate) fn metered(mut response: Response, meter: Arc<Meter>, hides_usage: bool) -> Response {
+pub(crate) fn metered(
+    mut response: Response,
+    meter: Arc<Meter>,
+    strips_usage_event: bool,
+) -> Response {
     let headers = response.headers_mut();
     let is_gzip = is_gzip(headers);
     let reader = if is_gzip || !is_encoded(headers) {
-        ResponseReader::from_headers(headers, hides_usage)
+        ResponseReader::from_headers(headers, strips_usage_event)
     } else {
         ResponseReader::Unreadable
     };
-    let filters_stream = hides_usage && matches!(reader, ResponseReader::Events(_));
-    meter.accept(headers, reader);
+    let filters_stream = strips_usage_event && matches!(reader, ResponseReader::Events(_));
+    meter.begin_response(headers, reader);
     if filters_stream {
         headers.remove(CONTENT_LENGTH);
         headers.remove(CONTENT_ENCODING);

@@ -51,14 +51,14 @@ struct UsageFilter {
     /// The start of the current event, from earlier chunks.
     buffered_bytes: Vec<u8>,
     /// Whether the start of the current event was already forwarded.
-    is_released: bool,
+    is_partly_forwarded: bool,
     dropped_last_event: bool,
 }
 
 impl EventReader {
-    pub(crate) fn new(hides_usage: bool) -> Self {
+    pub(crate) fn new(strips_usage_event: bool) -> Self {
         Self {
-            usage_filter: hides_usage.then(UsageFilter::default),
+            usage_filter: strips_usage_event.then(UsageFilter::default),
             ..Self::default()
         }
     }
@@ -66,7 +66,7 @@ impl EventReader {
     /// Calls `on_event` for each event that ends in `chunk`. Returns the bytes to forward to the
     /// client.
     pub(crate) fn feed(&mut self, chunk: Bytes, mut on_event: impl FnMut(&ScanResult)) -> Bytes {
-        let mut output = Output::new(&chunk);
+        let mut output = FilteredChunk::new(&chunk);
         let mut start = 0;
         while start < chunk.len() {
             let (size, boundary) = self.read(&chunk[start..]);
@@ -163,7 +163,7 @@ impl UsageFilter {
     /// Forwards, buffers or drops a range of the chunk.
     fn filter(
         &mut self,
-        output: &mut Output<'_>,
+        output: &mut FilteredChunk<'_>,
         part: std::ops::Range<usize>,
         boundary: Boundary,
         is_only_usage: bool,
@@ -173,10 +173,10 @@ impl UsageFilter {
             Boundary::TrailingLf => {}
             Boundary::BetweenEvents => self.dropped_last_event = false,
             Boundary::InEvent
-                if self.is_released
+                if self.is_partly_forwarded
                     || self.buffered_bytes.len() + part.len() > MAX_BUFFERED_BYTES =>
             {
-                self.is_released = true;
+                self.is_partly_forwarded = true;
                 output.prepend(std::mem::take(&mut self.buffered_bytes));
             }
             Boundary::InEvent => {
@@ -186,8 +186,8 @@ impl UsageFilter {
             }
             Boundary::EndOfEvent => {
                 let buffered_bytes = std::mem::take(&mut self.buffered_bytes);
-                let was_released = std::mem::take(&mut self.is_released);
-                self.dropped_last_event = is_only_usage && !was_released;
+                let was_partly_forwarded = std::mem::take(&mut self.is_partly_forwarded);
+                self.dropped_last_event = is_only_usage && !was_partly_forwarded;
                 if self.dropped_last_event {
                     output.omit(part);
                 } else {
@@ -199,14 +199,14 @@ impl UsageFilter {
 }
 
 /// A chunk without some of its parts. It is copied only if something changes.
-struct Output<'a> {
+struct FilteredChunk<'a> {
     chunk: &'a Bytes,
     /// The output for the chunk up to the offset `copied`.
     start: Vec<u8>,
     copied: usize,
 }
 
-impl<'a> Output<'a> {
+impl<'a> FilteredChunk<'a> {
     fn new(chunk: &'a Bytes) -> Self {
         Self {
             chunk,

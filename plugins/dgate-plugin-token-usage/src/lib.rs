@@ -47,7 +47,7 @@ use dgate_core::{
     BoxError, ErrorKind, Exchange, Flow, Next, Plugin, Request, Response, Setup, plugin,
 };
 use http::{Method, StatusCode};
-use meter::{Meter, OuterInstance};
+use meter::{Meter, OuterMeters};
 use prefixes::RecentPrefixes;
 use prices::Prices;
 use schemars::JsonSchema;
@@ -112,9 +112,7 @@ impl Plugin for TokenUsage {
         mut req: Request,
         next: Next,
     ) -> Flow<Response> {
-        let outer = req
-            .extensions_mut()
-            .get_or_insert_default::<OuterInstance>();
+        let outer = req.extensions_mut().get_or_insert_default::<OuterMeters>();
         outer.prices.insert(0, self.prices.clone());
         // Meter each of a module's upstream calls separately, because a module can make several and
         // discard their responses.
@@ -150,7 +148,7 @@ impl TokenUsage {
             return Ok(response);
         }
         let api = Api::from_path(req.uri().path());
-        let outer = req.extensions().get::<OuterInstance>();
+        let outer = req.extensions().get::<OuterMeters>();
         let outer_requested_usage = outer.is_some_and(|outer| outer.requested_usage);
         let mut requested_usage = false;
         // The innermost instance is specific to the provider, so it may remove an option that an

@@ -34,7 +34,7 @@ pub(crate) const USAGE_WAIT: Duration = Duration::from_secs(2);
 /// on its route, after a module, and on the service that the module selects. Only the innermost
 /// meter counts the call.
 #[derive(Clone, Default)]
-pub(crate) struct OuterInstance {
+pub(crate) struct OuterMeters {
     /// Whether any outer instance added `include_usage` to the request.
     pub(crate) requested_usage: bool,
     /// The price lists, from innermost to outermost.
@@ -51,6 +51,7 @@ struct InnerCalls {
     output_tokens: u64,
 }
 
+/// Measures and charges one LLM call.
 pub(crate) struct Meter {
     ctx: Exchange,
     service: Option<Arc<str>>,
@@ -69,9 +70,11 @@ struct MeterState {
     tracker: UsageTracker,
     sent_prompt: SentPrompt,
     has_response: bool,
-    is_cancelled: bool,
+    /// Whether the call failed with nothing for this meter to charge.
+    skips_charging: bool,
     /// Whether this call was recorded in the call metric.
     is_recorded: bool,
+    /// The tokens already charged by earlier reports.
     charged: TokensByModel,
     /// Set while the access record waits for the usage.
     record: Option<AccessRecordGuard>,
@@ -93,7 +96,7 @@ impl Meter {
         api: Api,
         requested_usage: bool,
     ) -> Arc<Self> {
-        let mut outer: OuterInstance = req.extensions_mut().remove().unwrap_or_default();
+        let mut outer: OuterMeters = req.extensions_mut().remove().unwrap_or_default();
         outer.requested_usage |= requested_usage;
         for calls in &outer.inner_calls {
             calls.lock().started += 1;
@@ -128,12 +131,13 @@ impl Meter {
         }
         let attempts = self.ctx.take_lost_attempts() + u64::from(may_be_billed);
         let state = &mut *self.state.lock();
-        state.is_cancelled = attempts == 0 || self.inner_calls.lock().started > 0;
+        state.skips_charging = attempts == 0 || self.inner_calls.lock().started > 0;
+        // The prompt is counted once anyway, so record only the additional attempts.
         state.sent_prompt.lost_attempts += attempts.saturating_sub(1);
     }
 
     /// Processes the headers of a successful response.
-    pub(crate) fn accept(&self, headers: &HeaderMap, reader: ResponseReader) {
+    pub(crate) fn begin_response(&self, headers: &HeaderMap, reader: ResponseReader) {
         let state = &mut *self.state.lock();
         state.has_response = true;
         if matches!(reader, ResponseReader::Documents(_)) {
@@ -193,8 +197,8 @@ impl Meter {
     /// Charges any unreported usage and releases the access log record.
     fn report(&self, state: &mut MeterState) {
         state.reader.record_unfinished(&mut state.tracker);
-        if !state.is_cancelled && !self.is_counted_by_inner_meter(state) {
-            if self.has_used_model(state) {
+        if !state.skips_charging && !self.is_counted_by_inner_meter(state) {
+            if self.has_run_inference(state) {
                 self.charge_new_tokens(state);
             } else if (state.has_response || self.prompt.has_begun())
                 && self.prompt.api != Api::Free
@@ -205,12 +209,12 @@ impl Meter {
         state.record = None;
     }
 
-    fn has_used_model(&self, state: &MeterState) -> bool {
+    fn has_run_inference(&self, state: &MeterState) -> bool {
         if !state.has_response {
-            return self.prompt.is_for_model() && self.prompt.text_bytes() > 0;
+            return self.prompt.is_inference() && self.prompt.text_bytes() > 0;
         }
         let names_model = state.tracker.reported.model.is_some() && self.prompt.api != Api::Free;
-        names_model || state.tracker.has_usage() || self.prompt.is_for_model()
+        names_model || state.tracker.has_usage() || self.prompt.is_inference()
     }
 
     /// Charges the increase since the last report. Tokens are never refunded.
@@ -289,6 +293,7 @@ impl Meter {
 }
 
 impl UsageMeter for Meter {
+    /// Called when the request ends. Reports the usage, delaying the access log `record` briefly if the usage event is still expected.
     fn settle(self: Arc<Self>, record: AccessRecordGuard) {
         let runtime = match Handle::try_current() {
             Ok(runtime) if self.awaits_usage() => runtime,

@@ -24,6 +24,7 @@ pub(crate) struct Prompt {
     body_scanner: Arc<Mutex<PromptScanner>>,
     pub(crate) api: Api,
     model_in_path: Option<String>,
+    /// Whether the provider caches prompts only if the request opts in.
     caches_only_on_request: bool,
     has_begun: Arc<AtomicBool>,
 }
@@ -36,6 +37,7 @@ enum PromptScanner {
 }
 
 impl Prompt {
+    /// Wraps the request body to measure it. `wants_prefixes` also hashes the prompt, to estimate hits in the provider's prompt cache.
     pub(crate) fn watch(req: &mut Request, api: Api, wants_prefixes: bool) -> Self {
         let body_scanner = if api == Api::Unknown && is_media(req) {
             PromptScanner::Media
@@ -71,7 +73,7 @@ impl Prompt {
     }
 
     /// Whether the request alone identifies the call as model inference.
-    pub(crate) fn is_for_model(&self) -> bool {
+    pub(crate) fn is_inference(&self) -> bool {
         if self.api != Api::Unknown {
             return self.api != Api::Free;
         }
@@ -106,6 +108,7 @@ impl Prompt {
         }
     }
 
+    /// Takes the prompt's prefix hashes, unless the provider will not cache this prompt.
     pub(crate) fn take_prefixes(&self) -> Option<Box<Prefixes>> {
         match &mut *self.body_scanner.lock() {
             PromptScanner::Json(scanner)

@@ -88,11 +88,11 @@ impl Tokens {
     /// was valid and nonzero.
     fn update(&mut self, usage: &Value) -> bool {
         let has_input = self.update_input(usage);
-        let thoughts = number(usage, &["/thoughtsTokenCount"]).unwrap_or(0);
-        let mut output = number(usage, OUTPUT).unwrap_or(0) + thoughts;
+        let thoughts = find_count(usage, &["/thoughtsTokenCount"]).unwrap_or(0);
+        let mut output = find_count(usage, OUTPUT).unwrap_or(0) + thoughts;
         // Gemini's OpenAI-compatible API only includes reasoning tokens in the total.
-        if let Some(prompt) = number(usage, &["/prompt_tokens"])
-            && let Some(total) = number(usage, &["/total_tokens"])
+        if let Some(prompt) = find_count(usage, &["/prompt_tokens"])
+            && let Some(total) = find_count(usage, &["/total_tokens"])
         {
             output = output.max(total.saturating_sub(prompt));
         }
@@ -103,15 +103,15 @@ impl Tokens {
     }
 
     fn update_input(&mut self, usage: &Value) -> bool {
-        let total_input = number(usage, INPUT_INCLUDING_CACHED);
-        let mut input = total_input.or_else(|| number(usage, INPUT));
+        let total_input = find_count(usage, INPUT_INCLUDING_CACHED);
+        let mut input = total_input.or_else(|| find_count(usage, INPUT));
         // Some embedding APIs only report a total.
         if usage.as_object().is_some_and(|fields| fields.len() == 1) {
-            input = input.or_else(|| number(usage, &["/total_tokens", "/totalTokenCount"]));
+            input = input.or_else(|| find_count(usage, &["/total_tokens", "/totalTokenCount"]));
         }
-        let included_cached = number(usage, INCLUDED_CACHED);
-        let read = number(usage, CACHE_READ);
-        let cache_write = number(usage, CACHE_WRITE);
+        let included_cached = find_count(usage, INCLUDED_CACHED);
+        let read = find_count(usage, CACHE_READ);
+        let cache_write = find_count(usage, CACHE_WRITE);
         if [input, read, cache_write]
             .iter()
             .flatten()
@@ -122,7 +122,7 @@ impl Tokens {
         if let Some(input) = input
             && (total_input.is_some() || included_cached.is_some())
         {
-            let from_tools = number(usage, &["/toolUsePromptTokenCount"]).unwrap_or(0);
+            let from_tools = find_count(usage, &["/toolUsePromptTokenCount"]).unwrap_or(0);
             self.cached = included_cached.or(read).unwrap_or(0).min(input);
             self.cache_write = cache_write.unwrap_or(0).min(input - self.cached);
             self.uncached = input - self.cached - self.cache_write + from_tools;
@@ -164,8 +164,8 @@ impl ReportedUsage {
         };
         let has_primary = self.primary.update(&usage);
         self.is_only_input = !result.has_choice
-            && number(&usage, OUTPUT).is_none()
-            && number(&usage, &["/total_tokens"]) == Some(self.primary.all_input());
+            && find_count(&usage, OUTPUT).is_none()
+            && find_count(&usage, &["/total_tokens"]) == Some(self.primary.all_input());
         let has_steps = usage["iterations"]
             .as_array()
             .is_some_and(|steps| self.set_steps(steps));
@@ -224,7 +224,7 @@ impl ReportedUsage {
 }
 
 /// Returns the first plausible token count at any of these JSON pointers.
-fn number(usage: &Value, pointers: &[&str]) -> Option<u64> {
+fn find_count(usage: &Value, pointers: &[&str]) -> Option<u64> {
     let mut numbers = pointers
         .iter()
         .filter_map(|pointer| usage.pointer(pointer)?.as_f64());

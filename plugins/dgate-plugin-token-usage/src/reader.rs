@@ -25,15 +25,15 @@ pub(crate) enum ResponseReader {
 }
 
 impl ResponseReader {
-    /// Selects a parser by `Content-Type`. `hides_usage` removes the usage-only event from an event
+    /// Selects a parser by `Content-Type`. `strips_usage_event` removes the usage-only event from an event
     /// stream.
-    pub(crate) fn from_headers(headers: &HeaderMap, hides_usage: bool) -> Self {
+    pub(crate) fn from_headers(headers: &HeaderMap, strips_usage_event: bool) -> Self {
         let value = headers
             .get(CONTENT_TYPE)
             .and_then(|value| value.to_str().ok());
         let value = value.unwrap_or("text/plain").to_ascii_lowercase();
         match value.split(';').next().unwrap_or_default().trim() {
-            "text/event-stream" => Self::Events(EventReader::new(hides_usage)),
+            "text/event-stream" => Self::Events(EventReader::new(strips_usage_event)),
             "application/vnd.amazon.eventstream" => Self::Frames(FrameReader::default()),
             "application/x-ndjson" | "application/jsonl" | "application/stream+json" => {
                 Self::Documents(DocumentReader::for_stream())

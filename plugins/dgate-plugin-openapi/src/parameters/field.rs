@@ -1,4 +1,6 @@
-//! Converts the strings of a parameter or a form field to JSON.
+//! Converts the string values of a parameter or form field to JSON, so that a schema can validate them.
+//!
+//! `Syntax` describes how the value is serialized, and `Shape` lists the JSON types that its schema allows. For example, `ids=1,2` becomes `[1, 2]` if the schema expects an array of integers.
 
 use super::shape::{Shape, Types};
 use crate::schema::{InvalidValue, SchemaId, Schemas};
@@ -118,7 +120,7 @@ pub(super) fn check_interpretations(
 #[derive(Default)]
 pub(super) struct Field<'r> {
     pub(super) values: Vec<&'r str>,
-    /// The values of names with brackets, by the first key.
+    /// Nested fields by key. For `a[b]=1`, the field `a` has the child `b`.
     pub(super) children: BTreeMap<String, Field<'r>>,
 }
 
@@ -140,7 +142,7 @@ impl<'r> Field<'r> {
         self.children.entry(key.to_owned()).or_default()
     }
 
-    /// Values that do not fit the shape keep their own type, so that the schema rejects them.
+    /// Converts the field to a JSON type that `shape` allows. If that is impossible, the value keeps its own type, so that the schema rejects it.
     pub(super) fn to_json(
         &self,
         shape: &Shape,
@@ -149,7 +151,7 @@ impl<'r> Field<'r> {
     ) -> Value {
         if self.children.is_empty() {
             if let [raw] = self.values[..]
-                && let Some(value) = single_value(raw, shape, syntax, interpretation)
+                && let Some(value) = parse_single_value(raw, shape, syntax, interpretation)
             {
                 return value;
             }
@@ -170,14 +172,14 @@ impl<'r> Field<'r> {
                 syntax
                     .split(raw, interpretation)
                     .iter()
-                    .map(|item| scalar(item, shape.item(), interpretation)),
+                    .map(|item| parse_scalar(item, shape.item(), interpretation)),
             );
         }
         for (key, child) in &self.children {
             if key.is_empty() {
                 list.extend(
                     child
-                        .unzip()
+                        .split_array_items()
                         .iter()
                         .map(|item| item.to_json(shape.item(), syntax, interpretation)),
                 );
@@ -195,14 +197,14 @@ impl<'r> Field<'r> {
     }
 
     /// Separates the items in `a[]=1&a[]=2` or `a[][id]=1&a[][id]=2`.
-    fn unzip(&self) -> Vec<Self> {
+    fn split_array_items(&self) -> Vec<Self> {
         let single = |raw: &&'r str| Self {
             values: vec![*raw],
             children: BTreeMap::new(),
         };
         let mut list: Vec<_> = self.values.iter().map(single).collect();
         for (key, child) in &self.children {
-            for (index, item) in child.unzip().into_iter().enumerate() {
+            for (index, item) in child.split_array_items().into_iter().enumerate() {
                 list.resize_with(list.len().max(index + 1), Self::default);
                 *list[index].child(key) = item;
             }
@@ -212,13 +214,13 @@ impl<'r> Field<'r> {
 }
 
 /// Converts a field's only string. Returns `None` if it is a list.
-fn single_value(
+fn parse_single_value(
     raw: &str,
     shape: &Shape,
     syntax: Syntax,
     interpretation: Interpretation,
 ) -> Option<Value> {
-    let value = scalar(&syntax.escaping.decode(raw), shape, interpretation);
+    let value = parse_scalar(&syntax.escaping.decode(raw), shape, interpretation);
     let matches_shape = !value.is_string() || shape.allows(Types::SCALAR);
     if matches_shape && !interpretation.prefers_lists {
         return Some(value);
@@ -226,10 +228,11 @@ fn single_value(
     if shape.allows(Types::ARRAY) {
         return None;
     }
-    Some(delimited_object(raw, shape, syntax, interpretation).unwrap_or(value))
+    Some(parse_delimited_object(raw, shape, syntax, interpretation).unwrap_or(value))
 }
 
-fn delimited_object(
+/// Parses an object written as `a,1,b,2` or `a=1,b=2`. Returns `None` if it is malformed or repeats a key.
+fn parse_delimited_object(
     raw: &str,
     shape: &Shape,
     syntax: Syntax,
@@ -250,7 +253,7 @@ fn delimited_object(
         if object
             .insert(
                 key.to_owned(),
-                scalar(text, shape.property(key), interpretation),
+                parse_scalar(text, shape.property(key), interpretation),
             )
             .is_some()
         {
@@ -260,13 +263,13 @@ fn delimited_object(
     Some(Value::Object(object))
 }
 
-fn scalar(text: &str, shape: &Shape, interpretation: Interpretation) -> Value {
+fn parse_scalar(text: &str, shape: &Shape, interpretation: Interpretation) -> Value {
     if shape.allows(Types::STRING)
         && (interpretation.prefers_strings || shape.literals.contains(text))
     {
         return text.into();
     }
-    if let Some(number) = number(text, shape) {
+    if let Some(number) = parse_number(text, shape) {
         return Value::Number(number);
     }
     match text {
@@ -281,7 +284,7 @@ fn scalar(text: &str, shape: &Shape, interpretation: Interpretation) -> Value {
     }
 }
 
-fn number(text: &str, shape: &Shape) -> Option<Number> {
+fn parse_number(text: &str, shape: &Shape) -> Option<Number> {
     if !shape.allows(Types::INTEGER) {
         return None;
     }

@@ -1,7 +1,7 @@
 //! Validates URL-encoded bodies, whose fields are written like query parameters.
 
 use super::field::{Field, Syntax, check_interpretations, parse_json};
-use super::shape::{Shape, Shapes, Types};
+use super::shape::{Shape, ShapeCache, Types};
 use crate::document::{Document, entries};
 use crate::media::is_json;
 use crate::schema::{InvalidValue, SchemaId, Schemas};
@@ -10,9 +10,13 @@ use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The rules for converting a URL-encoded form to a JSON object.
 pub(crate) struct Form {
+    /// The JSON types that the schema allows for each field.
     shape: Arc<Shape>,
+    /// The serialization style of each field listed in `encoding`.
     syntaxes: BTreeMap<String, Syntax>,
+    /// The fields whose values are JSON documents.
     json_fields: BTreeSet<String>,
 }
 
@@ -21,7 +25,7 @@ impl Form {
     pub(crate) fn new<'a>(
         document: &Document<'a>,
         media: &'a Value,
-        shapes: &mut Shapes,
+        shapes: &mut ShapeCache,
     ) -> Option<Self> {
         let mut form = Self {
             shape: shapes.get(document, &[&media["schema"]], 0),
@@ -42,6 +46,7 @@ impl Form {
         Some(form)
     }
 
+    /// Converts `body` to JSON and validates it. Ambiguous values, such as `7`, are tried as different types.
     pub(crate) fn check(
         &self,
         schemas: &Schemas,
@@ -57,7 +62,7 @@ impl Form {
             let mut object = Map::new();
             for (name, field) in &root.children {
                 let syntax = self.syntaxes.get(name).copied().unwrap_or(default_syntax);
-                let value = self.json_value(name, field).unwrap_or_else(|| {
+                let value = self.parse_json_field(name, field).unwrap_or_else(|| {
                     field.to_json(self.shape.property(name), syntax, interpretation)
                 });
                 object.insert(name.clone(), value);
@@ -66,23 +71,24 @@ impl Form {
         })
     }
 
+    /// Adds an undecoded form value to the tree of fields.
     fn insert<'r>(&self, root: &mut Field<'r>, name: &str, raw: &'r str) {
         let properties = &self.shape.properties;
         if properties.contains_key(name) {
             return root.child(name).values.push(raw);
         }
-        // The properties of an exploded object are fields of the form.
-        let owner = self.syntaxes.iter().find(|(owner, syntax)| {
-            syntax.explode && self.shape.property(owner).properties.contains_key(name)
+        // An exploded object's properties appear as top-level form fields, so nest them under that object.
+        let parent = self.syntaxes.iter().find(|(parent, syntax)| {
+            syntax.explode && self.shape.property(parent).properties.contains_key(name)
         });
-        if let Some((owner, _)) = owner {
-            return root.child(owner).child(name).values.push(raw);
+        if let Some((parent, _)) = parent {
+            return root.child(parent).child(name).values.push(raw);
         }
         let (name, brackets) = name.split_at(name.find('[').unwrap_or(name.len()));
         root.child(name).insert(brackets, raw);
     }
 
-    fn json_value(&self, name: &str, field: &Field<'_>) -> Option<Value> {
+    fn parse_json_field(&self, name: &str, field: &Field<'_>) -> Option<Value> {
         match field.values[..] {
             [raw] if self.json_fields.contains(name) && field.children.is_empty() => {
                 parse_json(&query::decode(raw)).ok()

@@ -5,7 +5,7 @@ mod form;
 mod shape;
 
 pub(crate) use form::Form;
-pub(crate) use shape::Shapes;
+pub(crate) use shape::ShapeCache;
 
 use crate::document::{Document, entries};
 use crate::media::is_json;
@@ -23,8 +23,9 @@ use std::sync::Arc;
 /// OpenAPI describes these headers elsewhere, and ignores parameters with their names.
 const IGNORED_HEADERS: [&str; 3] = ["accept", "authorization", "content-type"];
 
+/// Where a parameter appears in a request (OpenAPI's `in`).
 #[derive(PartialEq)]
-enum Source {
+enum Location {
     /// The position among the variables of the path template.
     Path(usize),
     Query,
@@ -32,7 +33,7 @@ enum Source {
     Cookie,
 }
 
-impl Source {
+impl Location {
     fn as_str(&self) -> &'static str {
         match self {
             Self::Path(_) => "path",
@@ -43,13 +44,16 @@ impl Source {
     }
 }
 
+/// The OpenAPI serialization styles that need special handling.
 #[derive(PartialEq)]
 enum Style {
     Plain,
+    /// A path value such as `.5`.
     Label,
+    /// A path value such as `;id=5`.
     Matrix,
     /// Each property of an object is a parameter of its own.
-    Spread,
+    ExplodedObject,
     Json,
 }
 
@@ -64,11 +68,12 @@ fn query_pairs(text: &str) -> Vec<Pair<'_>> {
 
 pub(crate) struct Parameter {
     name: String,
-    source: Source,
+    location: Location,
     style: Style,
     syntax: Syntax,
     is_required: bool,
     allows_empty: bool,
+    /// The JSON types that the schema allows, which guide the conversion from strings.
     shape: Arc<Shape>,
     schema: SchemaId,
 }
@@ -80,23 +85,23 @@ impl Parameter {
         definition: &'a Value,
         variables: &[String],
         schemas: &mut SchemaCompiler<'a>,
-        shapes: &mut Shapes,
+        shapes: &mut ShapeCache,
     ) -> Option<Self> {
         let name = definition["name"].as_str().unwrap_or_default();
-        let source = match definition["in"].as_str().filter(|_| !name.is_empty()) {
+        let location = match definition["in"].as_str().filter(|_| !name.is_empty()) {
             Some("path") => variables
                 .iter()
                 .position(|known| known == name)
-                .map(Source::Path),
-            Some("query") => Some(Source::Query),
+                .map(Location::Path),
+            Some("query") => Some(Location::Query),
             Some("header") if IGNORED_HEADERS.contains(&name.to_lowercase().as_str()) => {
                 return None;
             }
-            Some("header") => name.parse().ok().map(Source::Header),
-            Some("cookie") => Some(Source::Cookie),
+            Some("header") => name.parse().ok().map(Location::Header),
+            Some("cookie") => Some(Location::Cookie),
             _ => None,
         };
-        let Some(source) = source else {
+        let Some(location) = location else {
             document.warn(
                 definition,
                 "`name` and `in` identify no part of the request",
@@ -127,20 +132,20 @@ impl Parameter {
             }
         };
         let shape = shapes.get(document, &[schema], 0);
-        let syntax = parameter_syntax(definition, &source);
+        let syntax = parameter_syntax(definition, &location);
         let is_object = shape.allows(Types::OBJECT) && !shape.allows(Types::SCALAR);
-        let style = match (&source, style_name) {
+        let style = match (&location, style_name) {
             _ if content.is_some_and(|(name, _)| is_json(name)) => Style::Json,
-            (Source::Path(_), "label") => Style::Label,
-            (Source::Path(_), "matrix") => Style::Matrix,
-            (Source::Query | Source::Cookie, "form") if syntax.explode && is_object => {
-                Style::Spread
+            (Location::Path(_), "label") => Style::Label,
+            (Location::Path(_), "matrix") => Style::Matrix,
+            (Location::Query | Location::Cookie, "form") if syntax.explode && is_object => {
+                Style::ExplodedObject
             }
             _ => Style::Plain,
         };
         Some(Self {
             name: name.to_owned(),
-            source,
+            location,
             style,
             syntax,
             is_required: definition["required"] == true,
@@ -185,7 +190,7 @@ impl Parameter {
             // An exploded object without declared properties is indistinguishable from a missing
             // one.
             let may_be_empty = || {
-                self.style == Style::Spread
+                self.style == Style::ExplodedObject
                     && schemas
                         .check(&self.schema, Value::Object(Default::default()))
                         .is_ok()
@@ -219,25 +224,25 @@ impl Parameter {
     }
 }
 
-fn parameter_syntax(definition: &Value, source: &Source) -> Syntax {
+fn parameter_syntax(definition: &Value, location: &Location) -> Syntax {
     let explode = definition["explode"] == true;
     let delimiter = match definition["style"].as_str() {
         Some("label") if explode => Some('.'),
         Some("matrix") if explode => Some(';'),
         _ => Some(','),
     };
-    match source {
-        Source::Query => Syntax::for_form(definition),
-        Source::Cookie => Syntax {
+    match location {
+        Location::Query => Syntax::for_form(definition),
+        Location::Cookie => Syntax {
             escaping: Escaping::Percent,
             ..Syntax::for_form(definition)
         },
-        Source::Path(_) => Syntax {
+        Location::Path(_) => Syntax {
             escaping: Escaping::Percent,
             delimiter,
             explode,
         },
-        Source::Header(_) => Syntax {
+        Location::Header(_) => Syntax {
             escaping: Escaping::None,
             delimiter,
             explode,
@@ -252,9 +257,9 @@ pub(crate) struct Parameters(Vec<Parameter>);
 impl Parameters {
     /// Adds a parameter, or overrides the one that the operation inherits from its path.
     pub(crate) fn insert(&mut self, new: Parameter) {
-        let is_header = matches!(new.source, Source::Header(_));
+        let is_header = matches!(new.location, Location::Header(_));
         self.0
-            .retain(|known| known.source != new.source || !is_header && known.name != new.name);
+            .retain(|known| known.location != new.location || !is_header && known.name != new.name);
         self.0.push(new);
     }
 
@@ -267,22 +272,23 @@ impl Parameters {
         query: &str,
     ) -> Vec<Violation> {
         let pairs = query_pairs(query);
-        self.violations(|parameter| match parameter.source {
-            Source::Path(index) => {
+        self.violations(|parameter| match parameter.location {
+            Location::Path(index) => {
                 parameter.check_path(variables.get(index).copied().unwrap_or_default(), schemas)
             }
-            Source::Query => {
-                let field = self.collect(parameter, &pairs);
+            Location::Query => {
+                let field = self.extract_field(parameter, &pairs);
+                // An authentication plugin may have stripped the parameter, so check the original URL too.
                 if field.is_empty()
                     && parameter.is_required
                     && let Some(original) = shown_target(ctx)
                 {
                     let pairs = query_pairs(original.query().unwrap_or_default());
-                    return parameter.check(&self.collect(parameter, &pairs), schemas);
+                    return parameter.check(&self.extract_field(parameter, &pairs), schemas);
                 }
                 parameter.check(&field, schemas)
             }
-            Source::Header(_) | Source::Cookie => Ok(()),
+            Location::Header(_) | Location::Cookie => Ok(()),
         })
     }
 
@@ -293,8 +299,8 @@ impl Parameters {
         ctx: &Exchange,
         headers: &HeaderMap,
     ) -> Vec<Violation> {
-        self.violations(|parameter| match &parameter.source {
-            Source::Header(name) => {
+        self.violations(|parameter| match &parameter.location {
+            Location::Header(name) => {
                 let lines = shown(ctx, headers, name);
                 let lines = Vec::from_iter(
                     lines
@@ -310,7 +316,7 @@ impl Parameters {
                     schemas,
                 )
             }
-            Source::Cookie => {
+            Location::Cookie => {
                 let lines = shown(ctx, headers, &header::COOKIE);
                 let mut pairs = Vec::new();
                 for cookie in lines.iter().flat_map(cookie::in_line) {
@@ -318,9 +324,9 @@ impl Parameters {
                         std::str::from_utf8(cookie.value.unwrap_or_default()).unwrap_or("\u{fffd}");
                     pairs.push((String::from_utf8_lossy(cookie.name), raw.trim_matches('"')));
                 }
-                parameter.check(&self.collect(parameter, &pairs), schemas)
+                parameter.check(&self.extract_field(parameter, &pairs), schemas)
             }
-            Source::Path(_) | Source::Query => Ok(()),
+            Location::Path(_) | Location::Query => Ok(()),
         })
     }
 
@@ -328,7 +334,7 @@ impl Parameters {
         let failures = self.0.iter().filter_map(|parameter| {
             let message = check(parameter).err()?;
             Some(Violation::new(
-                parameter.source.as_str(),
+                parameter.location.as_str(),
                 &parameter.name,
                 &message,
             ))
@@ -337,13 +343,13 @@ impl Parameters {
     }
 
     /// Selects the pairs that belong to a parameter.
-    fn collect<'r>(&self, parameter: &Parameter, pairs: &[Pair<'r>]) -> Field<'r> {
+    fn extract_field<'r>(&self, parameter: &Parameter, pairs: &[Pair<'r>]) -> Field<'r> {
         let shape = &parameter.shape;
         let can_nest = parameter.style != Style::Json
             && (shape.allows(Types::ARRAY) || shape.allows(Types::OBJECT));
         let mut field = Field::default();
         for (name, raw) in pairs {
-            if parameter.style == Style::Spread && shape.properties.contains_key(&**name) {
+            if parameter.style == Style::ExplodedObject && shape.properties.contains_key(&**name) {
                 field.child(name).values.push(*raw);
             } else if *name == parameter.name {
                 field.values.push(*raw);

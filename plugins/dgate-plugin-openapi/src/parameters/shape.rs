@@ -1,5 +1,4 @@
-//! The types that a schema permits. URLs and forms contain only strings, so the types decide
-//! whether `7` is a number, a string or a list with one item.
+//! Summarizes a schema as a `Shape`: the JSON types that it allows for a value, its properties and its items. URLs and forms contain only strings, so the shape decides whether `7` is a number, a string or a list with one item.
 
 use crate::document::{Document, NodeId, entries, items, node_id, one_or_many};
 use serde_json::Value;
@@ -15,7 +14,7 @@ static UNTYPED: Shape = Shape {
     types: Types::ALL,
     literals: BTreeSet::new(),
     properties: BTreeMap::new(),
-    other_properties: None,
+    additional_properties: None,
     items: None,
 };
 
@@ -72,6 +71,7 @@ impl Types {
                 }
             }
         }
+        // A schema that names no type other than null is treated as unconstrained.
         if bits & !Self::NULL.0 == 0 {
             Self::ALL
         } else {
@@ -85,7 +85,7 @@ pub(super) struct Shape {
     /// The strings in `enum` and `const`, if other types are permitted too.
     pub(super) literals: BTreeSet<String>,
     pub(super) properties: BTreeMap<String, Arc<Shape>>,
-    other_properties: Option<Arc<Shape>>,
+    additional_properties: Option<Arc<Shape>>,
     items: Option<Arc<Shape>>,
 }
 
@@ -100,16 +100,19 @@ impl Shape {
     }
 
     pub(super) fn property(&self, name: &str) -> &Self {
-        let declared = self.properties.get(name).or(self.other_properties.as_ref());
+        let declared = self
+            .properties
+            .get(name)
+            .or(self.additional_properties.as_ref());
         declared.map_or(&UNTYPED, Arc::as_ref)
     }
 }
 
-/// Creates shapes, and shares them among the users of a schema.
+/// Builds shapes and caches them by their schemas and nesting depth.
 #[derive(Default)]
-pub(crate) struct Shapes(HashMap<(Vec<NodeId>, usize), Arc<Shape>>);
+pub(crate) struct ShapeCache(HashMap<(Vec<NodeId>, usize), Arc<Shape>>);
 
-impl Shapes {
+impl ShapeCache {
     /// The shape of a value that may match any of `schemas`, at nesting level `depth`.
     pub(super) fn get<'a>(
         &mut self,
@@ -123,12 +126,13 @@ impl Shapes {
         if let Some(known) = self.0.get(&key) {
             return known.clone();
         }
-        let parts = document.related(schemas, &["allOf", "anyOf", "oneOf", "then", "else"]);
+        let parts =
+            document.reachable_schemas(schemas, &["allOf", "anyOf", "oneOf", "then", "else"]);
         let types = Types::from_schemas(&parts);
         let mut literals = BTreeSet::new();
         let mut properties = BTreeMap::<&String, Vec<&Value>>::new();
-        let mut others = Vec::new();
-        let mut elements = Vec::new();
+        let mut additional_schemas = Vec::new();
+        let mut item_schemas = Vec::new();
         for part in parts {
             if types.0 != Types::STRING.0 {
                 let values = items(&part["enum"]).iter().chain(part.get("const"));
@@ -137,9 +141,10 @@ impl Shapes {
             for (name, property) in entries(&part["properties"]) {
                 properties.entry(name).or_default().push(property);
             }
-            others.extend(part.get("additionalProperties"));
-            others.extend(entries(&part["patternProperties"]).map(|(_, schema)| schema));
-            elements.extend(items(&part["prefixItems"]).iter().chain(part.get("items")));
+            additional_schemas.extend(part.get("additionalProperties"));
+            additional_schemas
+                .extend(entries(&part["patternProperties"]).map(|(_, schema)| schema));
+            item_schemas.extend(items(&part["prefixItems"]).iter().chain(part.get("items")));
         }
         let mut nested = |schemas: &[&'a Value]| self.get(document, schemas, depth + 1);
         let shape = Arc::new(Shape {
@@ -149,8 +154,9 @@ impl Shapes {
                 .into_iter()
                 .map(|(name, schemas)| (name.clone(), nested(&schemas)))
                 .collect(),
-            other_properties: (!others.is_empty()).then(|| nested(&others)),
-            items: (!elements.is_empty()).then(|| nested(&elements)),
+            additional_properties: (!additional_schemas.is_empty())
+                .then(|| nested(&additional_schemas)),
+            items: (!item_schemas.is_empty()).then(|| nested(&item_schemas)),
         });
         self.0.insert(key, shape.clone());
         shape

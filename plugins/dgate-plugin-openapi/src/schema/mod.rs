@@ -1,5 +1,4 @@
-//! Compiles all request schemas of a document into one validator, so that a component is compiled
-//! once however many operations use it.
+//! Compiles all request schemas of an OpenAPI document into one validator, so that a component is compiled once however many operations use it. Each schema becomes a property of the root schema, and a value is validated by wrapping it as `{"<schema ID>": value}`.
 //!
 //! `translate` converts OpenAPI's dialects to JSON Schema 2020-12, and marks the schemas from which
 //! it omits a constraint. `relax` then ensures that no omission causes a rejection.
@@ -21,11 +20,11 @@ use serde_json::{Map, Value};
 
 /// Marks a translated schema that accepts more than its source does.
 const INEXACT: &str = "x-inexact";
-/// The start of each translated reference. The definition's index follows.
+/// The prefix of each translated `$ref`, which is followed by the definition's index.
 const DEFINITIONS: &str = "#/$defs/";
-/// In a larger value, only the first error is reported, because there may be millions.
+/// For input with more JSON values than this, only the first error is reported, because there may be millions.
 const MAX_LISTED_VALUES: usize = 2000;
-/// With a recursive schema, the cost of locating an error can double at each level.
+/// The maximum nesting depth at which errors are located. With a recursive schema, the cost can double at each level.
 const MAX_EXPLAINED_DEPTH: usize = 10;
 /// The JSON parser rejects deeper values.
 const MAX_PARSED_DEPTH: usize = 128;
@@ -64,7 +63,7 @@ impl Schemas {
             && count_values(value, self.max_value_depth).is_none()
     }
 
-    /// Returns at least one error.
+    /// Describes why a value is invalid. Always returns at least one error.
     pub(crate) fn explain(&self, InvalidValue(value): &InvalidValue) -> Vec<SchemaError> {
         let mut errors = Vec::new();
         // Locating an error takes more stack than detecting it.
@@ -96,7 +95,7 @@ impl Schemas {
     }
 }
 
-/// Returns `None` if the value nests deeper than `depth`.
+/// Counts a value and its descendants. Returns `None` if it nests deeper than `depth`.
 fn count_values(value: &Value, depth: usize) -> Option<usize> {
     let mut count = 1;
     for child in entries(value).map(|(_, child)| child).chain(items(value)) {
@@ -106,6 +105,7 @@ fn count_values(value: &Value, depth: usize) -> Option<usize> {
 }
 
 fn describe(error: ValidationError<'_>) -> SchemaError {
+    // Remove the wrapper's schema ID from the path.
     let path = error.instance_path().as_str().trim_start_matches('/');
     let pointer = path.find('/').map_or("", |start| &path[start..]);
     SchemaError {

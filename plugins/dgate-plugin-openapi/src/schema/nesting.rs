@@ -8,6 +8,7 @@ use super::{DEFINITIONS, INEXACT};
 use serde_json::{Value, json};
 
 const MAX_HEIGHT: usize = 128;
+/// The maximum product of schema height and value depth.
 const MAX_RECURSION: usize = 2048;
 
 pub(super) struct NestingLimits {
@@ -17,39 +18,40 @@ pub(super) struct NestingLimits {
     pub(super) max_value_depth: usize,
 }
 
-pub(super) fn limit(definitions: &mut [Value]) -> NestingLimits {
+/// Replaces circular and overly deep references with a schema that accepts everything, and computes how deeply values may nest.
+pub(super) fn limit_nesting(definitions: &mut [Value]) -> NestingLimits {
     let count = definitions.len();
-    let mut meter = HeightMeter {
+    let mut calculator = HeightCalculator {
         definitions,
         heights: vec![None; count],
         unlinked_definitions: Vec::new(),
     };
     for index in 0..count {
-        meter.definition(index, 0);
+        calculator.definition_height(index, 0);
     }
     let mut max_height = 1;
     for index in 0..count {
-        let mut schema = meter.definitions[index].take();
-        max_height = max_height.max(meter.max_height_within(&mut schema));
-        meter.definitions[index] = schema;
+        let mut schema = calculator.definitions[index].take();
+        max_height = max_height.max(calculator.max_height_within(&mut schema));
+        calculator.definitions[index] = schema;
     }
     NestingLimits {
-        unlinked_definitions: meter.unlinked_definitions,
+        unlinked_definitions: calculator.unlinked_definitions,
         max_value_depth: MAX_RECURSION / max_height,
     }
 }
 
-struct HeightMeter<'a> {
+struct HeightCalculator<'a> {
     /// A definition is null while it is being measured.
     definitions: &'a mut [Value],
     heights: Vec<Option<usize>>,
     unlinked_definitions: Vec<usize>,
 }
 
-impl HeightMeter<'_> {
+impl HeightCalculator<'_> {
     /// Returns a definition's height, or `None` if it is circular or would exceed the limit at
     /// `depth`.
-    fn definition(&mut self, index: usize, depth: usize) -> Option<usize> {
+    fn definition_height(&mut self, index: usize, depth: usize) -> Option<usize> {
         if self.heights[index].is_none() && !self.definitions[index].is_null() && depth < MAX_HEIGHT
         {
             let mut schema = self.definitions[index].take();
@@ -64,7 +66,7 @@ impl HeightMeter<'_> {
         if let Some(target) = schema["$ref"].as_str()
             && let Ok(index) = target.trim_start_matches(DEFINITIONS).parse()
         {
-            child_height = self.definition(index, depth + 1).unwrap_or_else(|| {
+            child_height = self.definition_height(index, depth + 1).unwrap_or_else(|| {
                 self.unlinked_definitions.push(index);
                 *schema = json!({INEXACT: true});
                 0
@@ -76,6 +78,7 @@ impl HeightMeter<'_> {
         child_height + 1
     }
 
+    /// Returns the greatest height among a schema and all its subschemas.
     fn max_height_within(&mut self, schema: &mut Value) -> usize {
         let schema_height = self.height(schema, 0);
         let children = subschemas(schema, |_| true).into_iter();

@@ -9,6 +9,7 @@ use super::keywords::{holds_list, holds_map, holds_schema};
 use super::{DEFINITIONS, INEXACT, add_constraint};
 use serde_json::{Value, json};
 
+/// Relaxes all definitions. Inexactness propagates through `$ref`, so this first finds the directly inexact definitions, then marks everything that references them, and finally relaxes the marked definitions again.
 pub(super) fn relax_all(definitions: &mut [Value]) {
     let mut referrers = vec![Vec::new(); definitions.len()];
     let mut pending = Vec::new();
@@ -39,40 +40,41 @@ fn relax(schema: &mut Value, is_inexact: &mut dyn FnMut(usize) -> bool) -> bool 
     let Value::Object(fields) = schema else {
         return false;
     };
-    let mut affected = Vec::new();
+    let mut inexact_keywords = Vec::new();
     for (keyword, value) in fields.iter_mut() {
-        let mut found = keyword == INEXACT;
+        let mut has_inexact_part = keyword == INEXACT;
         match value {
             Value::String(target) if keyword == "$ref" => {
-                found = target
+                has_inexact_part = target
                     .trim_start_matches(DEFINITIONS)
                     .parse()
                     .is_ok_and(&mut *is_inexact);
             }
             Value::Array(list) if holds_list(keyword) => {
                 list.iter_mut()
-                    .for_each(|child| found |= relax(child, is_inexact));
+                    .for_each(|child| has_inexact_part |= relax(child, is_inexact));
             }
             Value::Object(map) if holds_map(keyword) => {
                 map.values_mut()
-                    .for_each(|child| found |= relax(child, is_inexact));
+                    .for_each(|child| has_inexact_part |= relax(child, is_inexact));
             }
-            child if holds_schema(keyword) => found = relax(child, is_inexact),
+            child if holds_schema(keyword) => has_inexact_part = relax(child, is_inexact),
             _ => {}
         }
-        if found {
-            affected.push(keyword.clone());
+        if has_inexact_part {
+            inexact_keywords.push(keyword.clone());
         }
     }
-    if affected.is_empty() {
+    if inexact_keywords.is_empty() {
         return false;
     }
     let mut replacements = Vec::new();
-    for keyword in &affected {
+    for keyword in &inexact_keywords {
         match keyword.as_str() {
             "not" => _ = fields.remove("not"),
             "contains" => _ = fields.remove("maxContains"),
             "oneOf" => replacements.push(json!({"anyOf": fields.remove("oneOf")})),
+            // Fold `then` into the condition, so that a value passes if it satisfies either branch.
             "if" if fields.contains_key("then") => {
                 let both = json!({"allOf": [fields.remove("if"), fields.remove("then")]});
                 fields.insert("if".to_owned(), both);

@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, HashMap};
 
 const MAX_SCHEMAS: usize = 500_000;
 /// OpenAPI's formats that only tell code generators how to represent a value.
-const REPRESENTATIONS: [&str; 5] = ["double", "float", "int32", "int64", "password"];
+const ANNOTATION_FORMATS: [&str; 5] = ["double", "float", "int32", "int64", "password"];
 
 /// What a schema's meaning depends on, besides the schema itself.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -30,7 +30,9 @@ pub(crate) struct SchemaCompiler<'a> {
     document: &'a Document<'a>,
     /// The source of each definition. Translating a definition may append others.
     sources: Vec<(&'a Value, Context<'a>)>,
+    /// The index in `sources` of each schema and context.
     indexes: HashMap<(NodeId, Context<'a>), usize>,
+    /// The root schema's properties, one for each parameter or body schema.
     entry_points: Map<String, Value>,
     patterns: HashMap<&'a str, Result<Value, String>>,
     checked_formats: HashMap<&'a str, bool>,
@@ -71,7 +73,7 @@ impl<'a> SchemaCompiler<'a> {
                 ));
             }
         }
-        let limits = nesting::limit(&mut definitions);
+        let limits = nesting::limit_nesting(&mut definitions);
         for index in limits.unlinked_definitions {
             self.document.warn(
                 self.sources[index].0,
@@ -91,15 +93,17 @@ impl<'a> SchemaCompiler<'a> {
         })
     }
 
+    /// Returns the index of a schema's definition, queuing it for translation if it is new.
     fn define(&mut self, schema: &'a Value, mut context: Context<'a>) -> usize {
-        // Most schemas need only one definition, because the context does not affect them.
+        // Keep only the read-only properties that affect this schema, so that most schemas need just one definition.
         if !context.read_only.is_empty() {
             let parts = self
                 .document
-                .related(&[schema], &["allOf", "anyOf", "oneOf", "then", "else"]);
+                .reachable_schemas(&[schema], &["allOf", "anyOf", "oneOf", "then", "else"]);
             let required = parts.into_iter().flat_map(|part| items(&part["required"]));
             let required: BTreeSet<_> = required.filter_map(Value::as_str).collect();
-            context.read_only = &(&context.read_only & &required) - &self.read_only(schema);
+            context.read_only =
+                &(&context.read_only & &required) - &self.read_only_properties(schema);
         }
         *self
             .indexes
@@ -114,8 +118,8 @@ impl<'a> SchemaCompiler<'a> {
         json!({"$ref": format!("{DEFINITIONS}{}", self.define(schema, context))})
     }
 
-    fn read_only(&self, schema: &'a Value) -> BTreeSet<&'a str> {
-        let parts = self.document.with_bases(schema).into_iter();
+    fn read_only_properties(&self, schema: &'a Value) -> BTreeSet<&'a str> {
+        let parts = self.document.with_inherited(schema).into_iter();
         parts
             .flat_map(|part| entries(&part["properties"]))
             .filter(|(_, property)| self.document.has_flag(property, "readOnly"))
@@ -130,13 +134,13 @@ impl<'a> SchemaCompiler<'a> {
             Value::Object(_) => {}
             Value::Bool(_) => return schema.clone(),
             Value::Null => out[INEXACT] = true.into(),
-            _ => self.omit(schema, "a schema must be an object", &mut out),
+            _ => self.drop_constraint(schema, "a schema must be an object", &mut out),
         }
         if ["required", "allOf", "anyOf", "oneOf", "properties"]
             .iter()
             .any(|name| schema.get(name).is_some())
         {
-            context.read_only.extend(self.read_only(schema));
+            context.read_only.extend(self.read_only_properties(schema));
         }
         let is_reference = schema.get("$ref").is_some();
         if is_reference {
@@ -160,7 +164,8 @@ impl<'a> SchemaCompiler<'a> {
         }
     }
 
-    fn omit(&self, part: &Value, cause: &str, out: &mut Value) {
+    /// Warns that a constraint is not checked, and marks the output schema as inexact.
+    fn drop_constraint(&self, part: &Value, cause: &str, out: &mut Value) {
         self.document.warn(part, cause);
         out[INEXACT] = true.into();
     }
@@ -170,10 +175,13 @@ impl<'a> SchemaCompiler<'a> {
         for (keyword, value) in entries(schema) {
             match is_supported(keyword, value) {
                 Some(true) => self.add_keyword(schema, keyword, &context, out),
-                Some(false) => self.omit(value, "the value is invalid or unsupported", out),
+                Some(false) => {
+                    self.drop_constraint(value, "the value is invalid or unsupported", out)
+                }
                 None => {}
             }
         }
+        // `dependent` applies to whatever `omitted` does not cover. If `omitted` was dropped, `dependent` would reject valid values, so disable it.
         for (omitted, dependent) in [
             ("properties", "additionalProperties"),
             ("patternProperties", "additionalProperties"),
@@ -184,7 +192,7 @@ impl<'a> SchemaCompiler<'a> {
             }
         }
         if !is_base {
-            self.add_choices(schema, &context, out);
+            self.add_unions(schema, &context, out);
         }
     }
 
@@ -205,7 +213,7 @@ impl<'a> SchemaCompiler<'a> {
             value = target;
         }
         match keyword {
-            // See `add_choices`.
+            // See `add_unions`.
             "oneOf" | "anyOf" => {}
             "allOf" => {
                 for member in items(value) {
@@ -217,6 +225,7 @@ impl<'a> SchemaCompiler<'a> {
                     add_constraint(out, self.translate(member, context));
                 }
             }
+            // Requests need not contain `readOnly` properties, even if they are required.
             "required" => {
                 let names: BTreeSet<_> = items(value).iter().filter_map(Value::as_str).collect();
                 out[keyword] = names.difference(&context.read_only).copied().collect();
@@ -224,6 +233,7 @@ impl<'a> SchemaCompiler<'a> {
                     out[INEXACT] = true.into();
                 }
             }
+            // OpenAPI 3.0 uses a boolean modifier where JSON Schema expects the bound itself.
             "exclusiveMinimum" | "exclusiveMaximum" if value.is_boolean() => {
                 let bound = &schema[keyword.replace("exclusiveM", "m")];
                 if value == true && bound.is_number() {
@@ -231,18 +241,18 @@ impl<'a> SchemaCompiler<'a> {
                 }
             }
             "enum" if has_impossible_enum(schema) => {
-                self.omit(value, "none of the values has the schema's `type`", out);
+                self.drop_constraint(value, "none of the values has the schema's `type`", out);
             }
             "format" => self.add_format(value, out),
-            "pattern" => match self.pattern(value.as_str().unwrap_or_default()) {
+            "pattern" => match self.translate_pattern(value.as_str().unwrap_or_default()) {
                 Ok(split) if split.get(keyword).is_none() => add_constraint(out, split),
                 Ok(mut pattern_schema) => out[keyword] = pattern_schema[keyword].take(),
-                Err(cause) => self.omit(value, &cause, out),
+                Err(cause) => self.drop_constraint(value, &cause, out),
             },
             "patternProperties"
                 if !entries(value).all(|(name, _)| self.is_supported_verbatim(name)) =>
             {
-                self.omit(value, "a pattern is invalid or unsupported", out);
+                self.drop_constraint(value, "a pattern is invalid or unsupported", out);
             }
             "then" | "else" => out[keyword] = self.translate(value, context.clone()),
             _ if holds_schema(keyword) => out[keyword] = self.translate(value, Context::default()),
@@ -261,7 +271,7 @@ impl<'a> SchemaCompiler<'a> {
         }
     }
 
-    fn pattern(&mut self, pattern: &'a str) -> Result<Value, String> {
+    fn translate_pattern(&mut self, pattern: &'a str) -> Result<Value, String> {
         self.patterns
             .entry(pattern)
             .or_insert_with(|| patterns::translate(pattern))
@@ -269,7 +279,7 @@ impl<'a> SchemaCompiler<'a> {
     }
 
     fn is_supported_verbatim(&mut self, pattern: &'a str) -> bool {
-        self.pattern(pattern)
+        self.translate_pattern(pattern)
             .is_ok_and(|schema| schema["pattern"] == pattern)
     }
 
@@ -278,7 +288,7 @@ impl<'a> SchemaCompiler<'a> {
         if name == "int32" {
             add_constraint(out, json!({"minimum": i32::MIN, "maximum": i32::MAX}));
         }
-        if REPRESENTATIONS.contains(&name) {
+        if ANNOTATION_FORMATS.contains(&name) {
             return;
         }
         let is_checked = *self.checked_formats.entry(name).or_insert_with(|| {
@@ -299,12 +309,12 @@ impl<'a> SchemaCompiler<'a> {
     }
 
     /// Translates `oneOf`, `anyOf` and `discriminator`.
-    fn add_choices(&mut self, schema: &'a Value, context: &Context<'a>, out: &mut Value) {
+    fn add_unions(&mut self, schema: &'a Value, context: &Context<'a>, out: &mut Value) {
         let mut choices = Vec::new();
         for keyword in ["oneOf", "anyOf"] {
             let branches = Vec::from_iter(items(&schema[keyword]));
             if !branches.is_empty() {
-                choices.push(self.choice(keyword, &branches, context));
+                choices.push(self.translate_union(keyword, &branches, context));
             }
         }
         let Some(property) = schema["discriminator"]["propertyName"].as_str() else {
@@ -316,10 +326,10 @@ impl<'a> SchemaCompiler<'a> {
             let properties = json!({property: {"enum": values}});
             json!({"type": "object", "required": [property], "properties": properties})
         };
-        let cases = discriminator::cases(self.document, schema, property);
+        let cases = discriminator::find_cases(self.document, schema, property);
         for (value, branches) in &cases {
             if !branches.iter().any(|branch| std::ptr::eq(*branch, schema)) {
-                let selected = self.choice("anyOf", branches, context);
+                let selected = self.translate_union("anyOf", branches, context);
                 add_constraint(
                     out,
                     json!({"if": has_value(vec![*value]), "then": selected}),
@@ -327,7 +337,7 @@ impl<'a> SchemaCompiler<'a> {
             }
         }
         for (at, choice) in choices.into_iter().enumerate() {
-            // Next to `oneOf`, an `anyOf` is a constraint of its own.
+            // The discriminator replaces only the first union. If a schema has both `oneOf` and `anyOf`, the latter always applies.
             if cases.is_empty() || at > 0 {
                 add_constraint(out, choice);
                 continue;
@@ -337,7 +347,12 @@ impl<'a> SchemaCompiler<'a> {
         }
     }
 
-    fn choice(&mut self, keyword: &str, branches: &[&'a Value], context: &Context<'a>) -> Value {
+    fn translate_union(
+        &mut self,
+        keyword: &str,
+        branches: &[&'a Value],
+        context: &Context<'a>,
+    ) -> Value {
         self.translated_count += branches.len();
         let mut non_null_branches = Vec::new();
         for branch in branches.iter().filter(|branch| branch["type"] != "null") {

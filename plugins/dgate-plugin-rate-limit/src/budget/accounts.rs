@@ -28,7 +28,7 @@ impl Balance {
     }
 
     /// The time at which the spent amount reaches zero.
-    pub(super) fn end(self) -> f64 {
+    pub(super) fn drained_at(self) -> f64 {
         self.at + self.spent / self.rate.max(f64::MIN_POSITIVE)
     }
 }
@@ -82,7 +82,7 @@ struct Account {
     pool: u32,
     is_persistent: bool,
     /// Whether this process has charged the account.
-    is_charged_here: bool,
+    is_charged_locally: bool,
     /// The amount charged locally since the last journal write, or `None` if no write is needed.
     unsaved_amount: Option<f64>,
 }
@@ -100,20 +100,20 @@ impl Account {
 struct Shard {
     accounts: HashMap<u128, Account>,
     /// The number of accounts in each pool.
-    sizes: BTreeMap<u32, usize>,
+    pool_sizes: BTreeMap<u32, usize>,
 }
 
 impl Shard {
-    fn open(&mut self, key: u128, pool: u32, now: f64) -> &mut Account {
+    fn get_or_create(&mut self, key: u128, pool: u32, now: f64) -> &mut Account {
         let is_full = self
-            .sizes
+            .pool_sizes
             .get(&pool)
             .is_some_and(|size| *size >= KEYS_PER_SHARD);
         if is_full && !self.accounts.contains_key(&key) {
             self.evict(pool, now);
         }
         self.accounts.entry(key).or_insert_with(|| {
-            *self.sizes.entry(pool).or_default() += 1;
+            *self.pool_sizes.entry(pool).or_default() += 1;
             Account {
                 pool,
                 ..Account::default()
@@ -127,17 +127,21 @@ impl Shard {
             .accounts
             .values()
             .filter(|account| account.pool == pool);
-        let mut ends: Vec<f64> = members.map(|account| account.balance.end()).collect();
-        let (_, end, _) = ends.select_nth_unstable_by(KEYS_PER_SHARD / 4, f64::total_cmp);
+        let mut drain_times: Vec<f64> = members
+            .map(|account| account.balance.drained_at())
+            .collect();
+        let (_, end, _) = drain_times.select_nth_unstable_by(KEYS_PER_SHARD / 4, f64::total_cmp);
         let threshold = end.max(now);
-        self.retain(|account| account.pool != pool || account.balance.end() > threshold);
+        self.retain(|account| account.pool != pool || account.balance.drained_at() > threshold);
     }
 
     fn retain(&mut self, keep: impl Fn(&Account) -> bool) {
         for (_, account) in self.accounts.extract_if(|_, account| !keep(account)) {
-            self.sizes.entry(account.pool).and_modify(|size| *size -= 1);
+            self.pool_sizes
+                .entry(account.pool)
+                .and_modify(|size| *size -= 1);
         }
-        self.sizes.retain(|_, size| *size > 0);
+        self.pool_sizes.retain(|_, size| *size > 0);
     }
 }
 
@@ -164,13 +168,13 @@ impl Accounts {
         let has_new_rate = current_balance.is_some_and(|balance| balance.rate != to.rate);
         let is_changed = amount > 0.0 || has_new_rate;
         if is_changed {
-            let account = shard.open(to.key, to.pool, now);
+            let account = shard.get_or_create(to.key, to.pool, now);
             account.set_balance(Balance {
                 spent: spent_before + amount,
                 at: account.balance.at.max(now),
                 rate: to.rate,
             });
-            account.is_charged_here |= amount > 0.0;
+            account.is_charged_locally |= amount > 0.0;
             if to.is_persistent {
                 account.is_persistent = true;
                 *account.unsaved_amount.get_or_insert_default() += amount;
@@ -201,7 +205,7 @@ impl Accounts {
     /// several nodes do it.
     pub(super) fn raise(&self, to: AccountRef, spent: f64, now: f64) {
         let mut shard = self.shard(to.key);
-        let account = shard.open(to.key, to.pool, now);
+        let account = shard.get_or_create(to.key, to.pool, now);
         account.set_balance(Balance {
             spent: account.balance.spent_at(now).max(spent),
             at: account.balance.at.max(now),
@@ -214,14 +218,14 @@ impl Accounts {
     pub(super) fn has_pool(&self, pool: u32) -> bool {
         self.0
             .iter()
-            .any(|shard| shard.lock().sizes.contains_key(&pool))
+            .any(|shard| shard.lock().pool_sizes.contains_key(&pool))
     }
 
     /// Merges another node's update. Returns whether the total must be journaled because both nodes
     /// charged the account concurrently.
     pub(super) fn merge(&self, update: BalanceUpdate, now: f64) -> bool {
         let mut shard = self.shard(update.key);
-        let account = shard.open(update.key, update.pool, now);
+        let account = shard.get_or_create(update.key, update.pool, now);
         let local_balance = account.balance;
         let remote_balance = update.balance;
         let newest = if remote_balance.at > local_balance.at {
@@ -232,7 +236,7 @@ impl Accounts {
         let remote_spent = remote_balance.spent_at(newest.at);
         // Only nodes that charge the account sum the deltas, and they publish the total. Updates
         // restored from a backup arrive in any order, so a balance may already include them.
-        let added = if account.is_charged_here {
+        let added = if account.is_charged_locally {
             // After a network partition, part of the reported amount may have already decayed.
             update.added.min(remote_spent)
         } else {
@@ -275,9 +279,9 @@ impl Accounts {
         now: f64,
     ) -> (Vec<BalanceUpdate>, bool) {
         // Drop expired accounts, or a deleted plugin entry's pool would stay in memory.
-        self.0[snapshot_shard]
-            .lock()
-            .retain(|account| account.unsaved_amount.is_some() || account.balance.end() > now);
+        self.0[snapshot_shard].lock().retain(|account| {
+            account.unsaved_amount.is_some() || account.balance.drained_at() > now
+        });
         let mut updates = Vec::new();
         // Rotate the starting shard, so that `max_changes` cannot starve any shard.
         for index in (snapshot_shard..SHARDS).chain(0..snapshot_shard) {
@@ -388,7 +392,7 @@ mod tests {
         }
         assert_eq!(charge(&restarted, ANN, 0.0, now), 1.0);
         restarted.collect_updates(7, 0, now + 9000.0);
-        assert!(restarted.shard(ANN.key).sizes.is_empty());
+        assert!(restarted.shard(ANN.key).pool_sizes.is_empty());
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Computes the limit that applies to a request, from `limit` or the consumer's `limit_from`
-//! override, and checks usage against it.
+//! Computes the limit that applies to a request, from `limit` or the consumer's `limit_from` override, and checks usage against it.
+//!
+//! With a `window`, usage drains continuously at `rate`, as in a leaky bucket of size `burst`. With a calendar `period`, which has a `Meter`, usage resets when the period ends.
 
 use crate::config::{Count, MAX_AMOUNT, RateLimitConfig};
 use crate::gcra::Verdict;
@@ -13,6 +14,7 @@ const LOG_TARGET: &str = "dgate::plugins::rate_limit";
 /// Maximum wait reported to clients, in seconds.
 const MAX_WAIT: f64 = 10.0 * 366.0 * 86_400.0;
 
+/// The effective limit for one request. Amounts are requests, tokens or cost, depending on `count`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Allowance {
     pub(super) limit: f64,
@@ -22,7 +24,7 @@ pub(super) struct Allowance {
     /// The refill rate per second.
     pub(super) rate: f64,
     /// The refill rate of an earlier, higher limit, which applies while spending exceeds `burst`.
-    pub(super) debt_rate: Option<f64>,
+    pub(super) excess_rate: Option<f64>,
     /// The window, or the length of the current period.
     pub(super) window: Duration,
     /// The time until a calendar quota resets.
@@ -49,6 +51,7 @@ impl Allowance {
         if config.count != Count::Cost {
             limit = limit.floor();
         }
+        // Scale the burst in proportion to an overridden limit.
         let mut burst = limit * (config.exact_burst() / config.exact_limit());
         let mut min_remaining = 1.0;
         if config.count == Count::Cost && meter.is_some() {
@@ -68,7 +71,7 @@ impl Allowance {
             limit_override,
             burst,
             rate: limit / config.window.as_secs_f64(),
-            debt_rate: None,
+            excess_rate: None,
             min_remaining,
             window: length.unwrap_or(config.window.get()),
             period_left,
@@ -80,13 +83,13 @@ impl Allowance {
     }
 
     /// The highest spent amount at which a request passes.
-    fn ceiling(self) -> f64 {
+    fn max_spent(self) -> f64 {
         self.burst - self.min_remaining
     }
 
-    /// Evaluates a request that costs `price` against an account that has already `spent` an
+    /// Evaluates a request that costs `cost` against an account that has already `spent` an
     /// amount.
-    pub(super) fn verdict(self, spent: f64, price: f64) -> Verdict {
+    pub(super) fn check_usage(self, spent: f64, cost: f64) -> Verdict {
         if self.is_zero() {
             let wait = self.period_left.unwrap_or(self.window);
             return Verdict {
@@ -95,35 +98,38 @@ impl Allowance {
                 full: wait,
             };
         }
-        let is_rejected = spent > self.ceiling();
-        let spent = if is_rejected { spent } else { spent + price };
+        let is_rejected = spent > self.max_spent();
+        let spent = if is_rejected { spent } else { spent + cost };
         Verdict {
-            wait: is_rejected.then(|| self.time_between(spent, self.ceiling())),
+            wait: is_rejected.then(|| self.time_to_drain(spent, self.max_spent())),
             remaining: (self.burst - spent) as u64,
-            full: self.time_between(spent, 0.0),
+            full: self.time_to_drain(spent, 0.0),
         }
     }
 
-    /// Like [`Rate::reset`](crate::gcra::Rate::reset).
-    pub(super) fn reset(self, verdict: Verdict) -> Duration {
+    /// Returns the reset time to report in headers: the time until the next request is allowed if none remain, and otherwise the time until the allowance is full.
+    pub(super) fn reset_time(self, verdict: Verdict) -> Duration {
         match verdict.wait {
             Some(wait) => wait,
             None if verdict.remaining > 0 || self.period_left.is_some() => verdict.full,
-            None => verdict.full.saturating_sub(self.time_for(self.ceiling())),
+            None => verdict
+                .full
+                .saturating_sub(self.time_to_refill(self.max_spent())),
         }
     }
 
     /// The time in which the spent amount falls to `target`.
-    fn time_between(self, spent: f64, target: f64) -> Duration {
-        let Some(debt_rate) = self.debt_rate else {
-            return self.time_for(spent - target);
+    fn time_to_drain(self, spent: f64, target: f64) -> Duration {
+        let Some(excess_rate) = self.excess_rate else {
+            return self.time_to_refill(spent - target);
         };
-        let debt = (spent - self.burst).max(0.0);
-        self.time_for(spent - debt - target + debt * self.rate / debt_rate)
+        // The amount above `burst` drains at `excess_rate`, and the rest at `rate`.
+        let excess = (spent - self.burst).max(0.0);
+        self.time_to_refill(spent - excess - target + excess * self.rate / excess_rate)
     }
 
     /// The time in which an amount is refilled.
-    fn time_for(self, amount: f64) -> Duration {
+    fn time_to_refill(self, amount: f64) -> Duration {
         if let Some(period_left) = self.period_left {
             return period_left;
         }

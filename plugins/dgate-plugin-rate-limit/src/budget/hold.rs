@@ -58,7 +58,7 @@ impl CountedAccounts {
     /// Whether the request was already counted in this account. Entries that share an account count
     /// a request once. If a module repeats a call through the same entry, a window counts it again,
     /// but a quota does not.
-    fn covers(&self, key: u128, budget: &Arc<Budget>) -> bool {
+    fn is_already_counted(&self, key: u128, budget: &Arc<Budget>) -> bool {
         let is_quota = budget.config.period.is_some();
         self.0.iter().any(|counted| {
             // Layers that were created outside a gateway have the same keys, but separate accounts.
@@ -108,7 +108,7 @@ pub(super) struct Hold {
 
 impl Hold {
     /// Checks the limit and places a hold, unless the request is rejected or was already counted.
-    pub(super) fn place(
+    pub(super) fn reserve(
         budget: &Arc<Budget>,
         account: AccountRef,
         allowance: Allowance,
@@ -122,16 +122,17 @@ impl Hold {
         if let Entry::Occupied(open) = &entry {
             spent += f64::from(*open.get());
         }
-        if counted.covers(account.key, budget) {
+        if counted.is_already_counted(account.key, budget) {
+            // The request is already included in `spent`, so exclude it before checking the limit.
             let open_holds = counted.open_holds(account.key, budget);
             if open_holds == 0 {
-                return (allowance.verdict((spent - 1.0).max(0.0), 1.0), None);
+                return (allowance.check_usage((spent - 1.0).max(0.0), 1.0), None);
             }
             // The concurrent calls may be rejected, so this one needs a hold too. Only one is
             // charged.
             spent = (spent - open_holds as f64).max(0.0);
         }
-        let verdict = allowance.verdict(spent, 1.0);
+        let verdict = allowance.check_usage(spent, 1.0);
         let bills_overage = budget.config.period.is_some() && !budget.config.enforce;
         if !verdict.allowed() && !bills_overage {
             return (verdict, None);
@@ -171,7 +172,8 @@ impl Hold {
 
     /// Awaits the response. The request is charged as soon as it is forwarded, so that other nodes
     /// see slow requests promptly.
-    pub(super) async fn settle(mut self, mut response: BoxFuture<Outcome>) -> Outcome {
+    pub(super) async fn await_and_charge(mut self, mut response: BoxFuture<Outcome>) -> Outcome {
+        // Only quotas and long per-consumer windows release holds. Other limits charge immediately.
         if !self.is_quota() && !self.is_long_consumer_window() {
             self.close(true);
         }
@@ -207,6 +209,7 @@ impl Hold {
             // A window may be meant to throttle brute-force attacks, so it counts all other
             // failures.
             Some(_) if !self.is_quota() => true,
+            // Charge failed authentication only to per-client accounts, so that it cannot drain a consumer's quota or a shared one.
             Some(Rejection::Authentication) => {
                 accounts.consumer(&self.ctx).is_none() && !accounts.is_shared_by_clients()
             }
@@ -214,6 +217,7 @@ impl Hold {
         }
     }
 
+    /// Charges or releases the hold. Only the first call takes effect.
     fn close(&mut self, is_charged: bool) {
         if !std::mem::take(&mut self.is_open) {
             return;

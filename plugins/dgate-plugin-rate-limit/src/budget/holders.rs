@@ -1,6 +1,4 @@
-//! Maps hashed account keys back to recently seen clients that are not in the configuration, such
-//! as IP addresses and identity provider users. The map is kept in this node's memory for the
-//! [Admin API view](super::view).
+//! Records who owns each recently used budget account (its *holder*), so that the [Admin API](super::view) can list them. Account keys are hashes, and holders such as IP addresses and identity provider users cannot be listed from the configuration. The map is kept in this node's memory.
 
 use super::allowance::Allowance;
 use crate::gcra::SHARDS;
@@ -17,8 +15,8 @@ const HOLDERS_PER_SHARD: usize = 16_384 / SHARDS;
 
 #[derive(Debug)]
 struct LastUse {
-    /// Identifies the accounts of one budget.
-    budget: u64,
+    /// The ID of the budget that the account belongs to.
+    budget_id: u64,
     holder: BudgetHolder,
     /// The consumer's `limit_from` override.
     limit_override: Option<f64>,
@@ -37,7 +35,7 @@ impl RecentHolders {
     /// Records a request for the account with this key.
     pub(super) fn record(
         &self,
-        budget: u64,
+        budget_id: u64,
         by: &Key,
         key: u128,
         allowance: Allowance,
@@ -51,7 +49,7 @@ impl RecentHolders {
         let limit_override = allowance.limit_override;
         let mut shard = self.shard(key);
         if let Some(last_use) = shard.get_mut(&key) {
-            last_use.budget = budget;
+            last_use.budget_id = budget_id;
             last_use.limit_override = limit_override;
             last_use.at = at;
             return;
@@ -62,14 +60,14 @@ impl RecentHolders {
             let (_, threshold, _) = times.select_nth_unstable(HOLDERS_PER_SHARD / 4);
             shard.retain(|_, last_use| last_use.at > *threshold);
         }
-        let mut holder = holder(by, key, ctx, headers);
+        let mut holder = identify_holder(by, key, ctx, headers);
         if *by == Key::Consumer && ctx.is_authenticated() {
             holder.source = ctx.identity().map(|consumer| consumer.source.clone());
         }
         shard.insert(
             key,
             LastUse {
-                budget,
+                budget_id,
                 holder,
                 limit_override,
                 at,
@@ -77,13 +75,13 @@ impl RecentHolders {
         );
     }
 
-    pub(super) fn for_budget(&self, budget: u64) -> Vec<(BudgetHolder, u128)> {
+    pub(super) fn for_budget(&self, budget_id: u64) -> Vec<(BudgetHolder, u128)> {
         let mut holders = Vec::new();
         for shard in &self.0 {
             let shard = shard.lock();
             let uses = shard
                 .iter()
-                .filter(|(_, last_use)| last_use.budget == budget);
+                .filter(|(_, last_use)| last_use.budget_id == budget_id);
             holders.extend(uses.map(|(key, last_use)| (last_use.holder.clone(), *key)));
         }
         holders
@@ -102,7 +100,8 @@ impl RecentHolders {
     }
 }
 
-fn holder(by: &Key, key: u128, ctx: &Exchange, headers: &HeaderMap) -> BudgetHolder {
+/// Describes the request's client according to the limit's `by` setting, falling back to its IP address.
+fn identify_holder(by: &Key, key: u128, ctx: &Exchange, headers: &HeaderMap) -> BudgetHolder {
     match by {
         Key::Consumer if ctx.is_authenticated() => BudgetHolder::new(
             by.word(),
@@ -113,11 +112,11 @@ fn holder(by: &Key, key: u128, ctx: &Exchange, headers: &HeaderMap) -> BudgetHol
         Key::Header(name) if !shown(ctx, headers, name).is_empty() => {
             BudgetHolder::new(by.word(), None, Some(format!("#{:012x}", key >> 80)))
         }
-        _ => BudgetHolder::new(Key::ClientIp.word(), None, Some(network(ctx))),
+        _ => BudgetHolder::new(Key::ClientIp.word(), None, Some(client_network(ctx))),
     }
 }
 
-fn network(ctx: &Exchange) -> String {
+fn client_network(ctx: &Exchange) -> String {
     match ctx.client_ip().map(|ip| ip.to_canonical()) {
         Some(IpAddr::V4(ip)) => ip.to_string(),
         Some(IpAddr::V6(ip)) => format!("{}/64", Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),

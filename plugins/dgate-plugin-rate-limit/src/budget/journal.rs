@@ -91,6 +91,7 @@ impl Journals {
 struct Page {
     node: u64,
     position: Position,
+    /// The balance updates. The field name is part of the stored format.
     statements: Vec<BalanceUpdate>,
 }
 
@@ -218,7 +219,7 @@ impl Journal {
     fn read_all(&self, records: &[Record]) {
         let mut newest = HashMap::<u128, BalanceUpdate>::new();
         for page in records.iter().filter_map(|record| self.kind.parse(record)) {
-            self.advance(&page);
+            self.record_position(&page);
             for update in page.statements {
                 let rank = |reported: &BalanceUpdate| (reported.balance.at, reported.balance.spent);
                 let known = newest.entry(update.key).or_insert(update);
@@ -239,9 +240,9 @@ impl Journal {
             return;
         };
         // Pages can be duplicated by a retried write or by a restore.
-        let is_repeated = !self.advance(&page);
+        let is_repeated = !self.record_position(&page);
         if page.position.process == self.process {
-            if self.is_from_earlier_round(&page) && self.accounts.mark_all_dirty() {
+            if self.is_slot_reused(&page) && self.accounts.mark_all_dirty() {
                 self.note_change();
             }
             return;
@@ -264,14 +265,14 @@ impl Journal {
 
     /// Whether the page's ring slot was already reused, which means that a restore must have
     /// written it.
-    fn is_from_earlier_round(&self, page: &Page) -> bool {
+    fn is_slot_reused(&self, page: &Page) -> bool {
         let positions = self.positions.lock();
         let last = positions.get(&page.node).map_or(0, |last| last.number);
         last.saturating_sub(page.position.number) >= self.kind.ring_size()
     }
 
     /// Records a page's position. Returns false unless it is the newest page from its node.
-    fn advance(&self, page: &Page) -> bool {
+    fn record_position(&self, page: &Page) -> bool {
         let mut positions = self.positions.lock();
         let last = positions.entry(page.node).or_default();
         let is_later = page.position > *last;
@@ -312,7 +313,7 @@ impl Journal {
         let ends = page
             .statements
             .iter()
-            .map(|reported| reported.balance.end());
+            .map(|reported| reported.balance.drained_at());
         let ttl = (ends.fold(0.0, f64::max) - now()).clamp(MIN_TTL, MAX_TTL);
         let ttl = Duration::from_secs_f64(ttl);
         let id = format!(

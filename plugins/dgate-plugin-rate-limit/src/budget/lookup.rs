@@ -30,15 +30,15 @@ const RESET_COUNTER: u128 = 1 << 127;
 
 /// How many similar plugin entries a fixed window can move past in its list and still keep its
 /// counts.
-const MAX_MOVE: usize = 3;
+const MAX_POSITION_SHIFT: usize = 3;
 
 /// What an account retains from before a configuration change.
 #[derive(Default)]
 pub(super) struct Carryover {
     /// The usage counted at the plugin entry's previous list position, if it is higher.
-    pub(super) moved: Option<f64>,
-    /// See [`Allowance::debt_rate`].
-    pub(super) debt_rate: Option<f64>,
+    pub(super) moved_usage: Option<f64>,
+    /// The refill rate of an earlier, higher limit, which applies while usage exceeds the new burst.
+    pub(super) excess_rate: Option<f64>,
 }
 
 /// The keys needed to locate a request's current account.
@@ -50,22 +50,24 @@ pub(super) struct AccountLocator {
     resets: Option<AccountRef>,
 }
 
+/// The usage accounts of one configured limit.
 #[derive(Debug)]
 pub(super) struct BudgetAccounts {
     /// Identifies the accounts. It is part of their stored keys, so it must not change between
     /// releases.
     pub(super) name: String,
     /// The names that a fixed window would have at nearby positions in its list.
-    other_names: Vec<String>,
+    nearby_names: Vec<String>,
     /// The position of a fixed window among the similar entries of its list.
     ordinal: usize,
     namespace: String,
-    /// See [`RateLimitConfig::displayed_place`].
+    /// The limit's location in the configuration, as shown in logs and the Admin API.
     pub(super) place: String,
     pub(super) keys: Keys,
+    /// Set for a calendar quota.
     pub(super) meter: Option<Meter>,
     store: AccountStore,
-    /// See [`AccountRef::pool`].
+    /// The group of accounts that share an eviction limit.
     pool: u32,
     cache_seed: RandomState,
     /// Separates the cached keys of budgets with `by: global`, whose request keys are all 0.
@@ -78,13 +80,13 @@ pub(super) struct BudgetAccounts {
 impl BudgetAccounts {
     pub(super) fn new(config: &RateLimitConfig, setup: &Setup) -> Result<Self, BoxError> {
         let mut name = stored_name(config, setup);
-        let mut other_names = Vec::new();
+        let mut nearby_names = Vec::new();
         let mut ordinal = 0;
         if config.is_fixed_window() && config.zone.is_none() {
             // The limit is not part of the name, because a count must survive a changed limit.
             ordinal = setup.ordinal(&name);
-            let nearby = ordinal.saturating_sub(MAX_MOVE)..=ordinal + MAX_MOVE;
-            other_names.extend(
+            let nearby = ordinal.saturating_sub(MAX_POSITION_SHIFT)..=ordinal + MAX_POSITION_SHIFT;
+            nearby_names.extend(
                 nearby
                     .filter(|other| *other != ordinal)
                     .map(|other| format!("{name} #{other}")),
@@ -92,7 +94,7 @@ impl BudgetAccounts {
             name = format!("{name} #{ordinal}");
         }
         let (journal, pool) = if config.is_fixed_window() {
-            (JournalKind::FixedWindows, super::id_from(&name) as u32)
+            (JournalKind::FixedWindows, super::stable_hash(&name) as u32)
         } else {
             (JournalKind::Budgets, 0)
         };
@@ -102,13 +104,13 @@ impl BudgetAccounts {
             .map(|period| setup.quota.meter(period, is_shared));
         Ok(Self {
             name,
-            other_names,
+            nearby_names,
             ordinal,
             namespace: setup.namespace.clone(),
             pool,
             cache_seed: RandomState::new(),
             cache_salt: RandomState::new().hash_one("salt"),
-            place: config.displayed_place(setup),
+            place: config.display_location(setup),
             keys: Keys::new(config.by.clone()),
             meter: meter.transpose()?,
             store: AccountStore::new(config.scope, journal, setup)?,
@@ -131,6 +133,7 @@ impl BudgetAccounts {
         matches!(self.keys.by(), Key::Route | Key::Global)
     }
 
+    /// Computes the keys of the request's account and, for a consumer, its reset counter.
     pub(super) fn locator(
         &self,
         allowance: Allowance,
@@ -165,6 +168,7 @@ impl BudgetAccounts {
         }
     }
 
+    /// Returns the request's hashed keys, using a thread-local cache. For quotas, external identities are kept separate from configured consumers with the same name.
     fn stored_keys(&self, node: Option<u64>, ctx: &Exchange, headers: &HeaderMap) -> StoredKeys {
         let is_quota = self.meter.is_some();
         let source = self.consumer(ctx).map(|consumer| &consumer.source);
@@ -198,7 +202,7 @@ impl BudgetAccounts {
 
     /// An ID that is equal for all budgets that share these accounts.
     pub(super) fn id(&self) -> u64 {
-        super::id_from((
+        super::stable_hash((
             &self.name,
             self.has_keys_per_node(),
             self.store.journal().is_some(),
@@ -254,10 +258,10 @@ impl BudgetAccounts {
             return Carryover::default();
         }
         let spent = self.store.spent(account.key);
-        let moved = self.spent_at_other_positions(account.rate, ctx, headers);
+        let moved_usage = self.spent_at_other_positions(account.rate, ctx, headers);
         Carryover {
-            moved: (moved > spent).then_some(moved),
-            debt_rate: rate.filter(|rate| *rate > account.rate && spent > burst),
+            moved_usage: (moved_usage > spent).then_some(moved_usage),
+            excess_rate: rate.filter(|rate| *rate > account.rate && spent > burst),
         }
     }
 
@@ -268,7 +272,7 @@ impl BudgetAccounts {
         let Some(journal) = self.store.journal() else {
             return 0.0;
         };
-        let amounts = self.other_names.iter().filter_map(|name| {
+        let amounts = self.nearby_names.iter().filter_map(|name| {
             let StoredKeys { shared, scoped } = self.hash_keys(name, ctx, headers);
             let key = key_after_resets(scoped, journal.spent(shared ^ RESET_COUNTER));
             journal.spent_with_rate(key, rate)
@@ -282,11 +286,11 @@ impl BudgetAccounts {
         mut account: AccountRef,
         carryover: &Carryover,
     ) -> AccountRef {
-        account.rate = carryover.debt_rate.unwrap_or(account.rate);
-        if let Some(moved) = carryover.moved
+        account.rate = carryover.excess_rate.unwrap_or(account.rate);
+        if let Some(moved_usage) = carryover.moved_usage
             && let Some(journal) = self.store.journal()
         {
-            journal.raise(account, moved);
+            journal.raise(account, moved_usage);
         }
         account
     }
@@ -309,7 +313,10 @@ impl BudgetAccounts {
         account: AccountRef,
     ) -> Option<BoxFuture<()>> {
         let balance = self.refresh_balance(account);
-        let Some(resets) = locator.resets.and_then(|counter| self.store.renew(counter)) else {
+        let Some(resets) = locator
+            .resets
+            .and_then(|counter| self.store.reload_if_stale(counter))
+        else {
             return balance;
         };
         let this = self.clone();
@@ -330,7 +337,7 @@ impl BudgetAccounts {
     fn refresh_balance(&self, account: AccountRef) -> Option<BoxFuture<()>> {
         match &self.meter {
             Some(meter) => meter.refresh(account.key),
-            None => self.store.renew(account),
+            None => self.store.reload_if_stale(account),
         }
     }
 
@@ -374,8 +381,8 @@ impl BudgetAccounts {
         let Some(counter) = locator.resets else {
             return false;
         };
-        if let Some(renewal) = self.store.renew(counter) {
-            renewal.await;
+        if let Some(reload) = self.store.reload_if_stale(counter) {
+            reload.await;
         }
         self.store.charge(counter, 1.0);
         true

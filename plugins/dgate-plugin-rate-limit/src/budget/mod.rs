@@ -34,6 +34,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use tiers::TierLeases;
 
+/// One configured budget, shared by all of its requests.
 #[derive(Debug)]
 pub(crate) struct Budget {
     config: RateLimitConfig,
@@ -42,13 +43,16 @@ pub(crate) struct Budget {
     accounts: Arc<BudgetAccounts>,
     /// Identifies this budget in `holders`. A hash of the accounts' name and the scope.
     id: u64,
+    /// The recently seen account owners, for the Admin API.
     holders: Arc<RecentHolders>,
+    /// The reservations of requests that are admitted but not charged yet.
     holds: Arc<OpenHolds>,
     /// The service that the plugin is attached to, if any. Only calls to that service are charged,
     /// even if a module calls others.
     service: Option<String>,
-    /// Set for a window of requests with `scope: cluster`.
+    /// Cluster-wide token leases. Set for request limits with a `window` and `scope: cluster`.
     tiers: Option<TierLeases>,
+    /// Reports requests above the limit. Set with `enforce: false`.
     overage: Option<OverageReport>,
 }
 
@@ -68,7 +72,7 @@ impl Budget {
         let configured = Allowance::with_override(&config, accounts.meter.as_ref(), None);
         Ok(Self {
             headers: RateLimitHeaders::new(&config, configured.limit as u64, configured.window),
-            id: id_from((&accounts.name, is_shared)),
+            id: stable_hash((&accounts.name, is_shared)),
             accounts: Arc::new(accounts),
             holders: setup.shared(|| Ok(RecentHolders::new()))?,
             holds: setup.shared(|| Ok(OpenHolds::new()))?,
@@ -84,7 +88,7 @@ impl Budget {
         Allowance::new(&self.config, self.accounts.meter.as_ref(), ctx)
     }
 
-    fn covers(&self, service: Option<&str>) -> bool {
+    fn applies_to_service(&self, service: Option<&str>) -> bool {
         self.service.is_none() || self.service.as_deref() == service
     }
 
@@ -146,7 +150,7 @@ impl Budget {
             limit: allowance.limit as u64,
             window: allowance.window,
         };
-        let reset = allowance.reset(verdict);
+        let reset = allowance.reset_time(verdict);
         self.headers
             .write(policy, verdict.remaining, reset, |name, value| {
                 to.append(name, value);
@@ -155,7 +159,7 @@ impl Budget {
 }
 
 /// A hash that is the same on all nodes of a release.
-fn id_from(value: impl Hash) -> u64 {
+fn stable_hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()

@@ -1,4 +1,6 @@
 //! The service that checks each request against a [`Budget`] and charges its usage.
+//!
+//! It locates the client's account, reloads it from Redis if necessary, and compares its usage with the client's limit (the `Allowance`). A request limit then reserves one request (a `Hold`), which can be released if a later plugin rejects the request. A token or cost limit is charged only when the response reports its usage.
 
 use super::Budget;
 use super::accounts::AccountRef;
@@ -90,19 +92,21 @@ impl BudgetService {
             let detail = "the gateway has reached its limit of quota accounts: try again later";
             return reject(Error::new(ErrorKind::Overloaded).with_detail(detail));
         }
+        // Preserve the usage from before a configuration change.
         let carryover =
             budget
                 .accounts
                 .carryover(locator, account, allowance.burst, &ctx, req.headers());
         let account = budget.accounts.apply_carryover(account, &carryover);
-        allowance.debt_rate = carryover.debt_rate;
+        allowance.excess_rate = carryover.excess_rate;
         if budget.config.count != Count::Requests {
             return self.count_tokens(account, allowance, ctx, req);
         }
-        let (verdict, hold) = Hold::place(budget, account, allowance, &ctx);
+        let (verdict, hold) = Hold::reserve(budget, account, allowance, &ctx);
         let Some(mut hold) = hold else {
             return self.enforce(allowance, verdict, None, ctx, req);
         };
+        // Account replication lags, so a cluster-wide window also takes a token from a shared bucket.
         let tiers = budget.tiers.as_ref();
         let Some(leases) = tiers.and_then(|tiers| tiers.leases(&budget.config, allowance)) else {
             return self.enforce(allowance, verdict, Some(hold), ctx, req);
@@ -117,6 +121,7 @@ impl BudgetService {
             ^ reset_bits;
         let this = self.clone();
         Box::pin(async move {
+            // Use the stricter of the local and cluster verdicts.
             let verdict = match hold.take_lease(leases, lease_key).await {
                 Some(leased) if !leased.allowed() || leased.remaining < verdict.remaining => leased,
                 _ => verdict,
@@ -135,7 +140,7 @@ impl BudgetService {
         req: Request,
     ) -> ResponseFuture {
         let budget = self.budget.clone();
-        let verdict = allowance.verdict(budget.accounts.spent(account), 0.0);
+        let verdict = allowance.check_usage(budget.accounts.spent(account), 0.0);
         let is_free = !ctx.may_use_tokens(&req);
         if !is_free && let Some(error) = self.rejection(allowance, verdict, &ctx) {
             return reject(error);
@@ -148,7 +153,7 @@ impl BudgetService {
             allowance,
             owner,
         }));
-        self.pass(allowance, verdict, None, ctx, req)
+        self.forward(allowance, verdict, None, ctx, req)
     }
 
     fn enforce(
@@ -161,7 +166,7 @@ impl BudgetService {
     ) -> ResponseFuture {
         match self.rejection(allowance, verdict, &ctx) {
             Some(error) => reject(error),
-            None => self.pass(allowance, verdict, hold, ctx, req),
+            None => self.forward(allowance, verdict, hold, ctx, req),
         }
     }
 
@@ -178,7 +183,7 @@ impl BudgetService {
         Some(self.budget.limit_error(allowance, verdict))
     }
 
-    fn pass(
+    fn forward(
         &self,
         allowance: Allowance,
         verdict: Verdict,
@@ -190,7 +195,7 @@ impl BudgetService {
         let pending = self.inner.answer_in(ctx, req);
         Box::pin(async move {
             let mut response = match hold {
-                Some(hold) => hold.settle(pending).await?,
+                Some(hold) => hold.await_and_charge(pending).await?,
                 None => pending.await?,
             };
             if !is_relayed_error(&response) {
@@ -223,7 +228,7 @@ impl UsagePayer for Payer {
             Count::Cost => usage.cost,
             _ => usage.tokens() as f64,
         };
-        if amount > 0.0 && self.budget.covers(service) {
+        if amount > 0.0 && self.budget.applies_to_service(service) {
             let accounts = &self.budget.accounts;
             accounts.charge(
                 self.account,
@@ -235,13 +240,13 @@ impl UsagePayer for Payer {
     }
 
     fn refusal(&self, service: Option<&str>) -> Option<Error> {
-        if !self.budget.config.enforce || !self.budget.covers(service) {
+        if !self.budget.config.enforce || !self.budget.applies_to_service(service) {
             return None;
         }
         // Earlier calls of this request may have spent the budget.
         let verdict = self
             .allowance
-            .verdict(self.budget.accounts.spent(self.account), 0.0);
+            .check_usage(self.budget.accounts.spent(self.account), 0.0);
         if verdict.allowed() {
             return None;
         }

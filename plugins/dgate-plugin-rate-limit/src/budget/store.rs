@@ -36,8 +36,7 @@ impl AccountStore {
         self.journal.node()
     }
 
-    /// Converts between journal keys and this store's keys. Without a cluster, both scopes share a
-    /// journal key, but a Redis account needs a distinct key so that a request is charged to both.
+    /// Converts a journal key to this store's key, or back. Redis keys are bitwise inverted: on a standalone gateway, a `node` and a `cluster` limit would otherwise have equal keys, and a request would be charged to only one of them.
     pub(super) fn convert_key(&self, key: u128) -> u128 {
         if self.quota.store().is_some() {
             !key
@@ -47,7 +46,7 @@ impl AccountStore {
     }
 
     /// Returns a future that reloads the account from Redis, if the local copy is stale.
-    pub(super) fn renew(&self, account: AccountRef) -> Option<BoxFuture<()>> {
+    pub(super) fn reload_if_stale(&self, account: AccountRef) -> Option<BoxFuture<()>> {
         let redis = self.quota.store()?;
         if redis.is_current(account.key) {
             return None;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 pub(crate) struct AdminView {
     budget: Arc<Budget>,
+    /// The budget's settings, as reported by the Admin API.
     terms: BudgetTerms,
 }
 
@@ -23,7 +24,7 @@ impl AdminView {
         let config = &budget.config;
         let limits = [config.exact_limit(), config.exact_burst()].map(f64::to_bits);
         let terms = BudgetTerms {
-            id: super::id_from((budget.id, limits, &config.limit_from, config.enforce)),
+            id: super::stable_hash((budget.id, limits, &config.limit_from, config.enforce)),
             place: budget.accounts.place.clone(),
             count: config.count.word(),
             by: config.by.word(),
@@ -47,6 +48,7 @@ impl AdminView {
             let is_used = !matches!(account, BudgetAccount::Unused);
             return (allowance, is_used.then_some(locator));
         };
+        // A recently seen client is identified only by its hashed key. Recover its consumer and limit override from the record of its last request.
         let consumer = budget.holders.holder(key).and_then(consumer_account);
         let ctx = exchange_for(&consumer.unwrap_or(account));
         let limit_override = budget
@@ -132,6 +134,7 @@ impl BudgetView for AdminView {
             if let Some(locator) = locator {
                 let accounts = &self.budget.accounts;
                 let stored = accounts.inspect(locator).await;
+                // Include the usage that the next request would carry over from before a configuration change.
                 let carryover = accounts.carryover(
                     locator,
                     accounts.account(locator),
@@ -139,10 +142,10 @@ impl BudgetView for AdminView {
                     &ctx,
                     &HeaderMap::new(),
                 );
-                spent = carryover.moved.unwrap_or(stored);
-                allowance.debt_rate = carryover.debt_rate;
+                spent = carryover.moved_usage.unwrap_or(stored);
+                allowance.excess_rate = carryover.excess_rate;
             }
-            let wait = allowance.verdict(spent, 0.0).wait;
+            let wait = allowance.check_usage(spent, 0.0).wait;
             let has_fractions = self.budget.config.count == Count::Cost;
             BudgetBalance {
                 limit: allowance.limit,
