@@ -38,13 +38,13 @@ pub(crate) fn collect(
             extents: crate::Extents::default(),
             usage: crate::usage::Usage::default(),
         },
-        constants: constants(module),
+        constants: object_constants(module),
         export_positions: HashMap::new(),
         errors: Vec::new(),
     };
     for item in &module.body {
         if let ModuleItem::ModuleDecl(declaration) = item {
-            collector.declaration(declaration);
+            collector.add_declaration(declaration);
         }
     }
     module.visit_with(&mut DynamicImportFinder {
@@ -59,7 +59,7 @@ pub(crate) fn collect(
 }
 
 /// The top-level `const`s that are objects, for `export default hooks`.
-fn constants(module: &Module) -> HashMap<Id, &ObjectLit> {
+fn object_constants(module: &Module) -> HashMap<Id, &ObjectLit> {
     let declared = module.body.iter().filter_map(declaration);
     declared
         .filter_map(|(decl, _)| decl.as_var())
@@ -76,6 +76,7 @@ fn constants(module: &Module) -> HashMap<Id, &ObjectLit> {
 
 struct Collector<'a, 'm> {
     lines: &'a LineIndex<'a>,
+    /// The mark that swc's resolver assigns to undeclared identifiers.
     unresolved: Mark,
     transpiled: Transpiled,
     constants: HashMap<Id, &'m ObjectLit>,
@@ -88,28 +89,28 @@ impl<'m> Collector<'_, 'm> {
         self.lines.position(range(node).0)
     }
 
-    fn declaration(&mut self, declaration: &'m ModuleDecl) {
+    fn add_declaration(&mut self, declaration: &'m ModuleDecl) {
         match declaration {
-            ModuleDecl::Import(import) => self.import(import),
+            ModuleDecl::Import(import) => self.add_import_declaration(import),
             ModuleDecl::ExportAll(all) => self.add_import(&all.src, ImportKind::Star, Vec::new()),
             ModuleDecl::ExportNamed(named) => match &named.src {
-                Some(from) => self.reexport(named, from),
-                None => self.export_named(named),
+                Some(from) => self.add_reexports(named, from),
+                None => self.add_named_exports(named),
             },
-            ModuleDecl::ExportDecl(export) => self.export_declared(&export.decl),
+            ModuleDecl::ExportDecl(export) => self.add_exported_declaration(&export.decl),
             ModuleDecl::ExportDefaultDecl(export) => {
                 let kind = match &export.decl {
                     DefaultDecl::Class(_) => DefaultExport::Class,
                     DefaultDecl::Fn(_) => DefaultExport::Function,
                     DefaultDecl::TsInterfaceDecl(_) => return,
                 };
-                self.export("default".into(), export, ExportFrom::Local);
+                self.add_export("default".into(), export, ExportFrom::Local);
                 self.transpiled.default_export = Some(kind);
             }
             ModuleDecl::ExportDefaultExpr(export) => {
-                self.export("default".into(), export, ExportFrom::Local);
+                self.add_export("default".into(), export, ExportFrom::Local);
                 self.transpiled.default_export =
-                    Some(self.default_export(export.expr.unwrap_parens()));
+                    Some(self.describe_default_export(export.expr.unwrap_parens()));
             }
             ModuleDecl::TsImportEquals(_)
             | ModuleDecl::TsExportAssignment(_)
@@ -117,7 +118,7 @@ impl<'m> Collector<'_, 'm> {
         }
     }
 
-    fn import(&mut self, import: &ImportDecl) {
+    fn add_import_declaration(&mut self, import: &ImportDecl) {
         let names = import.specifiers.iter().map(|specifier| {
             let local = specifier.local();
             let (imported, position) = match specifier {
@@ -143,7 +144,7 @@ impl<'m> Collector<'_, 'm> {
         self.add_import(&import.src, ImportKind::Import, names);
     }
 
-    fn reexport(&mut self, named: &NamedExport, from: &Str) {
+    fn add_reexports(&mut self, named: &NamedExport, from: &Str) {
         let mut names = Vec::new();
         for specifier in &named.specifiers {
             let (imported, imported_span, exported) = match specifier {
@@ -165,8 +166,8 @@ impl<'m> Collector<'_, 'm> {
             if local == "default" {
                 self.transpiled.default_export = Some(DefaultExport::Other);
             }
-            let specifier = text(from);
-            self.export(
+            let specifier = string_value(from);
+            self.add_export(
                 local,
                 exported,
                 ExportFrom::Module {
@@ -178,7 +179,7 @@ impl<'m> Collector<'_, 'm> {
         self.add_import(from, ImportKind::Reexport, names);
     }
 
-    fn export_named(&mut self, named: &'m NamedExport) {
+    fn add_named_exports(&mut self, named: &'m NamedExport) {
         for specifier in &named.specifiers {
             let ExportSpecifier::Named(item) = specifier else {
                 continue;
@@ -191,42 +192,46 @@ impl<'m> Collector<'_, 'm> {
                     self.errors.push(error_at(local, message));
                 }
                 if name == "default" {
-                    let kind = self.constant(local).unwrap_or(DefaultExport::Other);
+                    let kind = self
+                        .describe_constant(local)
+                        .unwrap_or(DefaultExport::Other);
                     self.transpiled.default_export = Some(kind);
                 }
             }
-            self.export(name, exported, ExportFrom::Local);
+            self.add_export(name, exported, ExportFrom::Local);
         }
     }
 
-    fn export_declared(&mut self, declaration: &Decl) {
+    fn add_exported_declaration(&mut self, declaration: &Decl) {
         match declaration {
-            Decl::Class(class) => self.local(&class.ident),
-            Decl::Fn(function) => self.local(&function.ident),
+            Decl::Class(class) => self.add_local_export(&class.ident),
+            Decl::Fn(function) => self.add_local_export(&function.ident),
             Decl::Var(var) => {
                 for declarator in &var.decls {
-                    for_each_binding_ident(&declarator.name, |name| self.local(&name.id));
+                    for_each_binding_ident(&declarator.name, |name| {
+                        self.add_local_export(&name.id)
+                    });
                 }
             }
             _ => {}
         }
     }
 
-    fn local(&mut self, name: &Ident) {
-        self.export(name.sym.to_string(), name, ExportFrom::Local);
+    fn add_local_export(&mut self, name: &Ident) {
+        self.add_export(name.sym.to_string(), name, ExportFrom::Local);
     }
 
     fn add_import(&mut self, specifier: &Str, kind: ImportKind, names: Vec<ImportedName>) {
         let position = self.position_of(specifier);
         self.transpiled.imports.push(StaticImport {
-            specifier: text(specifier),
+            specifier: string_value(specifier),
             position,
             kind,
             names,
         });
     }
 
-    fn export(&mut self, name: String, node: &impl Spanned, from: ExportFrom) {
+    fn add_export(&mut self, name: String, node: &impl Spanned, from: ExportFrom) {
         let position = self.position_of(node);
         if let Some(before) = self.export_positions.get(&name) {
             self.errors.push(error_at(
@@ -243,23 +248,25 @@ impl<'m> Collector<'_, 'm> {
         });
     }
 
-    fn constant(&self, name: &Ident) -> Option<DefaultExport> {
+    /// Describes the object literal assigned to the top-level constant `name`, if there is one.
+    fn describe_constant(&self, name: &Ident) -> Option<DefaultExport> {
         self.constants
             .get(&name.to_id())
-            .map(|object| self.object(object))
+            .map(|object| self.describe_object(object))
     }
 
-    fn default_export(&self, expression: &Expr) -> DefaultExport {
+    fn describe_default_export(&self, expression: &Expr) -> DefaultExport {
         match expression {
-            Expr::Object(object) => self.object(object),
-            Expr::Ident(name) => self.constant(name).unwrap_or(DefaultExport::Other),
+            Expr::Object(object) => self.describe_object(object),
+            Expr::Ident(name) => self.describe_constant(name).unwrap_or(DefaultExport::Other),
             Expr::Arrow(_) | Expr::Fn(_) => DefaultExport::Function,
             Expr::Class(_) => DefaultExport::Class,
             _ => DefaultExport::Other,
         }
     }
 
-    fn object(&self, object: &ObjectLit) -> DefaultExport {
+    /// Lists an object literal's statically known properties. The result is `open` if a spread or computed key may add more.
+    fn describe_object(&self, object: &ObjectLit) -> DefaultExport {
         let mut properties: Vec<Property> = Vec::new();
         let mut open = false;
         for property in &object.props {
@@ -290,25 +297,25 @@ impl<'m> Collector<'_, 'm> {
     }
 }
 
-fn text(string: &Str) -> String {
+fn string_value(string: &Str) -> String {
     string.value.to_string_lossy().into_owned()
 }
 
 fn export_name(name: &ModuleExportName) -> String {
     match name {
         ModuleExportName::Ident(name) => name.sym.to_string(),
-        ModuleExportName::Str(name) => text(name),
+        ModuleExportName::Str(name) => string_value(name),
     }
 }
 
 fn property_name(key: &PropName) -> Option<String> {
     match key {
         PropName::Ident(name) => Some(name.sym.to_string()),
-        PropName::Str(name) => Some(text(name)),
+        PropName::Str(name) => Some(string_value(name)),
         PropName::Num(number) => Some(number.value.to_string()),
         PropName::BigInt(number) => Some(number.value.to_string()),
         PropName::Computed(name) => match &*name.expr {
-            Expr::Lit(Lit::Str(name)) => Some(text(name)),
+            Expr::Lit(Lit::Str(name)) => Some(string_value(name)),
             _ => None,
         },
     }
@@ -324,7 +331,7 @@ impl Visit for DynamicImportFinder<'_> {
         if let Callee::Import(import) = &call.callee {
             let argument = call.args.first().map(|argument| &*argument.expr);
             let specifier = match argument {
-                Some(Expr::Lit(Lit::Str(literal))) => Some(text(literal)),
+                Some(Expr::Lit(Lit::Str(literal))) => Some(string_value(literal)),
                 Some(Expr::Tpl(template)) if template.exprs.is_empty() => template
                     .quasis
                     .first()

@@ -24,13 +24,13 @@ pub(crate) fn emit(module: &Module, lines: &LineIndex<'_>) -> std::io::Result<(S
         wr: &mut writer,
     }
     .emit_module(module)?;
-    let CodeWriter { code, marks, .. } = writer;
+    let CodeWriter { code, mappings, .. } = writer;
 
     let mut line = 1;
     let mut line_start = 0;
     let mut scanned = 0;
-    let map = SourceMap::build(marks.into_iter().map(|(offset, source)| {
-        // The marks are in the order of the output, so one pass over the text counts the lines.
+    let map = SourceMap::build(mappings.into_iter().map(|(offset, source)| {
+        // The mappings are in output order, so one pass over the code counts the lines.
         for (index, _) in code.as_bytes()[scanned..offset]
             .iter()
             .enumerate()
@@ -53,22 +53,23 @@ pub(crate) fn emit(module: &Module, lines: &LineIndex<'_>) -> std::io::Result<(S
 struct CodeWriter {
     code: String,
     /// Source mappings, as pairs of output offset and source offset.
-    marks: Vec<(usize, u32)>,
+    mappings: Vec<(usize, u32)>,
     /// The last position of the source in swc's numbering.
     source_end: u32,
     indent: usize,
-    mid_line: bool,
+    is_mid_line: bool,
     /// A source position to record once the line's indentation has been written.
-    pending: Option<BytePos>,
+    pending_position: Option<BytePos>,
 }
 
 impl CodeWriter {
-    fn mark(&mut self, position: BytePos) {
+    /// Maps the current end of the output to a position in the source.
+    fn add_mapping(&mut self, position: BytePos) {
         // Code that the compiler has added has positions outside the source.
         if (BASE..=self.source_end).contains(&position.0) {
-            let mark = (self.code.len(), position.0 - BASE);
-            if self.marks.last() != Some(&mark) {
-                self.marks.push(mark);
+            let mapping = (self.code.len(), position.0 - BASE);
+            if self.mappings.last() != Some(&mapping) {
+                self.mappings.push(mapping);
             }
         }
     }
@@ -77,21 +78,21 @@ impl CodeWriter {
         if text.is_empty() {
             return Ok(());
         }
-        if !self.mid_line {
-            self.mid_line = true;
+        if !self.is_mid_line {
+            self.is_mid_line = true;
             for _ in 0..self.indent {
                 self.code.push_str("  ");
             }
         }
-        if let Some(position) = self.pending.take() {
-            self.mark(position);
+        if let Some(position) = self.pending_position.take() {
+            self.add_mapping(position);
         }
         if let Some(span) = span {
-            self.mark(span.lo);
+            self.add_mapping(span.lo);
         }
         self.code.push_str(text);
         if let Some(span) = span {
-            self.mark(span.hi);
+            self.add_mapping(span.hi);
         }
         Ok(())
     }
@@ -125,9 +126,9 @@ impl WriteJs for &mut CodeWriter {
         self.write(None, text)
     }
     fn write_line(&mut self) -> std::io::Result<()> {
-        if self.mid_line {
+        if self.is_mid_line {
             self.code.push('\n');
-            self.mid_line = false;
+            self.is_mid_line = false;
         }
         Ok(())
     }
@@ -158,10 +159,10 @@ impl WriteJs for &mut CodeWriter {
         true
     }
     fn add_srcmap(&mut self, position: BytePos) -> std::io::Result<()> {
-        if self.mid_line {
-            self.mark(position);
+        if self.is_mid_line {
+            self.add_mapping(position);
         } else {
-            self.pending = Some(position);
+            self.pending_position = Some(position);
         }
         Ok(())
     }

@@ -44,14 +44,14 @@ impl Extents {
         let mut ranges = finder.extents;
         ranges.sort_by_key(|range| range.start);
         ranges.shrink_to_fit();
-        let mut anchors = finder.class_ends;
-        anchors.extend(ranges.iter().map(|range| range.start));
-        anchors.retain(|offset| needs_gap(code.as_bytes(), *offset as usize));
-        anchors.sort_unstable();
-        anchors.dedup();
+        let mut gap_offsets = finder.class_ends;
+        gap_offsets.extend(ranges.iter().map(|range| range.start));
+        gap_offsets.retain(|offset| needs_gap(code.as_bytes(), *offset as usize));
+        gap_offsets.sort_unstable();
+        gap_offsets.dedup();
         Self {
             ranges,
-            gaps: locate(code.as_bytes(), &anchors),
+            gaps: locate_gaps(code.as_bytes(), &gap_offsets),
         }
     }
 
@@ -99,7 +99,7 @@ fn needs_gap(code: &[u8], offset: usize) -> bool {
 }
 
 /// Computes the line and column of a gap at each of the sorted offsets.
-fn locate(code: &[u8], offsets: &[u32]) -> Vec<Gap> {
+fn locate_gaps(code: &[u8], offsets: &[u32]) -> Vec<Gap> {
     let mut gaps = Vec::with_capacity(offsets.len());
     let mut line = 1;
     let mut column = 0;

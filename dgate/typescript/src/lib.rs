@@ -122,7 +122,7 @@ pub fn transpile_for_engine(
 #[doc(hidden)]
 pub fn memory_to_compile(source: &str) -> u64 {
     let literals = nesting::long_literals(source);
-    nesting::memory_for(&literals::blank(source, &literals))
+    nesting::estimate_memory(&literals::blank(source, &literals))
 }
 
 /// Lists a file's imports and types for the command line. The result is empty if the file is too
@@ -135,7 +135,7 @@ pub fn declarations(source: &str) -> Declarations {
     else {
         return Declarations::default();
     };
-    let found = on_stack(stack, || declarations::collect(source));
+    let found = run_with_stack_size(stack, || declarations::collect(source));
     found.ok().flatten().unwrap_or_default()
 }
 
@@ -199,7 +199,7 @@ fn compile(input: &Input<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
 
     // A stack sized for individual parts is unsafe for reparsing in another language, whose
     // statement boundaries may differ.
-    on_stack(stack.size, || {
+    run_with_stack_size(stack.size, || {
         pipeline::run(input, &lines, stack.fits_whole_source)
     })
     .map_err(|error| {
@@ -210,7 +210,7 @@ fn compile(input: &Input<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
     .unwrap_or_else(|| Err(panic_error()))
 }
 
-/// The stack of the thread that compiles a source.
+/// The stack of the thread that compiles a source. A large source is split into *parts*, which are runs of top-level statements, so that it needs a smaller stack.
 struct Stack {
     size: usize,
     /// False if the size is based only on the source's largest part.
@@ -228,7 +228,7 @@ fn choose_stack(
     let mut invalid_part = None;
     if let Some(parts) = &requirements.parts {
         let find_invalid = || parse::first_invalid_part(source, &parts.ends, language);
-        if let Ok(Some(found)) = on_stack(parts.stack, find_invalid) {
+        if let Ok(Some(found)) = run_with_stack_size(parts.stack, find_invalid) {
             if found.is_none() {
                 return Ok(Stack {
                     size: parts.stack,
@@ -248,7 +248,9 @@ fn choose_stack(
         && let Some(index) = invalid_part
     {
         let find_errors = || parse::errors_in_part(source, &parts.ends, index, language);
-        if let Ok(Some(Some(errors))) = on_stack(parts.stack.saturating_mul(2), find_errors) {
+        if let Ok(Some(Some(errors))) =
+            run_with_stack_size(parts.stack.saturating_mul(2), find_errors)
+        {
             return Err(errors);
         }
     }
@@ -256,7 +258,10 @@ fn choose_stack(
 }
 
 /// Runs `work` on a thread with the given stack size. Returns `None` if it panics.
-fn on_stack<T: Send>(size: usize, work: impl FnOnce() -> T + Send) -> std::io::Result<Option<T>> {
+fn run_with_stack_size<T: Send>(
+    size: usize,
+    work: impl FnOnce() -> T + Send,
+) -> std::io::Result<Option<T>> {
     std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().name("dgate-typescript".into());
         let thread = builder.stack_size(size).spawn_scoped(scope, work)?;

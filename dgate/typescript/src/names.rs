@@ -11,7 +11,7 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 use crate::parse::BASE;
 
 /// Returns the source with redundant `__name` calls blanked out.
-pub(crate) fn without_calls(source: &str, module: &Module) -> String {
+pub(crate) fn remove_name_calls(source: &str, module: &Module) -> String {
     let mut remover = NameCallRemover {
         code: source.to_owned(),
     };
@@ -41,15 +41,15 @@ impl NameCallRemover {
         }
         let range =
             |start: BytePos, end: BytePos| (start.0 - BASE) as usize..(end.0 - BASE) as usize;
-        let rest = range(function.expr.span_hi(), name_argument.expr.span_hi());
+        let second_argument = range(function.expr.span_hi(), name_argument.expr.span_hi());
         // Positions are preserved only if the text contains no line breaks or multi-byte
         // characters.
         if self
             .code
-            .get(rest.clone())
+            .get(second_argument.clone())
             .is_some_and(|text| text.is_ascii() && !text.contains(['\n', '\r']))
         {
-            for part in [range(callee.span_lo(), callee.span_hi()), rest] {
+            for part in [range(callee.span_lo(), callee.span_hi()), second_argument] {
                 self.code
                     .replace_range(part.clone(), &" ".repeat(part.len()));
             }

@@ -2,9 +2,7 @@
 //! `namespace N { export const a = 1 } namespace N { export const b = a }`, the second block must
 //! read `a` as `N.a`, but swc resolves each block separately.
 //!
-//! Temporary declarations of these names are added to the other blocks, so that swc's resolver
-//! finds the uses that refer to them. Afterwards, the declarations are removed, and these uses
-//! become members of the namespace.
+//! The fix has two phases. Before swc's resolver runs, each block gets temporary declarations (`let a`) for the names that the other blocks export, so that the resolver binds their uses. Afterwards, the declarations are removed, and each bound use is rewritten to a member access (`N.a`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -15,38 +13,39 @@ use swc_core::ecma::utils::for_each_binding_ident;
 use swc_core::ecma::visit::{VisitMut, VisitMutWith, noop_visit_mut_type};
 
 /// Adds the temporary declarations. Runs before the resolver.
-pub(crate) fn mark(module: &mut Module) {
-    let mut blocks = Blocks::default();
-    blocks.collect(&module.body, &Path::new());
-    blocks
+pub(crate) fn add_temporary_declarations(module: &mut Module) {
+    let mut index = NamespaceIndex::default();
+    index.collect(&module.body, &QualifiedName::new());
+    index
         .exports
         .retain(|_, exports| exports.block_count > 1 && !exports.names.is_empty());
-    if !blocks.exports.is_empty() {
-        blocks.mark(&mut module.body, &Path::new());
+    if !index.exports.is_empty() {
+        index.add_temporary_declarations(&mut module.body, &QualifiedName::new());
     }
 }
 
 /// Replaces the uses with members, and removes the temporary declarations. Runs after the resolver.
-pub(crate) fn link(module: &mut Module) {
-    let mut link = MemberLinker::default();
-    link.collect(&mut module.body, None);
-    if !link.members.is_empty() {
-        module.visit_mut_with(&mut link);
+pub(crate) fn rewrite_member_uses(module: &mut Module) {
+    let mut rewriter = MemberRewriter::default();
+    rewriter.collect(&mut module.body, None);
+    if !rewriter.members.is_empty() {
+        module.visit_mut_with(&mut rewriter);
     }
 }
 
 /// Distinguishes temporary declarations from those in the source.
-const MARKER_SPAN: Span = Span {
+const TEMPORARY_SPAN: Span = Span {
     lo: BytePos::PLACEHOLDER,
     hi: BytePos::PLACEHOLDER,
 };
 
-type Path = Vec<Atom>;
+/// A namespace's qualified name, such as `A.B`.
+type QualifiedName = Vec<Atom>;
 
 /// The blocks of all namespaces.
 #[derive(Default)]
-struct Blocks {
-    exports: BTreeMap<Path, Exports>,
+struct NamespaceIndex {
+    exports: BTreeMap<QualifiedName, Exports>,
 }
 
 /// The values that the blocks of one namespace export.
@@ -66,7 +65,7 @@ pub(crate) fn declaration(item: &ModuleItem) -> Option<(&Decl, bool)> {
     }
 }
 
-fn namespace(item: &mut ModuleItem) -> Option<&mut TsModuleDecl> {
+fn as_namespace(item: &mut ModuleItem) -> Option<&mut TsModuleDecl> {
     match item {
         ModuleItem::Stmt(Stmt::Decl(Decl::TsModule(decl))) => Some(decl),
         ModuleItem::ModuleDecl(ModuleDecl::ExportDecl(ExportDecl {
@@ -77,7 +76,7 @@ fn namespace(item: &mut ModuleItem) -> Option<&mut TsModuleDecl> {
     }
 }
 
-fn child_path(path: &Path, name: &Atom) -> Path {
+fn child_path(path: &QualifiedName, name: &Atom) -> QualifiedName {
     path.iter().chain([name]).cloned().collect()
 }
 
@@ -102,8 +101,8 @@ fn value_names(decl: &Decl) -> Vec<Atom> {
     }
 }
 
-impl Blocks {
-    fn collect(&mut self, items: &[ModuleItem], path: &Path) {
+impl NamespaceIndex {
+    fn collect(&mut self, items: &[ModuleItem], path: &QualifiedName) {
         for (decl, exported) in items.iter().filter_map(declaration) {
             if exported && !path.is_empty() {
                 let exports = self.exports.entry(path.clone()).or_default();
@@ -137,7 +136,7 @@ impl Blocks {
         }
     }
 
-    fn collect_body(&mut self, body: &TsNamespaceBody, path: &Path) {
+    fn collect_body(&mut self, body: &TsNamespaceBody, path: &QualifiedName) {
         self.exports.entry(path.clone()).or_default().block_count += 1;
         match body {
             TsNamespaceBody::TsModuleBlock(block) => self.collect(&block.body, path),
@@ -150,28 +149,28 @@ impl Blocks {
         }
     }
 
-    fn mark(&self, items: &mut [ModuleItem], path: &Path) {
+    fn add_temporary_declarations(&self, items: &mut [ModuleItem], path: &QualifiedName) {
         for module in items
             .iter_mut()
-            .filter_map(namespace)
+            .filter_map(as_namespace)
             .filter(|module| !module.declare)
         {
             if let TsModuleName::Ident(name) = &module.id
                 && let Some(body) = &mut module.body
             {
-                self.mark_body(body, &child_path(path, &name.sym));
+                self.add_to_body(body, &child_path(path, &name.sym));
             }
         }
     }
 
-    fn mark_body(&self, body: &mut TsNamespaceBody, path: &Path) {
+    fn add_to_body(&self, body: &mut TsNamespaceBody, path: &QualifiedName) {
         let block = match body {
             TsNamespaceBody::TsModuleBlock(block) => block,
             TsNamespaceBody::TsNamespaceDecl(inner) => {
-                return self.mark_body(&mut inner.body, &child_path(path, &inner.id.sym));
+                return self.add_to_body(&mut inner.body, &child_path(path, &inner.id.sym));
             }
         };
-        self.mark(&mut block.body, path);
+        self.add_temporary_declarations(&mut block.body, path);
         let Some(exports) = self.exports.get(path) else {
             return;
         };
@@ -188,13 +187,15 @@ impl Blocks {
         if !from_other_blocks.is_empty() {
             block.body.insert(
                 0,
-                ModuleItem::Stmt(Stmt::Decl(Decl::Var(Box::new(marker(from_other_blocks))))),
+                ModuleItem::Stmt(Stmt::Decl(Decl::Var(Box::new(temporary_declaration(
+                    from_other_blocks,
+                ))))),
             );
         }
     }
 }
 
-fn marker(names: BTreeSet<Atom>) -> VarDecl {
+fn temporary_declaration(names: BTreeSet<Atom>) -> VarDecl {
     let declare = |name| VarDeclarator {
         span: DUMMY_SP,
         name: Pat::Ident(Ident::new_no_ctxt(name, DUMMY_SP).into()),
@@ -202,7 +203,7 @@ fn marker(names: BTreeSet<Atom>) -> VarDecl {
         definite: false,
     };
     VarDecl {
-        span: MARKER_SPAN,
+        span: TEMPORARY_SPAN,
         kind: VarDeclKind::Let,
         decls: names.into_iter().map(declare).collect(),
         ..VarDecl::default()
@@ -210,17 +211,17 @@ fn marker(names: BTreeSet<Atom>) -> VarDecl {
 }
 
 #[derive(Default)]
-struct MemberLinker {
+struct MemberRewriter {
     /// The namespace for each temporary name.
     members: HashMap<Id, Ident>,
 }
 
-impl MemberLinker {
+impl MemberRewriter {
     /// Removes the temporary declarations from a block of the namespace `owner`.
     fn collect(&mut self, items: &mut Vec<ModuleItem>, owner: Option<&Ident>) {
         if let Some(owner) = owner {
             items.retain(|item| match item {
-                ModuleItem::Stmt(Stmt::Decl(Decl::Var(var))) if var.span == MARKER_SPAN => {
+                ModuleItem::Stmt(Stmt::Decl(Decl::Var(var))) if var.span == TEMPORARY_SPAN => {
                     for declared in &var.decls {
                         if let Pat::Ident(name) = &declared.name {
                             self.members.insert(name.to_id(), owner.clone());
@@ -231,7 +232,7 @@ impl MemberLinker {
                 _ => true,
             });
         }
-        for module in items.iter_mut().filter_map(namespace) {
+        for module in items.iter_mut().filter_map(as_namespace) {
             if let TsModuleName::Ident(name) = &module.id
                 && let Some(body) = &mut module.body
             {
@@ -266,7 +267,7 @@ impl MemberLinker {
     }
 }
 
-impl VisitMut for MemberLinker {
+impl VisitMut for MemberRewriter {
     noop_visit_mut_type!();
 
     fn visit_mut_expr(&mut self, node: &mut Expr) {

@@ -95,10 +95,10 @@ pub(crate) fn measure(source: &str) -> Result<Requirements, SpannedError> {
     }
     let bytes = source.as_bytes();
     let mut scanner = Scanner::new(bytes);
-    if let Some(offset) = scanner.too_deep() {
-        return Err(too_deep(offset as u32, offset as u32 + 1));
+    if let Some(offset) = scanner.scan() {
+        return Err(too_deep_error(offset as u32, offset as u32 + 1));
     }
-    let stack = stack_for(bytes);
+    let stack = estimate_stack_size(bytes);
     let parts = if is_large(stack) {
         split_into_parts(bytes, scanner.ends)
     } else {
@@ -110,24 +110,24 @@ pub(crate) fn measure(source: &str) -> Result<Requirements, SpannedError> {
     Ok(Requirements {
         stack,
         parts,
-        unclosed: !scanner.open.is_empty(),
+        unclosed: !scanner.open_brackets.is_empty(),
     })
 }
 
 /// Returns the content ranges of probable long string and template literals, if the source is
 /// large.
 pub(crate) fn long_literals(source: &str) -> Vec<Range<usize>> {
-    if !is_large(stack_for(source.as_bytes())) {
+    if !is_large(estimate_stack_size(source.as_bytes())) {
         return Vec::new();
     }
     let mut scanner = Scanner::new(source.as_bytes());
-    scanner.too_deep();
+    scanner.scan();
     scanner.literals
 }
 
 /// Estimates the memory for compiling a source, in bytes. The estimate is the same on every
 /// machine.
-pub(crate) fn memory_for(source: &str) -> u64 {
+pub(crate) fn estimate_memory(source: &str) -> u64 {
     count_tokens(source.as_bytes()) * MEMORY_PER_TOKEN
 }
 
@@ -140,14 +140,15 @@ fn count_tokens(bytes: &[u8]) -> u64 {
     let mut tokens = 0;
     let mut in_word = false;
     for &byte in bytes {
-        let word = is_word(byte);
+        let word = is_identifier_byte(byte);
         tokens += u64::from(!byte.is_ascii_whitespace() && (!word || !in_word));
         in_word = word;
     }
     tokens
 }
 
-fn stack_for(bytes: &[u8]) -> Option<usize> {
+/// Estimates the stack size needed to compile `bytes`, or returns `None` if it exceeds the maximum.
+fn estimate_stack_size(bytes: &[u8]) -> Option<usize> {
     let tokens = count_tokens(bytes);
     let is_bracket = |byte: &&u8| matches!(byte, b'(' | b'[' | b'{' | b'<' | b'`');
     let brackets = bytes.iter().filter(is_bracket).count() as u64;
@@ -161,17 +162,17 @@ fn stack_for(bytes: &[u8]) -> Option<usize> {
 fn split_into_parts(bytes: &[u8], mut ends: Vec<usize>) -> Option<Parts> {
     // Do not split before `else` or `while`, which may continue the previous statement, or before
     // `#`, which could be parsed as a shebang.
-    let continues = |rest: &[u8]| {
+    let continues_statement = |rest: &[u8]| {
         ["else", "while", "#"]
             .iter()
             .any(|word| rest.trim_ascii_start().starts_with(word.as_bytes()))
     };
-    ends.retain(|&end| end < bytes.len() && !continues(&bytes[end..]));
+    ends.retain(|&end| end < bytes.len() && !continues_statement(&bytes[end..]));
     ends.push(bytes.len());
     let mut start = 0;
     let mut stack = 0;
     for &end in &ends {
-        stack = stack.max(stack_for(&bytes[start..end])?);
+        stack = stack.max(estimate_stack_size(&bytes[start..end])?);
         start = end;
     }
     (ends.len() > 1).then_some(Parts { ends, stack })
@@ -181,7 +182,7 @@ pub(crate) fn too_large() -> SpannedError {
     SpannedError::at(0, "the module is too large to compile")
 }
 
-fn too_deep(start: u32, end: u32) -> SpannedError {
+fn too_deep_error(start: u32, end: u32) -> SpannedError {
     SpannedError {
         start,
         end,
@@ -189,7 +190,7 @@ fn too_deep(start: u32, end: u32) -> SpannedError {
     }
 }
 
-fn is_word(byte: u8) -> bool {
+fn is_identifier_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | b'#' | 0x80..)
 }
 
@@ -211,10 +212,11 @@ enum OpenBracket {
     Template,
 }
 
+/// An approximate tokenizer that tracks bracket depth, and finds split points and long literals.
 struct Scanner<'a> {
     bytes: &'a [u8],
     at: usize,
-    open: Vec<OpenBracket>,
+    open_brackets: Vec<OpenBracket>,
     previous: TokenKind,
     /// Candidate split points: the offsets after top-level semicolons, at least `MIN_PART_BYTES`
     /// apart.
@@ -228,7 +230,7 @@ impl<'a> Scanner<'a> {
         Self {
             bytes,
             at: 0,
-            open: Vec::new(),
+            open_brackets: Vec::new(),
             previous: TokenKind::Operator,
             ends: Vec::new(),
             literals: Vec::new(),
@@ -247,10 +249,10 @@ impl<'a> Scanner<'a> {
     }
 
     /// Scans the source, and returns the offset of the first token that exceeds a nesting limit.
-    fn too_deep(&mut self) -> Option<usize> {
+    fn scan(&mut self) -> Option<usize> {
         let mut angle_parens = 0;
-        let mut labels = 0;
-        let mut angles = 0;
+        let mut consecutive_labels = 0;
+        let mut consecutive_type_arguments = 0;
         while self.at < self.bytes.len() {
             let start = self.at;
             let previous = std::mem::replace(&mut self.previous, TokenKind::Operator);
@@ -283,7 +285,7 @@ impl<'a> Scanner<'a> {
                 bracket @ (b'(' | b'[' | b'{') => {
                     let angle = bracket == b'(' && previous == TokenKind::AngleClosed;
                     angle_parens += usize::from(angle);
-                    self.open.push(if angle {
+                    self.open_brackets.push(if angle {
                         OpenBracket::AngleParen
                     } else {
                         OpenBracket::Bracket
@@ -292,7 +294,7 @@ impl<'a> Scanner<'a> {
                 }
                 bracket @ (b')' | b']' | b'}') => {
                     self.at += 1;
-                    let opened = self.open.pop();
+                    let opened = self.open_brackets.pop();
                     angle_parens -= usize::from(opened == Some(OpenBracket::AngleParen));
                     if bracket == b'}' && opened == Some(OpenBracket::Template) {
                         self.skip_template();
@@ -308,29 +310,29 @@ impl<'a> Scanner<'a> {
                     self.previous = TokenKind::Value;
                     self.at += 1;
                 }
-                b';' if self.open.is_empty()
+                b';' if self.open_brackets.is_empty()
                     && start >= self.ends.last().unwrap_or(&0) + MIN_PART_BYTES =>
                 {
                     self.at += 1;
                     self.ends.push(self.at);
                 }
-                b if is_word(b) => self.skip_word(),
+                b if is_identifier_byte(b) => self.skip_word(),
                 _ => self.at += 1,
             }
-            labels = match self.bytes[start] {
-                b':' if previous == TokenKind::Value => labels + 1,
-                b if is_word(b) || b.is_ascii_whitespace() => labels,
+            consecutive_labels = match self.bytes[start] {
+                b':' if previous == TokenKind::Value => consecutive_labels + 1,
+                b if is_identifier_byte(b) || b.is_ascii_whitespace() => consecutive_labels,
                 _ => 0,
             };
-            angles = match self.previous {
+            consecutive_type_arguments = match self.previous {
                 TokenKind::AngleClosed if previous == TokenKind::AngleClosed => {
-                    angles + usize::from(self.bytes[start] == b'<')
+                    consecutive_type_arguments + usize::from(self.bytes[start] == b'<')
                 }
                 _ => 0,
             };
-            if self.open.len() > MAX_BRACKETS
+            if self.open_brackets.len() > MAX_BRACKETS
                 || angle_parens > MAX_ANGLE_PARENS
-                || labels.max(angles) > MAX_CONSECUTIVE
+                || consecutive_labels.max(consecutive_type_arguments) > MAX_CONSECUTIVE
             {
                 return Some(start);
             }
@@ -394,7 +396,7 @@ impl<'a> Scanner<'a> {
                 b'$' if self.peek(1) == b'{' => {
                     self.end_literal(start);
                     self.at += 2;
-                    self.open.push(OpenBracket::Template);
+                    self.open_brackets.push(OpenBracket::Template);
                     return;
                 }
                 _ => {}
@@ -426,7 +428,7 @@ impl<'a> Scanner<'a> {
 
     fn skip_word(&mut self) {
         let start = self.at;
-        while is_word(self.peek(0)) {
+        while is_identifier_byte(self.peek(0)) {
             self.at += 1;
         }
         self.previous = match &self.bytes[start..self.at] {
@@ -443,23 +445,25 @@ impl<'a> Scanner<'a> {
 pub(crate) fn check(module: &Module) -> Option<SpannedError> {
     let mut depth = DepthChecker::default();
     module.visit_with(&mut depth);
-    depth.found.map(|(start, end)| too_deep(start, end))
+    depth
+        .too_deep_range
+        .map(|(start, end)| too_deep_error(start, end))
 }
 
 #[derive(Default)]
 struct DepthChecker {
     level: usize,
-    found: Option<(u32, u32)>,
+    too_deep_range: Option<(u32, u32)>,
 }
 
 impl DepthChecker {
-    fn nest<N: VisitWith<Self> + Spanned>(&mut self, node: &N) {
-        if self.found.is_some() {
+    fn visit_nested<N: VisitWith<Self> + Spanned>(&mut self, node: &N) {
+        if self.too_deep_range.is_some() {
             return;
         }
         if self.level >= MAX_TREE_DEPTH {
             let Span { lo, hi } = node.span();
-            self.found = Some((lo.0.saturating_sub(1), hi.0.saturating_sub(1)));
+            self.too_deep_range = Some((lo.0.saturating_sub(1), hi.0.saturating_sub(1)));
         } else {
             self.level += 1;
             node.visit_children_with(self);
@@ -470,29 +474,29 @@ impl DepthChecker {
 
 impl Visit for DepthChecker {
     fn visit_expr(&mut self, node: &Expr) {
-        self.nest(node);
+        self.visit_nested(node);
     }
     fn visit_stmt(&mut self, node: &Stmt) {
-        self.nest(node);
+        self.visit_nested(node);
     }
     fn visit_pat(&mut self, node: &Pat) {
-        self.nest(node);
+        self.visit_nested(node);
     }
     fn visit_ts_type(&mut self, node: &TsType) {
-        self.nest(node);
+        self.visit_nested(node);
     }
     fn visit_ts_entity_name(&mut self, node: &TsEntityName) {
-        self.nest(node);
+        self.visit_nested(node);
     }
     fn visit_ts_namespace_body(&mut self, node: &TsNamespaceBody) {
         // Later passes take quadratic time for `namespace A.B.C…`, so weight each level to allow
         // only about 100 of them.
         self.level += MAX_TREE_DEPTH / 100;
-        self.nest(node);
+        self.visit_nested(node);
         self.level -= MAX_TREE_DEPTH / 100;
     }
     fn visit_jsx_object(&mut self, node: &JSXObject) {
-        self.nest(node);
+        self.visit_nested(node);
     }
 }
 
@@ -539,7 +543,9 @@ mod tests {
                 crate::parse::first_invalid_part(source, &parts.ends, crate::Language::JavaScript)
                     .is_none()
             };
-            crate::on_stack(parts.stack, check).unwrap().unwrap()
+            crate::run_with_stack_size(parts.stack, check)
+                .unwrap()
+                .unwrap()
         };
         assert!(valid(&"if (a) f([1]); else g({});\n".repeat(20_000)));
         // The scanner mistakes the regular expression for a division, and so misses the comment.

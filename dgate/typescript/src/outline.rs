@@ -28,6 +28,7 @@ pub struct Outline {
     pub second: Option<Vec<String>>,
 }
 
+/// Summarizes each top-level function declaration, and each function assigned to a top-level variable.
 pub(crate) fn outline(module: &Module, lines: &LineIndex<'_>) -> Vec<Outline> {
     let mut uses = UsageCollector::default();
     module.visit_with(&mut uses);
@@ -90,6 +91,7 @@ pub(crate) fn outline(module: &Module, lines: &LineIndex<'_>) -> Vec<Outline> {
     outlines
 }
 
+/// Counts the occurrences of each identifier, and records the properties accessed on it.
 #[derive(Default)]
 struct UsageCollector(HashMap<Id, Usage>);
 
@@ -107,7 +109,7 @@ struct MemberAccess {
 }
 
 impl UsageCollector {
-    fn member(&mut self, member: &MemberExpr, is_called: bool) {
+    fn record_member_access(&mut self, member: &MemberExpr, is_called: bool) {
         if let Expr::Ident(object) = member.obj.unwrap_parens()
             && let MemberProp::Ident(name) = &member.prop
         {
@@ -128,12 +130,12 @@ impl Visit for UsageCollector {
     }
 
     fn visit_member_expr(&mut self, member: &MemberExpr) {
-        self.member(member, false);
+        self.record_member_access(member, false);
     }
 
     fn visit_callee(&mut self, callee: &Callee) {
         match callee.as_expr().and_then(|callee| callee.as_member()) {
-            Some(member) => self.member(member, true),
+            Some(member) => self.record_member_access(member, true),
             None => callee.visit_children_with(self),
         }
     }

@@ -86,7 +86,7 @@ fn compile(
     }
 
     if is_typescript {
-        namespaces::mark(&mut module);
+        namespaces::add_temporary_declarations(&mut module);
     }
     let unresolved = Mark::new();
     let top_level = Mark::new();
@@ -94,7 +94,7 @@ fn compile(
     program.mutate(resolver(unresolved, top_level, is_typescript));
     if is_typescript {
         if let Program::Module(module) = &mut program {
-            namespaces::link(module);
+            namespaces::rewrite_member_uses(module);
         }
         program.mutate(decorators(decorators::Config {
             legacy: true,
@@ -109,30 +109,30 @@ fn compile(
     }
     // Collect imports and exports before the hygiene pass, which renames bindings and discards the
     // marks on undeclared names.
-    let mut transpiled = collect::collect(module_of(&program)?, unresolved, lines)?;
+    let mut transpiled = collect::collect(expect_module(&program)?, unresolved, lines)?;
     transpiled.is_script = is_script;
     if let Some(query) = input.engine_query {
-        transpiled.usage = usage::collect(module_of(&program)?, unresolved, query);
+        transpiled.usage = usage::collect(expect_module(&program)?, unresolved, query);
     }
     if !is_bundle(source) {
-        transpiled.functions = outline::outline(module_of(&program)?, lines);
+        transpiled.functions = outline::outline(expect_module(&program)?, lines);
     }
 
     if !is_typescript && !has_accessors {
         transpiled.code = if is_bundle(source) {
-            names::without_calls(source, module_of(&program)?)
+            names::remove_name_calls(source, expect_module(&program)?)
         } else {
             source.to_owned()
         };
         if is_for_engine {
-            transpiled.extents = Extents::new(source, module_of(&program)?);
+            transpiled.extents = Extents::new(source, expect_module(&program)?);
         }
         return Ok(transpiled);
     }
     program.mutate(inject_helpers(unresolved));
     program.mutate(hygiene());
     program.mutate(fixer(None));
-    let (code, map) = emit::emit(module_of(&program)?, lines).map_err(|error| {
+    let (code, map) = emit::emit(expect_module(&program)?, lines).map_err(|error| {
         vec![SpannedError::at(
             0,
             format!("the code can't be written: {error}"),
@@ -147,7 +147,7 @@ fn compile(
     Ok(transpiled)
 }
 
-fn module_of(program: &Program) -> Result<&Module, Vec<SpannedError>> {
+fn expect_module(program: &Program) -> Result<&Module, Vec<SpannedError>> {
     program
         .as_module()
         .ok_or_else(|| vec![SpannedError::at(0, "not a module")])

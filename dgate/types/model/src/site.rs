@@ -1,13 +1,12 @@
-//! The *site* that `dgate serve --domain` creates (a domain, a service and a route), and its legacy
-//! namespace alias.
+//! Backward compatibility for the namespace of the *site*: the domain, service and route, each named `app`, that `dgate serve --domain` creates.
 //!
-//! A new site is stored in the `default` namespace. Release 3.0.0 used `app`, and existing scripts
-//! still refer to that name. `app` is therefore an alias for `default` as long as the site is in
-//! `default` and `app` is missing or empty. The Admin API and the configuration loader resolve the
-//! alias before deserializing a resource, so other code never sees it.
+//! Release 3.0.0 stored the site in a namespace called `app`, which existing scripts still refer to. A new site is stored in `default`. While it is there, the namespace name `app` is interpreted as follows:
 //!
-//! Resources written through the alias are tagged. Other resources in `default` can never be
-//! replaced or deleted through it.
+//! - If no `app` namespace exists, the name is an *alias* for `default`.
+//! - If it exists and has resources or plugins, it is a real namespace.
+//! - If it exists but is empty, the name is ambiguous until a write uses it to refer to the site.
+//!
+//! The Admin API and the configuration loader resolve the alias before deserializing a resource, so other code never sees it. Resources written through the alias are tagged, and unrelated resources in `default` can never be replaced or deleted through it.
 
 use crate::config::{Diagnostic, Node, Value};
 use crate::resource::{Key, Kind, Spec, State};
@@ -175,17 +174,17 @@ pub fn needs_site(state: &State, bundle: &Node) -> bool {
     if has_alias(state) || state.get(&Key::namespace(NAME)).is_some() {
         return false;
     }
-    if declared_alias(bundle).is_none() {
-        return items_in_alias(bundle).next().is_some();
+    if find_app_namespace(bundle).is_none() {
+        return resources_in_app_namespace(bundle).next().is_some();
     }
-    items_in_alias(bundle).any(|(_, item)| uses_service(item))
-        && !items_in_alias(bundle)
+    resources_in_app_namespace(bundle).any(|(_, item)| uses_service(item))
+        && !resources_in_app_namespace(bundle)
             .any(|(kind, item)| kind == Kind::Service && item_name(item) == NAME)
 }
 
 /// Replaces the alias in a field with `default`. Returns whether the field contained the alias.
 pub fn resolve_field(item: &mut Node, field: &str) -> bool {
-    let has_alias = field_is_alias(item, field);
+    let has_alias = field_equals_app(item, field);
     if has_alias {
         item.set(&[field], Node::new(Value::String(DEFAULT.to_owned())));
     }
@@ -269,14 +268,14 @@ pub fn has_plugins(namespace: &Node) -> bool {
 
 /// Returns whether a submitted route uses the site's service.
 pub fn uses_service(item: &Node) -> bool {
-    field_is_alias(item, "service")
+    field_equals_app(item, "service")
 }
 
 /// Returns whether a bundle uses `app` as a real namespace: either its domains only cover other
 /// hosts, or it contains routes and nothing refers to the site. Namespace plugins count as a
 /// reference, because they may provide the site's authentication.
 fn uses_app_as_real_namespace(state: &State, bundle: &Node) -> bool {
-    let declared = declared_alias(bundle);
+    let declared = find_app_namespace(bundle);
     let is_undecided = is_undecided(state);
     if declared.is_none() && !is_undecided {
         return false;
@@ -291,26 +290,26 @@ fn uses_app_as_real_namespace(state: &State, bundle: &Node) -> bool {
             || kind == Kind::Domain
             || stored.is_some_and(|stored| has_alias_tag(&stored.spec))
     };
-    if declared.is_some_and(has_plugins) || items_in_alias(bundle).any(refers_to_site) {
+    if declared.is_some_and(has_plugins) || resources_in_app_namespace(bundle).any(refers_to_site) {
         return false;
     }
-    is_undecided || items_in_alias(bundle).any(|(kind, _)| kind == Kind::Route)
+    is_undecided || resources_in_app_namespace(bundle).any(|(kind, _)| kind == Kind::Route)
 }
 
 /// The declaration of the namespace `app` in a bundle.
-fn declared_alias(bundle: &Node) -> Option<&Node> {
+fn find_app_namespace(bundle: &Node) -> Option<&Node> {
     let mut namespaces = list(bundle, Kind::Namespace.plural()).iter();
-    namespaces.find(|namespace| field_is_alias(namespace, "name"))
+    namespaces.find(|namespace| field_equals_app(namespace, "name"))
 }
 
 /// The resources of a bundle that are in the namespace `app`.
-fn items_in_alias(bundle: &Node) -> impl Iterator<Item = (Kind, &Node)> {
+fn resources_in_app_namespace(bundle: &Node) -> impl Iterator<Item = (Kind, &Node)> {
     let of_kind = move |kind: Kind| {
         let items = list(bundle, kind.plural()).iter();
         items.map(move |item| (kind, item))
     };
     let items = Kind::all().flat_map(of_kind);
-    items.filter(|(_, item)| field_is_alias(item, "namespace"))
+    items.filter(|(_, item)| field_equals_app(item, "namespace"))
 }
 
 /// Returns whether a bundle declares domains in `app`, none of which includes a site host.
@@ -326,7 +325,7 @@ fn has_only_other_hosts(state: &State, bundle: &Node) -> bool {
             .any(|host| host.eq_ignore_ascii_case(text))
     };
     let domains = list(bundle, Kind::Domain.plural()).iter();
-    let alias_domains = domains.filter(|domain| field_is_alias(domain, "namespace"));
+    let alias_domains = domains.filter(|domain| field_equals_app(domain, "namespace"));
     let patterns: Vec<_> = alias_domains
         .flat_map(|domain| list(domain, "patterns"))
         .collect();
@@ -336,7 +335,7 @@ fn has_only_other_hosts(state: &State, bundle: &Node) -> bool {
 /// Merges the plugins of the `app` namespace into `default`. Without plugins, the declaration is
 /// dropped and `default` is unchanged.
 fn resolve_namespaces(state: &State, items: &mut Vec<Node>) {
-    let Some(at) = items.iter().position(|item| field_is_alias(item, "name")) else {
+    let Some(at) = items.iter().position(|item| field_equals_app(item, "name")) else {
         return;
     };
     let mut alias = items.remove(at);
@@ -366,7 +365,7 @@ fn add_tag(item: &mut Node, tag: &str) {
     add_to_list(item, "tags", &[Node::from_json(&json!(tag))]);
 }
 
-fn field_is_alias(item: &Node, field: &str) -> bool {
+fn field_equals_app(item: &Node, field: &str) -> bool {
     item.get(field).and_then(Node::as_str) == Some(NAME)
 }
 

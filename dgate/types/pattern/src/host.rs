@@ -22,7 +22,7 @@ pub struct DomainPattern {
 #[derive(Debug, Clone)]
 pub enum Kind {
     Exact,
-    /// The literal text, and whether there is a wildcard before and after it.
+    /// A literal with a `*` at its start, its end or both.
     Wildcard {
         core: String,
         before: bool,
@@ -95,7 +95,7 @@ impl DomainPattern {
     }
 }
 
-// For inner crates only.
+// Internal API, used by other DGate crates.
 #[doc(hidden)]
 impl DomainPattern {
     /// Returns whether the pattern is a valid certificate name: `example.com`, `*.example.com` or

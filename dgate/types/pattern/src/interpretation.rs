@@ -9,8 +9,7 @@
 //! | `/%40admin/x` | `/@admin/x` | [`RESERVED`] |
 //! | `/x/..;/admin`, `/x//../admin` | `/admin` | [`is_ambiguous`] |
 //!
-//! These functions are only used for paths that are not [plain](super::path::is_plain), which are
-//! rare.
+//! Each such server behavior is a bit flag, and an interpretation is a combination of flags. These functions are only used for the rare paths that contain escapes, dot segments or `;`, and are therefore not [plain](super::path::is_plain).
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use std::borrow::Cow;
@@ -70,6 +69,7 @@ pub fn interpret(path: &str, flags: u8) -> Interpretation {
         _ => decode_percent_signs(path),
     };
     let mut text = String::with_capacity(path.len());
+    // False while skipping a segment's `;` parameters.
     let mut is_in_name = true;
     let mut remaining = &*path;
     while let Some(first) = remaining.chars().next() {

@@ -1,5 +1,4 @@
-//! A data flow analysis that tracks a hook's context parameter through assignments and calls to
-//! named functions.
+//! A data flow analysis that finds the variables holding a request context. The gateway passes this `ctx` object to a module's exported functions, called *hooks*, and the analysis follows it through assignments and calls to named functions.
 //!
 //! Tracking stops when the context is stored in an object or passed to a method. Variables that
 //! receive it that way are reported as unknown objects.
@@ -14,7 +13,7 @@ use super::syntax::without_default;
 /// A node in the data flow graph.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) enum FlowNode {
-    /// The source of all contexts.
+    /// The graph's root, which has an edge to every hook parameter that receives a context.
     Gateway,
     Variable(Id),
     /// An argument of a named function, identified by the function's binding and the argument's
@@ -25,7 +24,7 @@ pub(super) enum FlowNode {
 /// The data flow graph.
 #[derive(Default)]
 pub(super) struct Flow {
-    targets: HashMap<FlowNode, Vec<FlowNode>>,
+    edges: HashMap<FlowNode, Vec<FlowNode>>,
     /// For each parameter of a named function, that function and the parameter's index.
     parameters: HashMap<Id, (Id, usize)>,
 }
@@ -36,13 +35,13 @@ pub(super) fn patterns(function: &Function) -> Vec<&Pat> {
 }
 
 /// The parameters of a function expression. esbuild wraps each one in a call of `__name`.
-fn parameters_of(value: &Expr) -> Vec<&Pat> {
+fn function_parameters(value: &Expr) -> Vec<&Pat> {
     match value.unwrap_parens() {
         Expr::Arrow(arrow) => arrow.params.iter().collect(),
         Expr::Fn(expression) => patterns(&expression.function),
         Expr::Call(call) => match (call.callee.as_expr(), call.args.first()) {
             (Some(callee), Some(first)) if callee.is_ident_ref_to("__name") => {
-                parameters_of(&first.expr)
+                function_parameters(&first.expr)
             }
             _ => Vec::new(),
         },
@@ -50,45 +49,45 @@ fn parameters_of(value: &Expr) -> Vec<&Pat> {
     }
 }
 
-fn variable(pattern: &Pat) -> Option<Id> {
+fn bound_variable(pattern: &Pat) -> Option<Id> {
     Some(without_default(pattern).as_ident()?.id.to_id())
 }
 
 impl Flow {
-    fn connect(&mut self, from: FlowNode, to: FlowNode) {
-        self.targets.entry(from).or_default().push(to);
+    fn add_edge(&mut self, from: FlowNode, to: FlowNode) {
+        self.edges.entry(from).or_default().push(to);
     }
 
-    /// `function name(…parameters) {}`
+    /// Records `function name(…parameters) {}`: each argument flows into the corresponding parameter.
     pub(super) fn add_function(&mut self, name: &Ident, parameters: &[&Pat]) {
         for (index, pattern) in parameters.iter().enumerate() {
-            let Some(id) = variable(pattern) else {
+            let Some(id) = bound_variable(pattern) else {
                 continue;
             };
             self.parameters.insert(id.clone(), (name.to_id(), index));
-            self.connect(
+            self.add_edge(
                 FlowNode::Argument(name.to_id(), index),
                 FlowNode::Variable(id),
             );
         }
     }
 
-    /// `name = value`
+    /// Records `name = value`, where the value is another variable or a function.
     pub(super) fn add_assignment(&mut self, name: &Ident, value: &Expr) {
         match value.unwrap_parens() {
-            Expr::Ident(source) => self.connect(
+            Expr::Ident(source) => self.add_edge(
                 FlowNode::Variable(source.to_id()),
                 FlowNode::Variable(name.to_id()),
             ),
-            other => self.add_function(name, &parameters_of(other)),
+            other => self.add_function(name, &function_parameters(other)),
         }
     }
 
-    /// `callee(…arguments)`
+    /// Records `callee(…arguments)`: each variable flows into the corresponding argument.
     pub(super) fn add_call(&mut self, callee: &Ident, arguments: &[ExprOrSpread]) {
         for (index, argument) in arguments.iter().enumerate() {
             if let Expr::Ident(source) = argument.expr.unwrap_parens() {
-                self.connect(
+                self.add_edge(
                     FlowNode::Variable(source.to_id()),
                     FlowNode::Argument(callee.to_id(), index),
                 );
@@ -98,13 +97,13 @@ impl Flow {
 
     /// Marks a named function as a hook whose parameter at `index` receives the context.
     pub(super) fn add_named_hook(&mut self, name: &Ident, index: usize) {
-        self.connect(FlowNode::Gateway, FlowNode::Argument(name.to_id(), index));
+        self.add_edge(FlowNode::Gateway, FlowNode::Argument(name.to_id(), index));
     }
 
     /// Marks the parameter at `index` as receiving the context.
     pub(super) fn add_hook_parameters(&mut self, parameters: &[&Pat], index: usize) {
-        if let Some(id) = parameters.get(index).copied().and_then(variable) {
-            self.connect(FlowNode::Gateway, FlowNode::Variable(id));
+        if let Some(id) = parameters.get(index).copied().and_then(bound_variable) {
+            self.add_edge(FlowNode::Gateway, FlowNode::Variable(id));
         }
     }
 
@@ -118,18 +117,18 @@ impl Flow {
                     self.add_hook(&argument.expr, index);
                 }
             }
-            other => self.add_hook_parameters(&parameters_of(other), index),
+            other => self.add_hook_parameters(&function_parameters(other), index),
         }
     }
 
     /// Returns all nodes that a context can reach.
     pub(super) fn contexts(&self) -> HashSet<&FlowNode> {
         let mut reached = HashSet::new();
-        let mut pending = Vec::from_iter(self.targets.get(&FlowNode::Gateway));
+        let mut pending = Vec::from_iter(self.edges.get(&FlowNode::Gateway));
         while let Some(nodes) = pending.pop() {
             for node in nodes {
                 if reached.insert(node) {
-                    pending.extend(self.targets.get(node));
+                    pending.extend(self.edges.get(node));
                 }
             }
         }

@@ -1,8 +1,6 @@
-//! Reports how a module uses certain names, from one pass over its syntax tree.
+//! A static analysis that reports how a JavaScript module uses selected property and variable names.
 //!
-//! The gateway lists the names in a [`Query`], and decides from the [`Usage`] which optional
-//! features a module gets. `visitor` records each use, and `flow` finds the variables that hold the
-//! context of a hook.
+//! The gateway lists the names in a [`Query`], and decides from the resulting [`Usage`] which optional runtime features the module needs. Many of those names are properties of the request *context*, the `ctx` object passed to the module's exported functions (*hooks*). `visitor` records each use, and `flow` finds the variables that hold a context.
 
 mod flow;
 mod syntax;
@@ -19,7 +17,7 @@ pub struct Query {
     pub names: &'static [&'static str],
     /// For the name of a hook, the index of the parameter that receives the context.
     pub context_parameter: fn(&str) -> Option<usize>,
-    /// Selects the global variables, property names and string literals for [`Usage::mentions`].
+    /// A filter that is called for global variables, property names and string literals. Each value that it returns is added to [`Usage::mentions`].
     pub mention: fn(&str) -> Option<&'static str>,
 }
 

@@ -1,5 +1,6 @@
-//! The syntax tree visitor for the usage analysis. Each node records the action on its operands
-//! before visiting them. A name without a recorded action counts as [`Action::Read`].
+//! Walks a JavaScript syntax tree and records each use of the names in a `Query`: the operation (call, assignment, test and so on) and the object or scope that owns the name.
+//!
+//! Each node records the action on its operands before visiting them. A name without a recorded action counts as [`Action::Read`].
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,10 +18,10 @@ pub(crate) fn collect(module: &Module, unresolved: Mark, query: Query) -> Usage 
         unresolved,
         usage: Usage::default(),
         flow: Flow::default(),
-        uses_on_variables: Vec::new(),
-        other_objects: HashMap::new(),
+        deferred_uses: Vec::new(),
+        non_context_variables: HashMap::new(),
         namespaces: namespace_imports(module),
-        recorded: HashSet::new(),
+        recorded_spans: HashSet::new(),
         is_in_symbol: false,
     };
     module.visit_with(&mut collector);
@@ -43,33 +44,37 @@ fn namespace_imports(module: &Module) -> HashMap<Id, String> {
 
 struct Collector {
     query: Query,
+    /// The mark that swc's resolver assigns to undeclared, and therefore global, identifiers.
     unresolved: Mark,
     usage: Usage,
+    /// Tracks which variables hold the request context (`ctx`) that the gateway passes to hooks.
     flow: Flow,
     /// Uses of properties whose owner is known only after the pass.
-    uses_on_variables: Vec<(Id, Use)>,
+    deferred_uses: Vec<(Id, Use)>,
     /// The variables that hold a new object or a global, with the name to report.
-    other_objects: HashMap<Id, String>,
+    non_context_variables: HashMap<Id, String>,
+    /// The module specifier of each `import * as` variable.
     namespaces: HashMap<Id, String>,
     /// The nodes whose action has already been recorded.
-    recorded: HashSet<Span>,
+    recorded_spans: HashSet<Span>,
     /// Whether the pass is inside a call of `Symbol.for`.
     is_in_symbol: bool,
 }
 
 impl Collector {
+    /// Classifies the owners of the deferred uses, now that the data flow graph is complete.
     fn finish(mut self) -> Usage {
         let contexts = self.flow.contexts();
-        for (id, mut found) in self.uses_on_variables {
+        for (id, mut name_use) in self.deferred_uses {
             if contexts.contains(&FlowNode::Variable(id.clone())) {
-                found.owner = Owner::Context;
+                name_use.owner = Owner::Context;
             } else if let Some(parameter) = self.flow.parameter(&id) {
-                found.owner = Owner::Parameter(parameter);
-            } else if let Some(name) = self.other_objects.get(&id) {
-                found.owner = Owner::OtherObject;
-                found.object.clone_from(name);
+                name_use.owner = Owner::Parameter(parameter);
+            } else if let Some(name) = self.non_context_variables.get(&id) {
+                name_use.owner = Owner::OtherObject;
+                name_use.object.clone_from(name);
             }
-            self.usage.uses.insert(found);
+            self.usage.uses.insert(name_use);
         }
         for node in contexts {
             if let FlowNode::Argument((function, _), index) = node {
@@ -82,7 +87,8 @@ impl Collector {
         self.usage
     }
 
-    fn requested(&self, name: Option<&str>) -> Option<&'static str> {
+    /// Returns `name` if it is one of the queried names.
+    fn queried_name(&self, name: Option<&str>) -> Option<&'static str> {
         let name = name?;
         self.query.names.iter().copied().find(|item| *item == name)
     }
@@ -91,10 +97,12 @@ impl Collector {
         name.ctxt.outer() == self.unresolved
     }
 
+    /// If `name` is a hook, returns the index of the parameter that receives the context.
     fn context_parameter(&self, name: Option<&str>) -> Option<usize> {
         name.and_then(self.query.context_parameter)
     }
 
+    /// Records that `name` occurs in the code, if the query's `mention` filter selects it.
     fn record_mention(&mut self, name: Option<&str>) {
         self.usage
             .mentions
@@ -118,7 +126,7 @@ impl Collector {
     /// Records a use without an object.
     fn record_name(&mut self, name: Option<&str>, owner: Owner, action: Action) {
         self.record_mention(name);
-        if let Some(name) = self.requested(name) {
+        if let Some(name) = self.queried_name(name) {
             self.usage.uses.insert(Use {
                 name,
                 owner,
@@ -129,10 +137,10 @@ impl Collector {
     }
 
     fn record_property(&mut self, object: &Expr, name: Option<&str>, action: Action) {
-        let Some(name) = self.requested(name) else {
+        let Some(name) = self.queried_name(name) else {
             return;
         };
-        let mut found = Use {
+        let mut name_use = Use {
             name,
             owner: Owner::UnknownObject,
             object: String::new(),
@@ -140,25 +148,25 @@ impl Collector {
         };
         match object.unwrap_parens() {
             Expr::Ident(variable) => {
-                found.object = variable.sym.to_string();
+                name_use.object = variable.sym.to_string();
                 if !self.is_global(variable) {
-                    self.uses_on_variables.push((variable.to_id(), found));
+                    self.deferred_uses.push((variable.to_id(), name_use));
                     return;
                 }
-                found.owner = Owner::OtherObject;
+                name_use.owner = Owner::OtherObject;
             }
-            Expr::This(_) => found.owner = Owner::OtherObject,
+            Expr::This(_) => name_use.owner = Owner::OtherObject,
             other => {
                 let last_name = syntax::member(other).and_then(syntax::property);
-                found.object.push_str(last_name.unwrap_or_default());
+                name_use.object.push_str(last_name.unwrap_or_default());
             }
         }
-        self.usage.uses.insert(found);
+        self.usage.uses.insert(name_use);
     }
 
     fn record_member(&mut self, member: &MemberExpr, action: Action) {
-        if let Some(name) = self.requested(syntax::property(member)) {
-            self.recorded.insert(member.span);
+        if let Some(name) = self.queried_name(syntax::property(member)) {
+            self.recorded_spans.insert(member.span);
             self.record_property(&member.obj, Some(name), action);
         }
     }
@@ -168,14 +176,14 @@ impl Collector {
         if let Some(member) = syntax::member(operand) {
             self.record_member(member, action);
         } else if let Expr::Ident(variable) = operand.unwrap_parens()
-            && let Some(name) = self.requested(Some(&*variable.sym))
+            && let Some(name) = self.queried_name(Some(&*variable.sym))
         {
             let owner = if self.is_global(variable) {
                 Owner::GlobalScope
             } else {
                 Owner::LocalScope
             };
-            self.recorded.insert(variable.span);
+            self.recorded_spans.insert(variable.span);
             self.record_name(Some(name), owner, action);
         }
     }
@@ -210,12 +218,12 @@ impl Collector {
             Expr::Ident(global) if self.is_global(global) && &*global.sym != "undefined" => global,
             _ => return,
         };
-        self.other_objects
+        self.non_context_variables
             .insert(name.to_id(), reported.sym.to_string());
     }
 
     fn record_destructuring(&mut self, pattern: &ObjectPat, value: &Expr) {
-        self.recorded.insert(pattern.span);
+        self.recorded_spans.insert(pattern.span);
         for property in &pattern.props {
             self.record_any_property(value, pattern_key(property));
             self.record_property(value, pattern_key(property), Action::Read);
@@ -274,7 +282,7 @@ fn assigned_member(target: &AssignTarget) -> Option<&MemberExpr> {
 impl Visit for Collector {
     fn visit_expr(&mut self, expression: &Expr) {
         match expression {
-            Expr::Ident(name) if !self.recorded.contains(&name.span) => {
+            Expr::Ident(name) if !self.recorded_spans.contains(&name.span) => {
                 self.record(expression, Action::Read);
             }
             Expr::Cond(conditional) => self.record(&conditional.test, Action::Test),
@@ -307,7 +315,7 @@ impl Visit for Collector {
 
     fn visit_member_expr(&mut self, member: &MemberExpr) {
         self.record_any_property(&member.obj, syntax::property(member));
-        if !self.recorded.contains(&member.span) {
+        if !self.recorded_spans.contains(&member.span) {
             self.record_member(member, Action::Read);
         }
         if matches!(member.prop, MemberProp::Computed(_)) {
@@ -399,7 +407,7 @@ impl Visit for Collector {
     }
 
     fn visit_object_pat(&mut self, pattern: &ObjectPat) {
-        if !self.recorded.contains(&pattern.span) {
+        if !self.recorded_spans.contains(&pattern.span) {
             for property in &pattern.props {
                 self.record_name(pattern_key(property), Owner::UnknownObject, Action::Read);
             }

@@ -69,7 +69,7 @@ pub(super) fn with_groups(program: Command) -> Command {
     let list = ordered_list(&program).render_help();
     let styled = list.ansi().to_string();
     for (line, styled_line) in list.to_string().lines().zip(styled.lines()) {
-        if let Some(heading) = heading_of(line)
+        if let Some(heading) = find_heading(line)
             && heading != current_heading
         {
             let _ = writeln!(template, "\n{style}{heading}:{style:#}");
@@ -99,7 +99,7 @@ fn ordered_list(program: &Command) -> Command {
 
 /// Returns the group heading for the command on a rendered help line, or `None` for a continuation
 /// line.
-fn heading_of(line: &str) -> Option<&'static str> {
+fn find_heading(line: &str) -> Option<&'static str> {
     let name = line.strip_prefix("  ")?.split(' ').next()?;
     let (heading, _) = GROUPS.iter().find(|(_, names)| names.contains(&name))?;
     Some(heading)

@@ -43,19 +43,21 @@ pub(super) async fn start_cluster(
     Ok(Some(running))
 }
 
-/// The configuration loaded at startup, until a reload supersedes it. The lock is held while either
-/// version is applied, so that the older version cannot overwrite the newer one.
+/// The configuration loaded at startup, whose resources must be applied once the cluster is ready. A successful reload clears it.
+///
+/// Both the startup thread and a reload hold the lock while applying resources, so the startup version cannot overwrite a newer one.
 pub(super) type PendingFile = Arc<Mutex<Option<Loaded>>>;
 
 /// Applies the configuration file's resources once this node has received the cluster state and a
 /// leader is elected. They are applied again if the node leaves its cluster to join an older one.
-pub(super) fn declare_in_cluster(
+pub(super) fn spawn_resource_apply(
     node: &Node,
     gateway: Gateway,
     file: Option<ConfigFile>,
     pending: PendingFile,
     status: Arc<Status>,
 ) {
+    // Spawns the thread that applies the resources. `is_restart` is set after the node has switched clusters.
     let start = move |is_restart: bool| {
         let gateway = gateway.clone();
         let file = file.clone();
@@ -69,7 +71,7 @@ pub(super) fn declare_in_cluster(
             let Some(cluster) = status.cluster() else {
                 return;
             };
-            if let Err(error) = declare(&gateway, &cluster, &pending) {
+            if let Err(error) = apply_when_ready(&gateway, &cluster, &pending) {
                 tracing::error!(target: LOG_TARGET, %error, "the cluster rejected the resources in the configuration file");
                 status.set_reload(Err(error.to_string()));
             }
@@ -82,7 +84,11 @@ pub(super) fn declare_in_cluster(
 }
 
 /// Blocks until the file is applied or rejected, or the node has left this cluster.
-fn declare(gateway: &Gateway, cluster: &Cluster, pending: &PendingFile) -> Result<(), StartError> {
+fn apply_when_ready(
+    gateway: &Gateway,
+    cluster: &Cluster,
+    pending: &PendingFile,
+) -> Result<(), StartError> {
     while !cluster.is_stopped() {
         if cluster.has_state() {
             let mut pending = pending.lock();

@@ -44,7 +44,7 @@ pub(crate) fn listeners(
         };
         let default = DefaultCertificate::new(keys);
         let reset_secret = reset_secret::find(config, base_dir, state);
-        let secure = |address: &ListenAddr| {
+        let tls_listener = |address: &ListenAddr| {
             let default = default.clone();
             let http3 = tls.http3 && address.path().is_none();
             listen(
@@ -56,13 +56,13 @@ pub(crate) fn listeners(
                 }),
             )
         };
-        all.extend(tls.listen.iter().map(secure));
+        all.extend(tls.listen.iter().map(tls_listener));
     }
-    let for_streams = |address| Listen {
+    let stream_listener = |address| Listen {
         is_for_streams: true,
         ..listen(address, None)
     };
-    all.extend(config.proxy.streams.listen.iter().map(for_streams));
+    all.extend(config.proxy.streams.listen.iter().map(stream_listener));
     Ok(all)
 }
 

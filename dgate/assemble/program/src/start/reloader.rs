@@ -51,49 +51,50 @@ pub(super) struct Reloader<'a> {
 /// reload appear to predate it.
 const FILE_CLOCK_LAG: Duration = Duration::from_millis(20);
 
-/// Starts watching the configuration's files if `reload: watch` is set. `began` is when loading
+/// Starts watching the configuration's files if `reload: watch` is set. `load_started_at` is when loading
 /// started.
-pub(super) fn start_watch(loaded: &Loaded, began: SystemTime) -> Option<Watch> {
+pub(super) fn start_watch(loaded: &Loaded, load_started_at: SystemTime) -> Option<Watch> {
     if loaded.config.reload != Reload::Watch {
         return None;
     }
     let mut watch = Watch::new(loaded.source.as_deref(), &loaded.base_dir);
-    watch.complete(loaded, began);
+    watch.finish_load(loaded, load_started_at);
     Some(watch)
 }
 
 impl Reloader<'_> {
     /// Waits until the files need a reload.
-    pub(super) async fn changed(&mut self) {
+    pub(super) async fn wait_for_change(&mut self) {
         let Some(watch) = &mut self.watch else {
             return std::future::pending().await;
         };
-        if let Some(file) = watch.changed().await {
+        if let Some(file) = watch.wait_for_change().await {
             tracing::info!(target: LOG_TARGET, file = %file.display(), "a configuration file has changed");
         }
     }
 
+    /// Loads and applies the configuration file, and records the result in the gateway's status.
     pub(super) async fn reload(&mut self) -> ReloadOutcome {
         let Some(mut file) = self.file.clone() else {
             tracing::warn!(target: LOG_TARGET, "SIGHUP is ignored, because the configuration is not from a file");
             return ReloadOutcome::Failed("the configuration is not from a file".to_owned());
         };
         if let Some(watch) = &mut self.watch {
-            watch.renew(self.source.as_deref(), &self.base_dir);
+            watch.begin_load(self.source.as_deref(), &self.base_dir);
             // While the file is missing, a search would find another one or none, and remove all
             // resources.
             file = file.pinned_to(self.source.clone());
         }
-        let began = SystemTime::now();
+        let load_started_at = SystemTime::now();
         let result = match file.load() {
-            Ok(loaded) => self.apply(loaded, began).await,
+            Ok(loaded) => self.apply(loaded, load_started_at).await,
             Err(error) => Err(report_invalid(error.into())),
         };
         // Retry after a storage error, which may only mean that the cluster is electing a leader.
         if let Some(watch) = &mut self.watch
             && let Err(StartError::Storage(_)) = &result
         {
-            watch.retry();
+            watch.schedule_retry();
         }
         let outcome = match &result {
             Ok(()) => {
@@ -107,9 +108,14 @@ impl Reloader<'_> {
         outcome
     }
 
-    async fn apply(&mut self, mut loaded: Loaded, began: SystemTime) -> Result<(), StartError> {
+    /// Applies a loaded configuration to the gateway, and then to telemetry, backups, the file watcher and ACME.
+    async fn apply(
+        &mut self,
+        mut loaded: Loaded,
+        load_started_at: SystemTime,
+    ) -> Result<(), StartError> {
         if let Some(watch) = &mut self.watch {
-            watch.complete(&loaded, began);
+            watch.finish_load(&loaded, load_started_at);
         }
         if loaded.config.reload != Reload::Watch || self.watch.is_some() {
             // `config.resources` duplicates `loaded.resources` and is only needed to start a file
@@ -134,6 +140,7 @@ impl Reloader<'_> {
             let result = notify::while_reloading(|| {
                 reload(&loaded, old, gateway, server, self.status, self.admin)
             });
+            // A successful reload supersedes the startup configuration that may still be waiting for the cluster.
             #[cfg(feature = "cluster")]
             pending.take_if(|_| result.is_ok());
             result?
@@ -152,7 +159,7 @@ impl Reloader<'_> {
         }
         self.drain_delay = new.proxy.drain_delay.map(Into::into);
         if self.watch.is_some() != (new.reload == Reload::Watch) {
-            self.watch = start_watch(&loaded, began - FILE_CLOCK_LAG);
+            self.watch = start_watch(&loaded, load_started_at - FILE_CLOCK_LAG);
         }
         self.auto_certificates
             .configure(self.gateway, acme_settings)
@@ -160,6 +167,7 @@ impl Reloader<'_> {
     }
 }
 
+/// Logs a rejected configuration and notifies the service manager. Returns the error unchanged.
 fn report_invalid(error: StartError) -> StartError {
     // A service manager that sent SIGHUP waits for the reload notifications, even on failure.
     notify::while_reloading(|| {

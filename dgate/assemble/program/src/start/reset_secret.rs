@@ -1,7 +1,6 @@
-//! Derives the secret for HTTP/3 stateless reset keys, which must be stable across restarts.
+//! Derives the secret for QUIC stateless resets (RFC 9000 §10.3), which tell HTTP/3 clients that their connection was lost in a restart. The secret must therefore be the same before and after the restart.
 //!
-//! The ledger's key (`State::derive_key`) is unsuitable, because it is random without storage and
-//! is replaced when a node joins a cluster.
+//! The key stored with the resources (`State::derive_key`) is unsuitable, because it is random without storage and is replaced when a node joins a cluster.
 
 use aws_lc_rs::hmac::{self, HMAC_SHA256, Key};
 use dgate_model::config::{Config, Environment, StorageConfig};
@@ -20,7 +19,7 @@ pub(super) fn find(config: &Config, base_dir: &Path, state: &State) -> Option<Re
         return Some(secret);
     }
     if let Some(file) = &tls.key_file
-        && let Some(key) = read_again(&base_dir.join(file))
+        && let Some(key) = read_key_file(&base_dir.join(file))
     {
         return derive(&key, "certificate");
     }
@@ -32,13 +31,14 @@ pub(super) fn find(config: &Config, base_dir: &Path, state: &State) -> Option<Re
         })
 }
 
+/// Derives the secret from the storage's encryption key.
 fn from_storage(storage: &StorageConfig, base_dir: &Path) -> Option<ResetSecret> {
     let folder = base_dir.join(&storage.path);
     let variable = Environment::of_process().value("DGATE_SECRET_KEY").ok()?;
     let key = match (variable, &storage.secret_key_file) {
         (Some(key), _) if !key.trim().is_empty() => key.into_bytes(),
-        (_, Some(file)) => read_again(&base_dir.join(file))?,
-        (_, None) => read_again(&folder.join(KEY_FILE))?,
+        (_, Some(file)) => read_key_file(&base_dir.join(file))?,
+        (_, None) => read_key_file(&folder.join(KEY_FILE))?,
     };
     // The inode makes the secret unique to this gateway: only one process can open the folder, and
     // a copy has a different inode.
@@ -48,7 +48,7 @@ fn from_storage(storage: &StorageConfig, base_dir: &Path) -> Option<ResetSecret>
 
 /// Rereads a file that startup has already validated. Pipes are skipped, because a second read
 /// would block.
-fn read_again(path: &Path) -> Option<Vec<u8>> {
+fn read_key_file(path: &Path) -> Option<Vec<u8>> {
     if !path.is_file() {
         return None;
     }

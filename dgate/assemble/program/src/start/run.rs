@@ -260,7 +260,7 @@ impl Builder {
         let acme_settings = read_acme_settings(&start_config)?;
         #[cfg(feature = "telemetry")]
         let telemetry_settings = super::telemetry::read(&loaded)?;
-        warn_of_timeouts(config);
+        warn_if_lock_timeout_too_short(config);
         for warning in config.proxy.warnings() {
             tracing::warn!(target: LOG_TARGET, "{}", warning.detail);
         }
@@ -292,7 +292,7 @@ impl Builder {
         if is_demo {
             start_demo(&gateway).await?;
         } else {
-            warn_of_demo_namespace(&gateway);
+            warn_if_demo_resources_remain(&gateway);
         }
         if let Some(site) = &site {
             site.apply(gateway.control())?;
@@ -368,7 +368,7 @@ fn stopped_during_start() -> Result<Option<Instant>, StartError> {
 
 /// Warns if a replacement process could time out waiting for the storage lock, which would leave no
 /// gateway running.
-fn warn_of_timeouts(config: &Config) {
+fn warn_if_lock_timeout_too_short(config: &Config) {
     let Some(storage) = &config.storage else {
         return;
     };
@@ -395,7 +395,7 @@ fn remove_storage_for_demo(loaded: &mut Loaded) {
     }
 }
 
-fn warn_of_demo_namespace(gateway: &Gateway) {
+fn warn_if_demo_resources_remain(gateway: &Gateway) {
     if demo::has_stale_resources(&gateway.control().state()) {
         tracing::warn!(
             target: LOG_TARGET,

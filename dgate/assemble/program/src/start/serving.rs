@@ -4,7 +4,7 @@
 use super::builder::ConfigFile;
 use super::certificates::AutoCertificates;
 #[cfg(feature = "cluster")]
-use super::cluster::{PendingFile, declare_in_cluster, start_cluster};
+use super::cluster::{PendingFile, spawn_resource_apply, start_cluster};
 use super::listeners::listeners;
 use super::reload_socket::ReloadSocket;
 use super::reloader::Reloader;
@@ -162,7 +162,7 @@ impl StartPlan {
         let mut clock_task = JoinSet::new();
         clock_task.spawn(dgate_core::internal::clock::watch());
         let reload_socket = ReloadSocket::open();
-        warnings::warn_of_missing_certificate(config, &gateway.control().state());
+        warnings::warn_if_no_certificate(config, &gateway.control().state());
         log_listeners(&server, admin.as_ref(), inherited);
         Ok(Serving {
             server,
@@ -238,7 +238,7 @@ impl Serving {
         notify::send_state(&[NotifyState::Ready]);
         #[cfg(feature = "cluster")]
         if let Some(cluster) = &self.cluster {
-            declare_in_cluster(
+            spawn_resource_apply(
                 cluster.node(),
                 gateway.clone(),
                 reload.file.clone(),
@@ -352,7 +352,7 @@ async fn reload_until_stopped(
             _ = signals.int.recv() => return reloader.drain_delay,
             _ = &mut future_dropped => return Some(Duration::ZERO),
             _ = signals.hangup.recv() => None,
-            () = reloader.changed() => None,
+            () = reloader.wait_for_change() => None,
             request = reload_socket.next_request() => Some(request),
             Some(request) = reload_requests.recv() => {
                 // The client may have disconnected. The result is logged too.

@@ -98,13 +98,15 @@ impl Shutdown {
             pending().await
         };
         tokio::select! {
-            deadline = self.end(Interrupt(interrupt)) => deadline,
+            deadline = self.run_steps(Interrupt(interrupt)) => deadline,
             never = listen => never,
         }
     }
 
-    async fn end(self, interrupt: Interrupt) -> Option<Instant> {
+    /// Runs the four steps listed in the module documentation.
+    async fn run_steps(self, interrupt: Interrupt) -> Option<Instant> {
         let started_at = Instant::now();
+        // Step 1: report that the gateway is not ready, and give load balancers time to notice.
         #[cfg(feature = "admin")]
         self.status.set_draining();
         self.server.drain().announce();
@@ -125,10 +127,12 @@ impl Shutdown {
         let scheduled_runs = self.gateway.control().end_schedules();
         #[cfg(not(all(feature = "cli", feature = "js")))]
         let scheduled_runs = async {};
+        // Step 2: transfer this node's cluster tasks to other nodes.
         #[cfg(all(feature = "cli", feature = "cluster"))]
         if let Some(cluster) = &self.cluster {
             interrupt.race(cluster.hand_over()).await;
         }
+        // Step 3: drain connections and background work.
         let (limit, deadline) = match self.gateway.settings().shutdown_timeout {
             // Elapsed time counts only against the default timeout. An operator who sets another
             // value also controls when SIGKILL is sent.
@@ -159,7 +163,7 @@ impl Shutdown {
             limit,
             &interrupt,
         );
-        let connections = close(self.server, limit, &interrupt);
+        let connections = drain_connections(self.server, limit, &interrupt);
         let mut drained = pin!(async {
             tokio::join!(hooks, connections, scheduled_runs);
         });
@@ -179,8 +183,7 @@ impl Shutdown {
         if interrupt.race(saved).await == Some(false) {
             tracing::warn!(target: LOG_TARGET, "recent budget usage may not be saved");
         }
-        // These listeners stop after the proxy, so that `/readyz` returns 503 during shutdown, and
-        // before the storage is released, because the next process needs their ports.
+        // Step 4: close everything else. These listeners stop after the proxy, so that `/readyz` returns 503 during shutdown, and before the storage is released, because the next process needs their ports.
         #[cfg(feature = "admin")]
         if let Some(admin) = self.admin {
             admin.end().await;
@@ -240,6 +243,7 @@ impl Shutdown {
         }
     }
 
+    /// Counts the clients that poll `/readyz` and have not yet received a 503.
     #[cfg(feature = "admin")]
     fn unaware_pollers(&self, at: Instant) -> usize {
         self.status.unaware_pollers(at)
@@ -260,7 +264,7 @@ pub(crate) async fn drain_server(server: Server, limit: Duration) {
 }
 
 /// Closes the listeners, and waits for the connections for at most `limit`.
-async fn close(server: Server, limit: Duration, interrupt: &Interrupt) {
+async fn drain_connections(server: Server, limit: Duration, interrupt: &Interrupt) {
     let drain = server.drain();
     // A stalled worker must not keep the process alive.
     let mut closed = pin!(timeout(
@@ -343,7 +347,7 @@ async fn wait_for_plugin_flush(
     }
 }
 
-/// Returns when another process waits for the storage.
+/// Waits until a replacement gateway process requests the storage lock.
 async fn wait_for_successor(ledger: &Ledger) {
     while !ledger.is_wanted() {
         sleep(POLL_INTERVAL).await;

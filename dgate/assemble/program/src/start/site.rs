@@ -53,7 +53,7 @@ impl Flags {
         let mut ports = Vec::new();
         for text in &self.domains {
             let (host, port) =
-                domain(text).map_err(|why| invalid(format!("--domain {text}: {why}")))?;
+                parse_domain(text).map_err(|why| invalid(format!("--domain {text}: {why}")))?;
             if host == "localhost" {
                 hosts.extend(["127.0.0.1", "::1"].map(str::to_owned));
             }
@@ -87,8 +87,8 @@ impl Flags {
     }
 }
 
-/// The host and the port of a `--domain`, which may be written as a URL.
-fn domain(text: &str) -> Result<(String, Option<u16>), String> {
+/// Parses a `--domain` value, which may be a URL, into its host and optional port.
+fn parse_domain(text: &str) -> Result<(String, Option<u16>), String> {
     const EXPECTED: &str = "expected a host name such as app.example.com";
     let text = text.trim();
     let text = text
@@ -182,18 +182,19 @@ impl Site {
         let Some((namespace, bundle)) = self.plan(control)? else {
             return Ok(None);
         };
-        write(control, &bundle, &Options::default())?;
+        apply_bundle(control, &bundle, &Options::default())?;
         Ok(Some(namespace))
     }
 
-    /// Chooses the namespace and the resources. After `apply --prune`, protected routes may have
-    /// replaced the site, and a new route must not take their requests.
+    /// Chooses the site's namespace and builds its resources. Returns `None` if the site cannot be created safely.
+    ///
+    /// A user may have replaced the site with authenticated routes, for example with `apply --prune`. Recreating the site's public route must not bypass them. In that case, the route is added with the lowest priority, so that the existing routes still match first.
     fn plan(&self, control: &Control) -> Result<Option<(&'static str, Json)>, StartError> {
         let state = control.state();
         let exists =
             |kind: Kind, namespace: &str| state.get(&Key::new(kind, namespace, NAME)).is_some();
         let namespace = site_namespace(&state, &self.hosts);
-        let bundle = self.bundle(&state, namespace);
+        let bundle = self.build_resources(&state, namespace);
         if exists(Kind::Route, namespace) {
             return Ok(Some((namespace, bundle)));
         }
@@ -212,11 +213,12 @@ impl Site {
         } else {
             DEFAULT
         };
-        let mut alternative = self.bundle(&state, serving_namespace);
+        let mut alternative = self.build_resources(&state, serving_namespace);
         if !exists(Kind::Route, serving_namespace) {
             alternative["routes"][0]["priority"] =
                 json!(lowest_priority(&state, serving_namespace).saturating_sub(1));
         }
+        // Keep the normal plan if the lower priority prevents no bypass.
         if !has_custom_guard
             && count_bypasses(control, &alternative).is_ok_and(|count| count >= bypasses)
         {
@@ -273,7 +275,8 @@ impl Site {
         sites.any(|site| ![DEFAULT, own_namespace].contains(&&**site.namespace()))
     }
 
-    fn bundle(&self, state: &State, namespace: &str) -> Json {
+    /// Builds the site's resources for `namespace`. Stored resources keep their other fields, and only their hosts and upstream URL are updated.
+    fn build_resources(&self, state: &State, namespace: &str) -> Json {
         let stored_or = |kind: Kind, mut new: Json| {
             if let Some(stored) = state.get(&Key::new(kind, namespace, NAME)) {
                 return stored.spec.to_json();
@@ -318,7 +321,12 @@ impl Site {
     }
 }
 
-fn write(control: &Control, bundle: &Json, options: &Options) -> Result<Applied, StartError> {
+/// Applies a bundle through the control plane, with the command line as its author.
+fn apply_bundle(
+    control: &Control,
+    bundle: &Json,
+    options: &Options,
+) -> Result<Applied, StartError> {
     let bundle =
         read_bundle(&Node::from_json(bundle)).map_err(|found| ConfigError::invalid(None, found))?;
     let change = ChangeSet {
@@ -336,7 +344,7 @@ fn count_bypasses(control: &Control, bundle: &Json) -> Result<usize, StartError>
         dry_run: true,
         ..Options::default()
     };
-    Ok(write(control, bundle, &options)?.openings.len())
+    Ok(apply_bundle(control, bundle, &options)?.openings.len())
 }
 
 fn lowest_priority(state: &State, namespace: &str) -> i32 {

@@ -32,7 +32,7 @@ pub(crate) fn unused_storage(config: &Config, base_dir: &Path) -> Option<String>
 }
 
 /// Logs a warning if the HTTPS listener has no certificate at all.
-pub(super) fn warn_of_missing_certificate(config: &Config, state: &State) {
+pub(super) fn warn_if_no_certificate(config: &Config, state: &State) {
     let Some(tls) = &config.proxy.tls else { return };
     let has_cert = |spec: &Spec| matches!(spec, Spec::Domain(domain) if domain.cert.is_some());
     let mut domains = state.of_kind(Kind::Domain);

@@ -51,12 +51,12 @@ pub(super) struct Watch {
     /// The file versions at the time of that attempt.
     loaded_versions: FileVersions,
     /// The versions at the last poll.
-    latest: FileVersions,
+    polled_versions: FileVersions,
     /// When a poll last found a change.
-    quiet_since: Instant,
+    last_change_at: Instant,
     /// Files referenced only by an earlier attempt. They are watched until a load succeeds.
     previous_files: Vec<PathBuf>,
-    retry: Option<Instant>,
+    retry_at: Option<Instant>,
 }
 
 impl Watch {
@@ -65,10 +65,10 @@ impl Watch {
     pub(super) fn new(source: Option<&Path>, base_dir: &Path) -> Self {
         let mut watch = Self {
             loaded_versions: FileVersions::new(),
-            latest: FileVersions::new(),
-            quiet_since: Instant::now(),
+            polled_versions: FileVersions::new(),
+            last_change_at: Instant::now(),
             previous_files: Vec::new(),
-            retry: None,
+            retry_at: None,
         };
         watch.add(source.map(Path::to_owned));
         let mut variables = BTreeMap::new();
@@ -99,7 +99,7 @@ impl Watch {
 
     /// Prepares for another load attempt. Known files stay watched, because a failed load cannot
     /// determine which files the environment variables reference.
-    pub(super) fn renew(&mut self, source: Option<&Path>, base_dir: &Path) {
+    pub(super) fn begin_load(&mut self, source: Option<&Path>, base_dir: &Path) {
         let mut previous_files =
             std::mem::replace(self, Self::new(source, base_dir)).loaded_versions;
         previous_files.retain(|path, _| !self.loaded_versions.contains_key(path));
@@ -109,27 +109,27 @@ impl Watch {
 
     /// Adds the files known only after a successful load, such as paths set by environment
     /// variables. A file modified since `load_started_at` is marked as changed.
-    pub(super) fn complete(&mut self, loaded: &Loaded, load_started_at: SystemTime) {
+    pub(super) fn finish_load(&mut self, loaded: &Loaded, load_started_at: SystemTime) {
         for path in std::mem::take(&mut self.previous_files) {
             self.loaded_versions.remove(&path);
         }
         let config = serde_json::to_value(&loaded.config).unwrap_or_default();
         self.add_referenced_files(&config, &loaded.base_dir);
         self.add(loaded.files.values().cloned());
-        let seconds = |time: SystemTime| {
+        let to_timestamp = |time: SystemTime| {
             let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
             (time.as_secs() as i64, i64::from(time.subsec_nanos()))
         };
         // The range has an upper bound because a file server's clock may be ahead.
-        let load_period = seconds(load_started_at)..=seconds(SystemTime::now());
+        let load_period = to_timestamp(load_started_at)..=to_timestamp(SystemTime::now());
         for version in self.loaded_versions.values_mut() {
             version.take_if(|version| load_period.contains(&version.changed));
         }
     }
 
-    /// Makes [`Self::changed`] return after the retry delay, even if nothing changes.
-    pub(super) fn retry(&mut self) {
-        self.retry = Some(Instant::now() + RETRY_DELAY);
+    /// Makes [`Self::wait_for_change`] return after the retry delay, even if nothing changes.
+    pub(super) fn schedule_retry(&mut self) {
+        self.retry_at = Some(Instant::now() + RETRY_DELAY);
     }
 
     fn add(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
@@ -165,7 +165,7 @@ impl Watch {
 
     /// Waits until a file has changed and the debounce period has passed, then returns its path.
     /// Returns `None` when a retry is due. This method is cancel safe.
-    pub(super) async fn changed(&mut self) -> Option<PathBuf> {
+    pub(super) async fn wait_for_change(&mut self) -> Option<PathBuf> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let mut now = self.loaded_versions.clone();
@@ -175,15 +175,15 @@ impl Watch {
                 now
             });
             let Ok(now) = poll.await else { continue };
-            if now != self.latest {
-                self.latest = now;
-                self.quiet_since = Instant::now();
-            } else if self.quiet_since.elapsed() >= DEBOUNCE {
+            if now != self.polled_versions {
+                self.polled_versions = now;
+                self.last_change_at = Instant::now();
+            } else if self.last_change_at.elapsed() >= DEBOUNCE {
                 let changed = now
                     .into_iter()
                     .find(|(path, new)| self.loaded_versions.get(path) != Some(new))
                     .map(|(path, _)| path);
-                if changed.is_some() || self.retry.is_some_and(|at| at <= Instant::now()) {
+                if changed.is_some() || self.retry_at.is_some_and(|at| at <= Instant::now()) {
                     return changed;
                 }
             }

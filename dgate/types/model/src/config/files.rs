@@ -16,7 +16,9 @@ use crate::resource::{MAX_SOURCE, SourceTooLarge};
 pub(super) struct Field {
     /// The kind, as named in bundles.
     pub(super) list: &'static str,
+    /// The name of the field that holds the content, such as `source`.
     pub(super) name: &'static str,
+    /// The name of the field that holds a path instead, such as `source_file`.
     pub(super) file: &'static str,
     /// Whether one of the two fields is required.
     pub(super) required: bool,
@@ -75,6 +77,7 @@ pub(super) fn inline(bundle: &mut Node, dir: &dyn Fn(Span) -> PathBuf) -> (Files
 }
 
 impl Field {
+    /// Inlines this field in one resource. Returns the path of the file if one was read.
     fn inline(
         &self,
         item: &mut Node,
@@ -193,13 +196,14 @@ pub fn read_source(path: &Path) -> io::Result<String> {
 pub fn position_in_file(file: &str, start: Span, value: &str, at: Span) -> Option<Span> {
     let file_lines: Vec<&str> = file.lines().collect();
     let first = start.known()?.line - 1;
-    let (anchor, text) = value
+    // Locate the value's first non-blank line in the file. Its line number and indentation give the offset for every position in a multi-line string.
+    let (first_text_line, text) = value
         .lines()
         .enumerate()
         .find(|(_, line)| !line.trim().is_empty())?;
     // A block starts on the line after its `|`, but its reported start may be the first line with
     // text.
-    let block = [first + anchor, first + anchor + 1, first]
+    let block = [first + first_text_line, first + first_text_line + 1, first]
         .into_iter()
         .find_map(|line| {
             let indent = file_lines.get(line)?.strip_suffix(text)?;
@@ -207,9 +211,10 @@ pub fn position_in_file(file: &str, start: Span, value: &str, at: Span) -> Optio
             blank.then(|| (line, indent.chars().count()))
         });
     if let Some((line, indent)) = block {
-        let line = (line + at.line).checked_sub(anchor)?;
+        let line = (line + at.line).checked_sub(first_text_line)?;
         return Some(Span::new(line, indent + at.col));
     }
+    // Otherwise, only a single-line string can be mapped. Skip its opening quote, if any.
     if value.trim_end().lines().count() > 1 {
         return None;
     }

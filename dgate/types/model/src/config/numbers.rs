@@ -13,23 +13,24 @@ use crate::resource::Kind;
 /// Returns the pointers inside plugin configurations, which are deferred to
 /// [`Variables::convert_plugin_values`].
 pub(super) fn convert(tree: &mut Node, mut pointers: Vec<String>, settings: &Json) -> Vec<String> {
+    // Convert what can be converted now, and retain only the pointers that must be deferred.
     pointers.retain(|pointer| {
         let Some(node) = tree
             .at_mut(pointer)
-            .filter(|node| number_or_bool(node).is_some())
+            .filter(|node| parse_number_or_bool(node).is_some())
         else {
             return false;
         };
         if split_plugin_pointer(pointer).is_some() {
             return true;
         }
-        let path: Vec<_> = steps(in_bundle(pointer)).collect();
+        let path: Vec<_> = steps(strip_resources_prefix(pointer)).collect();
         match Kind::EVERY
             .iter()
             .find(|kind| path.first().is_some_and(|list| list == kind.plural()))
         {
-            Some(kind) => convert_one(node, &kind.schema(), path.get(2..).unwrap_or_default()),
-            None => convert_one(node, settings, &path),
+            Some(kind) => coerce_value(node, &kind.schema(), path.get(2..).unwrap_or_default()),
+            None => coerce_value(node, settings, &path),
         }
         false
     });
@@ -69,7 +70,7 @@ impl Variables {
                 && let Some(schema) = plugin_name(tree, pointer).and_then(schema_of)
                 && let Some(node) = tree.at_mut(pointer)
             {
-                convert_one(node, schema, &steps(field).collect::<Vec<_>>());
+                coerce_value(node, schema, &steps(field).collect::<Vec<_>>());
             }
         }
     }
@@ -81,16 +82,16 @@ fn plugin_name<'t>(tree: &'t Node, pointer: &str) -> Option<&'t str> {
         .as_str()
 }
 
-fn convert_one(node: &mut Node, schema: &Json, path: &[String]) {
+fn coerce_value(node: &mut Node, schema: &Json, path: &[String]) {
     if let Some(value) =
-        number_or_bool(node).filter(|value| needs_coercion(schema, path, node, value))
+        parse_number_or_bool(node).filter(|value| needs_coercion(schema, path, node, value))
     {
         node.value = value.value;
     }
 }
 
 /// Parses a string as a YAML number or boolean.
-fn number_or_bool(node: &Node) -> Option<Node> {
+fn parse_number_or_bool(node: &Node) -> Option<Node> {
     let value = plain_scalar(node.as_str()?.trim()).ok()?;
     match value {
         Value::Null | Value::String(_) => None,
@@ -98,14 +99,17 @@ fn number_or_bool(node: &Node) -> Option<Node> {
     }
 }
 
-fn in_bundle(pointer: &str) -> &str {
+fn strip_resources_prefix(pointer: &str) -> &str {
     pointer.strip_prefix("/resources").unwrap_or(pointer)
 }
 
 /// Splits a pointer into the plugin entry's pointer and the remainder within its `config`.
 fn split_plugin_pointer(pointer: &str) -> Option<(&str, &str)> {
     let at = pointer.find("/config/")?;
-    let path: Vec<_> = in_bundle(&pointer[..at]).split('/').skip(1).collect();
+    let path: Vec<_> = strip_resources_prefix(&pointer[..at])
+        .split('/')
+        .skip(1)
+        .collect();
     let is_plugin = matches!(
         path[..],
         ["proxy", "plugins", _] | ["namespaces" | "services" | "routes", _, "plugins", _]

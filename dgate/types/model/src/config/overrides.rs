@@ -30,7 +30,7 @@ pub(super) struct Override<'a> {
     pub(super) name: &'a str,
     pub(super) path: Vec<String>,
     /// Whether the variable is the path of a file that contains the value.
-    pub(super) in_file: bool,
+    pub(super) is_file_reference: bool,
 }
 
 impl Override<'_> {
@@ -43,11 +43,11 @@ impl Override<'_> {
     /// malformed map, which may contain secrets.
     pub(super) fn is_secret(&self, tree: &Node) -> bool {
         let text = tree.at(&self.pointer()).and_then(Node::as_str);
-        self.in_file || text.is_some_and(has_yaml_field)
+        self.is_file_reference || text.is_some_and(has_yaml_field)
     }
 
     fn text(&self, env: &Environment) -> Result<String, String> {
-        if self.in_file
+        if self.is_file_reference
             && let Some(name) = self.name.strip_suffix(FILE_SUFFIX)
         {
             return env.value(name).map(Option::unwrap_or_default);
@@ -76,14 +76,15 @@ pub(super) fn overrides(env: &Environment) -> Vec<Override<'_>> {
     all
 }
 
+/// Maps a variable's name to the field that it sets, or returns `None` if it is not an override.
 fn parse_variable_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>> {
-    let path_of = |name: &str| {
+    let to_field_path = |name: &str| {
         let steps = name.strip_prefix(PREFIX)?.split("__");
         let path: Vec<String> = steps.map(str::to_lowercase).collect();
         let known = SECTIONS.contains(&path[0].as_str()) && !path.iter().any(String::is_empty);
         known.then_some(path)
     };
-    let full_path = path_of(name);
+    let full_path = to_field_path(name);
     // A real field such as `cert_file` takes precedence over the `_FILE` suffix. A free-form map
     // has a schema for every key, so also look up the empty key: if that succeeds, the name is not
     // a declared field.
@@ -97,24 +98,24 @@ fn parse_variable_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>>
     if !is_field
         && name != "DGATE_LOG_FILE"
         && let Some(stem) = name.strip_suffix(FILE_SUFFIX)
-        && let Some(path) = path_of(stem)
+        && let Some(path) = to_field_path(stem)
     {
-        let in_file = match path[0].as_str() {
+        let is_file_reference = match path[0].as_str() {
             "resources" => !has_file_field(&path),
             _ => schema_at_with_items(schema, &path).is_some(),
         };
-        if in_file {
+        if is_file_reference {
             return Some(Override {
                 name,
                 path,
-                in_file,
+                is_file_reference,
             });
         }
     }
     Some(Override {
         name,
         path: full_path?,
-        in_file: false,
+        is_file_reference: false,
     })
 }
 
@@ -149,7 +150,7 @@ pub(super) fn apply<'a>(
             let node = if disables_storage {
                 Node::new(Value::Null)
             } else {
-                interpret(&text, variable, &schema)?
+                parse_value(&text, variable, &schema)?
             };
             set(tree, &variable.path, node)
         });
@@ -202,12 +203,12 @@ fn has_yaml_field(text: &str) -> bool {
 
 /// Parses a variable as JSON, a string, YAML or a comma-separated list, using the first
 /// interpretation that is valid for its field.
-fn interpret(text: &str, variable: &Override<'_>, schema: &Json) -> Result<Node, String> {
+fn parse_value(text: &str, variable: &Override<'_>, schema: &Json) -> Result<Node, String> {
     let string = |text: &str| Node::new(Value::String(text.to_owned()));
     // Quotes in a secret file are part of the secret, because clients read the same file verbatim.
     let json = serde_json::from_str::<Json>(text)
         .ok()
-        .filter(|json| !(variable.in_file && json.is_string()))
+        .filter(|json| !(variable.is_file_reference && json.is_string()))
         .map(|json| Node::from_json(&json));
     // Discard the YAML positions, which would be mistaken for positions in the configuration file.
     let yaml = || {
@@ -237,7 +238,7 @@ fn interpret(text: &str, variable: &Override<'_>, schema: &Json) -> Result<Node,
             return Ok(json.or_else(yaml).unwrap_or_else(|| string(text)));
         }
         // A secret is a string, even if it contains only digits.
-        if variable.in_file {
+        if variable.is_file_reference {
             return Ok(string(text));
         }
     }

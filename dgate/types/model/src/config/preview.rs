@@ -71,7 +71,7 @@ impl Preview {
     /// Returns `log.format`, even if the file has a syntax error.
     pub fn log_format(&self) -> LogFormat {
         let name = self.get("/log/format").and_then(Node::as_str);
-        let name = name.or_else(|| format_in(self.unparsed_text()?));
+        let name = name.or_else(|| scan_log_format(self.unparsed_text()?));
         let format = name.and_then(|name| serde_json::from_value(name.into()).ok());
         format.unwrap_or_default()
     }
@@ -80,7 +80,7 @@ impl Preview {
     pub fn admin_address(&self, field: &str) -> Option<&str> {
         match self.get(&format!("/admin/{field}")) {
             Some(node) => Some(node.as_str().unwrap_or_default()),
-            None => address_in(self.unparsed_text()?, field),
+            None => scan_admin_address(self.unparsed_text()?, field),
         }
     }
 
@@ -92,7 +92,7 @@ impl Preview {
 
 /// Finds the word after the first `format` that follows `log`. This heuristic works for YAML, JSON
 /// and TOML.
-fn format_in(text: &str) -> Option<&str> {
+fn scan_log_format(text: &str) -> Option<&str> {
     let code = text.lines().filter_map(|line| line.split('#').next());
     let words = code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
     words
@@ -104,7 +104,7 @@ fn format_in(text: &str) -> Option<&str> {
 
 /// The value of the first `field` that follows `admin`, unless another section with listeners
 /// begins before it.
-fn address_in<'a>(text: &'a str, field: &str) -> Option<&'a str> {
+fn scan_admin_address<'a>(text: &'a str, field: &str) -> Option<&'a str> {
     let code = text.lines().filter_map(|line| line.split('#').next());
     let words =
         code.flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"'{},=".contains(c)));

@@ -1,5 +1,4 @@
-//! The metadata that a backup stores alongside its resources, so that a restored gateway keeps its
-//! keys, ownership and authorship.
+//! A gateway's *identity*: the metadata that a backup stores alongside the resources. It consists of the gateway's secret keys, and the owner and last author of each resource. An owner is the configuration file or deployment pipeline that manages the resource.
 //!
 //! A decrypted backup starts with a JSON bundle whose first member is `"documents": IDENTITY`. The
 //! actual documents follow in a second member with the same name. This keeps backups readable by
@@ -22,6 +21,7 @@ const BACKUP_PREFIX: &str = r#"{"documents":{"#;
 /// [`Key`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Identity {
+    /// The gateway's master keys, from which digests and signing keys are derived.
     pub keys: KeyRing,
     /// The ownership of each owned resource.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -37,6 +37,7 @@ pub struct Identity {
     /// would reject them inside the bundle.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub credentials: BTreeMap<String, Vec<CreationTime>>,
+    /// The authorship and rollout history.
     #[serde(default, skip_serializing_if = "History::is_empty")]
     pub past: History,
     /// The current stage, if this request is part of a multi-stage restore.

@@ -1,9 +1,6 @@
-//! Per-client rollout statistics, which prevent one busy client from deciding the outcome.
+//! Per-client statistics for a rollout (canary release). They prevent one busy client from deciding whether the new version, the *candidate*, is healthy.
 //!
-//! Each client hashes to a point on a ring, and the candidate serves one arc of that ring. The ring
-//! is divided into 500 equal slots, and all clients in a slot are counted together. This bounds
-//! memory use, avoids storing IP addresses, and makes slots comparable between versions: if both
-//! behave alike, their slots are statistically interchangeable.
+//! Each client is hashed to a `u32`. A candidate with 10% of the traffic serves the lowest 10% of the hash range. The range is divided into 500 equal buckets, called *slots*, and all clients in a slot are counted together. This bounds memory use and avoids storing IP addresses. Each slot is also a random sample of clients, so the slots of both versions can be compared.
 
 use super::Fault;
 use crate::resource::rollout::Percent;
@@ -14,7 +11,7 @@ pub(super) const SLOTS: u16 = 500;
 /// The candidate has at least this many slots, however small its share is.
 const MIN_SLOTS: u16 = 5;
 
-/// A client's position on the hash ring.
+/// A client's hash, which determines its version and its slot.
 #[derive(Clone, Copy)]
 pub struct ClientPoint(pub u32);
 
@@ -29,7 +26,7 @@ impl ClientPoint {
         u64::from(self.0) * u64::from(Percent::ALL.0) < u64::from(share.0) << 32
     }
 
-    /// Returns the client's slot. A very small candidate share is spread over extra slots.
+    /// Returns the client's slot. If the candidate's share covers fewer than `MIN_SLOTS` slots, its clients are distributed over extra slots numbered from `SLOTS`, so that there are enough samples to compare.
     pub fn slot(self, share: Percent) -> u16 {
         let needs_extra_slots = share.0 * u32::from(SLOTS) < Percent::ALL.0 * u32::from(MIN_SLOTS);
         if needs_extra_slots && self.is_within(share) {
@@ -46,7 +43,7 @@ impl ClientPoint {
 #[serde(from = "[u64; 7]", into = "[u64; 7]")]
 pub struct Client {
     pub requests: u64,
-    /// The number of requests with each [`Fault`].
+    /// The number of failed requests, indexed by [`Fault`]: server errors, client errors and exceeded module limits.
     pub(super) faults: [u64; 3],
     /// The number of latency samples.
     pub timed: u64,
@@ -57,6 +54,7 @@ pub struct Client {
 }
 
 impl Client {
+    /// Returns the number of requests with this kind of failure.
     pub fn count(&self, fault: Fault) -> u64 {
         self.faults[fault as usize]
     }

@@ -7,8 +7,7 @@ use dgate_core::internal::exchange::Miss;
 use serde::{Deserialize, Serialize};
 use std::time::Instant;
 
-/// The latency multiplier for misses from before the current step, when the upstream may have been
-/// under less load.
+/// The latency multiplier for misses from before the rollout's current traffic step. The upstream may have been under less load then, so those latencies may be too low.
 const EARLIER_MISS_FACTOR: u32 = 2;
 
 /// Counts the requests that a warm cache would have served.
@@ -18,10 +17,12 @@ pub struct MissCounts {
     /// The number of latency samples on nodes that count misses. Their miss ratio is extrapolated
     /// to all nodes.
     timed: u64,
+    /// The number of those samples that were cache misses.
     missed: u64,
 }
 
 impl MissCounts {
+    /// Returns the miss ratio, from 0 to 1.
     pub fn share(self) -> f64 {
         self.missed as f64 / self.timed.max(1) as f64
     }
@@ -47,7 +48,7 @@ impl MissCounts {
 #[serde(default)]
 pub struct MissSample {
     pub latency: Latencies,
-    /// The number of misses that followed a failed one.
+    /// The number of misses whose preceding upstream fetch had failed.
     pub after_failure: u64,
 }
 

@@ -1,6 +1,4 @@
-//! Request statistics for one measurement period of a rollout (canary release). They compare the
-//! live version with the candidate in total, per route and per client. Clients are grouped by hash
-//! into a fixed number of buckets, called *slots*.
+//! Request statistics for one measurement period of a rollout (canary release). They compare the current configuration (*live*) with the new one (the *candidate*) in total, per route and per client. Clients are grouped by hash into a fixed number of buckets, called *slots*.
 
 mod clients;
 mod misses;
@@ -17,9 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The total number of client slots above which only a sample is retained, with at least
-/// [`MIN_SAMPLE`] per route and version.
+/// [`MIN_RETAINED_SLOTS`] per route and version.
 const MAX_SLOTS: usize = 20_000;
-const MIN_SAMPLE: usize = 16;
+const MIN_RETAINED_SLOTS: usize = 16;
 
 /// The maximum number of routes listed in an Admin API response.
 const MAX_LISTED_ROUTES: usize = 100;
@@ -88,6 +86,7 @@ pub struct Example {
     status: Status,
 }
 
+/// A request's response status. `Waiting` means that there is no response yet.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
@@ -264,6 +263,7 @@ impl Counts {
 }
 
 impl RolloutStats {
+    /// Adds an event to the version's totals, and to the counts for its route and client slot.
     pub fn record(&mut self, route: &RouteKey, version: Version, slot: u16, event: &Event<'_>) {
         match version {
             Version::Live => self.live.record(event),
@@ -301,17 +301,18 @@ impl RolloutStats {
         self.limit_slots();
     }
 
+    /// Halves the number of slots retained per route and version until the total is within `MAX_SLOTS`.
     fn limit_slots(&mut self) {
         loop {
             let mut used = 0;
             for counts in self.routes.values_mut().flatten() {
                 if let Some(slots) = self.slots {
-                    counts.sample(slots.max(MIN_SAMPLE));
+                    counts.sample(slots.max(MIN_RETAINED_SLOTS));
                 }
                 used += counts.clients.len();
             }
             let slots = self.slots.unwrap_or(usize::from(clients::SLOTS));
-            if used <= MAX_SLOTS || slots <= MIN_SAMPLE {
+            if used <= MAX_SLOTS || slots <= MIN_RETAINED_SLOTS {
                 return;
             }
             self.slots = Some(slots / 2);

@@ -277,7 +277,7 @@ impl Pattern {
     }
 }
 
-// For inner crates only.
+// Internal API, used by other DGate crates.
 #[doc(hidden)]
 impl Pattern {
     /// Returns whether the pattern is a regular expression for the whole path.

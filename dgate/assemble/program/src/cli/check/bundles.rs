@@ -15,22 +15,22 @@ use dgate_model::resource::{Bundle, Kind, Spec, read_bundle};
 /// Number of documents applied per change. Applying them all together would use too much memory.
 const BATCH_SIZE: usize = 1000;
 
-/// Validates the bundles collected by `reader`. `configured` is the target gateway, if its
+/// Validates the bundles collected by `reader`. `target_gateway` is the target gateway, if its
 /// configuration file was provided.
 pub(super) fn check(
     builder: Builder,
     reader: BundleReader<'_>,
-    configured: Option<Gateway>,
+    target_gateway: Option<Gateway>,
 ) -> Result<Findings, Vec<StartError>> {
     let read = reader.finish(OnUnsetVariable::Omit);
     let joined = read.map_err(|all| all.into_iter().map(Into::into).collect::<Vec<_>>())?;
-    check_joined(builder, joined, configured).map_err(|error| vec![error])
+    check_joined(builder, joined, target_gateway).map_err(|error| vec![error])
 }
 
 fn check_joined(
     builder: Builder,
     mut joined: JoinedBundle,
-    configured: Option<Gateway>,
+    target_gateway: Option<Gateway>,
 ) -> Result<Findings, StartError> {
     #[cfg(feature = "js")]
     let bundler_warnings =
@@ -69,9 +69,10 @@ fn check_joined(
     lines.extend(links.iter().map(|link| format!("warning: {link}")));
     lines.extend(warnings.iter().map(|warning| joined.format_error(warning)));
     // The access audit also depends on the global plugins.
-    let configured = configured.filter(|configured| apply_resources(configured, &joined));
-    let has_global_plugins = configured.is_some();
-    let gateway = configured.unwrap_or(gateway);
+    let target_gateway =
+        target_gateway.filter(|target_gateway| apply_resources(target_gateway, &joined));
+    let has_global_plugins = target_gateway.is_some();
+    let gateway = target_gateway.unwrap_or(gateway);
     let bypasses = auth_bypasses(&gateway, &joined.bundle);
     Ok(Findings {
         warnings: lines,

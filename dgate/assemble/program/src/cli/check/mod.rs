@@ -146,6 +146,7 @@ impl Check {
     }
 }
 
+/// Checks the files as one configuration, with the overlays applied. Module files are checked individually.
 fn check_merged_files(
     builder: &Builder,
     files: &[PathBuf],

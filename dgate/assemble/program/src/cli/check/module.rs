@@ -9,6 +9,7 @@ use dgate_model::config::ConfigError;
 use std::cell::RefCell;
 use std::path::Path;
 
+/// Loads, bundles and compiles a module with its imports, and returns the warnings. Positions in errors and warnings refer to the original files.
 pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
     let bundler_warnings = RefCell::new(Vec::new());
     let modules = module_with_imports(file, |file, module| {
@@ -19,8 +20,8 @@ pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
         ModuleFilesError::Load(LoadError::Read { path, source }) => {
             ConfigError::Read { path, source }
         }
-        ModuleFilesError::Load(LoadError::Invalid(faults)) => {
-            let problems = faults
+        ModuleFilesError::Load(LoadError::Invalid(compile_errors)) => {
+            let problems = compile_errors
                 .into_iter()
                 .map(|f| problem(None, f.position, f.detail));
             ConfigError::from_problems(Some(file), problems.collect())
@@ -30,45 +31,45 @@ pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
         }
     })?;
     let name_errors = modules.iter().filter_map(|source_file| {
-        let why = file_name_problem(&source_file.path)?;
-        Some(problem(Some(source_file.path.clone()), None, why))
+        let reason = file_name_problem(&source_file.path)?;
+        Some(problem(Some(source_file.path.clone()), None, reason))
     });
     let name_errors: Vec<_> = name_errors.collect();
     if !name_errors.is_empty() {
         return Err(ConfigError::from_problems(Some(file), name_errors).into());
     }
-    let locate = |fault: &Fault| {
+    let source_position = |compile_error: &Fault| {
         let found = modules
             .iter()
-            .find(|source_file| source_file.module.name == fault.module);
+            .find(|source_file| source_file.module.name == compile_error.module);
         match found {
             Some(source_file) => original_position(
                 &source_file.path,
                 &source_file.module.source,
-                fault.position,
+                compile_error.position,
             ),
-            None => (file.to_owned(), fault.position),
+            None => (file.to_owned(), compile_error.position),
         }
     };
     match compile_alone(modules.iter().map(|source_file| &source_file.module)) {
         Ok(compiled) => {
-            let line = |fault: &Fault| {
-                let (path, position) = locate(fault);
-                let warning = problem(None, position, format!("warning: {}", fault.detail));
+            let format_warning = |compile_error: &Fault| {
+                let (path, position) = source_position(compile_error);
+                let warning = problem(None, position, format!("warning: {}", compile_error.detail));
                 warning.diagnostic.render(&path.display().to_string())
             };
             let import_warnings = bundler_warnings.take().into_iter();
             let import_warnings = import_warnings.map(|warning| format!("warning: {warning}"));
             Ok(import_warnings
-                .chain(compiled.warnings().iter().map(line))
+                .chain(compiled.warnings().iter().map(format_warning))
                 .collect())
         }
-        Err(faults) => {
-            let to_problem = |fault: Fault| {
-                let (path, position) = locate(&fault);
-                problem(Some(path), position, fault.detail)
+        Err(compile_errors) => {
+            let to_problem = |compile_error: Fault| {
+                let (path, position) = source_position(&compile_error);
+                problem(Some(path), position, compile_error.detail)
             };
-            let problems = faults.into_iter().map(to_problem).collect();
+            let problems = compile_errors.into_iter().map(to_problem).collect();
             Err(ConfigError::from_problems(Some(file), problems).into())
         }
     }

@@ -1,6 +1,6 @@
-//! Loads the folder served by `dgate dev` from its `dgate.yaml`, its wrangler file, or its module
-//! files. In the last case, each module with a request handler gets a route, and the other modules
-//! run on requests proxied to `--upstream`.
+//! Loads the folder served by `dgate dev` from its `dgate.yaml`, its wrangler (Cloudflare Workers) file, or its module files. In the last case, each module with a request handler gets a route, and the other modules run on requests proxied to `--upstream`.
+//!
+//! An error in a `.ts` or `.js` file fails the load. Other source files, such as `.jsx`, are *optional*: they are skipped with a warning if they are unusable.
 
 use crate::cli::module::{config_file, module_resources, problem};
 use dgate_cli::bundler::{
@@ -37,7 +37,7 @@ type SkippedFiles = BTreeMap<PathBuf, String>;
 
 /// Returns the default configuration with environment overrides, for a folder without a
 /// configuration file.
-pub(super) fn empty(dir: &Path) -> Result<Loaded, ConfigError> {
+pub(super) fn default_config(dir: &Path) -> Result<Loaded, ConfigError> {
     config::load_environment(dir, &Environment::of_process())
 }
 
@@ -59,19 +59,19 @@ pub(super) fn load(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartEr
             );
             Err(ConfigError::from_problems(None, vec![problem(Some(file), None, detail)]).into())
         }
-        (None, upstream) => modules(dir, upstream),
+        (None, upstream) => load_modules(dir, upstream),
     }
 }
 
 /// Loads a Cloudflare Worker project.
-pub(super) fn worker(projects: &LocalProjects<'_>) -> Result<Folder, StartError> {
+pub(super) fn load_worker(projects: &LocalProjects<'_>) -> Result<Folder, StartError> {
     let local = projects
         .read()
         .map_err(|problems| ConfigError::from_problems(None, problems))?;
     let loaded = Loaded {
         resources: Some(local.resources),
         files: local.files,
-        ..empty(projects.folder)?
+        ..default_config(projects.folder)?
     };
     Ok(Folder {
         loaded,
@@ -80,10 +80,10 @@ pub(super) fn worker(projects: &LocalProjects<'_>) -> Result<Folder, StartError>
 }
 
 /// Loads the modules of a folder without a configuration.
-fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
-    let (mut module_files, mut skipped) = find(dir)?;
+fn load_modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
+    let (mut module_files, mut skipped) = read_modules(dir)?;
     let mut warnings = Vec::new();
-    let inputs = bundle(&mut module_files, &mut skipped, &mut warnings)?;
+    let inputs = bundle_modules(&mut module_files, &mut skipped, &mut warnings)?;
     let compiled = compile_alone(module_files.values().map(|(_, module)| module))
         .map_err(|faults| ConfigError::from_problems(None, to_problems(&module_files, faults)))?;
     let entries = module_files
@@ -99,11 +99,12 @@ fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
         // Most applications compare `Host` with the address in the browser.
         bundle["services"] = json!([{"name": UPSTREAM, "urls": [url], "preserve_host": true}]);
     }
-    bundle["routes"] = routes(&module_files, &compiled, upstream.is_some(), &mut skipped).into();
+    bundle["routes"] =
+        generate_routes(&module_files, &compiled, upstream.is_some(), &mut skipped).into();
     let loaded = Loaded {
         resources: Some(Node::from_json(&bundle)),
         files,
-        ..empty(dir)?
+        ..default_config(dir)?
     };
     let line =
         |(path, reason): (PathBuf, String)| format!("{}: left out: {reason}", path.display());
@@ -117,7 +118,7 @@ pub(super) fn is_source(path: &Path) -> bool {
 }
 
 /// All TypeScript and JavaScript files except tests and type declarations.
-fn sources(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+fn list_source_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
@@ -140,11 +141,12 @@ fn is_optional(path: &Path) -> bool {
     !matches!(extension(path), "ts" | "js")
 }
 
-fn find(dir: &Path) -> Result<(ModuleFiles, SkippedFiles), StartError> {
+/// Reads the folder's source files as modules, skipping tests and tool configuration files.
+fn read_modules(dir: &Path) -> Result<(ModuleFiles, SkippedFiles), StartError> {
     let mut module_files = ModuleFiles::new();
     let mut skipped = SkippedFiles::new();
     let mut problems = Vec::new();
-    let files = sources(dir).map_err(StartError::io(dir.display().to_string()))?;
+    let files = list_source_files(dir).map_err(StartError::io(dir.display().to_string()))?;
     for path in files {
         if let Some(reason) = file_name_problem(&path) {
             skipped.insert(path, reason);
@@ -196,12 +198,12 @@ pub(super) fn needs_bundling(dir: &Path) -> bool {
     let needs_bundle = |(path, module): &(PathBuf, Module)| {
         Entry::for_module(path, module).needs_bundle(&|name| is_sibling_module(dir, name))
     };
-    find(dir).is_ok_and(|(module_files, _)| module_files.values().any(needs_bundle))
+    read_modules(dir).is_ok_and(|(module_files, _)| module_files.values().any(needs_bundle))
 }
 
 /// Bundles the modules that need it, and removes the files that cannot be served. Returns further
 /// files to watch.
-fn bundle(
+fn bundle_modules(
     module_files: &mut ModuleFiles,
     skipped: &mut SkippedFiles,
     warnings: &mut Vec<String>,
@@ -279,10 +281,10 @@ fn skip_unusable_optional_files(
     if optional.is_empty() {
         return;
     }
-    let mut served = with_imports(module_files, required.iter().map(|(_, module)| module));
+    let mut served = transitive_imports(module_files, required.iter().map(|(_, module)| module));
     let mut reasons = BTreeMap::new();
     for (_, module) in optional {
-        let import_closure = with_imports(module_files, [module]);
+        let import_closure = transitive_imports(module_files, [module]);
         let reason = match bundle_errors.get(&module.name) {
             Some(problems) => lines(problems).into_iter().next(),
             None => reason_to_skip(module_files, &module.name, &import_closure),
@@ -303,7 +305,7 @@ fn skip_unusable_optional_files(
 }
 
 /// Returns the names of `modules` and their transitive imports.
-fn with_imports<'a>(
+fn transitive_imports<'a>(
     module_files: &'a ModuleFiles,
     modules: impl IntoIterator<Item = &'a Module>,
 ) -> BTreeSet<String> {
@@ -356,8 +358,8 @@ fn to_problems(module_files: &ModuleFiles, faults: Vec<Fault>) -> Vec<Problem> {
     faults.into_iter().map(to_problem).collect()
 }
 
-/// A route for each module with a request handler, and one for the upstream with all other modules.
-fn routes(
+/// Generates a route for each module with a request handler, and a catch-all route to the upstream that runs the remaining modules.
+fn generate_routes(
     module_files: &ModuleFiles,
     compiled: &Modules,
     has_upstream: bool,
@@ -406,5 +408,5 @@ fn routes(
 
 fn is_imported(module_files: &ModuleFiles, name: &str) -> bool {
     let all = module_files.values().map(|(_, module)| module);
-    with_imports(module_files, all.filter(|module| module.name != name)).contains(name)
+    transitive_imports(module_files, all.filter(|module| module.name != name)).contains(name)
 }

@@ -36,9 +36,8 @@ use watch::Watch;
 
 const LOG_TARGET: &str = "dgate::cli::dev";
 
-/// How long requests are held if the first load fails, because a concurrent build may still be
-/// writing to the folder.
-const MAX_HOLD: Duration = Duration::from_secs(5);
+/// How long new connections are queued if the first load fails, because a concurrent build may still be writing to the folder.
+const MAX_QUEUE_TIME: Duration = Duration::from_secs(5);
 
 /// Arguments of `dgate dev`.
 #[derive(clap::Args)]
@@ -105,7 +104,7 @@ impl Dev {
             Watch::new(&self.dir).map_err(StartError::io("failed to watch the folder"))?;
         let loaded = match config_file(&self.dir) {
             Some(_) => self.load_and_watch(&mut watch)?.loaded,
-            None => self.with_options(folder::empty(&self.dir)?),
+            None => self.with_options(folder::default_config(&self.dir)?),
         };
         let source_files = Arc::<ArcSwap<SourceFiles>>::default();
         let (_log, lines) =
@@ -128,7 +127,7 @@ impl Dev {
     /// Loads the folder.
     fn load(&self) -> Result<Folder, StartError> {
         let Folder { loaded, skipped } = if self.serves_worker() {
-            folder::worker(&LocalProjects {
+            folder::load_worker(&LocalProjects {
                 folder: &self.dir,
                 others: &self.other_workers,
                 environment: self.env.as_deref(),
@@ -161,15 +160,16 @@ impl Dev {
 
     /// Loads the folder and watches every file it references, so that no change is missed.
     fn load_and_watch(&self, watch: &mut Watch) -> Result<Folder, StartError> {
-        watch.renew();
+        watch.recreate_watches();
         loop {
             let loaded = self.load();
             // An invalid configuration or bundle may refer to files in any folder, which may not
             // exist yet.
             let may_have_unknown_inputs =
                 || self.is_configured() || folder::needs_bundling(&self.dir);
-            watch.incomplete = !watch.has_folder() || loaded.is_err() && may_have_unknown_inputs();
-            // Files that are newly watched may have changed since they were read.
+            watch.needs_polling =
+                !watch.is_watching_root() || loaded.is_err() && may_have_unknown_inputs();
+            // If this added a watch, load again, because a file may have changed before it was watched.
             match &loaded {
                 Ok(found) if watch.add_files(found.loaded.files.values()) => {}
                 _ => return loaded,
@@ -208,7 +208,7 @@ impl Dev {
             loaded.source.as_deref(),
             &gateway.control().state(),
         )?;
-        // Hold early connections until the first revision is applied.
+        // Bind the listeners, but queue connections until `server.release()`.
         let server = gateway.listen_held(listen, config.proxy.workers, &mut inherited)?;
         let status = Status::for_server(&server);
         let admin = match config.admin.listen {
@@ -253,18 +253,18 @@ impl Dev {
         reloader.apply(self.load_and_watch(&mut watch));
         eprintln!("dgate: watching {}", self.dir.display());
         let watching = async {
-            while changed(&mut signals, &mut watch).await {
+            while wait_for_reload(&mut signals, &mut watch).await {
                 reloader.apply(self.load_and_watch(&mut watch));
             }
         };
-        let limit_hold = async {
-            tokio::time::sleep(MAX_HOLD).await;
+        let release_after_timeout = async {
+            tokio::time::sleep(MAX_QUEUE_TIME).await;
             server.release();
             std::future::pending().await
         };
         tokio::select! {
             () = watching => {}
-            () = limit_hold => {}
+            () = release_after_timeout => {}
         }
         server.shutdown(gateway.settings().shutdown_timeout).await;
         drop(admin);
@@ -273,7 +273,7 @@ impl Dev {
 }
 
 /// Waits for a file change or SIGHUP. Returns `false` on SIGTERM or SIGINT.
-async fn changed(signals: &mut Signals, watch: &mut Watch) -> bool {
+async fn wait_for_reload(signals: &mut Signals, watch: &mut Watch) -> bool {
     tokio::select! {
         _ = signals.term.recv() => false,
         _ = signals.int.recv() => false,
@@ -349,7 +349,7 @@ impl FolderReloader<'_> {
                     eprintln!(
                         "dgate: revision {}: {}",
                         after.revision(),
-                        changes(&before, &after)
+                        summarize_changes(&before, &after)
                     );
                 } else if self.last_error.is_some() {
                     eprintln!(
@@ -403,7 +403,7 @@ fn client_error_message(error: &StartError) -> String {
 }
 
 /// Summarizes a revision's changes, such as `module hello, route hello (/hello/**)`.
-fn changes(before: &State, after: &State) -> String {
+fn summarize_changes(before: &State, after: &State) -> String {
     let new = after.all().filter(|(key, stored)| {
         key.kind != Kind::Namespace && before.get(key).is_none_or(|old| !Arc::ptr_eq(old, stored))
     });

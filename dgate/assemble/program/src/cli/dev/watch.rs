@@ -25,28 +25,28 @@ pub(super) struct Watch {
     /// The working directory at startup.
     working_dir: Option<PathBuf>,
     watcher: RecommendedWatcher,
-    send: mpsc::Sender<()>,
+    event_sender: mpsc::Sender<()>,
     events: mpsc::Receiver<()>,
     folders: BTreeSet<PathBuf>,
     /// The start of the last attempt to load the folder.
     load_started_at: Instant,
     /// Whether a change may happen in a folder that is not watched.
-    pub(super) incomplete: bool,
+    pub(super) needs_polling: bool,
 }
 
 impl Watch {
     pub(super) fn new(dir: &Path) -> std::io::Result<Self> {
         // Capacity 1 coalesces events until the receiver consumes one.
-        let (send, events) = mpsc::channel(1);
+        let (event_sender, events) = mpsc::channel(1);
         let mut watch = Self {
             dir: dir.to_owned(),
             working_dir: std::env::current_dir().ok(),
-            watcher: watcher(send.clone()).map_err(std::io::Error::other)?,
-            send,
+            watcher: watcher(event_sender.clone()).map_err(std::io::Error::other)?,
+            event_sender,
             events,
             folders: BTreeSet::new(),
             load_started_at: Instant::now(),
-            incomplete: false,
+            needs_polling: false,
         };
         watch.add(dir).map_err(std::io::Error::other)?;
         Ok(watch)
@@ -54,7 +54,7 @@ impl Watch {
 
     /// Recreates the watches for all known paths. A watch follows the folder's inode, so it goes
     /// stale when a build deletes or renames the folder and creates a new one.
-    pub(super) fn renew(&mut self) {
+    pub(super) fn recreate_watches(&mut self) {
         self.load_started_at = Instant::now();
         if let Some(working_dir) = &self.working_dir {
             // The working directory may have been replaced too. Enter it again, so that relative
@@ -62,7 +62,7 @@ impl Watch {
             let _ = std::env::set_current_dir(working_dir);
         }
         // Keep the old watcher until the new one is set up, so that no event is lost.
-        let new_watcher = watcher(self.send.clone());
+        let new_watcher = watcher(self.event_sender.clone());
         let _old = new_watcher.map(|new_watcher| std::mem::replace(&mut self.watcher, new_watcher));
         let known = std::mem::take(&mut self.folders);
         for folder in known.into_iter().chain([self.dir.clone()]) {
@@ -72,7 +72,7 @@ impl Watch {
     }
 
     /// Whether the served folder exists and is being watched.
-    pub(super) fn has_folder(&self) -> bool {
+    pub(super) fn is_watching_root(&self) -> bool {
         let dir = self.dir.canonicalize();
         dir.is_ok_and(|dir| self.folders.contains(&dir))
     }
@@ -122,7 +122,7 @@ impl Watch {
         Ok(true)
     }
 
-    /// Waits for a change, with debouncing. An incomplete watch can miss changes, so in that case
+    /// Waits for a change, with debouncing. If `needs_polling` is set, events can be missed, so
     /// this also returns after a polling delay.
     pub(super) async fn changed(&mut self) {
         // Loads that run esbuild are slow. Wait three times as long as the last load took, up to
@@ -132,7 +132,7 @@ impl Watch {
             .min(MIN_POLL_DELAY * 10);
         tokio::select! {
             _ = self.events.recv() => {}
-            () = tokio::time::sleep(poll_delay), if self.incomplete => return,
+            () = tokio::time::sleep(poll_delay), if self.needs_polling => return,
         }
         let wait_until_quiet = async {
             while let Ok(Some(())) = tokio::time::timeout(DEBOUNCE, self.events.recv()).await {}
@@ -141,13 +141,13 @@ impl Watch {
     }
 }
 
-fn watcher(send: mpsc::Sender<()>) -> notify::Result<RecommendedWatcher> {
+fn watcher(event_sender: mpsc::Sender<()>) -> notify::Result<RecommendedWatcher> {
     notify::recommended_watcher(move |event: notify::Result<Event>| {
         // Ignore access events. Loading reads the watched files, which would otherwise trigger
         // another load.
         let is_access = |kind: EventKind| matches!(kind, EventKind::Access(_));
         if !event.is_ok_and(|event| is_access(event.kind)) {
-            let _ = send.try_send(());
+            let _ = event_sender.try_send(());
         }
     })
 }

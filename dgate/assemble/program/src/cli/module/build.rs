@@ -90,7 +90,7 @@ impl Build {
         };
         match dgate_typescript::transpile(&module.name, &module.source, language) {
             Ok(out) => match &out.map {
-                Some(map) => Ok((self.with_map(&out.code, map), Vec::new())),
+                Some(map) => Ok((self.append_source_map(&out.code, map), Vec::new())),
                 None => Ok((out.code, Vec::new())),
             },
             Err(found) => Err(found.into_iter().map(to_problem).collect()),
@@ -115,7 +115,7 @@ impl Build {
 
     /// Adds the bundle marker and an inline source map to transpiled code, so that errors report
     /// their original positions.
-    fn with_map(&self, code: &str, map: &SourceMap) -> String {
+    fn append_source_map(&self, code: &str, map: &SourceMap) -> String {
         let entries = |(text, line): (&str, u32)| {
             let positions = token_starts(text)
                 .take(MAX_MAPPINGS_PER_LINE)

@@ -27,8 +27,8 @@ pub(super) fn declarations(folder: &Path, previous: Option<&str>) -> String {
     let mut declarations = format!(
         "{TYPES}\n/** The variables, secrets and bindings of the wrangler file. */\ninterface WranglerEnv {{\n"
     );
-    for (name, kind) in types {
-        declarations += &format!("  {}: {kind};\n", property(&name));
+    for (name, type_name) in types {
+        declarations += &format!("  {}: {type_name};\n", quote_property_name(&name));
     }
     declarations += "}\n";
     if let Some(file) = find_env_declaration(&project) {
@@ -46,7 +46,7 @@ pub(super) fn declarations(folder: &Path, previous: Option<&str>) -> String {
     declarations
 }
 
-fn property(name: &str) -> String {
+fn quote_property_name(name: &str) -> String {
     let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if is_word && name.starts_with(|first: char| !first.is_ascii_digit()) {
         return name.to_owned();

@@ -55,13 +55,17 @@ impl SourceFiles {
             let path = self.file(&found[1])?;
             let line = found[2].parse().ok()?;
             let column = found[3].parse().ok()?;
-            let lines = lines(&path, line, column)?;
-            Some((format!("{}:{line}:{column}", path.display()), lines))
+            let source_excerpt = source_excerpt(&path, line, column)?;
+            Some((
+                format!("{}:{line}:{column}", path.display()),
+                source_excerpt,
+            ))
         })
     }
 }
 
-fn lines(path: &Path, line: u32, column: u32) -> Option<String> {
+/// Renders a source excerpt with a caret at the given position.
+fn source_excerpt(path: &Path, line: u32, column: u32) -> Option<String> {
     let text = dgate_model::config::text::read(path).ok()?;
     // The file may have become shorter in the meantime.
     if line as usize > text.split('\n').count() {
@@ -71,9 +75,9 @@ fn lines(path: &Path, line: u32, column: u32) -> Option<String> {
 }
 
 /// Escapes control characters in source lines. Tabs are preserved so that the caret stays aligned.
-fn escape_control_chars(lines: &str) -> String {
+fn escape_control_chars(source_excerpt: &str) -> String {
     let mut text = String::new();
-    for part in lines.split_inclusive(['\n', '\t']) {
+    for part in source_excerpt.split_inclusive(['\n', '\t']) {
         let content = part.trim_end_matches(['\n', '\t']);
         text += &printable(content);
         text += &part[content.len()..];
@@ -102,8 +106,8 @@ pub(in crate::cli) fn fault(file: &Path, source: &str, fault: &Fault) -> String 
         return format!("{}: {}", file.display(), fault.detail);
     };
     let text = format!("{}:{line}:{column}: {}", file.display(), fault.detail);
-    match lines(&file, line, column) {
-        Some(lines) => format!("{text}\n{lines}"),
+    match source_excerpt(&file, line, column) {
+        Some(source_excerpt) => format!("{text}\n{source_excerpt}"),
         None => text,
     }
 }
@@ -126,7 +130,7 @@ pub(in crate::cli) fn report(error: &StartError) -> String {
             && let Ok(line) = span.line.try_into()
             && let Ok(column) = span.col.try_into()
         {
-            text.extend(lines(path, line, column));
+            text.extend(source_excerpt(path, line, column));
         }
     }
     text.join("\n")

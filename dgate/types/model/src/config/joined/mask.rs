@@ -1,7 +1,8 @@
 //! Hides the values of environment variables in the output of `dgate diff --hide-variables`.
 //!
-//! Values are located by field instead of by string search, because a variable's previous value is
-//! unknown and a short value would match too often.
+//! Each value is replaced with its *template*: the unexpanded string from the file, such as `http://${HOST}`.
+//!
+//! In diffs, values are located by field instead of by string search, because a variable's previous value is unknown and a short value would match too often. Error messages have no fields, so they are searched.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,7 +10,7 @@ use serde_json::Value as Json;
 
 use super::super::environment::{Environment, SubstitutionReport, VariableUse};
 use super::super::load::ConfigError;
-use super::{JoinedBundle, key_of, kind_from_plural, split_item};
+use super::{JoinedBundle, key_of, kind_from_plural, split_resource_pointer};
 use crate::input::{Node, join, steps};
 use crate::resource::Kind;
 
@@ -33,7 +34,7 @@ impl Mask {
         let mut mask = Self::default();
         mask.add_values(&joined.uses);
         for usage in &joined.uses {
-            let (item, field) = split_item(&usage.pointer);
+            let (item, field) = split_resource_pointer(&usage.pointer);
             let (tree, pointer) = joined.containing_tree(item);
             let kind = item.split('/').nth(1).and_then(kind_from_plural);
             if let Some(key) = kind.and_then(|kind| key_of(kind, tree.at(pointer)?, None)) {
@@ -160,6 +161,7 @@ impl Mask {
             fields: Vec::new(),
             literal_values: HashSet::new(),
         };
+        // In the new version, replace each field that uses variables with its template.
         for (pointer, template) in fields {
             let new = after.pointer_mut(pointer);
             let new = new.map(|value| std::mem::replace(value, template.as_str().into()));
@@ -169,7 +171,7 @@ impl Mask {
                 new_value: new,
             });
         }
-        // The gateway may normalize a value to a different path than the file uses.
+        // If a field was not found, the gateway has normalized it to a different path, so fall back to a string search.
         let has_moved = old_mask
             .fields
             .iter()
@@ -183,6 +185,7 @@ impl Mask {
         each_scalar(&mut change["before"], "", &mut |pointer, value| {
             old_mask.hide(pointer, value)
         });
+        // If the resource's name uses variables, rebuild its key from the masked fields.
         let names: &[&str] = match kind {
             Kind::Namespace => &["/name"],
             Kind::Document => &["/namespace", "/collection", "/id"],
@@ -222,6 +225,7 @@ struct OldValueMask<'a> {
 }
 
 impl OldValueMask<'_> {
+    /// Masks one scalar of the old version. An unchanged value becomes its template, and a changed one is also labeled `(old value)`, so that the diff still shows the change.
     fn hide(&self, pointer: &str, value: &mut Json) {
         let current_path = field_path(pointer);
         // An item may have moved in its list, or have changed between `URL` and `{url: URL}`.

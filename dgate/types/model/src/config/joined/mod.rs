@@ -1,4 +1,4 @@
-//! Joins the files of `apply`, `diff` and `check` into one bundle.
+//! Merges the input files of `dgate apply`, `diff` and `check` into one *bundle*: a map from each resource kind to a list of resources. An *overlay* is a file of patches for those resources.
 //!
 //! A [`BundleReader`] reads the overlays first and then the files. It concatenates the resource
 //! lists and applies the overlays before resolving variables and file references, so overridden
@@ -89,7 +89,7 @@ impl JoinedBundle {
     /// Returns the tree that contains the value at `pointer`, and the pointer relative to that
     /// tree.
     fn containing_tree<'p>(&self, pointer: &'p str) -> (Cow<'_, Node>, &'p str) {
-        let (item, rest) = split_item(pointer);
+        let (item, rest) = split_resource_pointer(pointer);
         let at = item
             .strip_prefix("/documents/")
             .and_then(|at| at.parse().ok());
@@ -204,7 +204,7 @@ fn key_span(tree: &Node, pointer: &str) -> Option<Span> {
 }
 
 /// Splits a pointer into the resource's pointer and the remainder within that resource.
-fn split_item(pointer: &str) -> (&str, &str) {
+fn split_resource_pointer(pointer: &str) -> (&str, &str) {
     let third_slash = pointer.match_indices('/').nth(2);
     pointer.split_at(third_slash.map_or(pointer.len(), |(at, _)| at))
 }

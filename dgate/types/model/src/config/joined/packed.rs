@@ -1,7 +1,7 @@
 //! A compact representation of parsed documents. A file may contain very many documents, and a
 //! syntax tree takes five times the memory of its JSON.
 
-use super::source_files::each_span;
+use super::source_files::for_each_span;
 use crate::input::{Format, Node, Span, Value, parse};
 
 /// A document stored as a JSON string, with the source positions of its keys and values.
@@ -15,7 +15,7 @@ impl PackedDocument {
         let mut json = String::new();
         let mut spans = Vec::new();
         write(&node, &mut json);
-        each_span(&mut node, &mut |span| {
+        for_each_span(&mut node, &mut |span| {
             spans.push([span.line, span.col].map(|n| u32::try_from(n).unwrap_or(0)))
         });
         Self {
@@ -33,7 +33,7 @@ impl PackedDocument {
     pub fn unpack(&self) -> Node {
         let mut node = parse(&self.json, Format::Json).unwrap_or(Node::new(Value::Null));
         let mut spans = self.spans.iter();
-        each_span(&mut node, &mut |span| {
+        for_each_span(&mut node, &mut |span| {
             let [line, col] = spans.next().copied().unwrap_or_default();
             *span = Span::new(line as usize, col as usize);
         });

@@ -1,4 +1,6 @@
-//! Reads bundle files and overlays, and merges them into one bundle.
+//! Merges several files into one *bundle*, a map from each resource kind to a list of resources. *Overlays* are files of merge patches for those resources.
+//!
+//! Add the overlays first, then the files, and call `finish`. Resources of the `add_document` kind can be very numerous, so each is patched and compacted as soon as it is parsed.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +14,7 @@ use super::super::{files, numbers};
 use super::overlay::Patches;
 use super::packed::PackedDocument;
 use super::single_resource::{into_bundle, is_get_output};
-use super::source_files::shift;
+use super::source_files::offset_lines;
 use super::{JoinedBundle, Mask, key_of, kind_from_plural, resources_of_kind};
 use crate::input::{Diagnostic, Key, Node, Span, Value, is_extension, parse_all};
 use crate::resource::{self, Kind, read_bundle};
@@ -38,6 +40,7 @@ struct KnownNamespace {
 pub struct BundleReader<'e> {
     env: &'e Environment,
     joined: JoinedBundle,
+    /// The merged resource list of each kind, except documents.
     lists: Vec<(Key, Node)>,
     namespaces: HashMap<resource::Key, KnownNamespace>,
     bundle_count: usize,
@@ -103,10 +106,10 @@ impl<'e> BundleReader<'e> {
 
     /// Adds a file with bundles, or with a configuration that has `resources`.
     pub fn file(&mut self, path: &Path, bytes: &[u8]) {
-        for tree in self.parse(path, bytes, Self::document) {
+        for tree in self.parse(path, bytes, Self::add_document) {
             self.joined.has_get_output |= is_get_output(&tree);
             match into_bundle(tree, &mut self.variables.warnings) {
-                Ok(bundle) => self.bundle(bundle),
+                Ok(bundle) => self.add_bundle(bundle),
                 Err(error) => self.structure_errors.push(error),
             }
         }
@@ -117,16 +120,17 @@ impl<'e> BundleReader<'e> {
         escape_variables(&mut bundle);
         let mut tree = Node::from_json(&bundle);
         drop(bundle);
-        shift(&mut tree, self.joined.source_files.add(path, None));
-        self.bundle(tree);
+        offset_lines(&mut tree, self.joined.source_files.add(path, None));
+        self.add_bundle(tree);
     }
 
+    /// Parses a file into one tree per YAML document. Items of `documents` are streamed to `sink` instead.
     fn parse(&mut self, path: &Path, bytes: &[u8], sink: impl Fn(&mut Self, Node)) -> Vec<Node> {
         let offset = self.joined.source_files.add(path, Some(bytes));
-        let exports = exports_in(path, bytes);
+        let export_markers = find_export_markers(path, bytes);
         let mut sink = |mut item| {
-            exports.escape_document(&mut item);
-            shift(&mut item, offset);
+            export_markers.escape_document(&mut item);
+            offset_lines(&mut item, offset);
             sink(self, item);
         };
         let parsed = parse_with(path, bytes, |text, format| {
@@ -137,8 +141,8 @@ impl<'e> BundleReader<'e> {
             Vec::new()
         });
         for tree in &mut trees {
-            exports.escape_bundle(tree);
-            shift(tree, offset);
+            export_markers.escape_bundle(tree);
+            offset_lines(tree, offset);
         }
         trees
     }
@@ -174,12 +178,13 @@ impl<'e> BundleReader<'e> {
         self.structure_errors.extend(errors.into_iter().flatten());
     }
 
-    fn bundle(&mut self, tree: Node) {
+    /// Appends a bundle's resources to the merged lists.
+    fn add_bundle(&mut self, tree: Node) {
         self.bundle_count += 1;
         for (key, span, items) in self.resource_lists(tree) {
             let kind = kind_from_plural(&key.text);
             if kind == Some(Kind::Document) {
-                items.into_iter().for_each(|item| self.document(item));
+                items.into_iter().for_each(|item| self.add_document(item));
                 continue;
             }
             let at = self
@@ -224,7 +229,7 @@ impl<'e> BundleReader<'e> {
         }
     }
 
-    fn document(&mut self, mut item: Node) {
+    fn add_document(&mut self, mut item: Node) {
         self.patches.apply(Kind::Document, &mut item, self.env);
         let pointer = format!("/documents/{}", self.joined.documents.len());
         self.env
@@ -380,7 +385,7 @@ fn parse_without_documents(path: &Path, bytes: &[u8]) -> Option<Vec<Node>> {
 
 /// Finds export markers in a separate pass, because documents are streamed before the rest of their
 /// bundle is parsed.
-fn exports_in(path: &Path, bytes: &[u8]) -> MarkedBundles {
+fn find_export_markers(path: &Path, bytes: &[u8]) -> MarkedBundles {
     if !export_mark::may_contain_marker(bytes) {
         return MarkedBundles::default();
     }

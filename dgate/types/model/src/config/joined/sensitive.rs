@@ -1,6 +1,8 @@
-//! Substitutes placeholders for missing sensitive fields, so that `dgate check` and `dgate diff`
-//! can validate the rest. Exports omit these fields, and CI runs for pull requests from forks have
-//! no access to secrets.
+//! Substitutes placeholders for missing sensitive fields, so that `dgate check` and `dgate diff` can validate the rest of a resource. A value can be missing in three ways:
+//!
+//! - *Absent*: the file does not contain the field, as in an export.
+//! - *Omitted*: the field uses an unset environment variable, as in a CI run without access to secrets.
+//! - *Masked*: a plugin field contains `<hidden>`, as returned by the Admin API.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +10,7 @@ use dgate_core::Registry;
 use serde_json::Value as Json;
 
 use super::super::load::is_below;
-use super::{JoinedBundle, key_of, resources_of_kind, split_item};
+use super::{JoinedBundle, key_of, resources_of_kind, split_resource_pointer};
 use crate::input::{Diagnostic, Node, Value};
 use crate::resource::masks::{self, MASK};
 use crate::resource::{Key, Kind};
@@ -21,7 +23,7 @@ struct SensitiveField {
     /// The field's name, followed by its `_file` variant if it has one.
     names: &'static [&'static str],
     /// The public field, such as a certificate, that requires this one.
-    public: Option<&'static str>,
+    certificate_field: Option<&'static str>,
     /// The warning for a missing value, or `None` if the field is optional.
     missing_warning: Option<&'static str>,
 }
@@ -31,14 +33,14 @@ const FIELDS: [SensitiveField; 4] = [
         kind: Kind::Secret,
         parent: "",
         names: &["data"],
-        public: None,
+        certificate_field: None,
         missing_warning: Some("no `data`: it must already be stored"),
     },
     SensitiveField {
         kind: Kind::Domain,
         parent: "",
         names: &["key", "key_file"],
-        public: Some("cert"),
+        certificate_field: Some("cert"),
         missing_warning: Some(
             "`cert` without `key` is not checked: the key must already be stored",
         ),
@@ -47,7 +49,7 @@ const FIELDS: [SensitiveField; 4] = [
         kind: Kind::Service,
         parent: "/tls",
         names: &["client_key"],
-        public: Some("client_cert"),
+        certificate_field: Some("client_cert"),
         missing_warning: Some(
             "`client_cert` without `client_key` is not checked: the key must already be stored",
         ),
@@ -56,14 +58,14 @@ const FIELDS: [SensitiveField; 4] = [
         kind: Kind::Consumer,
         parent: "",
         names: &["credentials"],
-        public: None,
+        certificate_field: None,
         missing_warning: None,
     },
 ];
 
 /// Returns the sensitive field that contains `pointer`, and the name that matched.
 fn field_at(pointer: &str) -> Option<(&'static SensitiveField, &'static str)> {
-    let (item, rest) = split_item(pointer);
+    let (item, rest) = split_resource_pointer(pointer);
     let list = item.split('/').nth(1)?;
     let field = FIELDS.iter().find(|field| field.kind.plural() == list)?;
     let mut names = field.names.iter();
@@ -89,7 +91,7 @@ impl JoinedBundle {
             self.variables
                 .warnings
                 .push(self.bundle.diagnose(&usage.pointer, detail));
-            let item = split_item(&usage.pointer).0;
+            let item = split_resource_pointer(&usage.pointer).0;
             maps.insert((format!("{item}{}", field.parent), name));
             self.omitted.insert(item.to_owned());
         }
@@ -99,7 +101,7 @@ impl JoinedBundle {
             }
         }
         let is_omitted = |pointer: &str| {
-            self.omitted.contains(split_item(pointer).0) && field_at(pointer).is_some()
+            self.omitted.contains(split_resource_pointer(pointer).0) && field_at(pointer).is_some()
         };
         errors.retain(|error| !is_omitted(&error.pointer));
     }
@@ -107,7 +109,7 @@ impl JoinedBundle {
     /// Makes resources with a missing sensitive field valid for an empty gateway, and warns about
     /// each.
     pub fn stub_absent_secrets(&mut self) {
-        for (field, item, _) in self.incomplete() {
+        for (field, item, _) in self.find_incomplete_resources() {
             if !self.omitted.contains(&item) {
                 let warning = field
                     .missing_warning
@@ -151,7 +153,7 @@ impl JoinedBundle {
         &mut self,
         mut stored: impl FnMut(&Key) -> Result<Option<Json>, E>,
     ) -> Result<(), E> {
-        for (field, item, key) in self.incomplete() {
+        for (field, item, key) in self.find_incomplete_resources() {
             if let Some(key) = key
                 && self.omitted.contains(&item)
             {
@@ -162,7 +164,7 @@ impl JoinedBundle {
     }
 
     /// Returns the field, pointer and key of each resource that lacks a required sensitive field.
-    fn incomplete(&self) -> Vec<(&'static SensitiveField, String, Option<Key>)> {
+    fn find_incomplete_resources(&self) -> Vec<(&'static SensitiveField, String, Option<Key>)> {
         let mut found = Vec::new();
         for field in FIELDS
             .iter()
@@ -177,7 +179,7 @@ impl JoinedBundle {
                     continue;
                 };
                 let has = |name: &str| map.get(name).is_some_and(|node| node.value != Value::Null);
-                if !has(field.names[0]) && field.public.is_none_or(has) {
+                if !has(field.names[0]) && field.certificate_field.is_none_or(has) {
                     let pointer = format!("/{}/{at}", field.kind.plural());
                     found.push((field, pointer, key_of(field.kind, item, None)));
                 }
@@ -186,16 +188,17 @@ impl JoinedBundle {
         found
     }
 
+    /// Makes the resource at the pointer `item` valid without its sensitive field. A certificate is replaced with the `stored` one or removed, and a secret that is not stored gets a dummy value.
     fn insert_placeholder(&mut self, field: &SensitiveField, item: &str, stored: Option<&Json>) {
         let Some(map) = self.bundle.at_mut(&format!("{item}{}", field.parent)) else {
             return;
         };
-        match (field.public, stored) {
+        match (field.certificate_field, stored) {
             // Only the stored certificate matches the stored private key.
-            (Some(public), _) => {
-                match stored.and_then(|old| old.pointer(field.parent)?.get(public)) {
-                    Some(old) => map.set(&[public], Node::from_json(old)),
-                    None => map.retain(|name, _| name != public),
+            (Some(certificate_field), _) => {
+                match stored.and_then(|old| old.pointer(field.parent)?.get(certificate_field)) {
+                    Some(old) => map.set(&[certificate_field], Node::from_json(old)),
+                    None => map.retain(|name, _| name != certificate_field),
                 }
             }
             (None, Some(_)) => {}

@@ -24,7 +24,7 @@ pub(super) struct File {
 }
 
 impl SourceFiles {
-    /// Adds a file and returns its offset for [`shift`]. `bytes` is `None` for a backup.
+    /// Adds a file and returns its offset for [`offset_lines`]. `bytes` is `None` for a backup.
     pub(super) fn add(&mut self, path: &Path, bytes: Option<&[u8]>) -> usize {
         let text = String::from_utf8_lossy(bytes.unwrap_or_default());
         let offset = self.lines;
@@ -60,19 +60,19 @@ impl SourceFiles {
 }
 
 /// Converts a tree's file-relative positions to global ones. Unknown positions keep column 0.
-pub(super) fn shift(node: &mut Node, offset: usize) {
-    each_span(node, &mut |span| span.line = span.line.max(1) + offset);
+pub(super) fn offset_lines(node: &mut Node, offset: usize) {
+    for_each_span(node, &mut |span| span.line = span.line.max(1) + offset);
 }
 
 /// Visits the positions of all keys and values in document order.
-pub(super) fn each_span(node: &mut Node, visit: &mut dyn FnMut(&mut Span)) {
+pub(super) fn for_each_span(node: &mut Node, visit: &mut dyn FnMut(&mut Span)) {
     visit(&mut node.span);
     match &mut node.value {
-        Value::List(items) => items.iter_mut().for_each(|item| each_span(item, visit)),
+        Value::List(items) => items.iter_mut().for_each(|item| for_each_span(item, visit)),
         Value::Map(entries) => {
             for (key, value) in entries {
                 visit(&mut key.span);
-                each_span(value, visit);
+                for_each_span(value, visit);
             }
         }
         _ => {}

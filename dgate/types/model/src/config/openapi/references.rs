@@ -68,6 +68,7 @@ pub fn embed_references(path: &Path, root: &mut Node) -> Result<Embedded, String
     })
 }
 
+/// The file and fragment that a `$ref` points to.
 struct Target {
     /// Relative to the main file's folder.
     file: PathBuf,
@@ -239,6 +240,7 @@ impl Bundler<'_> {
         }
     }
 
+    /// Queues a target for `x-bundled`, unless it is already there, and returns a local reference to it.
     fn embed(&mut self, target: Target, span: Span) -> Result<String, String> {
         if target.file == self.main {
             return Ok(format!("#{}", target.fragment));

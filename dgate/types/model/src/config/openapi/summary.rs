@@ -27,6 +27,7 @@ pub fn summarize(owner: &mut Json) {
     }
 }
 
+/// Maps each `METHOD path` to a digest of that operation and its transitive `$ref` targets.
 fn summary(document: &Json) -> Option<Json> {
     let root: Json = serde_json::from_str(normalize(document).ok()?.as_str()?).ok()?;
     let lookup = |reference: &str| root.pointer(reference.strip_prefix('#')?);

@@ -40,7 +40,7 @@ fn allow_null(rules: &mut Map<String, Json>) {
             .iter()
             .any(|keyword| rules.contains_key(*keyword))
     {
-        add_choice(rules, json!({"type": "null"}));
+        add_alternative(rules, json!({"type": "null"}));
     } else if !type_names.contains(&"null") {
         type_names.push("null");
         let type_names = json!(type_names);
@@ -54,9 +54,9 @@ pub(super) fn allow_variables(root: &mut Json) {
     walk_values(root, &mut |rules| {
         // Relax `oneOf` to `anyOf`, because a variable or `null` may match several alternatives.
         if !rules.contains_key("anyOf")
-            && let Some(choices) = rules.remove("oneOf")
+            && let Some(alternatives) = rules.remove("oneOf")
         {
-            rules.insert("anyOf".to_owned(), choices);
+            rules.insert("anyOf".to_owned(), alternatives);
         }
         for (keyword, value) in rules.iter_mut() {
             let subschemas = match (keyword.as_str(), value) {
@@ -69,7 +69,7 @@ pub(super) fn allow_variables(root: &mut Json) {
             };
             for subschema in subschemas.into_iter().filter_map(Json::as_object_mut) {
                 if restricts_scalars(subschema) {
-                    add_choice(subschema, variable.clone());
+                    add_alternative(subschema, variable.clone());
                 }
             }
         }
@@ -86,9 +86,9 @@ pub(super) fn allow_variables(root: &mut Json) {
 fn restricts_scalars(rules: &Map<String, Json>) -> bool {
     let type_names = types(rules);
     let has = |keywords: &[&str]| keywords.iter().any(|keyword| rules.contains_key(*keyword));
-    let choices = ["allOf", "anyOf"].iter();
-    let choices = choices.filter_map(|keyword| rules.get(*keyword)?.as_array());
-    let mut choices = choices.flatten().filter_map(Json::as_object);
+    let alternatives = ["allOf", "anyOf"].iter();
+    let alternatives = alternatives.filter_map(|keyword| rules.get(*keyword)?.as_array());
+    let mut alternatives = alternatives.flatten().filter_map(Json::as_object);
     let is_scalar = |name: &&str| matches!(*name, "integer" | "number" | "boolean");
     if has(&["const", "enum", "pattern", "minLength", "maxLength"]) {
         return true;
@@ -98,11 +98,11 @@ fn restricts_scalars(rules: &Map<String, Json>) -> bool {
     } else {
         type_names.iter().any(is_scalar)
     };
-    is_restricted_type || choices.any(restricts_scalars)
+    is_restricted_type || alternatives.any(restricts_scalars)
 }
 
-/// Makes a schema also accept what `choice` accepts.
-fn add_choice(rules: &mut Map<String, Json>, choice: Json) {
+/// Makes a schema also accept what `alternative` accepts.
+fn add_alternative(rules: &mut Map<String, Json>, alternative: Json) {
     let is_annotation = |(keyword, _): &(String, Json)| ANNOTATIONS.contains(&keyword.as_str());
     let (annotations, mut constraints): (Map<_, _>, Map<_, _>) =
         std::mem::take(rules).into_iter().partition(is_annotation);
@@ -111,14 +111,14 @@ fn add_choice(rules: &mut Map<String, Json>, choice: Json) {
         return;
     }
     let is_choice = constraints.len() == 1;
-    let mut choices = match constraints.get_mut("anyOf") {
-        Some(Json::Array(choices)) if is_choice => std::mem::take(choices),
+    let mut alternatives = match constraints.get_mut("anyOf") {
+        Some(Json::Array(alternatives)) if is_choice => std::mem::take(alternatives),
         _ => vec![constraints.into()],
     };
-    if !choices.contains(&choice) {
-        choices.push(choice);
+    if !alternatives.contains(&alternative) {
+        alternatives.push(alternative);
     }
-    rules.insert("anyOf".to_owned(), choices.into());
+    rules.insert("anyOf".to_owned(), alternatives.into());
 }
 
 /// Removes formats and DGate's extension keywords, because strict validators reject unknown ones.

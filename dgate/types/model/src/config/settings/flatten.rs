@@ -17,20 +17,22 @@ const MAPS: [&str; 4] = [
     "/telemetry/resource",
 ];
 
+/// Returns one entry per setting, sorted by JSON pointer. Each has a redacted value for display and an unredacted value for comparisons.
 pub(super) fn flatten(config: &Config, plugins: &Registry) -> Vec<Setting> {
     let origins = &config.origins;
     let defaults = to_json(&Config::default());
-    let mut revealed = to_json(config);
-    let mut redacted = revealed.clone();
+    let mut unredacted = to_json(config);
+    let mut redacted = unredacted.clone();
     masks::hide(&mut redacted["proxy"], plugins);
     replace_secrets(&mut redacted, "", &|_| MASK.into());
-    replace_secrets(&mut revealed, "", &|pointer| {
+    // Serialization redacts secrets, so restore them from the original input.
+    replace_secrets(&mut unredacted, "", &|pointer| {
         value_at(&origins.explicit, pointer)
     });
     let mut pointers = Vec::new();
     collect_pointers(&redacted, String::new(), &mut pointers);
     for secret in &origins.from_secret_files {
-        // A variable can provide a whole section, or part of one setting.
+        // Also redact values from `DGATE_…_FILE` variables. One variable can provide a whole section, or part of one setting.
         let mut affected: Vec<_> = pointers
             .iter()
             .filter(|pointer| is_below(pointer, secret))
@@ -49,10 +51,10 @@ pub(super) fn flatten(config: &Config, plugins: &Registry) -> Vec<Setting> {
     pointers.sort();
     let mut settings = Vec::new();
     for pointer in &pointers {
-        let revealed = value_at(&revealed, pointer);
+        let unredacted = value_at(&unredacted, pointer);
         let variables = source_variables(origins, pointer);
         let is_default = match defaults.pointer(pointer) {
-            Some(default) => *default == revealed,
+            Some(default) => *default == unredacted,
             // The setting is in an optional section, so `Config::default()` has no value to compare
             // with. Assume a default unless the configuration was built in code, which records no
             // explicit settings.
@@ -78,7 +80,7 @@ pub(super) fn flatten(config: &Config, plugins: &Registry) -> Vec<Setting> {
             value: value_at(&redacted, pointer),
             source,
             variables,
-            revealed,
+            unredacted,
         });
     }
     settings

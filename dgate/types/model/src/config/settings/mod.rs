@@ -81,7 +81,7 @@ pub struct Setting {
     pub variables: Vec<String>,
     /// The value including its secrets, for comparisons. It never leaves the process.
     #[serde(skip)]
-    revealed: Json,
+    unredacted: Json,
 }
 
 /// The effective server settings of one node.
@@ -124,7 +124,7 @@ impl Difference<'_> {
 
     fn changes_secret(&self) -> bool {
         let both = self.before.zip(self.after);
-        both.is_some_and(|(before, after)| before.revealed != after.revealed)
+        both.is_some_and(|(before, after)| before.unredacted != after.unredacted)
     }
 }
 

@@ -97,16 +97,17 @@ impl<'s> Validator<'s> {
         }
         match &node.value {
             Value::Map(entries) if candidates.len() > 1 => {
-                self.map_choice(node, entries, candidates, at, errors);
+                self.report_map_mismatch(node, entries, candidates, at, errors);
             }
             Value::String(text) => {
-                self.string_choice(node, text, candidates, &others, at, errors);
+                self.report_string_mismatch(node, text, candidates, &others, at, errors);
             }
             _ => errors.extend(fewest_errors(candidates)),
         }
     }
 
-    fn map_choice(
+    /// Reports a map that matches no branch. The intended branch is identified by its tag field, its only required field, or the number of matching field names.
+    fn report_map_mismatch(
         &self,
         node: &Node,
         entries: &[(Key, Node)],
@@ -120,7 +121,7 @@ impl<'s> Validator<'s> {
             .names()
             .find(|name| candidates.iter().all(|b| b.tag(name).is_some()));
         if let Some(tag) = tag {
-            self.tagged_choice(node, tag, candidates, at, errors);
+            self.report_tagged_mismatch(node, tag, candidates, at, errors);
             return;
         }
         // An externally tagged enum, as in `{ basic: … }`: the field's name selects the branch.
@@ -180,7 +181,7 @@ impl<'s> Validator<'s> {
     }
 
     /// Adds the errors of the branch that the value of the field `tag` selects.
-    fn tagged_choice(
+    fn report_tagged_mismatch(
         &self,
         node: &Node,
         tag: &str,
@@ -210,7 +211,7 @@ impl<'s> Validator<'s> {
     /// Reports a string that matches no branch. It is treated as a misspelt enum value if it
     /// resembles one, or if no branch accepts free text. `others` are the branches for non-string
     /// types.
-    fn string_choice(
+    fn report_string_mismatch(
         &self,
         node: &Node,
         text: &str,

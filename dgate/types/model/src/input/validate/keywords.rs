@@ -62,7 +62,8 @@ fn integer_range(format: &str) -> Option<(f64, f64)> {
     })
 }
 
-pub(super) fn number(
+/// Checks a number against its range keywords and integer format.
+pub(super) fn check_number(
     node: &Node,
     rules: &Map<String, Json>,
     at: Position<'_>,
@@ -94,7 +95,8 @@ pub(super) fn number(
     errors.push(at.error(node.span, detail));
 }
 
-pub(super) fn string(
+/// Checks a string against `format`, `minLength`, `maxLength` and `pattern`.
+pub(super) fn check_string(
     node: &Node,
     text: &str,
     rules: &Map<String, Json>,
@@ -147,7 +149,7 @@ pub(super) fn string(
 }
 
 /// Checks `minItems` and `maxItems`, or `minProperties` and `maxProperties`.
-pub(super) fn count(
+pub(super) fn check_count(
     node: &Node,
     actual: usize,
     noun: &str,

@@ -187,7 +187,7 @@ pub(super) fn mismatch(
     {
         found = format!("text that is not valid JSON: {error}");
     }
-    format!("expected {}, found {found}", or(&expected))
+    format!("expected {}, found {found}", join_alternatives(&expected))
 }
 
 /// Returns whether a value with this schema may contain secrets at any depth, as free-form maps
@@ -223,7 +223,7 @@ fn may_contain_secrets<'s>(
 }
 
 /// Joins alternatives as `a`, `a or b`, or `a, b or c`.
-pub(super) fn or(parts: &[String]) -> String {
+pub(super) fn join_alternatives(parts: &[String]) -> String {
     match parts {
         [] => "something else".into(),
         [one] => one.clone(),

@@ -48,7 +48,7 @@ mod lenient;
 mod messages;
 
 pub use keywords::{NAME, is_name};
-use keywords::{count, equals, has_type, matches, number, string};
+use keywords::{check_count, check_number, check_string, equals, has_type, matches};
 pub use lenient::drop_nulls;
 pub(crate) use lenient::needs_coercion;
 pub use messages::nearest;
@@ -326,9 +326,9 @@ impl<'s> Validator<'s> {
 
         match &node.value {
             Value::Int(_) | Value::UInt(_) | Value::Float(_) => {
-                number(node, rules, at, errors);
+                check_number(node, rules, at, errors);
             }
-            Value::String(text) => string(node, text, rules, at, errors),
+            Value::String(text) => check_string(node, text, rules, at, errors),
             Value::List(items) => self.check_list(node, items, rules, at, errors),
             Value::Map(entries) => self.check_map(node, entries, rules, at, errors),
             Value::Null | Value::Bool(_) => {}
@@ -381,7 +381,7 @@ impl<'s> Validator<'s> {
                 );
             }
         }
-        count(node, items.len(), "item", "Items", rules, at, errors);
+        check_count(node, items.len(), "item", "Items", rules, at, errors);
         if rules.get("uniqueItems") == Some(&Json::Bool(true)) {
             let mut seen = HashSet::new();
             for (i, item) in items.iter().enumerate() {
@@ -453,7 +453,7 @@ impl<'s> Validator<'s> {
                 errors.push(Diagnostic::new(join(at.pointer, name), node.span, detail));
             }
         }
-        count(
+        check_count(
             node,
             entries.len(),
             "entry",

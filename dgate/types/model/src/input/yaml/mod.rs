@@ -12,18 +12,18 @@ use super::diagnostic::{Diagnostic, Span, join};
 use super::tree::{Key, MAX_DEPTH, Node, Sink, Value, duplicate, is_streamed, too_deep};
 
 /// The maximum amount of data that a document's aliases may copy, counted as string bytes plus
-/// [`NODE_WEIGHT`] per node. It exceeds what real bundles need, while still bounding memory use.
-const MAX_ALIASED: usize = 16 * 1024 * 1024;
+/// [`NODE_OVERHEAD_BYTES`] per node. It exceeds what real bundles need, while still bounding memory use.
+const MAX_ALIASED_BYTES: usize = 16 * 1024 * 1024;
 
 /// The maximum ratio of aliased data to input size. It keeps the cost of many small inputs, such as
 /// labels, proportional to their size.
-const MAX_GROWTH: usize = 1024;
+const MAX_EXPANSION_RATIO: usize = 1024;
 
 /// Parsing stops after this many errors, because each stores its full path.
 const MAX_ERRORS: usize = 100;
 
-/// The size of a node for [`MAX_ALIASED`], without its text.
-const NODE_WEIGHT: usize = 64;
+/// The size of a node for [`MAX_ALIASED_BYTES`], without its text.
+const NODE_OVERHEAD_BYTES: usize = 64;
 
 /// The extra alias allowance per input byte for CLI files, in which thousands of routes may share a
 /// list.
@@ -85,15 +85,16 @@ struct OpenCollection {
 struct Anchored {
     node: Node,
     depth: usize,
-    weight: usize,
+    estimated_size: usize,
 }
 
 impl TreeBuilder<'_> {
     fn build(mut self, text: &str) -> Result<Vec<Node>, Vec<Diagnostic>> {
         let file_size = if self.sink.is_some() { text.len() } else { 0 };
-        self.max_aliased_bytes =
-            MAX_ALIASED.min(text.len().saturating_mul(MAX_GROWTH)) + file_size * ALIASED_PER_BYTE;
-        self.max_anchored_bytes = self.max_aliased_bytes + text.len() * NODE_WEIGHT;
+        self.max_aliased_bytes = MAX_ALIASED_BYTES
+            .min(text.len().saturating_mul(MAX_EXPANSION_RATIO))
+            + file_size * ALIASED_PER_BYTE;
+        self.max_anchored_bytes = self.max_aliased_bytes + text.len() * NODE_OVERHEAD_BYTES;
         if let Err(fatal) = self.read(text) {
             self.errors.push(fatal);
         }
@@ -185,7 +186,7 @@ impl TreeBuilder<'_> {
                 "an alias inside the value that it refers to",
             ));
         };
-        self.aliased_bytes += anchored.weight;
+        self.aliased_bytes += anchored.estimated_size;
         if self.aliased_bytes > self.max_aliased_bytes {
             let detail = format!(
                 "aliases expand to more than {} KiB, the limit for a document of this size: use fewer aliases within anchors",
@@ -298,8 +299,8 @@ impl TreeBuilder<'_> {
         if anchor == 0 {
             return Ok(());
         }
-        let weight = weight(node);
-        self.anchored_bytes += weight;
+        let estimated_size = estimated_size(node);
+        self.anchored_bytes += estimated_size;
         if self.anchored_bytes > self.max_anchored_bytes {
             let detail = format!(
                 "anchors hold more than {} KiB, the limit for a document of this size: use fewer anchors within anchors",
@@ -310,7 +311,7 @@ impl TreeBuilder<'_> {
         let anchored = Anchored {
             node: node.clone(),
             depth,
-            weight,
+            estimated_size,
         };
         self.anchors.insert(anchor, anchored);
         Ok(())
@@ -353,12 +354,15 @@ impl TreeBuilder<'_> {
     }
 }
 
-fn weight(node: &Node) -> usize {
-    NODE_WEIGHT
+fn estimated_size(node: &Node) -> usize {
+    NODE_OVERHEAD_BYTES
         + match &node.value {
             Value::String(text) => text.len(),
-            Value::List(items) => items.iter().map(weight).sum(),
-            Value::Map(entries) => entries.iter().map(|(k, n)| k.text.len() + weight(n)).sum(),
+            Value::List(items) => items.iter().map(estimated_size).sum(),
+            Value::Map(entries) => entries
+                .iter()
+                .map(|(k, n)| k.text.len() + estimated_size(n))
+                .sum(),
             _ => 0,
         }
 }

@@ -39,6 +39,7 @@ pub fn fill(
 ) -> Result<Filled, Vec<Diagnostic>> {
     let new = spec.to_replicated_json();
     let stored = stored.map(Spec::to_json).unwrap_or_default();
+    // The client only saw the masked resource, so list items are matched against that form.
     let masked_stored = hidden(stored.clone(), schemas);
     let mut filled = new.clone();
     let mut missing = Vec::new();
@@ -52,7 +53,7 @@ pub fn fill(
             let detail = format!("{} {reason}", describe(&new, pointer));
             Diagnostic::new(pointer, Span::NONE, detail)
         };
-        let target = stored_pointer(&new, &masked_stored, pointer).map_err(|Ambiguous| {
+        let target = find_stored_pointer(&new, &masked_stored, pointer).map_err(|Ambiguous| {
             vec![report(
                 "is hidden and matches several stored values: write its value, or change one list item at a time",
             )]
@@ -92,7 +93,7 @@ fn describe(resource: &Json, pointer: &str) -> String {
 
 /// Maps a pointer into the new resource to the corresponding pointer into the masked stored
 /// resource.
-fn stored_pointer(
+fn find_stored_pointer(
     mut new: &Json,
     mut masked_stored: &Json,
     pointer: &str,
@@ -103,7 +104,7 @@ fn stored_pointer(
         let stored_step = match (new, masked_stored, segment.parse()) {
             (Json::Array(new), Json::Array(masked_stored), Ok(at)) => {
                 let index = if found == "/plugins" {
-                    stored_plugin(new, masked_stored, at)?
+                    find_stored_plugin(new, masked_stored, at)?
                 } else {
                     find_stored_index(&Vec::from_iter(new), &Vec::from_iter(masked_stored), at)?
                 };
@@ -127,13 +128,13 @@ fn stored_pointer(
 }
 
 /// Like [`find_stored_index`], but only considers plugins with the same name.
-fn stored_plugin(
+fn find_stored_plugin(
     new: &[Json],
     masked_stored: &[Json],
     at: usize,
 ) -> Result<Option<usize>, Ambiguous> {
     let has_same_name = |plugin: &Json| plugin["name"] == new[at]["name"];
-    let rank = new[..at]
+    let occurrence = new[..at]
         .iter()
         .filter(|plugin| has_same_name(plugin))
         .count();
@@ -142,8 +143,8 @@ fn stored_plugin(
     let (indices, stored_plugins): (Vec<usize>, Vec<&Json>) = all_stored
         .filter(|(_, plugin)| has_same_name(plugin))
         .unzip();
-    let found = find_stored_index(&new_plugins, &stored_plugins, rank)?;
-    Ok(found.map(|rank| indices[rank]))
+    let found = find_stored_index(&new_plugins, &stored_plugins, occurrence)?;
+    Ok(found.map(|occurrence| indices[occurrence]))
 }
 
 /// Sets or removes the value at a pointer.

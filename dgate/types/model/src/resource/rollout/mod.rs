@@ -39,6 +39,7 @@ pub struct Rollout {
     /// Identifies the current measurement period for statistics. Incremented by each step and each
     /// `resume`.
     pub round: u64,
+    /// When the current measurement period started.
     #[serde(with = "time::serde::rfc3339")]
     pub round_at: OffsetDateTime,
     #[serde(with = "time::serde::rfc3339")]
@@ -46,9 +47,11 @@ pub struct Rollout {
     #[serde(with = "time::serde::rfc3339")]
     pub updated_at: OffsetDateTime,
     pub author: String,
+    /// The revision that the change is based on.
     pub base_revision: u64,
     /// The revision that committed the change.
     pub revision: Option<u64>,
+    /// Why the rollout was paused or ended.
     pub reason: Option<String>,
     /// The round in which a failure paused the rollout, so that the guard reports that failure only
     /// once.

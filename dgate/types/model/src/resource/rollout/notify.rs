@@ -35,9 +35,11 @@ impl Notify {
     /// values.
     pub(in crate::resource) fn check(&self) -> Vec<Diagnostic> {
         let fields: [(&str, Option<&String>, Check); 2] = [
-            ("/notify/url", Some(&self.url), |url| address(url).map(drop)),
+            ("/notify/url", Some(&self.url), |url| {
+                parse_url(url).map(drop)
+            }),
             ("/notify/secret", self.secret.as_ref(), |text| {
-                key(text).map(drop)
+                decode_signing_key(text).map(drop)
             }),
         ];
         let error = |(pointer, text, check): (&str, Option<&String>, Check)| {
@@ -53,12 +55,12 @@ impl Notify {
 
     /// Splits the URL into its origin and its path and query.
     pub fn address(&self) -> Option<(Target, Uri)> {
-        address(&self.url).ok()
+        parse_url(&self.url).ok()
     }
 
     /// Computes the `webhook-signature` header, if a signing key is configured.
     pub fn signature(&self, id: &str, timestamp: i64, body: &str) -> Option<String> {
-        let key = key(self.secret.as_deref()?).ok()?;
+        let key = decode_signing_key(self.secret.as_deref()?).ok()?;
         let mut mac = Hmac::<Sha256>::new_from_slice(&key).ok()?;
         mac.update(format!("{id}.{timestamp}.{body}").as_bytes());
         let signature = BASE64.encode(&mac.finalize().into_bytes());
@@ -78,7 +80,7 @@ pub(in crate::resource) fn secret_name(text: &str) -> Option<&str> {
     (!name.contains(['}', '/'])).then_some(name)
 }
 
-fn address(url: &str) -> Result<(Target, Uri), String> {
+fn parse_url(url: &str) -> Result<(Target, Uri), String> {
     let invalid = |reason: &str| format!("invalid webhook URL: {reason}");
     if url.len() > MAX_URL {
         return Err(invalid(&format!("it is longer than {MAX_URL} bytes")));
@@ -99,7 +101,7 @@ fn address(url: &str) -> Result<(Target, Uri), String> {
     Ok((target, path.parse().map_err(|_| expected())?))
 }
 
-fn key(text: &str) -> Result<Vec<u8>, String> {
+fn decode_signing_key(text: &str) -> Result<Vec<u8>, String> {
     let key = dgate_core::base64::decode(text.strip_prefix("whsec_").unwrap_or(text));
     let key = key.filter(|key| (24..=64).contains(&key.len()));
     key.ok_or_else(|| {

@@ -1,5 +1,4 @@
-//! The queue of a rollout's undelivered webhook notifications. It is part of the rollout's record,
-//! so it is encrypted at rest and survives restarts and leader changes.
+//! The queue of undelivered webhook notifications for a rollout (canary release). It is stored with the rollout, so it is encrypted at rest and survives restarts and leader changes.
 
 use super::{Notify, Rollout, Status, Step};
 use crate::resource::rfc3339;
@@ -12,6 +11,7 @@ use time::OffsetDateTime;
 /// dropped and counted as failed.
 const MAX_PENDING: usize = 32;
 
+/// A rollout's pending notifications and delivery counters.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Outbox {
     /// The destination. Cleared once the rollout has ended and the queue is empty.
@@ -51,17 +51,17 @@ impl Outbox {
             self.failed += 1;
         }
         let sequence = self.delivered + self.failed + self.pending.len() as u64 + 1;
-        let change = change(before, rollout);
+        let change = transition_name(before, rollout);
         let kind = format!("rollout.{change}");
         let report = rollout.to_json(Json::Null);
         let mut data = json!({"sequence": sequence});
-        for field in FIELDS {
+        for field in EVENT_FIELDS {
             data[field] = report[field].clone();
         }
         let body = json!({
             "type": kind,
             "timestamp": rfc3339(rollout.updated_at),
-            "text": escaped(&text(change, rollout)),
+            "text": escape_slack_markup(&format_summary(change, rollout)),
             "data": data,
         });
         self.pending.push(Event {
@@ -95,7 +95,7 @@ impl Outbox {
 
 /// The rollout fields included in an event. This is an allowlist, because other fields are secret:
 /// anyone who knows the preview header can reach the candidate.
-const FIELDS: [&str; 10] = [
+const EVENT_FIELDS: [&str; 10] = [
     "id",
     "namespace",
     "status",
@@ -108,7 +108,8 @@ const FIELDS: [&str; 10] = [
     "message",
 ];
 
-fn change(before: Option<&Rollout>, rollout: &Rollout) -> &'static str {
+/// Names the state transition from `before` to `rollout`, for the event's type.
+fn transition_name(before: Option<&Rollout>, rollout: &Rollout) -> &'static str {
     let Some(before) = before else {
         return "started";
     };
@@ -125,7 +126,7 @@ fn change(before: Option<&Rollout>, rollout: &Rollout) -> &'static str {
 
 /// Formats a human-readable summary, such as
 /// `Rollout 7 in namespace shop (discounts) advanced to 10% (step 2 of 3)`.
-fn text(change: &str, rollout: &Rollout) -> String {
+fn format_summary(change: &str, rollout: &Rollout) -> String {
     let id = rollout.id;
     let settings = &rollout.settings;
     let mut text = format!("Rollout {id} in namespace {}", settings.namespace);
@@ -156,7 +157,7 @@ fn text(change: &str, rollout: &Rollout) -> String {
 }
 
 /// Escapes the characters that Slack interprets as markup, as in `<!channel>`.
-fn escaped(text: &str) -> String {
+fn escape_slack_markup(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")

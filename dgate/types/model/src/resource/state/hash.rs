@@ -1,9 +1,8 @@
-//! Computes the state hash incrementally.
+//! Incrementally computes the state hash, a fingerprint of the whole configuration.
 //!
-//! Revisions store the hash and nodes of different releases compare it, so its definition is fixed:
-//! a single SHA-256 over all resources. The state caches the hasher after each block of resources,
-//! and after a change resumes from the last block before the changed key. Blocks also cache their
-//! JSON, because gathering it from thousands of allocations takes as long as hashing it.
+//! Revisions store the hash and nodes of different releases compare it, so its definition is fixed: a single SHA-256 over a JSON array of all resources in key order.
+//!
+//! To avoid rehashing everything, resources are grouped into blocks, and the hasher's state is saved as a checkpoint after each block. After a change, hashing resumes from the last checkpoint before the changed key. Blocks also cache their JSON, because gathering it from thousands of allocations takes as long as hashing it.
 
 use super::{Key, State};
 use data_encoding::HEXLOWER;
@@ -54,29 +53,29 @@ impl Sha256 {
     }
 }
 
-/// The resources from `first` up to the start of the next block. The first block also covers all
+/// The resources from `first_key` up to the start of the next block. The first block also covers all
 /// lower keys.
 #[derive(Clone)]
 struct Block {
-    first: Arc<Key>,
+    first_key: Arc<Key>,
     /// The canonical JSON of the resources, each preceded by a comma.
-    text: Option<Arc<[u8]>>,
+    cached_json: Option<Arc<[u8]>>,
     /// The hasher state at the end of this block, or `None` if this or an earlier block has
     /// changed.
     hash: Option<Arc<Sha256>>,
 }
 
 impl Block {
-    /// Hashes `text` and appends it to `hashed` as a new block.
-    fn append(hashed: &mut Vec<Self>, first: Arc<Key>, text: Arc<[u8]>) {
+    /// Hashes `cached_json` and appends it to `hashed` as a new block.
+    fn append(hashed: &mut Vec<Self>, first_key: Arc<Key>, cached_json: Arc<[u8]>) {
         let previous = hashed.last().and_then(|block| block.hash.as_deref());
         let mut hash = previous.map_or_else(Sha256::new, Sha256::clone);
         // The hashed input is a JSON array, so the first block's leading comma becomes `[`.
         hash.update(if previous.is_some() { b"," } else { b"[" });
-        hash.update(&text[1..]);
+        hash.update(&cached_json[1..]);
         hashed.push(Self {
-            first,
-            text: (text.len() <= MAX_CACHED_BYTES).then_some(text),
+            first_key,
+            cached_json: (cached_json.len() <= MAX_CACHED_BYTES).then_some(cached_json),
             hash: Some(Arc::new(hash)),
         });
     }
@@ -85,17 +84,21 @@ impl Block {
     /// whole input is.
     fn append_resources(hashed: &mut Vec<Self>, resources: &[(&Key, &str)]) {
         let mut remaining: usize = resources.iter().map(|(_, json)| json.len()).sum();
-        let mut text = Vec::new();
-        let mut first = None;
+        let mut cached_json = Vec::new();
+        let mut first_key = None;
         for &(key, json) in resources {
-            let block_key = *first.get_or_insert(key);
-            text.push(b',');
-            text.extend_from_slice(json.as_bytes());
+            let block_key = *first_key.get_or_insert(key);
+            cached_json.push(b',');
+            cached_json.extend_from_slice(json.as_bytes());
             remaining -= json.len();
-            if remaining == 0 || (text.len() >= BLOCK_BYTES && remaining >= BLOCK_BYTES) {
-                Self::append(hashed, Arc::new(block_key.clone()), text.as_slice().into());
-                text.clear();
-                first = None;
+            if remaining == 0 || (cached_json.len() >= BLOCK_BYTES && remaining >= BLOCK_BYTES) {
+                Self::append(
+                    hashed,
+                    Arc::new(block_key.clone()),
+                    cached_json.as_slice().into(),
+                );
+                cached_json.clear();
+                first_key = None;
             }
         }
     }
@@ -114,10 +117,10 @@ impl Checkpoints {
     /// on.
     pub(super) fn invalidate_from(&mut self, changed: &Key) {
         let mut blocks = self.lock();
-        let after = blocks.partition_point(|block| *block.first <= *changed);
+        let after = blocks.partition_point(|block| *block.first_key <= *changed);
         let outdated = &mut blocks[after.saturating_sub(1)..];
         if let Some(block) = outdated.first_mut() {
-            block.text = None;
+            block.cached_json = None;
         }
         // Stop at the first invalidated block, because all later ones are already invalid.
         for block in outdated.iter_mut().take_while(|block| block.hash.is_some()) {
@@ -153,11 +156,11 @@ impl State {
         for (at, block) in cached.iter().enumerate() {
             if block.hash.is_some() {
                 hashed.push(block.clone());
-            } else if let Some(text) = &block.text {
-                Block::append(&mut hashed, block.first.clone(), text.clone());
+            } else if let Some(cached_json) = &block.cached_json {
+                Block::append(&mut hashed, block.first_key.clone(), cached_json.clone());
             } else {
-                let from = (at > 0).then_some(&*block.first);
-                let until = cached.get(at + 1).map(|next| &*next.first);
+                let from = (at > 0).then_some(&*block.first_key);
+                let until = cached.get(at + 1).map(|next| &*next.first_key);
                 Block::append_resources(&mut hashed, &self.canonical_between(from, until));
             }
         }
@@ -233,7 +236,7 @@ mod tests {
         state.hash();
         let mut next = state.clone();
         put(&mut next, "c", 1);
-        let cache_status = |block: &Block| (block.hash.is_some(), block.text.is_some());
+        let cache_status = |block: &Block| (block.hash.is_some(), block.cached_json.is_some());
         let cache_status =
             |state: &State| Vec::from_iter(state.checkpoints.lock().iter().map(cache_status));
         assert_eq!(cache_status(&state), [(true, true); 4]);

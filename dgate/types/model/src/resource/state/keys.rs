@@ -1,5 +1,6 @@
-//! The secret keys that a gateway stores with its resources. A new gateway generates one key, and
-//! restoring a backup can add more.
+//! The master keys that a gateway stores with its resources. They are used to compute keyed digests of sensitive values and to derive signing keys.
+//!
+//! A new gateway generates one key. Restoring a backup adds the backup's keys, so that the digests in it can still be verified.
 
 use super::{DigestKey, State};
 use crate::resource::Spec;
@@ -67,7 +68,7 @@ impl KeyRing {
         once(&self.current).chain(self.others.iter())
     }
 
-    /// The [version](State::version) of a resource under each key.
+    /// Returns a resource's [content digest](State::version) under each key.
     pub fn versions<'a>(&'a self, spec: &'a Spec) -> impl Iterator<Item = String> + 'a {
         self.all()
             .map(|key| State::new(DigestKey(key.0)).version(spec))
