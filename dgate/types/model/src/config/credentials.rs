@@ -17,7 +17,7 @@ pub fn warning(field: &str, text: &str) -> Option<String> {
     if !["key", "basic.username", "basic.password"].contains(&field) {
         return None;
     }
-    if field == "basic.password" && has_hash(text) {
+    if field == "basic.password" && looks_like_hash(text) {
         return Some(
             "`basic.password` looks like a hash, so the user would have to type that hash: put it into `basic.password_hash`"
                 .to_owned(),
@@ -40,7 +40,7 @@ pub(super) fn warning_at(pointer: &str, text: &str) -> Option<String> {
 }
 
 /// Returns whether a string looks like a password hash or an `htpasswd` line (`USER:HASH`).
-fn has_hash(text: &str) -> bool {
+fn looks_like_hash(text: &str) -> bool {
     let hash = text.split_once(':').map_or(text, |(_, hash)| hash);
     hash.len() >= SHORTEST_HASH && HASH_PREFIXES.iter().any(|prefix| hash.starts_with(prefix))
 }

@@ -53,17 +53,19 @@ impl Pattern {
         let is_for_folders = glob.ends_with('/');
         let glob = glob.trim_end_matches('/');
         // A name without a slash matches at any depth.
-        let mut source = String::from(if glob.contains('/') { "^" } else { "" });
+        let mut regex_source = String::from(if glob.contains('/') { "^" } else { "" });
         let mut names = glob.trim_start_matches('/').split('/').peekable();
         while let Some(name) = names.next() {
             match name {
-                "**" if names.peek().is_some() => source.push_str("(?:/[^/]+)*"),
-                "**" => source.push_str("/.+"),
-                _ => push_name(&mut source, name),
+                "**" if names.peek().is_some() => regex_source.push_str("(?:/[^/]+)*"),
+                "**" => regex_source.push_str("/.+"),
+                _ => push_component_regex(&mut regex_source, name),
             }
         }
-        source.push('$');
-        let regex = RegexBuilder::new(&source).case_insensitive(true).build();
+        regex_source.push('$');
+        let regex = RegexBuilder::new(&regex_source)
+            .case_insensitive(true)
+            .build();
         Some(Self {
             regex: regex.ok()?,
             is_negated,
@@ -73,25 +75,25 @@ impl Pattern {
 }
 
 /// Appends the regular expression for one path component.
-fn push_name(source: &mut String, name: &str) {
-    source.push('/');
+fn push_component_regex(regex_source: &mut String, name: &str) {
+    regex_source.push('/');
     let mut chars = name.chars();
     while let Some(next) = chars.next() {
         if next == '['
             && let Some((class, rest)) = chars.as_str().split_once(']')
         {
             let members = class.trim_start_matches(['!', '^']);
-            source.push_str(if members == class { "[" } else { "[^/" });
-            source.push_str(&regex::escape(members).replace(r"\-", "-"));
-            source.push(']');
+            regex_source.push_str(if members == class { "[" } else { "[^/" });
+            regex_source.push_str(&regex::escape(members).replace(r"\-", "-"));
+            regex_source.push(']');
             chars = rest.chars();
             continue;
         }
         match next {
-            '*' => source.push_str("[^/]*"),
-            '?' => source.push_str("[^/]"),
-            '\\' => source.push_str(&regex::escape(&chars.next().unwrap_or(' ').to_string())),
-            _ => source.push_str(&regex::escape(&next.to_string())),
+            '*' => regex_source.push_str("[^/]*"),
+            '?' => regex_source.push_str("[^/]"),
+            '\\' => regex_source.push_str(&regex::escape(&chars.next().unwrap_or(' ').to_string())),
+            _ => regex_source.push_str(&regex::escape(&next.to_string())),
         }
     }
 }

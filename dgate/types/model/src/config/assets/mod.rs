@@ -74,15 +74,15 @@ pub fn inline_assets(
             continue;
         };
         assets.retain(|name, _| name != "directory");
-        let filled = match directory.as_str() {
+        let loaded = match directory.as_str() {
             None if directory.value == Value::Null => continue,
             None | Some("") => Err("`directory` must be the path of a folder".to_owned()),
             Some(_) if assets.get("files").is_some() => {
                 Err("`directory` and `files` are both set: remove one of them".to_owned())
             }
-            Some(path) => fill(assets, &dir(directory.span).join(path), files),
+            Some(path) => load_directory(assets, &dir(directory.span).join(path), files),
         };
-        if let Err(detail) = filled {
+        if let Err(detail) = loaded {
             let pointer = format!("/modules/{at}/assets/directory");
             errors.push(Diagnostic::new(pointer, directory.span, detail));
         }
@@ -92,7 +92,7 @@ pub fn inline_assets(
 
 /// Populates `assets` from the directory `root`. Adds the paths to watch and any external links to
 /// `files`.
-fn fill(
+fn load_directory(
     assets: &mut Node,
     root: &Path,
     files: &mut BTreeMap<String, PathBuf>,
@@ -106,7 +106,7 @@ fn fill(
         ));
     }
     let ignore_file = root.join(IGNORE_FILE);
-    let patterns = optional_text(&ignore_file)?;
+    let patterns = read_if_exists(&ignore_file)?;
     if patterns.is_none() && root.join("_worker.js").exists() {
         return Err(format!(
             "{} would be public: list `_worker.js` in {}, or create an empty ignore file to publish it",
@@ -119,7 +119,7 @@ fn fill(
     let mut listing = Listing {
         ignored: ignored.map_err(|error| path_error(&ignore_file, error))?,
         files: Vec::new(),
-        inputs: Vec::new(),
+        watched_paths: Vec::new(),
         ancestors: Vec::new(),
         listed_folders: HashSet::new(),
         repeated_entries: 0,
@@ -127,16 +127,16 @@ fn fill(
     };
     for field in ["headers", "redirects"] {
         let file = root.join(format!("_{field}"));
-        if let Some(rules) = optional_rules(&file)? {
+        if let Some(rules) = read_rules_file(&file)? {
             assets.set(&[field], Node::new(Value::String(rules)));
         }
-        listing.inputs.push(file);
+        listing.watched_paths.push(file);
     }
     listing.add_folder(&root, &root, "")?;
     let found = listing.read()?;
     assets.set(&["files"], Node::from_json(&json!(found.files)));
     assets.set(&["contents"], Node::from_json(&found.contents.to_json()));
-    for input in listing.inputs {
+    for input in listing.watched_paths {
         files.insert(format!("{KEY_PREFIX}{}", input.display()), input);
     }
     for link in listing.external_links {
@@ -147,16 +147,16 @@ fn fill(
 
 /// Reads `_headers` or `_redirects`, unless it is too large to be valid in any encoding. UTF-16
 /// takes up to twice the bytes, plus a byte order mark.
-fn optional_rules(path: &Path) -> Result<Option<String>, String> {
+fn read_rules_file(path: &Path) -> Result<Option<String>, String> {
     let size = path.metadata().map_or(0, |metadata| metadata.len());
     if size > 2 * MAX_RULES.bytes() + 2 {
         let detail = format!("the file is larger than {MAX_RULES}: remove rules");
         return Err(path_error(path, detail));
     }
-    optional_text(path)
+    read_if_exists(path)
 }
 
-fn optional_text(path: &Path) -> Result<Option<String>, String> {
+fn read_if_exists(path: &Path) -> Result<Option<String>, String> {
     if !path.is_file() {
         return Ok(None);
     }
@@ -172,11 +172,13 @@ fn path_error(path: &Path, error: impl std::fmt::Display) -> String {
 struct Listing {
     ignored: IgnoreList,
     files: Vec<ListedFile>,
-    inputs: Vec<PathBuf>,
+    /// The paths to watch for changes.
+    watched_paths: Vec<PathBuf>,
     /// The canonical paths of the directories being traversed, starting with the root.
     ancestors: Vec<PathBuf>,
     /// The canonical paths of all visited directories.
     listed_folders: HashSet<PathBuf>,
+    /// The number of entries in directories that were visited again through a link.
     repeated_entries: usize,
     /// A description of each link whose target is outside the root.
     external_links: Vec<String>,
@@ -209,7 +211,7 @@ impl Listing {
             .read_dir()
             .map_err(|error| path_error(folder, error))?;
         self.ancestors.push(canonical);
-        self.inputs.push(folder.join(IGNORE_FILE));
+        self.watched_paths.push(folder.join(IGNORE_FILE));
         for entry in entries {
             let entry = entry.map_err(|error| path_error(folder, error))?;
             self.repeated_entries += usize::from(is_repeated);
@@ -251,7 +253,7 @@ impl Listing {
                 file.display()
             ));
         }
-        self.inputs.push(file.clone());
+        self.watched_paths.push(file.clone());
         let size = metadata.len();
         self.files.push(ListedFile { path, file, size });
         Ok(())
