@@ -9,7 +9,7 @@
 //! components read the table:
 //!
 //! - `router.rs` builds the router. Each request passes through `access.rs` (`admin.allow`,
-//!   authentication, audit log) and `guard` (`watch_only`, flags, body limit), which rejects
+//!   authentication, audit log) and `serve_api` (`watch_only`, flags, body limit), which rejects
 //!   `dry_run` unless the entry uses `with_dry_run()`. The handler receives the request as a
 //!   `Call`.
 //! - `openapi` writes the OpenAPI document. `openapi/portable.rs` rewrites its schemas to the forms
@@ -275,13 +275,13 @@ fn certificate(
     let Some(tls) = &config.tls else {
         return Ok(None);
     };
-    let keys = keys(tls)
+    let keys = read_tls_identity(tls)
         .map_err(|error| ConfigError::invalid_certificate(source, "/admin/tls", &error))?;
     Ok(Some(keys))
 }
 
 #[cfg(feature = "tls")]
-fn keys(tls: &AdminTlsConfig) -> Result<TlsIdentity, dgate_core::BoxError> {
+fn read_tls_identity(tls: &AdminTlsConfig) -> Result<TlsIdentity, dgate_core::BoxError> {
     let keys = dgate_server::TlsKeys::read(&tls.cert_file, &tls.key_file)?;
     let not_after = keys.not_after();
     Ok(TlsIdentity {
@@ -291,7 +291,7 @@ fn keys(tls: &AdminTlsConfig) -> Result<TlsIdentity, dgate_core::BoxError> {
 }
 
 #[cfg(not(feature = "tls"))]
-fn keys(_: &AdminTlsConfig) -> Result<TlsIdentity, dgate_core::BoxError> {
+fn read_tls_identity(_: &AdminTlsConfig) -> Result<TlsIdentity, dgate_core::BoxError> {
     Err("this build has no TLS: build with feature `tls`".into())
 }
 

@@ -95,7 +95,7 @@ fn collect_stats(history: &TrafficHistory, caller: &Caller) -> Stats {
     };
     let namespaces = namespaces.iter().map(|(name, counts)| StatsRow {
         name: text(name),
-        ..row(counts, None)
+        ..measurements_row(counts, None)
     });
     let routes = routes.iter().map(|((names, rollout), counts)| StatsRow {
         rollout: *rollout,
@@ -103,11 +103,11 @@ fn collect_stats(history: &TrafficHistory, caller: &Caller) -> Stats {
             None => history.route_stats(names),
             Some(_) => None,
         },
-        ..with_names(names, row(counts, None))
+        ..with_names(names, measurements_row(counts, None))
     });
     let services = services.iter().map(|(names, counts)| {
         let service_key: Names = [names[0].clone(), names[1].clone(), "".into()];
-        let mut row = row(counts, states.get(&service_key));
+        let mut row = measurements_row(counts, states.get(&service_key));
         row.inflight
             .get_or_insert(in_flight.get(names).copied().unwrap_or(0));
         with_names(names, row)
@@ -118,7 +118,7 @@ fn collect_stats(history: &TrafficHistory, caller: &Caller) -> Stats {
         .map(|([namespace, name, _], counts)| StatsRow {
             statuses: None,
             memory_bytes: memory.get(&[namespace.clone(), name.clone()]).copied(),
-            ..with_names(&[namespace, name], row(&counts, None))
+            ..with_names(&[namespace, name], measurements_row(&counts, None))
         });
     Stats {
         since: OffsetDateTime::from(since())
@@ -169,13 +169,13 @@ pub(super) fn endpoint_rows(
                 .get(&names)
                 .and_then(|observed| observed.reason.clone())
                 .or_else(|| failures.remove(&names)),
-            ..row(&counts, states.get(&names))
+            ..measurements_row(&counts, states.get(&names))
         })
         .collect()
 }
 
 /// Builds a row's measurements, leaving the identifying fields unset.
-fn row(counts: &Counts, observed: Option<&Seen>) -> StatsRow {
+fn measurements_row(counts: &Counts, observed: Option<&Seen>) -> StatsRow {
     // Rounded to microseconds, because the quantiles are not more precise.
     let quantile = |q| counts.quantile(q).map(|s| (s * 1e6).round() / 1e6);
     let statuses = counts.statuses().map(|(class, n)| (class.to_owned(), n));

@@ -51,7 +51,7 @@ pub(super) async fn start(call: Call<NoQuery, TraceRequest>) -> ApiResult {
     if count == 0 {
         return Err(ApiError::invalid_at("/count", "expected at least 1"));
     }
-    let subscription = Subscription::new(filter(request)?, count);
+    let subscription = Subscription::new(build_filter(request)?, count);
 
     #[cfg(feature = "cluster")]
     let cluster = call.shared.status.cluster();
@@ -88,7 +88,7 @@ pub(super) async fn start(call: Call<NoQuery, TraceRequest>) -> ApiResult {
     Ok(stream::respond(&call.shared, call.head.headers, events))
 }
 
-fn filter(request: TraceRequest) -> ApiResult<Filter> {
+fn build_filter(request: TraceRequest) -> ApiResult<Filter> {
     let caller = caller();
     if let Some(name) = &request.namespace {
         caller.require_namespace(name, format_args!("namespace `{name}`"))?;

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 /// Limits concurrent test runs, because each needs a thread and a JavaScript engine.
 static TEST_RUN_PERMITS: Semaphore = Semaphore::const_new(4);
 
-const MAX_BODY: usize = 1024 * 1024;
+const MAX_BODY_BYTES: usize = 1024 * 1024;
 
 pub(super) async fn run(call: Call<NoQuery, TryRequest>) -> ApiResult<Tried> {
     let namespace = call.parameter("namespace");
@@ -50,7 +50,9 @@ pub(super) async fn run(call: Call<NoQuery, TryRequest>) -> ApiResult<Tried> {
         module: *module,
         options: mode_options(&mut input)?,
         network: input.network,
-        request: (!input.scheduled).then(|| request(input)).transpose()?,
+        request: (!input.scheduled)
+            .then(|| build_request(input))
+            .transpose()?,
     };
     let busy = |_| {
         ApiError::unavailable(
@@ -88,8 +90,8 @@ fn mode_options(input: &mut TryRequest) -> ApiResult<ModeOptions> {
 }
 
 /// Builds the HTTP request for the test run, with an absolute URL.
-fn request(input: TryRequest) -> ApiResult<Request> {
-    if input.body.len() > MAX_BODY {
+fn build_request(input: TryRequest) -> ApiResult<Request> {
+    if input.body.len() > MAX_BODY_BYTES {
         return Err(ApiError::invalid_at(
             "/body",
             "the body is larger than 1MiB",

@@ -81,7 +81,7 @@ pub(super) async fn list(call: Call<UsageQuery>) -> ApiResult {
     let mut rows: Vec<(Position, Total)> = Vec::new();
     let mut next = None;
     for partition in partitions {
-        for (position, total) in totals(&control, &periods, partition).await? {
+        for (position, total) in sum_usage(&control, &periods, partition).await? {
             let label = &position.label;
             let is_visible = namespaces
                 .as_ref()
@@ -100,7 +100,7 @@ pub(super) async fn list(call: Call<UsageQuery>) -> ApiResult {
     rows.sort_by(|(a, _), (b, _)| a.label.cmp(&b.label));
     let items: Vec<_> = rows
         .into_iter()
-        .map(|(position, total)| json!(item(position, &total)).to_string())
+        .map(|(position, total)| json!(to_usage_item(position, &total)).to_string())
         .collect();
     let mut response = raw_page(&items, next, control.state().revision());
     for warning in warnings.into_iter().flat_map(HeaderValue::try_from) {
@@ -142,7 +142,7 @@ pub(super) async fn current_sources(
     namespace: &str,
     name: &str,
 ) -> ApiResult<BTreeSet<String>> {
-    let totals = totals(control, &current_periods(control), consumer_partition(name)).await?;
+    let totals = sum_usage(control, &current_periods(control), consumer_partition(name)).await?;
     let name = stored_name(name.to_owned());
     let labels = totals.into_keys().map(|position| position.label);
     let selected = labels.filter(|label| label.namespace == namespace && label.name == name);
@@ -162,7 +162,7 @@ fn current_periods(control: &Control) -> Vec<CalendarPeriod> {
     Vec::from([Period::Month, Period::Day].map(|unit| CalendarPeriod::containing(unit, now)))
 }
 
-async fn totals(
+async fn sum_usage(
     control: &Arc<Control>,
     periods: &[CalendarPeriod],
     partition: usize,
@@ -207,7 +207,7 @@ async fn read_rows(
     Ok(rows)
 }
 
-fn item(position: Position, total: &Total) -> UsageItem {
+fn to_usage_item(position: Position, total: &Total) -> UsageItem {
     let label = Arc::unwrap_or_clone(position.label);
     UsageItem {
         namespace: label.namespace,
@@ -216,14 +216,14 @@ fn item(position: Position, total: &Total) -> UsageItem {
         source: label.source,
         count: label.count,
         period: position.period,
-        used: number(total.used),
-        limit: number(total.limit),
+        used: to_json_number(total.used),
+        limit: to_json_number(total.limit),
     }
 }
 
 /// Converts an amount to an integer if it is whole. Otherwise, rounds away accumulated
 /// floating-point error.
-fn number(amount: f64) -> Number {
+fn to_json_number(amount: f64) -> Number {
     match Number::from_f64((amount * 1e9).round() / 1e9) {
         Some(cost) if amount.fract() != 0.0 => cost,
         _ => Number::from(amount as u64),

@@ -120,7 +120,7 @@ impl<'a> Entry<'a> {
         code = with_require(&code, &graph, modules);
         let source = shrink(code, esbuild).map_err(to_problems)?;
         if is_too_large(&source) {
-            return Err(failed(too_large(source.len(), &graph)));
+            return Err(failed(too_large_message(source.len(), &graph)));
         }
         let lines = missing.warnings(&graph).into_iter();
         let mut warnings: Vec<_> = lines
@@ -201,7 +201,7 @@ fn shrink(mut source: String, esbuild: &Esbuild) -> Result<String, Vec<EsbuildEr
     Ok(source)
 }
 
-fn too_large(size: usize, graph: &Graph) -> String {
+fn too_large_message(size: usize, graph: &Graph) -> String {
     let largest: Vec<_> = graph
         .by_size()
         .into_iter()

@@ -34,7 +34,7 @@ impl Table {
 
     /// Renders the table, limited to the terminal's width if stdout is a terminal.
     pub(super) fn text(&self) -> String {
-        self.render(width(), Colors::for_stdout())
+        self.render(terminal_width(), Colors::for_stdout())
     }
 
     fn render(&self, limit: usize, colors: Colors) -> String {
@@ -105,7 +105,7 @@ pub(super) fn labelled(values: &[(&str, String)]) -> String {
 }
 
 /// Returns the terminal's width, or `usize::MAX` if stdout is not a terminal.
-fn width() -> usize {
+fn terminal_width() -> usize {
     let stdout = std::io::stdout();
     match terminal_size::terminal_size_of(&stdout) {
         Some((width, _)) if stdout.is_terminal() => usize::from(width.0).max(40),
@@ -139,7 +139,7 @@ pub(super) fn cell_text(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Array(items) => items
             .iter()
-            .map(|i| name_of(i).unwrap_or_else(|| cell_text(i)))
+            .map(|i| short_label(i).unwrap_or_else(|| cell_text(i)))
             .collect::<Vec<_>>()
             .join(", "),
         Value::Object(map) if map.is_empty() => String::new(),
@@ -149,7 +149,7 @@ pub(super) fn cell_text(value: &Value) -> String {
 
 /// The short form of a map in a list: the name of a plugin, the URL of an endpoint, or the only key
 /// of a credential.
-fn name_of(value: &Value) -> Option<String> {
+fn short_label(value: &Value) -> Option<String> {
     let map = value.as_object()?;
     let name = ["name", "url"].iter().find_map(|k| map.get(*k)?.as_str());
     if map.get("backup") == Some(&Value::Bool(true)) {

@@ -42,12 +42,12 @@ pub(super) async fn get(Call { shared, head, .. }: Call) -> ApiResult<GatewaySta
         name: caller.name().to_owned(),
         auth: auth.to_owned(),
         can_write: !policy.config.watch_only && caller.role() > Some(AdminRole::Viewer),
-        grants: caller.grants().iter().map(grant).collect(),
+        grants: caller.grants().iter().map(to_status_grant).collect(),
     };
-    let mut status = run_blocking(move || status(&shared, &caller, caller_info)).await?;
+    let mut status = run_blocking(move || build_status(&shared, &caller, caller_info)).await?;
     if !advisories_affect_health(&head.headers) {
         let mut problems = status.problems.iter();
-        status.health = health(problems.find(|problem| !problem.is_advisory()));
+        status.health = health_label(problems.find(|problem| !problem.is_advisory()));
     }
     Ok(status)
 }
@@ -59,11 +59,11 @@ fn advisories_affect_health(request: &HeaderMap) -> bool {
     !LEGACY_CLI_AGENTS.iter().any(|old| agent.starts_with(old))
 }
 
-fn health(worst: Option<&StatusProblem>) -> String {
+fn health_label(worst: Option<&StatusProblem>) -> String {
     worst.map_or("ok", |worst| &worst.severity).to_owned()
 }
 
-fn grant(grant: &Grant) -> StatusGrant {
+fn to_status_grant(grant: &Grant) -> StatusGrant {
     #[deny(clippy::wildcard_enum_match_arm)]
     let role = match grant.role {
         AdminRole::Viewer => "viewer",
@@ -78,14 +78,18 @@ fn grant(grant: &Grant) -> StatusGrant {
     }
 }
 
-fn status(shared: &Shared, caller: &Caller, caller_info: StatusCaller) -> ApiResult<GatewayStatus> {
+fn build_status(
+    shared: &Shared,
+    caller: &Caller,
+    caller_info: StatusCaller,
+) -> ApiResult<GatewayStatus> {
     let state = shared.gateway.control().state();
     let registry = shared.gateway.control().conditions();
     let conditions = registry.current(caller.visible_namespaces().as_ref());
     let (notices, problems): (Vec<_>, Vec<_>) = conditions
         .into_iter()
         .partition(|condition| condition.severity == Severity::Notice);
-    let problems: Vec<_> = problems.into_iter().map(problem).collect();
+    let problems: Vec<_> = problems.into_iter().map(to_status_problem).collect();
     let components = Components {
         gateway: shared.gateway.clone(),
         status: shared.status.clone(),
@@ -95,17 +99,17 @@ fn status(shared: &Shared, caller: &Caller, caller_info: StatusCaller) -> ApiRes
     let active = state.rollouts().values().filter(|rollout| {
         rollout.is_active() && caller.can_read_namespace(&rollout.settings.namespace)
     });
-    let rollouts: Vec<_> = active.map(|rollout| summary(rollout)).collect();
+    let rollouts: Vec<_> = active.map(|rollout| summarize_rollout(rollout)).collect();
     #[cfg(feature = "cluster")]
-    let cluster = shared.status.cluster().map(|c| cluster(&c));
+    let cluster = shared.status.cluster().map(|c| summarize_cluster(&c));
     #[cfg(not(feature = "cluster"))]
     let cluster = None;
-    let in_flight = in_flight(caller);
+    let in_flight = endpoints_in_flight(caller);
     Ok(GatewayStatus {
-        health: health(problems.first()),
+        health: health_label(problems.first()),
         summary: headline(&problems),
         problems,
-        notices: notices.into_iter().map(notice).collect(),
+        notices: notices.into_iter().map(to_status_notice).collect(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         revision: state.revision(),
         started_at: rfc3339(dgate_core::metrics::since().into()),
@@ -120,7 +124,7 @@ fn status(shared: &Shared, caller: &Caller, caller_info: StatusCaller) -> ApiRes
         #[cfg(not(feature = "run"))]
         automatic_certificates: false,
         cluster,
-        backups: backups(shared),
+        backups: summarize_backups(shared),
         rollouts: shortened(rollouts),
         traffic: report.stats.total.clone(),
         requests_in_flight: Some(in_flight.iter().map(|endpoint| endpoint.requests).sum()),
@@ -140,7 +144,7 @@ fn headline(problems: &[StatusProblem]) -> String {
     }
 }
 
-fn problem(condition: Condition) -> StatusProblem {
+fn to_status_problem(condition: Condition) -> StatusProblem {
     StatusProblem {
         severity: condition.severity.as_str().to_owned(),
         subject: condition.subject.to_owned(),
@@ -150,7 +154,7 @@ fn problem(condition: Condition) -> StatusProblem {
     }
 }
 
-fn notice(condition: Condition) -> StatusNotice {
+fn to_status_notice(condition: Condition) -> StatusNotice {
     StatusNotice {
         code: condition.code.to_owned(),
         summary: condition.summary,
@@ -158,7 +162,7 @@ fn notice(condition: Condition) -> StatusNotice {
     }
 }
 
-fn in_flight(caller: &Caller) -> Vec<EndpointInFlight> {
+fn endpoints_in_flight(caller: &Caller) -> Vec<EndpointInFlight> {
     let mut endpoints = Vec::new();
     for load in busy_endpoints() {
         let [namespace, service, url] = load.names.each_ref().map(ToString::to_string);
@@ -192,7 +196,7 @@ fn largest_modules(caller: &Caller) -> Vec<ModuleMemory> {
 }
 
 #[cfg(feature = "cluster")]
-fn cluster(cluster: &dgate_cluster::Cluster) -> dgate_api::messages::ClusterSummary {
+fn summarize_cluster(cluster: &dgate_cluster::Cluster) -> dgate_api::messages::ClusterSummary {
     let (reachable_voters, voters) = cluster.voter_counts();
     dgate_api::messages::ClusterSummary {
         node: cluster.identity().0,
@@ -204,7 +208,7 @@ fn cluster(cluster: &dgate_cluster::Cluster) -> dgate_api::messages::ClusterSumm
     }
 }
 
-fn backups(shared: &Shared) -> Option<BackupSummary> {
+fn summarize_backups(shared: &Shared) -> Option<BackupSummary> {
     let progress = shared.status.backups.lock().clone()?;
     Some(BackupSummary {
         newest_at: progress.newest.map(rfc3339),
@@ -212,7 +216,7 @@ fn backups(shared: &Shared) -> Option<BackupSummary> {
     })
 }
 
-fn summary(rollout: &Rollout) -> RolloutSummary {
+fn summarize_rollout(rollout: &Rollout) -> RolloutSummary {
     let status = match rollout.status {
         Status::Paused => "paused",
         _ => "running",

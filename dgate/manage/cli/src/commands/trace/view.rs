@@ -19,7 +19,7 @@ pub(super) fn title(record: &TraceRecord, colors: Colors) -> String {
         .unwrap_or_default();
     let summary = format!(
         "{method} {path}{query} → {status} in {}",
-        time(record.duration_ms)
+        format_millis(record.duration_ms)
     );
     let facts = [
         ("host", record.route.is_none().then(|| record.host.clone())),
@@ -57,9 +57,9 @@ pub(in crate::commands) fn steps(record: &TraceRecord, is_verbose: bool, colors:
         rows.push(header_row("request", '>', &record.request_headers));
     }
     rows.extend(record.steps.iter().map(|step| Row {
-        label: label(step),
-        time: time(step.duration_ms),
-        details: details(step, is_verbose, colors),
+        label: step_label(step),
+        time: format_millis(step.duration_ms),
+        details: step_details(step, is_verbose, colors),
     }));
     if is_verbose {
         rows.push(header_row("response", '<', &record.response_headers));
@@ -73,7 +73,7 @@ pub(in crate::commands) fn steps(record: &TraceRecord, is_verbose: bool, colors:
     if let Some(count) = record.omitted_steps {
         text += &format!("  … and {count} more steps\n");
     }
-    text + &format!("  {}\n", sanitize(&conclusion(record)))
+    text + &format!("  {}\n", sanitize(&describe_outcome(record)))
 }
 
 struct Row {
@@ -91,12 +91,12 @@ impl Row {
     }
 }
 
-fn time(millis: f64) -> String {
+fn format_millis(millis: f64) -> String {
     let decimals = if millis < 100.0 { 2 } else { 0 };
     format!("{millis:.decimals$} ms")
 }
 
-fn label(step: &TraceStep) -> String {
+fn step_label(step: &TraceStep) -> String {
     let name = "  ".repeat(step.depth.min(8)) + &sanitize(&step.name);
     match (step.attempt, &*step.phase) {
         (Some(number), _) => format!("{name} {number}"),
@@ -105,7 +105,7 @@ fn label(step: &TraceStep) -> String {
     }
 }
 
-fn details(step: &TraceStep, is_verbose: bool, colors: Colors) -> Vec<String> {
+fn step_details(step: &TraceStep, is_verbose: bool, colors: Colors) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend(step.note.clone());
     if let Some(url) = &step.url {
@@ -121,7 +121,7 @@ fn details(step: &TraceStep, is_verbose: bool, colors: Colors) -> Vec<String> {
     }
     lines.extend(
         step.upload_ms
-            .map(|millis| format!("waited {} for the client's body", time(millis))),
+            .map(|millis| format!("waited {} for the client's body", format_millis(millis))),
     );
     lines.extend(step.console.iter().map(|line| format!("console.{line}")));
     let mut lines: Vec<_> = lines.iter().map(|line| sanitize(line)).collect();
@@ -195,7 +195,7 @@ fn header_lines(sign: char, headers: &BTreeMap<String, String>) -> Vec<String> {
         .collect()
 }
 
-fn conclusion(record: &TraceRecord) -> String {
+fn describe_outcome(record: &TraceRecord) -> String {
     let mut parts = vec![match &*record.responded_by {
         // 499 is nginx's status code for a request that the client abandoned.
         "gateway" if record.status == 499 => {
