@@ -1,12 +1,12 @@
-// `ctx.log`, through which a module adds fields to the access log. Each change is written through immediately, because
-// a stream may set a field after its hook has returned.
+// `ctx.log`, an object whose properties become fields of the request's access log entry. Each change is passed to Rust immediately, because a stream callback may set a field after its hook has returned.
 
 /** Native accessors provided by `bridge/log_fields.rs`. */
-type Get = () => Record<string, unknown>;
-type Set = (name: string, value: unknown) => void;
+type GetFields = () => Record<string, unknown>;
+type SetField = (name: string, value: unknown) => void;
 
-export function logFields(get: Get, set: Set): object {
-  const change = (name: string | symbol, value: unknown) => {
+/** Creates the standard `ctx.log`, which throws if a field is invalid. */
+export function logFields(get: GetFields, set: SetField): object {
+  const setField = (name: string | symbol, value: unknown) => {
     if (typeof name !== "string") throw new TypeError("ctx.log: the name of a field must be a string");
     set(name, value);
     return true;
@@ -18,18 +18,17 @@ export function logFields(get: Get, set: Set): object {
       has: (_, name) => name in get(),
       ownKeys: () => Object.keys(get()),
       getOwnPropertyDescriptor: (_, name) => Object.getOwnPropertyDescriptor(get(), name),
-      set: (_, name, value) => change(name, value),
-      deleteProperty: (_, name) => change(name, undefined),
+      set: (_, name, value) => setField(name, value),
+      deleteProperty: (_, name) => setField(name, undefined),
       defineProperty: () => false,
     },
   );
 }
 
 /**
- * A lenient `ctx.log` for modules that may use it for their own data. It stores any value, and logs the values that are
- * valid fields.
+ * Creates a lenient `ctx.log` for modules that may also store their own data under that name. It stores any value, and logs only the values that are valid fields.
  */
-export function sharedLogFields(get: Get, set: Set): object {
+export function sharedLogFields(get: GetFields, set: SetField): object {
   const tryToLog = (name: string | symbol, value: unknown) => {
     try {
       if (typeof name === "string") set(name, value);

@@ -80,30 +80,32 @@ export const signal = (hasDisconnected, changed) => {
   return requestSignal;
 };
 
-// Reports the result of a hook. Using `then` would cost two more closures.
-export const watch = async (promise, call) => {
+// Waits for a hook's promise and reports the result to Rust. Using `then` would cost two more closures.
+export const watch = async (promise, callId) => {
   let value, fulfilled = true;
   try {
     value = await promise;
   } catch (error) {
     [value, fulfilled] = [error, false];
   }
-  native.settle(call, fulfilled, value);
+  native.settle(callId, fulfilled, value);
 };
 // Notifies Rust when a background task (`waitUntil` or an outgoing stream) completes.
-export const until = (work, call, isStream = false) => {
-  Promise.resolve(work).then(() => native.ended(call, isStream), (error) => native.ended(call, isStream, error));
+export const until = (work, callId, isStream = false) => {
+  Promise.resolve(work).then(() => native.ended(callId, isStream), (error) => native.ended(callId, isStream, error));
 };
 const cancelBody = async (result) => {
   const body = result instanceof Response ? result.body : result;
   if (body instanceof ReadableStream && !isLocked(body)) await body.cancel(new DOMException("the client has disconnected", "AbortError"));
 };
-export const discard = (result, call) => until(cancelBody(result), call);
+// Cancels the body of a hook's result after the client has disconnected.
+export const discard = (result, callId) => until(cancelBody(result), callId);
 export { load };
 export const resolve = (value) => Promise.resolve(value);
-// `config` is not enumerable, so that a logged `ctx` shows no secrets.
+// Creates the `ctx` prototype for a plugin. `config` is not enumerable, so that a logged `ctx` shows no secrets.
 export const withConfig = (prototype, json) =>
   Object.create(prototype, { config: { value: JSON.parse(json, (_, value) => Object.freeze(value)) } });
+// Re-exports under the names that `engine/glue.rs` looks up.
 export const url = urlWith;
 export const params = paramsFrom;
 export const disturbed = isDisturbed;
@@ -114,12 +116,12 @@ export const source = nativeBodyOf;
 // Records accesses to unimplemented members of a Node module, for diagnostics. The proxy is the module's prototype, so
 // existing members bypass it.
 export const watchMembers = ({ default: module }, name) => {
-  const probes = ["__esModule", "default", "then", "toJSON"];
+  const implicitlyReadKeys = ["__esModule", "default", "then", "toJSON"];
   const parent = Object.getPrototypeOf(module);
   const get = (_, key, receiver) => {
     if (typeof key === "symbol" || key in parent) return Reflect.get(parent, key, receiver);
     const isSubclass = typeof receiver === "function" && receiver !== module;
-    if (!isSubclass && !probes.includes(key)) native.recordMissing(`${name}.${key}`);
+    if (!isSubclass && !implicitlyReadKeys.includes(key)) native.recordMissing(`${name}.${key}`);
   };
   // A parent class must stay callable for `super()`.
   const target = Object.hasOwn(parent, "prototype") ? parent : Object.create(parent);

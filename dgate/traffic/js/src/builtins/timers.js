@@ -1,14 +1,15 @@
-// The global timers and `queueMicrotask`, plus the hooks that let the engine track which request owns each promise and
-// microtask.
+// The global timers and `queueMicrotask`.
+//
+// Concurrent requests share one JavaScript engine, so this module also lets Rust observe promises in order to attribute each callback to its request (see `engine/vm/labels.rs`).
 import native from "dgate:native";
 import { defineLazyGlobals } from "dgate:idl";
 
-// A timer is identified by the id of its operation. An interval keeps the id of its first one.
-function arm(callback, delay, args, kind, id) {
+// Schedules one run of a timer and returns its ID. An interval passes its `id`, so that all runs share it.
+function schedule(callback, delay, args, kind, id) {
   const [timer, elapsed] = native.timer(delay, kind === "immediate", id);
   elapsed.then(() => {
     // Reschedule before running the callback, because the callback may clear the interval.
-    if (kind === "interval") arm(callback, delay, args, kind, timer);
+    if (kind === "interval") schedule(callback, delay, args, kind, timer);
     callback(...args);
   });
   return timer;
@@ -17,7 +18,7 @@ function arm(callback, delay, args, kind, id) {
 export function start(kind, callback, delay, args) {
   if (typeof callback !== "function") throw new TypeError("a timer needs a function");
   const minDelay = kind === "interval" ? 1 : 0;
-  return arm(callback, delay > minDelay ? Number(delay) : minDelay, args, kind);
+  return schedule(callback, delay > minDelay ? Number(delay) : minDelay, args, kind);
 }
 
 // Accepts a numeric ID or a `node:timers` object.
@@ -57,7 +58,7 @@ Object.defineProperty(Promise.prototype, "constructor", {
   get: native.promiseClass,
   set(value) {
     if (value === Promise.prototype.constructor) return;
-    // `await` treats a promise with another constructor like an object with its own `then`.
+    // `await` treats a promise with another constructor as a custom thenable. Those can only be attributed to a request if every promise is tracked, so enable that.
     native.labelAll();
     if (this === Promise.prototype) native.setPromiseClass(value);
     else Reflect.defineProperty(this, "constructor", { value, writable: true, enumerable: true, configurable: true });

@@ -64,13 +64,13 @@ class Cipher {
     this.#handle = native.startCipher(native.importKey(`AES-${mode}`, 0, "raw", secret), encrypt, ivBytes);
   }
 
-  protected running(operation: string): CipherHandle {
+  protected requireHandle(operation: string): CipherHandle {
     if (!this.#handle) throw invalidState(operation);
     return this.#handle;
   }
 
   /** Encodes output with a stateful decoder, because a character or base64 group can span several calls. */
-  #output(bytes: ArrayBuffer, encoding: string | undefined, method: "write" | "end"): Buffer | string {
+  #encodeOutput(bytes: ArrayBuffer, encoding: string | undefined, method: "write" | "end"): Buffer | string {
     if (!encoding || encoding === "buffer") return Buffer.from(bytes);
     this.#decoder ??= new (StringDecoder as unknown as new (encoding: string) => Decoder)(encoding);
     if (this.#decoder.encoding !== encodingOf(encoding)) throw new Error("Cannot change encoding");
@@ -79,24 +79,28 @@ class Cipher {
 
   update(data: unknown, inputEncoding?: string, outputEncoding?: string): Buffer | string {
     const bytes = inputBytes(data, "data", inputEncoding);
-    return this.#output(native.updateCipher(this.running("update"), bytes, this.#padded), outputEncoding, "write");
+    return this.#encodeOutput(
+      native.updateCipher(this.requireHandle("update"), bytes, this.#padded),
+      outputEncoding,
+      "write",
+    );
   }
 
   final(outputEncoding?: string): Buffer | string {
-    const handle = this.running("final");
+    const handle = this.requireHandle("final");
     this.#handle = undefined;
     const finish = () => native.finishCipher(handle, this.#padded, this.tag ?? EMPTY);
     if (!this.gcm) {
       const code = this.#encrypt ? "ERR_OSSL_WRONG_FINAL_BLOCK_LENGTH" : "ERR_OSSL_BAD_DECRYPT";
-      return this.#output(withErrorCode(code, finish), outputEncoding, "end");
+      return this.#encodeOutput(withErrorCode(code, finish), outputEncoding, "end");
     }
     const tag = withErrorCode(INVALID_STATE, finish, "Unsupported state or unable to authenticate data");
     if (this.#encrypt) this.tag = new Uint8Array(tag, 0, this.tagLength ?? 16);
-    return this.#output(new ArrayBuffer(0), outputEncoding, "end");
+    return this.#encodeOutput(new ArrayBuffer(0), outputEncoding, "end");
   }
 
   setAutoPadding(padded?: boolean): this {
-    this.running("setAutoPadding");
+    this.requireHandle("setAutoPadding");
     this.#padded = Boolean(padded ?? true);
     return this;
   }
@@ -104,7 +108,7 @@ class Cipher {
   setAAD(data: unknown, options?: { encoding?: string }): this {
     if (!this.gcm) throw invalidState("setAAD");
     withErrorCode(INVALID_STATE, () =>
-      native.authenticate(this.running("setAAD"), inputBytes(data, "aadbuf", options?.encoding)),
+      native.authenticate(this.requireHandle("setAAD"), inputBytes(data, "aadbuf", options?.encoding)),
     );
     return this;
   }
@@ -127,7 +131,7 @@ export class Decipheriv extends Cipher {
   }
 
   setAuthTag(tag: unknown, encoding?: string): this {
-    this.running("setAuthTag");
+    this.requireHandle("setAuthTag");
     if (!this.gcm || this.tag) throw invalidState("setAuthTag");
     const bytes = inputBytes(tag, "buffer", encoding);
     const allowed = this.tagLength === undefined ? TAG_LENGTHS : [this.tagLength];

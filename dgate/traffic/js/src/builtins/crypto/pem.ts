@@ -26,7 +26,7 @@ export interface EncodedKey {
 interface Element {
   tag: number;
   content: Uint8Array;
-  whole: Uint8Array;
+  encoded: Uint8Array;
 }
 
 export const invalidKey = (reason: string) => nodeError(Error, "ERR_OSSL_UNSUPPORTED", `Invalid key: ${reason}`);
@@ -43,7 +43,7 @@ function parseElements(bytes: Uint8Array): Element[] {
     else if (length >= 0x80) throw invalidDer();
     const end = start + length;
     if (!(end <= bytes.length)) throw invalidDer();
-    found.push({ tag: bytes[at], content: bytes.subarray(start, end), whole: bytes.subarray(at, end) });
+    found.push({ tag: bytes[at], content: bytes.subarray(start, end), encoded: bytes.subarray(at, end) });
     at = end;
   }
   return found;
@@ -54,8 +54,8 @@ function content(element: Element | undefined, tag: number): Uint8Array {
   return element.content;
 }
 
-const members = (element?: Element) => parseElements(content(element, SEQUENCE));
-const sequence = (bytes: Uint8Array) => members(parseElements(bytes)[0]);
+const parseSequence = (element?: Element) => parseElements(content(element, SEQUENCE));
+const parseOuterSequence = (bytes: Uint8Array) => parseSequence(parseElements(bytes)[0]);
 
 function encodeElement(tag: number, ...parts: Uint8Array[]): Uint8Array {
   const length = parts.reduce((sum, part) => sum + part.length, 0);
@@ -64,23 +64,24 @@ function encodeElement(tag: number, ...parts: Uint8Array[]): Uint8Array {
   return Buffer.concat([Uint8Array.of(tag, ...size), ...parts]);
 }
 
-function trim(number: Uint8Array): Uint8Array {
+function trimLeadingZeros(number: Uint8Array): Uint8Array {
   const start = number.findIndex((byte) => byte !== 0);
   return number.subarray(start < 0 ? number.length : start);
 }
 
-function integer(number: Uint8Array): Uint8Array {
-  const digits = trim(number);
+function encodeInteger(number: Uint8Array): Uint8Array {
+  const digits = trimLeadingZeros(number);
   return encodeElement(INTEGER, new Uint8Array(digits[0] < 0x80 ? 0 : 1), digits);
 }
 
-const oid = (name: string) => encodeElement(OID, Buffer.from(name, "hex"));
-const rsaIdentifier = () => encodeElement(SEQUENCE, oid(RSA), encodeElement(0x05));
-const pkcs8 = (identifier: Uint8Array, key: Uint8Array) =>
-  encodeElement(SEQUENCE, integer(new Uint8Array(1)), identifier, encodeElement(OCTET_STRING, key));
+const encodeOid = (name: string) => encodeElement(OID, Buffer.from(name, "hex"));
+const rsaIdentifier = () => encodeElement(SEQUENCE, encodeOid(RSA), encodeElement(0x05));
+const encodePkcs8 = (identifier: Uint8Array, key: Uint8Array) =>
+  encodeElement(SEQUENCE, encodeInteger(new Uint8Array(1)), identifier, encodeElement(OCTET_STRING, key));
 
 /** Returns a SEC 1 key's fields without the curve, which PKCS#8 stores in the outer structure. */
-const withoutCurve = (key: Uint8Array) => sequence(key).flatMap((part) => (part.tag === CONTEXT_0 ? [] : [part.whole]));
+const withoutCurve = (key: Uint8Array) =>
+  parseOuterSequence(key).flatMap((part) => (part.tag === CONTEXT_0 ? [] : [part.encoded]));
 
 /** Converts a key from the given container format to SPKI or PKCS#8. */
 export function fromDer(container: string, der: Uint8Array): EncodedKey {
@@ -90,17 +91,17 @@ export function fromDer(container: string, der: Uint8Array): EncodedKey {
     case "pkcs8":
       return { type: "private", der };
     case "pkcs1":
-      if (sequence(der).length > 2) return { type: "private", der: pkcs8(rsaIdentifier(), der) };
+      if (parseOuterSequence(der).length > 2) return { type: "private", der: encodePkcs8(rsaIdentifier(), der) };
       return {
         type: "public",
         der: encodeElement(SEQUENCE, rsaIdentifier(), encodeElement(BIT_STRING, new Uint8Array(1), der)),
       };
     case "sec1": {
-      const identifier = encodeElement(SEQUENCE, oid(EC), content(sequence(der)[2], CONTEXT_0));
-      return { type: "private", der: pkcs8(identifier, encodeElement(SEQUENCE, ...withoutCurve(der))) };
+      const identifier = encodeElement(SEQUENCE, encodeOid(EC), content(parseOuterSequence(der)[2], CONTEXT_0));
+      return { type: "private", der: encodePkcs8(identifier, encodeElement(SEQUENCE, ...withoutCurve(der))) };
     }
     case "x509": {
-      const fields = members(sequence(der)[0]);
+      const fields = parseSequence(parseOuterSequence(der)[0]);
       return {
         type: "public",
         der: encodeElement(SEQUENCE, content(fields[fields[0]?.tag === CONTEXT_0 ? 6 : 5], SEQUENCE)),
@@ -148,8 +149,8 @@ export function toPem(label: string, der: Uint8Array): string {
 
 /** Extracts the algorithm OID, the curve OID and the algorithm-specific key bytes. */
 export function parseContainer({ type, der }: EncodedKey): { algorithm: string; curve: string; key: Uint8Array } {
-  const [identifier, key] = sequence(der).slice(type === "private" ? 1 : 0);
-  const [algorithm, parameters] = members(identifier);
+  const [identifier, key] = parseOuterSequence(der).slice(type === "private" ? 1 : 0);
+  const [algorithm, parameters] = parseSequence(identifier);
   return {
     algorithm: hex(content(algorithm, OID)),
     curve: parameters?.tag === OID ? hex(parameters.content) : "",
@@ -158,8 +159,8 @@ export function parseContainer({ type, der }: EncodedKey): { algorithm: string; 
 }
 
 export function rsaDetails(encoded: EncodedKey): { modulusLength: number; publicExponent: bigint } {
-  const [n, e] = sequence(parseContainer(encoded).key).slice(encoded.type === "private" ? 1 : 0);
-  const modulus = trim(content(n, INTEGER));
+  const [n, e] = parseOuterSequence(parseContainer(encoded).key).slice(encoded.type === "private" ? 1 : 0);
+  const modulus = trimLeadingZeros(content(n, INTEGER));
   return {
     modulusLength: modulus.length * 8 + 24 - Math.clz32(modulus[0]),
     publicExponent: BigInt(`0x0${hex(content(e, INTEGER))}`),
@@ -170,14 +171,14 @@ export function rsaDetails(encoded: EncodedKey): { modulusLength: number; public
 export function toSec1(encoded: EncodedKey): Uint8Array {
   const { curve, key } = parseContainer(encoded);
   const parts = withoutCurve(key);
-  parts.splice(2, 0, encodeElement(CONTEXT_0, oid(curve)));
+  parts.splice(2, 0, encodeElement(CONTEXT_0, encodeOid(curve)));
   return encodeElement(SEQUENCE, ...parts);
 }
 
 /** Converts an ECDSA signature from IEEE P1363 to DER. */
 export function signatureToDer(p1363: Uint8Array): Uint8Array {
   const size = p1363.length / 2;
-  return encodeElement(SEQUENCE, integer(p1363.subarray(0, size)), integer(p1363.subarray(size)));
+  return encodeElement(SEQUENCE, encodeInteger(p1363.subarray(0, size)), encodeInteger(p1363.subarray(size)));
 }
 
 /**
@@ -187,8 +188,8 @@ export function signatureToDer(p1363: Uint8Array): Uint8Array {
 export function signatureFromDer(der: Uint8Array, size: number): Uint8Array {
   const p1363 = new Uint8Array(2 * size);
   try {
-    for (const [index, number] of sequence(der).entries()) {
-      const digits = trim(number.content);
+    for (const [index, number] of parseOuterSequence(der).entries()) {
+      const digits = trimLeadingZeros(number.content);
       p1363.set(digits, (index + 1) * size - digits.length);
     }
   } catch {

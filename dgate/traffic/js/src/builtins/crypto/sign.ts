@@ -45,7 +45,7 @@ interface Scheme {
    */
   options: number[];
   /** The size of a coordinate, if the signature is in DER. */
-  der?: number;
+  derCoordinateSize?: number;
 }
 
 function rsaScheme(key: AsymmetricKey, hash: number, keyOptions: Options): Scheme {
@@ -56,11 +56,11 @@ function rsaScheme(key: AsymmetricKey, hash: number, keyOptions: Options): Schem
   const material = key.material("RSA-PSS", hash);
   if (saltLength >= 0) return { material, options: [saltLength] };
   if (saltLength === constants.RSA_PSS_SALTLEN_DIGEST) return { material, options: [HASH_SIZES[hash]] };
-  const longest = Math.ceil((rsaDetails(key).modulusLength - 1) / 8) - HASH_SIZES[hash] - 2;
-  return { material, options: [longest, ...HASH_SIZES, 0] };
+  const maxSaltLength = Math.ceil((rsaDetails(key).modulusLength - 1) / 8) - HASH_SIZES[hash] - 2;
+  return { material, options: [maxSaltLength, ...HASH_SIZES, 0] };
 }
 
-function scheme(algorithm: unknown, key: AsymmetricKey, keyOptions: Options): Scheme {
+function resolveScheme(algorithm: unknown, key: AsymmetricKey, keyOptions: Options): Scheme {
   const { type, curve } = key.kind;
   if (type === "x25519") throw invalidKey("X25519 keys do not support signatures");
   if (type === "ed25519") {
@@ -77,19 +77,31 @@ function scheme(algorithm: unknown, key: AsymmetricKey, keyOptions: Options): Sc
   if (!curve) return rsaScheme(key, hash, keyOptions);
   const { dsaEncoding = "der" } = keyOptions;
   if (dsaEncoding !== "der" && dsaEncoding !== "ieee-p1363") throw invalidValue("options.dsaEncoding", dsaEncoding);
-  return { material: key.material(), options: [hash], der: dsaEncoding === "der" ? curve.size : undefined };
+  return {
+    material: key.material(),
+    options: [hash],
+    derCoordinateSize: dsaEncoding === "der" ? curve.size : undefined,
+  };
 }
 
 function signMessage(algorithm: unknown, data: Uint8Array, key: unknown): Uint8Array {
-  const { material, options, der } = scheme(algorithm, toAsymmetricKey(key, "private"), key as Options);
+  const { material, options, derCoordinateSize } = resolveScheme(
+    algorithm,
+    toAsymmetricKey(key, "private"),
+    key as Options,
+  );
   const signature = new Uint8Array(withErrorCode(FAILED, () => native.sign(material, data, options[0])));
-  return der ? signatureToDer(signature) : signature;
+  return derCoordinateSize ? signatureToDer(signature) : signature;
 }
 
 function verifyMessage(algorithm: unknown, data: Uint8Array, key: unknown, signature: Uint8Array): boolean {
-  const { material, options, der } = scheme(algorithm, toAsymmetricKey(key, "public"), key as Options);
-  const plain = der ? signatureFromDer(signature, der) : signature;
-  return withErrorCode(FAILED, () => options.some((option) => native.verify(material, plain, data, option)));
+  const { material, options, derCoordinateSize } = resolveScheme(
+    algorithm,
+    toAsymmetricKey(key, "public"),
+    key as Options,
+  );
+  const rawSignature = derCoordinateSize ? signatureFromDer(signature, derCoordinateSize) : signature;
+  return withErrorCode(FAILED, () => options.some((option) => native.verify(material, rawSignature, data, option)));
 }
 
 /** Buffers the input, because the native functions take a complete message. */

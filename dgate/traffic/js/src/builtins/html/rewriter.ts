@@ -32,10 +32,11 @@ type Handler = (token: never) => unknown;
 interface Rule {
   selector: string | null;
   /** The `this` value for the handlers. */
-  owner: object;
+  thisArg: object;
   handlers: Partial<Record<Kind, Handler>>;
 }
 
+/** A handler call recorded by the first parser: the token's kind, the matching rule's index and the token's data. */
 type TokenRecord =
   | ElementRecord
   | DoctypeRecord
@@ -47,21 +48,21 @@ type TokenRecord =
   /** Contains the call index of the start tag instead of a rule index. */
   | ["endTag", number, string];
 
-function rule(selector: string | null, owner: object, kinds: Kind[]): Rule {
-  if (!isObject(owner)) throw new TypeError(`the handlers must be an object with any of: ${kinds.join(", ")}`);
+function createRule(selector: string | null, thisArg: object, kinds: Kind[]): Rule {
+  if (!isObject(thisArg)) throw new TypeError(`the handlers must be an object with any of: ${kinds.join(", ")}`);
   const handlers: Rule["handlers"] = {};
   for (const kind of kinds) {
-    const handler = (owner as Rule["handlers"])[kind];
+    const handler = (thisArg as Rule["handlers"])[kind];
     if (handler !== undefined && typeof handler !== "function") {
       throw new TypeError(`the handler "${kind}" is not a function`);
     }
     handlers[kind] = handler;
   }
-  return { selector, owner, handlers };
+  return { selector, thisArg, handlers };
 }
 
 /** The underlying source for the rewritten body's `ReadableStream`. */
-class Rewrite {
+class RewritingSource {
   #rules: Rule[];
   #parsers: Parsers;
   #reader: ReadableStreamDefaultReader<Uint8Array>;
@@ -71,31 +72,31 @@ class Rewrite {
   #resumedAt = 0;
   #call: HandlerCall = { number: -1, token: undefined, edits: [], reads: [] };
   /** The elements that are waiting for their end tag, by call index. */
-  #open = new Map<number, OpenElement>();
+  #openElements = new Map<number, OpenElement>();
   /** The number of open elements whose content is removed. */
-  #emptiedDepth = 0;
+  #removedContentDepth = 0;
   #cancelled = false;
   /** Whether this `pull` has produced output. */
-  #sent = false;
+  #hasEmittedOutput = false;
 
   constructor(rules: Rule[], charset: string, body: ReadableStream<Uint8Array>) {
-    const described = rules.map(({ selector, handlers }) => ({
+    const nativeRules = rules.map(({ selector, handlers }) => ({
       selector,
       ...Object.fromEntries(KINDS.map((kind) => [kind, handlers[kind] !== undefined])),
     }));
     this.#rules = rules;
-    this.#parsers = native.start(JSON.stringify(described), charset);
+    this.#parsers = native.start(JSON.stringify(nativeRules), charset);
     this.#reader = body.getReader();
   }
 
   async pull(output: ReadableStreamDefaultController<Uint8Array>): Promise<void> {
     try {
-      for (this.#sent = false; !this.#sent; ) {
+      for (this.#hasEmittedOutput = false; !this.#hasEmittedOutput; ) {
         const slice = await this.#read();
         if (this.#cancelled) return;
-        await this.#handle(JSON.parse(this.#parsers.record(slice)), output);
+        await this.#runHandlers(JSON.parse(this.#parsers.record(slice)), output);
         if (this.#cancelled) return;
-        this.#send(output, undefined);
+        this.#emitOutput(output, undefined);
         if (slice === null) {
           this.#parsers.close();
           return output.close();
@@ -130,69 +131,70 @@ class Rewrite {
     return slice;
   }
 
-  #send(output: ReadableStreamDefaultController<Uint8Array>, until: number | undefined): void {
+  /** Applies the queued edits and emits the output, optionally only up to the input position `until`. */
+  #emitOutput(output: ReadableStreamDefaultController<Uint8Array>, until: number | undefined): void {
     const bytes = this.#parsers.replay(JSON.stringify(this.#call.edits.splice(0)), until);
     if (bytes.length === 0) return;
-    this.#sent = true;
+    this.#hasEmittedOutput = true;
     output.enqueue(bytes);
   }
 
-  /** Runs the handlers sequentially. */
-  async #handle(records: TokenRecord[], output: ReadableStreamDefaultController<Uint8Array>): Promise<void> {
+  /** Creates a token for each record and calls its handler, waiting for each handler before the next. */
+  async #runHandlers(records: TokenRecord[], output: ReadableStreamDefaultController<Uint8Array>): Promise<void> {
     const call = this.#call;
     let token: object | undefined;
     let kind: Kind = "end";
-    let opened: OpenElement | undefined;
+    let openElement: OpenElement | undefined;
     /** The position of the token, if it is a start tag. */
     let position: number | undefined;
     for (const record of records) {
       call.number++;
       let handler: Handler | undefined;
-      let owner: object | undefined;
-      if (record[0] !== "again") opened = position = undefined;
+      let thisArg: object | undefined;
+      if (record[0] !== "again") openElement = position = undefined;
       if (record[0] === "endTag") {
-        const element = this.#open.get(record[1]);
-        this.#open.delete(record[1]);
-        if (element?.emptied) this.#emptiedDepth--;
+        const element = this.#openElements.get(record[1]);
+        this.#openElements.delete(record[1]);
+        if (element?.emptied) this.#removedContentDepth--;
         if (!element?.handler) continue;
         handler = element.handler;
         token = new EndTag(call, element.name ?? record[2]);
       } else {
         if (record[0] === "element") {
-          opened = record[5] ? {} : undefined;
-          if (opened) this.#open.set(call.number, opened);
+          openElement = record[5] ? {} : undefined;
+          if (openElement) this.#openElements.set(call.number, openElement);
           position = record[6];
-          token = new Element(call, record, opened, this.#emptiedDepth > 0);
+          token = new Element(call, record, openElement, this.#removedContentDepth > 0);
         } else if (record[0] === "text") token = new Text(call, record[2], record[3]);
         else if (record[0] === "comments") token = new Comment(call, record[2]);
         else if (record[0] === "doctype") token = new Doctype(call, record);
         else if (record[0] === "end") token = new DocumentEnd(call);
         if (record[0] !== "again") kind = record[0];
-        owner = this.#rules[record[1]].owner;
+        thisArg = this.#rules[record[1]].thisArg;
         handler = this.#rules[record[1]].handlers[kind];
       }
-      const wasEmptied = opened?.emptied;
+      const wasEmptied = openElement?.emptied;
       const previousEditCount = call.edits.length;
       call.token = token;
-      const result = handler?.call(owner, token as never);
+      const result = handler?.call(thisArg, token as never);
       if (typeof (result as PromiseLike<unknown> | undefined)?.then === "function" || call.reads.length > 0) {
-        const finished = this.#finish(result);
+        const finished = this.#awaitHandler(result);
         // Flush the output before this element to the client while the handler is pending.
         if (position !== undefined && (await isSlow(finished)) && !this.#cancelled) {
           const currentEdits = call.edits.splice(previousEditCount);
-          this.#send(output, position);
+          this.#emitOutput(output, position);
           call.edits.push(...currentEdits);
         }
         await finished;
       }
       call.token = undefined;
       if (this.#cancelled) return;
-      if (opened?.emptied && !wasEmptied) this.#emptiedDepth++;
+      if (openElement?.emptied && !wasEmptied) this.#removedContentDepth++;
     }
   }
 
   /** Waits for a handler, and for the streams that it has inserted. */
-  async #finish(result: unknown): Promise<void> {
+  async #awaitHandler(result: unknown): Promise<void> {
     await result;
     this.#call.token = undefined;
     if (this.#call.reads.length > 0) await Promise.all(this.#call.reads.splice(0));
@@ -214,18 +216,18 @@ async function isSlow(promise: Promise<void>): Promise<boolean> {
 }
 
 export class HTMLRewriter {
-  #elements: Rule[] = [];
-  #documents: Rule[] = [];
+  #elementRules: Rule[] = [];
+  #documentRules: Rule[] = [];
 
   on(selector: string, handlers: object): this {
     const text = `${selector}`;
     native.check(text);
-    this.#elements.push(rule(text, handlers, ["element", "text", "comments"]));
+    this.#elementRules.push(createRule(text, handlers, ["element", "text", "comments"]));
     return this;
   }
 
   onDocument(handlers: object): this {
-    this.#documents.push(rule(null, handlers, ["doctype", "text", "comments", "end"]));
+    this.#documentRules.push(createRule(null, handlers, ["doctype", "text", "comments", "end"]));
     return this;
   }
 
@@ -235,8 +237,8 @@ export class HTMLRewriter {
     if (response.bodyUsed) throw new TypeError("HTMLRewriter cannot transform a body that was already read");
     const charset = /;\s*charset\s*=\s*"?([^\s";]+)/i.exec(response.headers.get("content-type") ?? "")?.[1] ?? "";
     // The parser calls element handlers before document handlers, and `record.rs` relies on this order.
-    const rules = [...this.#elements, ...this.#documents];
-    const source = response.body && new Rewrite(rules, charset, response.body);
+    const rules = [...this.#elementRules, ...this.#documentRules];
+    const source = response.body && new RewritingSource(rules, charset, response.body);
     const result = new Response(source && new ReadableStream(source, { highWaterMark: 0 }), response);
     for (const name of STALE_HEADERS) result.headers.delete(name);
     return result;

@@ -19,20 +19,22 @@ import { resolveZone, type Zone } from "dgate:intl/zones";
 export type Kind = "date-time" | "date" | "time";
 
 export const DATE_LOCALES = Object.keys(LOCALES);
-const DIGITS = ["numeric", "2-digit"] as const;
-const LENGTHS = ["full", "long", "medium", "short"] as const;
-const CYCLES = ["h11", "h12", "h23", "h24"] as const;
+const NUMERIC_WIDTHS = ["numeric", "2-digit"] as const;
+const STYLE_LENGTHS = ["full", "long", "medium", "short"] as const;
+const HOUR_CYCLES = ["h11", "h12", "h23", "h24"] as const;
 /** Milliseconds in 400 years, after which the calendar repeats. */
 const CALENDAR_CYCLE_MS = 146_097 * 86_400_000;
 
 // biome-ignore format: a table
-const TYPES = {
+const PART_TYPES = {
   E: "weekday", G: "era", y: "year", M: "month", d: "day", a: "dayPeriod", B: "dayPeriod", h: "hour", m: "minute", s: "second",
   S: "fractionalSecond", z: "timeZoneName",
 };
-type Letter = keyof typeof TYPES;
+type Letter = keyof typeof PART_TYPES;
+/** A literal string, or a date field with the number of times its letter is repeated in the pattern. */
 type Token = string | { letter: Letter; digits: number };
 
+/** Splits a date pattern (see `patterns.ts`) into fields and literals. */
 function tokenize(text: string): Token[] {
   return (text.match(/([a-z])\1*|(?:'[^']*'|[^a-z'])+/gi) ?? []).map((run) =>
     /^[a-z]/i.test(run) ? { letter: run[0] as Letter, digits: run.length } : run.replaceAll("'", ""),
@@ -43,13 +45,13 @@ function readFields(options: Options): Fields {
   return {
     weekday: enumOption(options, "weekday", WIDTHS),
     era: enumOption(options, "era", WIDTHS),
-    year: enumOption(options, "year", DIGITS),
-    month: enumOption(options, "month", [...DIGITS, ...WIDTHS]),
-    day: enumOption(options, "day", DIGITS),
+    year: enumOption(options, "year", NUMERIC_WIDTHS),
+    month: enumOption(options, "month", [...NUMERIC_WIDTHS, ...WIDTHS]),
+    day: enumOption(options, "day", NUMERIC_WIDTHS),
     dayPeriod: enumOption(options, "dayPeriod", WIDTHS),
-    hour: enumOption(options, "hour", DIGITS),
-    minute: enumOption(options, "minute", DIGITS),
-    second: enumOption(options, "second", DIGITS),
+    hour: enumOption(options, "hour", NUMERIC_WIDTHS),
+    minute: enumOption(options, "minute", NUMERIC_WIDTHS),
+    second: enumOption(options, "second", NUMERIC_WIDTHS),
     fractionalSecondDigits: integerOption(options, "fractionalSecondDigits", 1, 3),
     timeZoneName: enumOption(options, "timeZoneName", STYLES),
   };
@@ -67,6 +69,7 @@ function addDefaults(fields: Fields, kind: Kind | undefined): void {
   if (kind === "time" || kind === "date-time") fields.hour = fields.minute = fields.second = "numeric";
 }
 
+/** Expands the `dateStyle` and `timeStyle` options into individual fields. */
 function addStyles(fields: Fields, locale: Locale, date: string | undefined, time: string | undefined): void {
   const other = Object.entries(fields).find(([, value]) => value !== undefined);
   if (other) throw new TypeError(`Can't set option ${other[0]} when ${date ? "dateStyle" : "timeStyle"} is used`);
@@ -97,31 +100,32 @@ export class DateFormatter {
     checkSystem("calendar", options, tag);
     checkSystem("numberingSystem", options, tag);
     const { hour12 } = options;
-    const tagged = /-u-(?:.*-)?hc-(h1[12]|h2[34])\b/.exec(tag)?.[1];
-    const requestedCycle = enumOption(options, "hourCycle", CYCLES) ?? tagged ?? locale.hourCycle;
+    const cycleFromTag = /-u-(?:.*-)?hc-(h1[12]|h2[34])\b/.exec(tag)?.[1];
+    const requestedCycle = enumOption(options, "hourCycle", HOUR_CYCLES) ?? cycleFromTag ?? locale.hourCycle;
     // Older engines choose h24 for `hour12: false`, and show midnight as 24:00. The standard has corrected that.
     const cycle = hour12 === undefined ? requestedCycle : hour12 ? "h12" : "h23";
     const isHour12 = cycle === "h11" || cycle === "h12";
     this.#zone = resolveZone(options.timeZone);
 
     const fields = readFields(options);
-    const dateStyle = enumOption(options, "dateStyle", LENGTHS);
-    const timeStyle = enumOption(options, "timeStyle", LENGTHS);
+    const dateStyle = enumOption(options, "dateStyle", STYLE_LENGTHS);
+    const timeStyle = enumOption(options, "timeStyle", STYLE_LENGTHS);
     if (kind === "date" ? timeStyle : kind === "time" && dateStyle)
       throw new TypeError(`Invalid option : ${kind === "date" ? "timeStyle" : "dateStyle"}`);
     if (dateStyle || timeStyle) addStyles(fields, locale, dateStyle, timeStyle);
     else addDefaults(fields, kind);
 
     this.#tokens = tokenize(pattern(locale, fields, isHour12));
+    // The locale's pattern overrides the requested padding of numeric fields.
     for (const token of this.#tokens) {
       if (typeof token === "string" || !"Mdhms".includes(token.letter)) continue;
-      const field = TYPES[token.letter] as "month";
+      const field = PART_TYPES[token.letter] as "month";
       if (token.digits === 2) fields[field] = "2-digit";
       else if ("ms".includes(token.letter)) fields[field] = "numeric";
     }
     [this.#locale, this.#fields, this.#cycle] = [locale, fields, cycle];
     this.resolved = {
-      locale: tagged === cycle && hour12 === undefined ? `${name}-u-hc-${cycle}` : name,
+      locale: cycleFromTag === cycle && hour12 === undefined ? `${name}-u-hc-${cycle}` : name,
       calendar: "gregory",
       numberingSystem: "latn",
       timeZone: this.#zone.name,
@@ -140,7 +144,7 @@ export class DateFormatter {
     return this.#tokens.map((token) =>
       typeof token === "string"
         ? { type: "literal", value: token }
-        : { type: TYPES[token.letter], value: this.#field(token.letter, local, year, time) },
+        : { type: PART_TYPES[token.letter], value: this.#field(token.letter, local, year, time) },
     );
   }
 
@@ -149,20 +153,20 @@ export class DateFormatter {
     const locale = this.#locale;
     const hours = local.getUTCHours();
     const number = (value: number, width?: string) => (width === "2-digit" ? `${value + 100}`.slice(-2) : `${value}`);
-    const word = (name = "", width?: string) =>
+    const formatName = (name = "", width?: string) =>
       width === "long" ? name : width === "short" ? locale.short(name) : name.charAt(0).toUpperCase();
     switch (letter) {
       case "E":
-        return word(locale.weekdays[local.getUTCDay()], fields.weekday);
+        return formatName(locale.weekdays[local.getUTCDay()], fields.weekday);
       case "G":
         if (fields.era === "long") return year > 0 ? "Anno Domini" : "Before Christ";
-        return word(year > 0 ? "AD" : "BC", fields.era);
+        return formatName(year > 0 ? "AD" : "BC", fields.era);
       case "y":
         return number(year > 0 ? year : 1 - year, fields.year);
       case "M":
         return isNumeric(fields.month)
           ? number(local.getUTCMonth() + 1, fields.month)
-          : word(locale.months[local.getUTCMonth()], fields.month);
+          : formatName(locale.months[local.getUTCMonth()], fields.month);
       case "d":
         return number(local.getUTCDate(), fields.day);
       case "a":

@@ -39,17 +39,17 @@ const MAX_DIGITS = 500;
 export function toDecimal(value: unknown): Decimal | number {
   const number = Number(value);
   if (typeof value !== "bigint" && !Number.isFinite(number)) return number;
-  const exact = typeof value === "bigint" || (typeof value === "string" && number !== 0 && !/[box]/i.test(value));
-  const [mantissa = "", power = "0"] = (exact ? `${value}`.trim().toLowerCase() : `${number}`)
+  const isExact = typeof value === "bigint" || (typeof value === "string" && number !== 0 && !/[box]/i.test(value));
+  const [mantissa = "", power = "0"] = (isExact ? `${value}`.trim().toLowerCase() : `${number}`)
     .replace(/^[+-]/, "")
     .split("e");
-  const [whole = "", fraction = ""] = mantissa.split(".");
-  const all = (whole + fraction).replace(/^0+/, "");
-  const retained = typeof value === "bigint" ? all : all.slice(0, MAX_DIGITS);
+  const [integerPart = "", fraction = ""] = mantissa.split(".");
+  const allDigits = (integerPart + fraction).replace(/^0+/, "");
+  const retained = typeof value === "bigint" ? allDigits : allDigits.slice(0, MAX_DIGITS);
   return {
     negative: number < 0 || Object.is(number, -0),
     units: BigInt(retained),
-    exponent: Number(power) - fraction.length + all.length - retained.length,
+    exponent: Number(power) - fraction.length + allDigits.length - retained.length,
   };
 }
 
@@ -72,8 +72,9 @@ export function resolveDigitOptions(options: Options, min: number, max: number, 
     throw new RangeError(`roundingIncrement value is out of range: use one of ${INCREMENTS.join(", ")}`);
   const hasIncrement = rounding.roundingIncrement !== 1;
   const hasPriority = rounding.roundingPriority !== "auto";
-  const significant = options.minimumSignificantDigits !== undefined || options.maximumSignificantDigits !== undefined;
-  if (hasPriority || !significant) {
+  const usesSignificantDigits =
+    options.minimumSignificantDigits !== undefined || options.maximumSignificantDigits !== undefined;
+  if (hasPriority || !usesSignificantDigits) {
     const minFraction = integerOption(options, "minimumFractionDigits", 0, 100);
     const maxFraction = integerOption(options, "maximumFractionDigits", minFraction ?? 0, 100);
     digits.minimumFractionDigits = minFraction ?? Math.min(min, maxFraction ?? min);
@@ -88,7 +89,7 @@ export function resolveDigitOptions(options: Options, min: number, max: number, 
       rounding.roundingPriority = "morePrecision";
     }
   }
-  if (hasPriority || significant) {
+  if (hasPriority || usesSignificantDigits) {
     digits.minimumSignificantDigits = integerOption(options, "minimumSignificantDigits", 1, 21) ?? 1;
     digits.maximumSignificantDigits =
       integerOption(options, "maximumSignificantDigits", digits.minimumSignificantDigits, 21) ?? 21;
@@ -105,14 +106,17 @@ export function resolveDigitOptions(options: Options, min: number, max: number, 
 function roundAt(value: Decimal, exponent: number, { roundingIncrement, roundingMode }: Rounding): Decimal {
   const { negative } = value;
   const units = value.units * 10n ** BigInt(Math.max(value.exponent - exponent, 0));
-  const step = BigInt(roundingIncrement) * 10n ** BigInt(Math.max(exponent - value.exponent, 0));
-  const steps = units / step;
-  const rest = units % step;
+  const divisor = BigInt(roundingIncrement) * 10n ** BigInt(Math.max(exponent - value.exponent, 0));
+  const quotient = units / divisor;
+  const remainder = units % divisor;
   const direction = roundingMode.replace("half", "").toLowerCase();
-  const away =
-    direction === "even" ? steps % 2n === 1n : direction === "expand" || direction === (negative ? "floor" : "ceil");
-  const up = roundingMode.startsWith("half") && rest * 2n !== step ? rest * 2n > step : away && rest > 0n;
-  return { negative, units: (steps + (up ? 1n : 0n)) * BigInt(roundingIncrement), exponent };
+  const prefersAwayFromZero =
+    direction === "even" ? quotient % 2n === 1n : direction === "expand" || direction === (negative ? "floor" : "ceil");
+  const shouldRoundUp =
+    roundingMode.startsWith("half") && remainder * 2n !== divisor
+      ? remainder * 2n > divisor
+      : prefersAwayFromZero && remainder > 0n;
+  return { negative, units: (quotient + (shouldRoundUp ? 1n : 0n)) * BigInt(roundingIncrement), exponent };
 }
 
 /** Returns the rounded number, and its digits before and after the decimal point. */
@@ -120,23 +124,24 @@ export function round(
   value: Decimal,
   digits: Digits,
   rounding: Rounding,
-): [rounded: Decimal, whole: string, fraction: string] {
-  const { maximumFractionDigits: places, maximumSignificantDigits: maxSignificant } = digits;
-  const last = magnitude(value) - (maxSignificant ?? 0) + 1;
-  const significant =
-    places === undefined ||
-    (maxSignificant !== undefined && last <= -places === (rounding.roundingPriority === "morePrecision"));
-  const rounded = roundAt(value, significant ? last : -places, rounding);
-  const minFraction = significant
+): [rounded: Decimal, integerPart: string, fraction: string] {
+  const { maximumFractionDigits: maxFractionDigits, maximumSignificantDigits: maxSignificant } = digits;
+  const lastDigitExponent = magnitude(value) - (maxSignificant ?? 0) + 1;
+  const usesSignificantDigits =
+    maxFractionDigits === undefined ||
+    (maxSignificant !== undefined &&
+      lastDigitExponent <= -maxFractionDigits === (rounding.roundingPriority === "morePrecision"));
+  const rounded = roundAt(value, usesSignificantDigits ? lastDigitExponent : -maxFractionDigits, rounding);
+  const minFraction = usesSignificantDigits
     ? (digits.minimumSignificantDigits ?? 1) - 1 - magnitude(rounded)
     : (digits.minimumFractionDigits ?? 0);
   const fractionLength = Math.max(-rounded.exponent, 0);
   const text = `${rounded.units}${"0".repeat(Math.max(rounded.exponent, 0))}`.padStart(fractionLength + 1, "0");
   const fraction = text.slice(text.length - fractionLength).replace(/0+$/, "");
-  const whole = text.slice(0, text.length - fractionLength).padStart(digits.minimumIntegerDigits, "0");
+  const integerPart = text.slice(0, text.length - fractionLength).padStart(digits.minimumIntegerDigits, "0");
   return [
     rounded,
-    whole,
+    integerPart,
     fraction === "" && rounding.trailingZeroDisplay !== "auto" ? "" : fraction.padEnd(minFraction, "0"),
   ];
 }

@@ -57,18 +57,18 @@ function resolveGrouping(options: Options, compact: boolean): string | false {
   return useGrouping && enumOption(options, "useGrouping", ["min2", "auto", "always"]) ? `${useGrouping}` : false;
 }
 
-function resolve(locales: unknown, rawOptions: unknown) {
+function resolveOptions(locales: unknown, rawOptions: unknown) {
   const [locale, tag] = resolveLocale(locales, ENGLISH);
   const options = coerceOptions(rawOptions);
   checkSystem("numberingSystem", options, tag);
   const style = resolveStyle(options);
   const notation = enumOption(options, "notation", ["standard", "scientific", "engineering", "compact"]) ?? "standard";
   const compact = notation === "compact";
-  const min = style.currency ? currencyDigits(style.currency) : 0;
+  const minFractionDigits = style.currency ? currencyDigits(style.currency) : 0;
   const [digits, rounding] = resolveDigitOptions(
     options,
-    min,
-    style.currency || style.style === "percent" ? min : 3,
+    minFractionDigits,
+    style.currency || style.style === "percent" ? minFractionDigits : 3,
     compact,
   );
   const compactDisplay = enumOption(options, "compactDisplay", ["short", "long"]) ?? "short";
@@ -85,10 +85,10 @@ function resolve(locales: unknown, rawOptions: unknown) {
   };
 }
 
-type Resolved = ReturnType<typeof resolve>;
+type ResolvedOptions = ReturnType<typeof resolveOptions>;
 
 /** Returns the power of ten that the notation factors out of a number. */
-function powerOf(value: Decimal, { notation }: Resolved): number {
+function notationExponent(value: Decimal, { notation }: ResolvedOptions): number {
   if (notation === "standard") return 0;
   const size = magnitude(value);
   const thousands = Math.floor(size / 3) * 3;
@@ -100,22 +100,22 @@ function powerOf(value: Decimal, { notation }: Resolved): number {
 }
 
 /** Formats a number without its sign and unit. Also returns whether the displayed value is zero or exactly one. */
-function digitParts(value: Decimal, options: Resolved): [parts: Part[], zero: boolean, one: boolean] {
-  const first = powerOf(value, options);
-  let [rounded, whole, fraction] = round(scaled(value, -first), options, options);
+function digitParts(value: Decimal, options: ResolvedOptions): [parts: Part[], zero: boolean, one: boolean] {
+  const initialPower = notationExponent(value, options);
+  let [rounded, integerPart, fraction] = round(scaled(value, -initialPower), options, options);
   // Rounding can reach the next power: 999999 is 1M, and not 1000K.
-  const power = rounded.units === 0n ? first : powerOf(scaled(rounded, first), options);
-  if (power !== first) [rounded, whole, fraction] = round(scaled(value, -power), options, options);
+  const power = rounded.units === 0n ? initialPower : notationExponent(scaled(rounded, initialPower), options);
+  if (power !== initialPower) [rounded, integerPart, fraction] = round(scaled(value, -power), options, options);
 
   const parts: Part[] = [];
-  const grouped = options.useGrouping && whole.length > (options.useGrouping === "min2" ? 4 : 3);
+  const grouped = options.useGrouping && integerPart.length > (options.useGrouping === "min2" ? 4 : 3);
   for (
-    let start = 0, end = grouped ? whole.length % 3 || 3 : whole.length;
-    start < whole.length;
+    let start = 0, end = grouped ? integerPart.length % 3 || 3 : integerPart.length;
+    start < integerPart.length;
     start = end, end += 3
   ) {
     if (start > 0) parts.push(part("group", ","));
-    parts.push(part("integer", whole.slice(start, end)));
+    parts.push(part("integer", integerPart.slice(start, end)));
   }
   if (fraction) parts.push(part("decimal", "."), part("fraction", fraction));
   if (options.compactDisplay && power > 0) {
@@ -129,10 +129,10 @@ function digitParts(value: Decimal, options: Resolved): [parts: Part[], zero: bo
       part("exponentInteger", `${Math.abs(power)}`),
     );
   }
-  return [parts, rounded.units === 0n, Number(whole) === 1 && !fraction && power === 0];
+  return [parts, rounded.units === 0n, Number(integerPart) === 1 && !fraction && power === 0];
 }
 
-function numberParts(input: unknown, options: Resolved): Part[] {
+function numberParts(input: unknown, options: ResolvedOptions): Part[] {
   const { style, currency, currencyDisplay, unit, unitDisplay = "short", signDisplay } = options;
   const value = toDecimal(input);
   const [parts, isZero, isOne] =
@@ -163,11 +163,11 @@ function numberParts(input: unknown, options: Resolved): Part[] {
 }
 
 export class NumberFormat {
-  readonly #options: Resolved;
+  readonly #options: ResolvedOptions;
   readonly #format = (value?: unknown) => joinParts(numberParts(value, this.#options));
 
   constructor(locales?: unknown, options?: unknown) {
-    this.#options = resolve(locales, options);
+    this.#options = resolveOptions(locales, options);
   }
   /** A bound function, for `numbers.map(format.format)`. */
   get format() {
@@ -194,10 +194,11 @@ export class PluralRules {
   select(input: unknown): string {
     const value = toDecimal(Number(input));
     if (typeof value === "number") return "other";
-    const [, whole, fraction] = round(value, this.#options, this.#options);
-    if (this.#options.type === "cardinal") return Number(whole) === 1 && !fraction ? "one" : "other";
+    const [, integerPart, fraction] = round(value, this.#options, this.#options);
+    if (this.#options.type === "cardinal") return Number(integerPart) === 1 && !fraction ? "one" : "other";
     return (
-      (Number(fraction) === 0 && whole.at(-2) !== "1" && ["one", "two", "few"][Number(whole.at(-1)) - 1]) || "other"
+      (Number(fraction) === 0 && integerPart.at(-2) !== "1" && ["one", "two", "few"][Number(integerPart.at(-1)) - 1]) ||
+      "other"
     );
   }
   resolvedOptions() {

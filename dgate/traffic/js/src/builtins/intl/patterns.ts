@@ -6,6 +6,7 @@
 
 export interface Locale {
   hourCycle: "h12" | "h23";
+  /** Whether the locale follows European conventions for zone abbreviations and hour padding. */
   european: boolean;
   months: string[];
   weekdays: string[];
@@ -99,12 +100,13 @@ export const isNumeric = (width: string | undefined): boolean => width === "nume
 
 function datePattern(locale: Locale, { weekday, era, year, month, day }: Fields): string {
   const table = !month || isNumeric(month) ? locale.numeric : locale.textual;
-  const rest = (year ? "y" : "") + (month ? "M" : "") + (day ? "d" : "");
-  const last = era ? " G" : "";
-  const found = table[(weekday ? "E" : "") + rest];
+  const fieldKey = (year ? "y" : "") + (month ? "M" : "") + (day ? "d" : "");
+  const eraSuffix = era ? " G" : "";
+  const found = table[(weekday ? "E" : "") + fieldKey];
   // If month and day request different widths, drop the pattern's padding so that each keeps its requested width.
-  if (found !== undefined) return (day && month !== day ? found.replace("MM", "M").replace("dd", "d") : found) + last;
-  return `${table[rest] ?? (rest === "yd" ? "y' (day: 'd)" : rest)}${last}${weekday ? " E" : ""}`.trim();
+  if (found !== undefined)
+    return (day && month !== day ? found.replace("MM", "M").replace("dd", "d") : found) + eraSuffix;
+  return `${table[fieldKey] ?? (fieldKey === "yd" ? "y' (day: 'd)" : fieldKey)}${eraSuffix}${weekday ? " E" : ""}`.trim();
 }
 
 function timePattern(locale: Locale, fields: Fields, isHour12: boolean): string {
@@ -114,11 +116,12 @@ function timePattern(locale: Locale, fields: Fields, isHour12: boolean): string 
   const clock = [hour && (padded ? "hh" : "h"), minute && (hour || seconds ? "mm" : "m"), seconds]
     .filter(Boolean)
     .join(":");
-  const exact = [clock, fractionalSecondDigits && "S"].filter(Boolean).join(locale.decimalSeparator);
+  const clockWithFraction = [clock, fractionalSecondDigits && "S"].filter(Boolean).join(locale.decimalSeparator);
   const period = hour ? isHour12 && (dayPeriod ? "B" : "a") : dayPeriod && "B";
-  return [exact, period, timeZoneName && "z"].filter(Boolean).join(" ");
+  return [clockWithFraction, period, timeZoneName && "z"].filter(Boolean).join(" ");
 }
 
+/** Builds the locale's pattern for the requested date and time fields. */
 export function pattern(locale: Locale, fields: Fields, isHour12: boolean): string {
   const date = datePattern(locale, fields);
   const time = timePattern(locale, fields, isHour12);

@@ -33,9 +33,9 @@ const NAMES: [name: string, offset: number, keys: string, form?: "S" | "="][] = 
   ["Tonga", 13, "Tongatapu", "S"], ["Line Islands", 14, "Kiritimati", "="],
 ];
 
-/** A locale only abbreviates the zones of its own continent, which its readers recognize. */
-const AMERICAN = ["Hawaii-Aleutian", "Alaska", "Pacific", "Mountain", "Central", "Eastern", "Atlantic"];
-const EUROPEAN = ["Western European", "Central European", "Eastern European"];
+/** The zones that American and European locales abbreviate. Each locale only abbreviates its own continent's zones. */
+const AMERICAN_ZONES = ["Hawaii-Aleutian", "Alaska", "Pacific", "Mountain", "Central", "Eastern", "Atlantic"];
+const EUROPEAN_ZONES = ["Western European", "Central European", "Eastern European"];
 
 /** Location names by city. A country's only or primary zone is named after the country. */
 // biome-ignore format: a table
@@ -50,20 +50,21 @@ const COUNTRIES: Record<string, string> = {
   Taipei: "Taiwan", Tehran: "Iran", Tokyo: "Japan", Vienna: "Austria", Warsaw: "Poland", Zurich: "Switzerland",
 };
 
-function offsetName(offset: number, long: boolean): string {
-  const size = Math.abs(offset);
-  const hours = Math.floor(size / 3600);
-  const minutes = Math.floor(size / 60) % 60;
-  const seconds = size % 60;
+function formatOffset(offset: number, long: boolean): string {
+  const absoluteOffset = Math.abs(offset);
+  const hours = Math.floor(absoluteOffset / 3600);
+  const minutes = Math.floor(absoluteOffset / 60) % 60;
+  const seconds = absoluteOffset % 60;
   const twoDigits = (value: number) => `${value}`.padStart(2, "0");
   return `GMT${offset < 0 ? "-" : "+"}${long ? twoDigits(hours) : hours}${long || minutes || seconds ? `:${twoDigits(minutes)}` : ""}${seconds ? `:${twoDigits(seconds)}` : ""}`;
 }
 
+/** Returns a zone's display name at `time`. Generic styles, such as "Pacific Time", ignore daylight saving time. */
 export function zoneName(zone: Zone, time: number, style: (typeof STYLES)[number], european: boolean): string {
   const [offset, daylight, abbreviation] = zone.at(time);
   const long = style.startsWith("long");
   const generic = style.endsWith("Generic");
-  const fallback = offsetName(offset, long);
+  const fallback = formatOffset(offset, long);
   if (style.endsWith("Offset")) return fallback;
   if (abbreviation === "UTC") return generic ? fallback : long ? "Coordinated Universal Time" : "UTC";
 
@@ -72,6 +73,7 @@ export function zoneName(zone: Zone, time: number, style: (typeof STYLES)[number
     ? `${COUNTRIES[city] ?? city.replaceAll("_", " ")} Time`
     : fallback;
   const observesDst = generic && [-2, -1, 0, 1, 2].some((step) => zone.at(time + step * QUARTER_YEAR_MS)[1]);
+  // GMT and the British and Irish summer times have irregular names.
   if (abbreviation === "GMT" || (offset === 3600 && (abbreviation === "BST" || abbreviation === "IST"))) {
     if (observesDst) return locationName;
     if (offset === 0) return long ? "Greenwich Mean Time" : "GMT";
@@ -79,9 +81,10 @@ export function zoneName(zone: Zone, time: number, style: (typeof STYLES)[number
     return european ? abbreviation : fallback;
   }
 
-  const standard = offset / 3600 - Number(daylight);
+  const standardOffsetHours = offset / 3600 - Number(daylight);
   const found = NAMES.find(
-    ([, hours, keys]) => hours === standard && keys.split(" ").some((key) => key === abbreviation || key === city),
+    ([, hours, keys]) =>
+      hours === standardOffsetHours && keys.split(" ").some((key) => key === abbreviation || key === city),
   );
   if (found === undefined) return generic ? locationName : fallback;
   const [name, , , form] = found;
@@ -89,6 +92,6 @@ export function zoneName(zone: Zone, time: number, style: (typeof STYLES)[number
     return observesDst || form === "="
       ? `${name} Time`
       : `${name} ${daylight ? (form === "S" ? "Summer" : "Daylight") : "Standard"} Time`;
-  if (!(european ? EUROPEAN : AMERICAN).includes(name)) return generic ? locationName : fallback;
+  if (!(european ? EUROPEAN_ZONES : AMERICAN_ZONES).includes(name)) return generic ? locationName : fallback;
   return observesDst ? abbreviation.replace(/[SD]T$/, "T") : abbreviation;
 }

@@ -14,13 +14,13 @@ interface Failure {
   message?: Message;
 }
 
-const show = (value: unknown) =>
+const formatValue = (value: unknown) =>
   inspect(value, { compact: false, sorted: true, depth: 1000, maxArrayLength: null, customInspect: false });
 
 /** Builds a diff that marks all lines between the common prefix and the common suffix. */
-function difference(actual: unknown, expected: unknown): string {
-  const a = show(actual).split("\n");
-  const b = show(expected).split("\n");
+function formatDiff(actual: unknown, expected: unknown): string {
+  const a = formatValue(actual).split("\n");
+  const b = formatValue(expected).split("\n");
   if (
     a.length === 1 &&
     b.length === 1 &&
@@ -48,18 +48,18 @@ function difference(actual: unknown, expected: unknown): string {
   ].join("\n");
 }
 
-function describe({ actual, expected, operator }: Failure): string {
+function generateMessage({ actual, expected, operator }: Failure): string {
   const unequal = (how: string) => {
-    const text = show(actual);
+    const text = formatValue(actual);
     return `Expected "actual" ${how} to:${text.length > 5 ? "\n\n" : " "}${text}${text.includes("\n") ? "\n" : ""}`;
   };
   switch (operator) {
     case "strictEqual":
-      return `Expected values to be strictly equal:\n${difference(actual, expected)}`;
+      return `Expected values to be strictly equal:\n${formatDiff(actual, expected)}`;
     case "deepStrictEqual":
-      return `Expected values to be strictly deep-equal:\n${difference(actual, expected)}`;
+      return `Expected values to be strictly deep-equal:\n${formatDiff(actual, expected)}`;
     case "deepEqual":
-      return `Expected values to be loosely deep-equal:\n\n${show(actual)}\n\nshould loosely deep-equal\n\n${show(expected)}`;
+      return `Expected values to be loosely deep-equal:\n\n${formatValue(actual)}\n\nshould loosely deep-equal\n\n${formatValue(expected)}`;
     case "notStrictEqual":
       return unequal("to be strictly unequal");
     case "notDeepStrictEqual":
@@ -67,7 +67,7 @@ function describe({ actual, expected, operator }: Failure): string {
     case "notDeepEqual":
       return unequal("not to be loosely deep-equal");
     default:
-      return `${show(actual)} ${operator} ${show(expected)}`;
+      return `${formatValue(actual)} ${operator} ${formatValue(expected)}`;
   }
 }
 
@@ -77,7 +77,7 @@ export class AssertionError extends Error {
   constructor(options: Failure) {
     if (typeof options !== "object" || options === null) throw invalidType("options", "of type object", options);
     const { actual, expected, operator, message } = options;
-    super(`${message ?? describe(options)}`);
+    super(`${message ?? generateMessage(options)}`);
     Object.defineProperty(this, "name", { value: "AssertionError", writable: true, configurable: true });
     Object.assign(this, { generatedMessage: !message, code: "ERR_ASSERTION", actual, expected, operator });
   }
@@ -95,26 +95,26 @@ function raise(failure: Failure, generated?: string): never {
   });
 }
 
-function comparison(operator: string, holds: (actual: unknown, expected: unknown) => boolean): Assertion {
+function createAssertion(operator: string, predicate: (actual: unknown, expected: unknown) => boolean): Assertion {
   return (...args) => {
     if (args.length < 2)
       throw nodeError(TypeError, "ERR_MISSING_ARGS", 'The "actual" and "expected" arguments must be specified');
     const [actual, expected, message] = args;
-    if (!holds(actual, expected)) raise({ actual, expected, operator, message });
+    if (!predicate(actual, expected)) raise({ actual, expected, operator, message });
   };
 }
 
 // biome-ignore lint/suspicious/noDoubleEquals: loose equality is intended
 const isEqual = (a: unknown, b: unknown) => a == b || Object.is(a, b);
 
-export const equal = comparison("==", isEqual);
-export const notEqual = comparison("!=", (a, b) => !isEqual(a, b));
-export const strictEqual = comparison("strictEqual", Object.is);
-export const notStrictEqual = comparison("notStrictEqual", (a, b) => !Object.is(a, b));
-export const deepEqual = comparison("deepEqual", isDeepEqual);
-export const notDeepEqual = comparison("notDeepEqual", (a, b) => !isDeepEqual(a, b));
-export const deepStrictEqual = comparison("deepStrictEqual", isDeepStrictEqual);
-export const notDeepStrictEqual = comparison("notDeepStrictEqual", (a, b) => !isDeepStrictEqual(a, b));
+export const equal = createAssertion("==", isEqual);
+export const notEqual = createAssertion("!=", (a, b) => !isEqual(a, b));
+export const strictEqual = createAssertion("strictEqual", Object.is);
+export const notStrictEqual = createAssertion("notStrictEqual", (a, b) => !Object.is(a, b));
+export const deepEqual = createAssertion("deepEqual", isDeepEqual);
+export const notDeepEqual = createAssertion("notDeepEqual", (a, b) => !isDeepEqual(a, b));
+export const deepStrictEqual = createAssertion("deepStrictEqual", isDeepStrictEqual);
+export const notDeepStrictEqual = createAssertion("notDeepStrictEqual", (a, b) => !isDeepStrictEqual(a, b));
 
 export function ok(actual?: unknown, message?: Message): void {
   if (!actual) raise({ actual, expected: true, operator: "==", message }, "The expression evaluated to a falsy value");
@@ -130,7 +130,7 @@ export function ifError(actual: unknown): void {
   raise({ actual, expected: null, operator: "ifError", message: `ifError got unwanted exception: ${text}` });
 }
 
-function matching(operator: string, expectedValue: boolean): Assertion {
+function createMatchAssertion(operator: string, expectedValue: boolean): Assertion {
   return (actual, expected, message) => {
     if (!(expected instanceof RegExp)) throw invalidType("regexp", "an instance of RegExp", expected);
     const failure = { actual, expected, operator, message };
@@ -147,11 +147,11 @@ function matching(operator: string, expectedValue: boolean): Assertion {
   };
 }
 
-export const match = matching("match", true);
-export const doesNotMatch = matching("doesNotMatch", false);
+export const match = createMatchAssertion("match", true);
+export const doesNotMatch = createMatchAssertion("doesNotMatch", false);
 
 /** Explains why an error does not match `expected`. Returns undefined if it matches. */
-function mismatch(error: unknown, expected: unknown): string | undefined {
+function describeMismatch(error: unknown, expected: unknown): string | undefined {
   if (expected instanceof RegExp) {
     return expected.test(String(error))
       ? undefined
@@ -176,7 +176,11 @@ function mismatch(error: unknown, expected: unknown): string | undefined {
     const expectedValue = Object(expected)[key];
     if (typeof found === "string" && expectedValue instanceof RegExp && expectedValue.test(found)) continue;
     if (!(key in Object(error)) || !isDeepStrictEqual(found, expectedValue)) {
-      return describe({ actual: { [key]: found }, expected: { [key]: expectedValue }, operator: "deepStrictEqual" });
+      return generateMessage({
+        actual: { [key]: found },
+        expected: { [key]: expectedValue },
+        operator: "deepStrictEqual",
+      });
     }
   }
   return undefined;
@@ -185,7 +189,7 @@ function mismatch(error: unknown, expected: unknown): string | undefined {
 /** Contains the thrown value, or is empty if nothing was thrown. */
 type Outcome = unknown[];
 
-function run(action: () => unknown): Outcome {
+function captureException(action: () => unknown): Outcome {
   validateFunction(action, "fn");
   try {
     action();
@@ -195,7 +199,7 @@ function run(action: () => unknown): Outcome {
   }
 }
 
-async function settle(action: unknown): Promise<Outcome> {
+async function captureRejection(action: unknown): Promise<Outcome> {
   const promise = typeof action === "function" ? action() : action;
   if (typeof promise?.then === "function")
     return promise.then(
@@ -220,7 +224,7 @@ function expectError(outcome: Outcome, operator: string, noun: string, expected:
       message: `Missing expected ${noun}${name ? ` (${name})` : ""}${message ? `: ${message}` : "."}`,
     });
   }
-  const reason = expected === undefined || expected === null ? undefined : mismatch(outcome[0], expected);
+  const reason = expected === undefined || expected === null ? undefined : describeMismatch(outcome[0], expected);
   if (reason !== undefined) raise({ actual: outcome[0], expected, operator, message }, reason);
 }
 
@@ -228,7 +232,7 @@ function expectNoError(outcome: Outcome, operator: string, noun: string, expecte
   if (outcome.length === 0) return;
   if (typeof expected === "string") [expected, message] = [undefined, expected];
   const [actual] = outcome;
-  if (expected && mismatch(actual, expected) !== undefined) throw actual;
+  if (expected && describeMismatch(actual, expected) !== undefined) throw actual;
   raise({
     actual,
     expected,
@@ -238,19 +242,19 @@ function expectNoError(outcome: Outcome, operator: string, noun: string, expecte
 }
 
 export function throws(action: () => unknown, expected?: unknown, message?: Message): void {
-  expectError(run(action), "throws", "exception", expected, message);
+  expectError(captureException(action), "throws", "exception", expected, message);
 }
 
 export function doesNotThrow(action: () => unknown, expected?: unknown, message?: Message): void {
-  expectNoError(run(action), "doesNotThrow", "exception", expected, message);
+  expectNoError(captureException(action), "doesNotThrow", "exception", expected, message);
 }
 
 export async function rejects(action: unknown, expected?: unknown, message?: Message): Promise<void> {
-  expectError(await settle(action), "rejects", "rejection", expected, message);
+  expectError(await captureRejection(action), "rejects", "rejection", expected, message);
 }
 
 export async function doesNotReject(action: unknown, expected?: unknown, message?: Message): Promise<void> {
-  expectNoError(await settle(action), "doesNotReject", "rejection", expected, message);
+  expectNoError(await captureRejection(action), "doesNotReject", "rejection", expected, message);
 }
 
 // biome-ignore format: a list

@@ -13,7 +13,7 @@ function hasCustomToString(value: object): boolean {
   return false;
 }
 
-function json(value: unknown): string {
+function formatJson(value: unknown): string {
   try {
     return `${JSON.stringify(value)}`;
   } catch (error) {
@@ -26,7 +26,7 @@ function number(value: unknown, parse: (text: string) => number, options: Partia
   return inspect(typeof value === "symbol" ? NaN : parse(value as string), { colors: options.colors });
 }
 
-function directive(letter: string, value: unknown, options: Partial<Options>): string {
+function formatDirective(letter: string, value: unknown, options: Partial<Options>): string {
   switch (letter) {
     case "s":
       if (typeof value === "number" || typeof value === "bigint") return inspect(value, { colors: false });
@@ -40,7 +40,7 @@ function directive(letter: string, value: unknown, options: Partial<Options>): s
     case "f":
       return number(value, Number.parseFloat, options);
     case "j":
-      return json(value);
+      return formatJson(value);
     case "o":
       return inspect(value, { ...options, showHidden: true, depth: 4 });
     case "O":
@@ -56,7 +56,7 @@ export function formatWithOptions(options: Partial<Options>, ...args: unknown[])
   let next = 1;
   if (typeof template === "string" && args.length > 1) {
     const fill = (all: string, letter: string) =>
-      letter === "%" ? "%" : next < args.length ? directive(letter, args[next++], options) : all;
+      letter === "%" ? "%" : next < args.length ? formatDirective(letter, args[next++], options) : all;
     args[0] = template.replace(/%([sdifjoOc%])/g, fill);
   }
   args.splice(1, next - 1);

@@ -28,32 +28,33 @@ export interface Shape {
 export const withoutColors = (text: string): string => text.replace(/\x1b\[[\d;?]*[A-Za-z]/g, "");
 
 /** Arranges many short items in columns that form a roughly square block. */
-function columns(entries: string[], numeric: boolean, availableWidth: number, maxColumns: number): string[] {
-  const more = /^\.\.\. \d+ more item/.test(entries.at(-1) ?? "") ? entries.slice(-1) : [];
-  const widths = entries.slice(0, entries.length - more.length).map((entry) => withoutColors(entry).length);
-  const total = widths.reduce((sum, width) => sum + width + 2, 0);
-  const cell = widths.reduce((widest, width) => Math.max(widest, width)) + 2;
-  if (cell * 3 >= availableWidth || (total / cell <= 5 && cell > 8)) return entries;
-  const typical = Math.max(cell - 3 - Math.sqrt(cell - total / entries.length), 1);
+function groupIntoColumns(entries: string[], numeric: boolean, availableWidth: number, maxColumns: number): string[] {
+  const truncationNotice = /^\.\.\. \d+ truncationNotice item/.test(entries.at(-1) ?? "") ? entries.slice(-1) : [];
+  // `cellWidth` is the width of the widest item plus its ", " separator. The thresholds below follow Node.
+  const widths = entries.slice(0, entries.length - truncationNotice.length).map((entry) => withoutColors(entry).length);
+  const totalWidth = widths.reduce((sum, width) => sum + width + 2, 0);
+  const cellWidth = widths.reduce((widest, width) => Math.max(widest, width)) + 2;
+  if (cellWidth * 3 >= availableWidth || (totalWidth / cellWidth <= 5 && cellWidth > 8)) return entries;
+  const typicalWidth = Math.max(cellWidth - 3 - Math.sqrt(cellWidth - totalWidth / entries.length), 1);
   // A character is about 2.5 times as high as it is wide.
-  const count = Math.min(
-    Math.round(Math.sqrt((2.5 * widths.length) / typical)),
-    Math.floor(availableWidth / cell),
+  const columnCount = Math.min(
+    Math.round(Math.sqrt((2.5 * widths.length) / typicalWidth)),
+    Math.floor(availableWidth / cellWidth),
     maxColumns,
     15,
   );
-  if (count <= 1) return entries;
+  if (columnCount <= 1) return entries;
 
-  const widest = new Array<number>(count).fill(0);
-  for (const [i, width] of widths.entries()) widest[i % count] = Math.max(widest[i % count] ?? 0, width);
+  const widest = new Array<number>(columnCount).fill(0);
+  for (const [i, width] of widths.entries()) widest[i % columnCount] = Math.max(widest[i % columnCount] ?? 0, width);
   const rows: string[] = [];
   for (const [i, width] of widths.entries()) {
-    const gap = " ".repeat((widest[i % count] ?? 0) - width);
-    const last = i % count === count - 1 || i === widths.length - 1;
-    if (i % count === 0) rows.push("");
-    rows[rows.length - 1] += (numeric ? gap : "") + entries[i] + (last ? "" : `, ${numeric ? "" : gap}`);
+    const padding = " ".repeat((widest[i % columnCount] ?? 0) - width);
+    const isLastInRow = i % columnCount === columnCount - 1 || i === widths.length - 1;
+    if (i % columnCount === 0) rows.push("");
+    rows[rows.length - 1] += (numeric ? padding : "") + entries[i] + (isLastInRow ? "" : `, ${numeric ? "" : padding}`);
   }
-  return [...rows, ...more];
+  return [...rows, ...truncationNotice];
 }
 
 /**
@@ -73,7 +74,7 @@ export function layout(
   const close = list ? "]" : "}";
   if (entries.length === 0) return open + close;
   const grouped = list && entries.length > 6 && typeof options.compact === "number" && compact >= 1;
-  const rows = grouped ? columns(entries, list.numeric, breakLength - indent, compact * 4) : entries;
+  const rows = grouped ? groupIntoColumns(entries, list.numeric, breakLength - indent, compact * 4) : entries;
   if (rows === entries && levels < compact) {
     const overhead = options.compact === true ? 0 : entries.length + indent + open.length + 10;
     const line = `${open} ${entries.join(", ")} ${close}`;

@@ -1,17 +1,17 @@
 // The `node:util/types` module: type checks for built-in objects.
 import native from "dgate:native";
 
-type Test = (value: unknown) => boolean;
+type TypeCheck = (value: unknown) => boolean;
 
 const getter = (prototype: object, name: PropertyKey) =>
   Object.getOwnPropertyDescriptor(prototype, name)?.get as () => unknown;
-const arrayName = getter(Object.getPrototypeOf(Uint8Array.prototype), Symbol.toStringTag);
+const getTypedArrayName = getter(Object.getPrototypeOf(Uint8Array.prototype), Symbol.toStringTag);
 
 /**
  * Creates a brand check from a method that throws for any other receiver, even one with the right prototype. Checking
  * the prototype first avoids most exceptions.
  */
-function branded(Type: { prototype: object }, method: (...args: never[]) => unknown): Test {
+function brandCheck(Type: { prototype: object }, method: (...args: never[]) => unknown): TypeCheck {
   return (value) => {
     try {
       if (!Object.prototype.isPrototypeOf.call(Type.prototype, value as object)) return false;
@@ -23,63 +23,63 @@ function branded(Type: { prototype: object }, method: (...args: never[]) => unkn
   };
 }
 
-const tagged =
-  (tag: string): Test =>
+const tagCheck =
+  (tag: string): TypeCheck =>
   (value) =>
     Object.prototype.toString.call(value) === `[object ${tag}]`;
-const typed =
-  (name: string): Test =>
+const typedArrayCheck =
+  (name: string): TypeCheck =>
   (value) =>
-    arrayName.call(value) === name;
-const either =
-  (...tests: Test[]): Test =>
+    getTypedArrayName.call(value) === name;
+const anyOf =
+  (...tests: TypeCheck[]): TypeCheck =>
   (value) =>
     tests.some((test) => test(value));
 /** Returns "proxy" for a proxy, the state for a promise, and undefined otherwise. */
 const peek = (value: unknown): string | undefined => native.peek(value)?.[0];
 
-export const isDate = branded(Date, Date.prototype.getTime);
-export const isRegExp = branded(RegExp, getter(RegExp.prototype, "source"));
-export const isMap = branded(Map, getter(Map.prototype, "size"));
-export const isSet = branded(Set, getter(Set.prototype, "size"));
-export const isWeakMap = branded(WeakMap, WeakMap.prototype.has);
-export const isWeakSet = branded(WeakSet, WeakSet.prototype.has);
-export const isArrayBuffer = branded(ArrayBuffer, getter(ArrayBuffer.prototype, "byteLength"));
-export const isSharedArrayBuffer = branded(SharedArrayBuffer, getter(SharedArrayBuffer.prototype, "byteLength"));
-export const isAnyArrayBuffer = either(isArrayBuffer, isSharedArrayBuffer);
-export const isNumberObject = branded(Number, Number.prototype.valueOf);
-export const isStringObject = branded(String, String.prototype.valueOf);
-export const isBooleanObject = branded(Boolean, Boolean.prototype.valueOf);
-export const isBigIntObject = branded(BigInt, BigInt.prototype.valueOf);
-export const isSymbolObject = branded(Symbol, Symbol.prototype.valueOf);
-export const isBoxedPrimitive = either(isNumberObject, isStringObject, isBooleanObject, isBigIntObject, isSymbolObject);
-export const isNativeError: Test = Error.isError;
-export const isProxy: Test = (value) => peek(value) === "proxy";
-export const isPromise: Test = (value) => (peek(value) ?? "proxy") !== "proxy";
-export const isArrayBufferView: Test = ArrayBuffer.isView;
-export const isTypedArray: Test = (value) => arrayName.call(value) !== undefined;
-export const isDataView: Test = (value) => ArrayBuffer.isView(value) && !isTypedArray(value);
-export const isUint8Array = typed("Uint8Array");
-export const isUint8ClampedArray = typed("Uint8ClampedArray");
-export const isUint16Array = typed("Uint16Array");
-export const isUint32Array = typed("Uint32Array");
-export const isInt8Array = typed("Int8Array");
-export const isInt16Array = typed("Int16Array");
-export const isInt32Array = typed("Int32Array");
-export const isFloat32Array = typed("Float32Array");
-export const isFloat64Array = typed("Float64Array");
-export const isBigInt64Array = typed("BigInt64Array");
-export const isBigUint64Array = typed("BigUint64Array");
-export const isArgumentsObject = tagged("Arguments");
-export const isAsyncFunction = either(tagged("AsyncFunction"), tagged("AsyncGeneratorFunction"));
-export const isGeneratorFunction = either(tagged("GeneratorFunction"), tagged("AsyncGeneratorFunction"));
-export const isGeneratorObject = either(tagged("Generator"), tagged("AsyncGenerator"));
-export const isMapIterator = tagged("Map Iterator");
-export const isSetIterator = tagged("Set Iterator");
-export const isModuleNamespaceObject = tagged("Module");
-export const isCryptoKey = tagged("CryptoKey");
-export const isKeyObject = tagged("KeyObject");
-export const isExternal: Test = () => false;
+export const isDate = brandCheck(Date, Date.prototype.getTime);
+export const isRegExp = brandCheck(RegExp, getter(RegExp.prototype, "source"));
+export const isMap = brandCheck(Map, getter(Map.prototype, "size"));
+export const isSet = brandCheck(Set, getter(Set.prototype, "size"));
+export const isWeakMap = brandCheck(WeakMap, WeakMap.prototype.has);
+export const isWeakSet = brandCheck(WeakSet, WeakSet.prototype.has);
+export const isArrayBuffer = brandCheck(ArrayBuffer, getter(ArrayBuffer.prototype, "byteLength"));
+export const isSharedArrayBuffer = brandCheck(SharedArrayBuffer, getter(SharedArrayBuffer.prototype, "byteLength"));
+export const isAnyArrayBuffer = anyOf(isArrayBuffer, isSharedArrayBuffer);
+export const isNumberObject = brandCheck(Number, Number.prototype.valueOf);
+export const isStringObject = brandCheck(String, String.prototype.valueOf);
+export const isBooleanObject = brandCheck(Boolean, Boolean.prototype.valueOf);
+export const isBigIntObject = brandCheck(BigInt, BigInt.prototype.valueOf);
+export const isSymbolObject = brandCheck(Symbol, Symbol.prototype.valueOf);
+export const isBoxedPrimitive = anyOf(isNumberObject, isStringObject, isBooleanObject, isBigIntObject, isSymbolObject);
+export const isNativeError: TypeCheck = Error.isError;
+export const isProxy: TypeCheck = (value) => peek(value) === "proxy";
+export const isPromise: TypeCheck = (value) => (peek(value) ?? "proxy") !== "proxy";
+export const isArrayBufferView: TypeCheck = ArrayBuffer.isView;
+export const isTypedArray: TypeCheck = (value) => getTypedArrayName.call(value) !== undefined;
+export const isDataView: TypeCheck = (value) => ArrayBuffer.isView(value) && !isTypedArray(value);
+export const isUint8Array = typedArrayCheck("Uint8Array");
+export const isUint8ClampedArray = typedArrayCheck("Uint8ClampedArray");
+export const isUint16Array = typedArrayCheck("Uint16Array");
+export const isUint32Array = typedArrayCheck("Uint32Array");
+export const isInt8Array = typedArrayCheck("Int8Array");
+export const isInt16Array = typedArrayCheck("Int16Array");
+export const isInt32Array = typedArrayCheck("Int32Array");
+export const isFloat32Array = typedArrayCheck("Float32Array");
+export const isFloat64Array = typedArrayCheck("Float64Array");
+export const isBigInt64Array = typedArrayCheck("BigInt64Array");
+export const isBigUint64Array = typedArrayCheck("BigUint64Array");
+export const isArgumentsObject = tagCheck("Arguments");
+export const isAsyncFunction = anyOf(tagCheck("AsyncFunction"), tagCheck("AsyncGeneratorFunction"));
+export const isGeneratorFunction = anyOf(tagCheck("GeneratorFunction"), tagCheck("AsyncGeneratorFunction"));
+export const isGeneratorObject = anyOf(tagCheck("Generator"), tagCheck("AsyncGenerator"));
+export const isMapIterator = tagCheck("Map Iterator");
+export const isSetIterator = tagCheck("Set Iterator");
+export const isModuleNamespaceObject = tagCheck("Module");
+export const isCryptoKey = tagCheck("CryptoKey");
+export const isKeyObject = tagCheck("KeyObject");
+export const isExternal: TypeCheck = () => false;
 
 // biome-ignore format: a list
 export default {

@@ -7,11 +7,12 @@ import { parse as parseQuery, type Query, stringify } from "dgate:node/querystri
 export const { URL, URLSearchParams } = globalThis;
 
 /** The protocols whose URLs have a host only after `//`. */
-const SLASHED = /^(https?|ftp|gopher|file|wss?):$/;
-const SCRIPT = "javascript:";
+const SLASHED_PROTOCOL = /^(https?|ftp|gopher|file|wss?):$/;
+const JAVASCRIPT_PROTOCOL = "javascript:";
 
-const percent = (character: string) => `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
-const invalid = (input: string) => Object.assign(nodeError(TypeError, "ERR_INVALID_URL", "Invalid URL"), { input });
+const percentEncode = (character: string) => `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
+const invalidUrlError = (input: string) =>
+  Object.assign(nodeError(TypeError, "ERR_INVALID_URL", "Invalid URL"), { input });
 
 /** Splits before the first match. */
 function splitBefore(text: string, pattern: RegExp): [before: string, rest: string] {
@@ -20,7 +21,7 @@ function splitBefore(text: string, pattern: RegExp): [before: string, rest: stri
 }
 
 /** Removes spaces and control characters at both ends. */
-function trimmed(text: string): string {
+function trimUrl(text: string): string {
   const blank = (at: number) => text.charCodeAt(at) <= 32 || text[at] === "\u00a0" || text[at] === "\ufeff";
   let start = 0;
   let end = text.length;
@@ -45,19 +46,19 @@ export class Url {
 
   parse(input: string, withQuery = false, slashesDenoteHost = false): this {
     validateString(input, "url");
-    const [front, back] = splitBefore(trimmed(input), /[?#]/);
-    let rest = front.replaceAll("\\", "/") + back;
+    const [beforeQuery, queryAndHash] = splitBefore(trimUrl(input), /[?#]/);
+    let rest = beforeQuery.replaceAll("\\", "/") + queryAndHash;
     // Node does not escape a plain path.
-    const plain = !slashesDenoteHost && !front.includes("@") && /^\/\/?(?!\/)[^\s#]*$/.test(rest);
+    const isSimplePath = !slashesDenoteHost && !beforeQuery.includes("@") && /^\/\/?(?!\/)[^\s#]*$/.test(rest);
 
     this.protocol = /^[a-z\d.+-]+:/i.exec(rest)?.[0].toLowerCase() ?? null;
     rest = rest.slice(this.protocol?.length);
     const { protocol } = this;
-    if (!plain && protocol !== SCRIPT) {
+    if (!isSimplePath && protocol !== JAVASCRIPT_PROTOCOL) {
       if (rest.startsWith("//") && (protocol || slashesDenoteHost || /^\/\/[^@/]+@[^@/]/.test(rest)))
         [this.slashes, rest] = [true, rest.slice(2)];
-      if (this.slashes || (protocol && !SLASHED.test(protocol))) rest = readHost(this, rest, input);
-      rest = rest.replace(/[\t\n\r "'<>\\^`{|}]/g, percent);
+      if (this.slashes || (protocol && !SLASHED_PROTOCOL.test(protocol))) rest = readHost(this, rest, input);
+      rest = rest.replace(/[\t\n\r "'<>\\^`{|}]/g, percentEncode);
     }
 
     const [path, hash] = splitBefore(rest, /#/);
@@ -65,7 +66,7 @@ export class Url {
     this.hash = hash || null;
     this.search = search || null;
     this.query = withQuery ? parseQuery(search.slice(1)) : search ? search.slice(1) : null;
-    this.pathname = pathname || (this.hostname && SLASHED.test(`${protocol}`) ? "/" : null);
+    this.pathname = pathname || (this.hostname && SLASHED_PROTOCOL.test(`${protocol}`) ? "/" : null);
     this.path = (this.pathname ?? "") + search || null;
     this.href = this.format();
     return this;
@@ -77,8 +78,8 @@ export class Url {
     const bracketed = hostname?.includes(":") && !hostname.startsWith("[") ? `[${hostname}]` : hostname;
     let host = this.host || (bracketed ? bracketed + (port ? `:${port}` : "") : "");
     if (host && this.auth) host = `${encodeURIComponent(this.auth).replaceAll("%3A", ":")}@${host}`;
-    let pathname = (this.pathname || "").replace(/[#?]/g, percent);
-    if (this.slashes || (host && SLASHED.test(protocol))) {
+    let pathname = (this.pathname || "").replace(/[#?]/g, percentEncode);
+    if (this.slashes || (host && SLASHED_PROTOCOL.test(protocol))) {
       host = `//${host}`;
       if (pathname && pathname[0] !== "/") pathname = `/${pathname}`;
     } else if (protocol === "file:") host = "//";
@@ -100,7 +101,7 @@ export class Url {
     if (target.slashes || target.host) {
       const auth = target.auth ?? (target.protocol && target.host === this.host ? this.auth : null);
       const pathname =
-        (target.protocol ? removeDotSegments(path) : path) || (SLASHED.test(`${this.protocol}`) ? "/" : "");
+        (target.protocol ? removeDotSegments(path) : path) || (SLASHED_PROTOCOL.test(`${this.protocol}`) ? "/" : "");
       return Object.assign(resolved, target, { protocol: this.protocol, auth, pathname }).format();
     }
     if (path || target.search) resolved.search = target.search;
@@ -121,18 +122,18 @@ function readHost(url: Url, text: string, input: string): string {
   const authority = first.replace(/[\t\n\r]/g, "");
   const at = authority.lastIndexOf("@");
   if (at >= 0) url.auth = decodeURIComponent(authority.slice(0, at));
-  const [host, other] = splitBefore(authority.slice(at + 1), /[ "%';<>\\^`{|}]/);
+  const [host, afterHost] = splitBefore(authority.slice(at + 1), /[ "%';<>\\^`{|}]/);
   const port = /:\d*$/.exec(host)?.[0] ?? "";
-  const written = host.slice(0, host.length - port.length);
-  const ipv6 = written.startsWith("[") && written.endsWith("]");
-  const [name, extra] = ipv6 ? [written, ""] : splitBefore(written, /:/);
+  const rawHostname = host.slice(0, host.length - port.length);
+  const ipv6 = rawHostname.startsWith("[") && rawHostname.endsWith("]");
+  const [name, afterColon] = ipv6 ? [rawHostname, ""] : splitBefore(rawHostname, /:/);
   const hostname = name.length > 255 ? "" : /[^ -~]/.test(name) ? domainToASCII(name) : name.toLowerCase();
   // Reject hosts that other URL parsers would interpret differently.
-  if ((name && name.length <= 255 && !hostname) || (!ipv6 && /[[\]]/.test(hostname))) throw invalid(input);
+  if ((name && name.length <= 255 && !hostname) || (!ipv6 && /[[\]]/.test(hostname))) throw invalidUrlError(input);
   url.port = port.slice(1) || null;
   url.host = hostname + (url.port ? port : "");
   url.hostname = ipv6 ? hostname.slice(1, -1) : hostname;
-  const rest = (extra && `/${extra}`) + other + after;
+  const rest = (afterColon && `/${afterColon}`) + afterHost + after;
   return ipv6 && rest[0] !== "/" ? `/${rest}` : rest;
 }
 
@@ -191,7 +192,7 @@ export function pathToFileURL(path: string): URL {
   validateString(path, "path");
   const absolute = resolvePath(path);
   return new URL(
-    `file://${absolute.replace(/[%\\\t\n\r ?#[\]^|~]/g, percent)}${path.endsWith("/") && absolute !== "/" ? "/" : ""}`,
+    `file://${absolute.replace(/[%\\\t\n\r ?#[\]^|~]/g, percentEncode)}${path.endsWith("/") && absolute !== "/" ? "/" : ""}`,
   );
 }
 

@@ -200,7 +200,7 @@ export class WebSocket extends EventTarget {
           return;
         }
         if (this.#state !== OPEN) continue;
-        for (const slow of this.#deliver(received)) await slow.#handle?.drained();
+        for (const socket of this.#deliver(received)) await socket.#handle?.drained();
       }
     } catch {
       // The request that accepted the socket has ended, which is not an error.
@@ -212,15 +212,15 @@ export class WebSocket extends EventTarget {
   #deliver(message: string | ArrayBuffer): Set<WebSocket> {
     const wantsBlob = typeof message !== "string" && this.#binaryType === "blob";
     const data = wantsBlob ? new Blob([message]) : message;
-    const slow = new Set<WebSocket>();
-    congested = slow;
+    const congestedSockets = new Set<WebSocket>();
+    congested = congestedSockets;
     dispatchEvent.call(this, new MessageEvent("message", { data, origin: this.#origin }));
     congested = undefined;
     // Keep reading from a congested server. It may not read until its own messages are consumed, which would deadlock.
-    if (this.#isOutgoing) slow.delete(this);
-    else if (this.#isCongested) slow.add(this);
+    if (this.#isOutgoing) congestedSockets.delete(this);
+    else if (this.#isCongested) congestedSockets.add(this);
     this.#isCongested = false;
-    return slow;
+    return congestedSockets;
   }
 
   #fail(error: unknown) {

@@ -40,7 +40,7 @@ pub(super) struct Connection(Arc<Mutex<Shared>>);
 struct Shared {
     transport: Transport,
     queue: VecDeque<QueuedWrite>,
-    /// Writes that are withheld from the start of a TLS upgrade until [`Connection::accept_peer`].
+    /// Writes that are withheld from the start of a TLS upgrade until [`Connection::accept_certificate`].
     withheld: Option<VecDeque<QueuedWrite>>,
     output: Output,
     /// Whether the last attempt to flush returned `Pending`.
@@ -178,7 +178,7 @@ impl Connection {
     }
 
     /// Runs a connection attempt or handshake. Returns `None` if the socket is closed first.
-    pub(super) async fn while_open<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn run_until_closed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let (work, abort) = abortable(work);
         {
             let mut shared = self.0.lock();
@@ -269,7 +269,7 @@ impl Connection {
         .await
     }
 
-    /// Stops reading, and holds further writes back until [`Self::accept_peer`].
+    /// Stops reading, and holds further writes back until [`Self::accept_certificate`].
     pub(super) fn begin_upgrade(&self) {
         let mut shared = self.0.lock();
         shared.withheld.get_or_insert_default();
@@ -298,7 +298,7 @@ impl Connection {
 
     /// Completes a TLS upgrade after the module has accepted the certificate, and sends the
     /// withheld writes.
-    pub(super) fn accept_peer(&self) {
+    pub(super) fn accept_certificate(&self) {
         let mut shared = self.0.lock();
         if matches!(shared.transport, Transport::Secure(_))
             && let Some(withheld) = shared.withheld.take()

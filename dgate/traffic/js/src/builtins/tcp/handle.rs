@@ -123,14 +123,14 @@ impl TcpHandle {
         let resources = vm(&ctx)?.resources.clone();
         self.start(&ctx, |connection, call| async move {
             let connecting = destination.connect(&call, &resources, &connection);
-            match connection.while_open(connecting).await {
+            match connection.run_until_closed(connecting).await {
                 Some(result) => result.unwrap_or_else(Outcome::Fail),
                 None => Outcome::Undefined,
             }
         })
     }
 
-    pub(crate) fn keep<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+    pub(crate) fn run_write_loop<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
         let driver = self.connection.drive();
         self.start(&ctx, |_, _| async move {
             match driver.await {
@@ -186,7 +186,7 @@ impl TcpHandle {
         })
     }
 
-    pub(crate) fn secure<'js>(&self, ctx: Ctx<'js>, settings: Text) -> Result<Promise<'js>> {
+    pub(crate) fn start_tls<'js>(&self, ctx: Ctx<'js>, settings: Text) -> Result<Promise<'js>> {
         let settings = serde_json::from_str(&settings.0);
         let settings = settings
             .map_err(|_| Exception::throw_type(&ctx, "an option for TLS is not valid text"))?;
@@ -194,15 +194,15 @@ impl TcpHandle {
         self.start(&ctx, |connection, call| {
             let services = call.module.services.clone();
             async move {
-                let securing = handshake::secure(&services.dialer, &connection, settings);
-                let outcome = connection.while_open(securing).await;
+                let upgrade = handshake::start_tls(&services.dialer, &connection, settings);
+                let outcome = connection.run_until_closed(upgrade).await;
                 outcome.unwrap_or(Outcome::Undefined)
             }
         })
     }
 
-    pub(crate) fn accept_peer(&self) {
-        self.connection.accept_peer();
+    pub(crate) fn accept_certificate(&self) {
+        self.connection.accept_certificate();
     }
 
     pub(crate) fn close(&self) {

@@ -18,8 +18,8 @@ pub(super) struct Settings {
     cert: Option<String>,
     key: Option<String>,
     requires_tls13: bool,
-    checks_name: bool,
-    accepts_all: bool,
+    verifies_hostname: bool,
+    allows_invalid_certificate: bool,
     protocols: Vec<String>,
 }
 
@@ -30,21 +30,21 @@ impl From<Settings> for SocketTls {
         config.ca_cert = settings.ca;
         config.client_cert = settings.cert;
         config.client_key = settings.key;
-        config.skip_verify = settings.accepts_all;
+        config.skip_verify = settings.allows_invalid_certificate;
         if settings.requires_tls13 {
             config.min_version = "1.3".to_owned();
         }
         let protocols = settings.protocols.into_iter().map(String::into_bytes);
         Self {
             config,
-            checks_name: settings.checks_name,
+            checks_name: settings.verifies_hostname,
             protocols: protocols.collect(),
         }
     }
 }
 
 /// Flushes pending plaintext, then performs the TLS handshake.
-pub(super) async fn secure(
+pub(super) async fn start_tls(
     dialer: &Dialer,
     connection: &Connection,
     settings: Settings,

@@ -1,15 +1,14 @@
-// `Link` wraps a native TCP connection in a callback API. Both `node:net` and `cloudflare:sockets` build their sockets
-// on it, and a TLS upgrade transfers the link from the plain socket to the TLS socket.
+// Wraps the promise-based native socket in a callback API. Both `node:net` and `cloudflare:sockets` build their sockets on `TcpConnection`. A TLS upgrade keeps the connection and replaces its listener with the new TLS socket.
 import { socketClosed, unreadPlainBytes, withDetails } from "dgate:tcp/errors";
 import { type Addresses, type Handle, type Handshake, native } from "dgate:tcp/native";
 import type { Upgrade } from "dgate:tcp/tls_options";
 
-/** Receives a link's events. Implemented by the socket that owns the link. */
-export interface LinkListener {
+/** Receives a connection's events. Implemented by the socket that owns the connection. */
+export interface ConnectionListener {
   connected(): void;
-  /** `fault` is a certificate error that was tolerated because of `rejectUnauthorized: false`. */
-  secured(handshake: Handshake, fault: unknown): void;
-  /** Returns whether to continue reading. */
+  /** TLS is established. `toleratedError` is a certificate error that `rejectUnauthorized: false` allowed. */
+  tlsEstablished(handshake: Handshake, toleratedError: unknown): void;
+  /** Delivers received bytes. Returns whether to continue reading. */
   received(bytes: ArrayBuffer): boolean;
   /** The peer has closed its write half. */
   ended(): void;
@@ -19,17 +18,17 @@ export interface LinkListener {
 /** Receives an error if the socket closed before it drained. */
 type DrainCallback = (error?: unknown) => void;
 
-export class Link {
+export class TcpConnection {
   addresses?: Addresses;
   isClosed = false;
   readonly #handle: Handle;
   #isConnected = false;
   /** Whether an upgrade has begun, and its certificate is not accepted yet. */
-  #isSecuring = false;
-  #wantsBytes = false;
+  #isUpgrading = false;
+  #isReadRequested = false;
   #isReading = false;
   #hasEnded = false;
-  #waitingForDrain: DrainCallback[] = [];
+  #drainCallbacks: DrainCallback[] = [];
   /** Completes the upgrade if the handshake finished while a plaintext read was still pending. */
   #afterPlainRead?: () => void;
 
@@ -37,11 +36,11 @@ export class Link {
     readonly host: string,
     readonly port: number,
     family: number,
-    public user: LinkListener,
+    public listener: ConnectionListener,
   ) {
     this.#handle = native.socket();
-    this.#then(this.#handle.keep(), () => this.close());
-    this.#then(this.#handle.connect(host, port, family), this.#onConnected);
+    this.#handleResult(this.#handle.runWriteLoop(), () => this.close());
+    this.#handleResult(this.#handle.connect(host, port, family), this.#onConnected);
   }
 
   get bytesWritten(): number {
@@ -55,10 +54,10 @@ export class Link {
 
   /** Requests the next chunk. */
   read(): void {
-    this.#wantsBytes = true;
-    if (this.#isReading || !this.#isConnected || this.#isSecuring || this.#hasEnded || this.isClosed) return;
+    this.#isReadRequested = true;
+    if (this.#isReading || !this.#isConnected || this.#isUpgrading || this.#hasEnded || this.isClosed) return;
     this.#isReading = true;
-    this.#then(this.#handle.read(), this.#onRead);
+    this.#handleResult(this.#handle.read(), this.#onRead);
   }
 
   /** Writes a chunk and returns whether the write queue is empty. Strings are sent as UTF-8. */
@@ -71,16 +70,17 @@ export class Link {
     return this.#handle.end();
   }
 
+  /** Calls back once all queued writes have been sent, or the connection has closed. */
   whenDrained(callback: DrainCallback): void {
     if (this.isClosed) return void callback(socketClosed());
-    if (this.#waitingForDrain.push(callback) === 1) this.#then(this.#handle.drained(), this.#onDrained);
+    if (this.#drainCallbacks.push(callback) === 1) this.#handleResult(this.#handle.drained(), this.#onDrained);
   }
 
   /** Starts TLS once the bytes written so far have been sent. */
-  secure(upgrade: Upgrade): void {
-    this.#isSecuring = true;
-    this.#wantsBytes = false;
-    this.#then(this.#handle.secure(JSON.stringify(upgrade.settings)), (handshake) => {
+  startTls(upgrade: Upgrade): void {
+    this.#isUpgrading = true;
+    this.#isReadRequested = false;
+    this.#handleResult(this.#handle.startTls(JSON.stringify(upgrade.settings)), (handshake) => {
       if (!handshake) return;
       if (this.#isReading) this.#afterPlainRead = () => this.#onHandshake(upgrade, handshake);
       else this.#onHandshake(upgrade, handshake);
@@ -91,11 +91,12 @@ export class Link {
     if (this.isClosed) return;
     this.isClosed = true;
     this.#handle.close();
-    this.user.closed(error);
-    for (const waiting of this.#waitingForDrain.splice(0)) waiting(error ?? socketClosed());
+    this.listener.closed(error);
+    for (const callback of this.#drainCallbacks.splice(0)) callback(error ?? socketClosed());
   }
 
-  #then<T>(promise: Promise<T>, callback: (value: T) => void): void {
+  /** Passes the result of a native operation to `callback`, or closes the connection if the operation fails. */
+  #handleResult<T>(promise: Promise<T>, callback: (value: T) => void): void {
     promise.then(callback, this.#onError);
   }
 
@@ -106,61 +107,60 @@ export class Link {
   #onDrained = (wasDrained: boolean): void => {
     if (this.isClosed) return;
     if (!wasDrained) {
-      // Call `keep` again to fetch the error, which `close` passes to the callbacks. The first `keep` cannot report it
-      // if it was cancelled with its request.
-      this.#handle.keep().catch(this.#onError);
+      // The socket has closed. Call `runWriteLoop` again to fetch the error, which `close` passes to the callbacks. The constructor's call cannot report the error if it was cancelled when its request ended.
+      this.#handle.runWriteLoop().catch(this.#onError);
       return;
     }
     // Other code may have written more data before this callback ran.
-    if (!this.#handle.isDrained()) this.#then(this.#handle.drained(), this.#onDrained);
-    else for (const waiting of this.#waitingForDrain.splice(0)) waiting();
+    if (!this.#handle.isDrained()) this.#handleResult(this.#handle.drained(), this.#onDrained);
+    else for (const callback of this.#drainCallbacks.splice(0)) callback();
   };
 
   #onConnected = (addresses?: Addresses): void => {
     if (!addresses || this.isClosed) return;
     this.addresses = addresses;
     this.#isConnected = true;
-    if (this.#wantsBytes) this.read();
-    this.user.connected();
+    if (this.#isReadRequested) this.read();
+    this.listener.connected();
   };
 
   #onRead = (bytes?: ArrayBuffer | null): void => {
     this.#isReading = false;
     if (this.isClosed) return;
-    if (this.#isSecuring) {
+    if (this.#isUpgrading) {
       // Reject plaintext received during the upgrade, because it would be mistaken for TLS-protected data.
       if (bytes) this.close(unreadPlainBytes());
       else this.#afterPlainRead?.();
     } else if (bytes) this.#deliver(bytes);
     else if (bytes === null) {
       this.#hasEnded = true;
-      this.user.ended();
+      this.listener.ended();
     }
   };
 
   #deliver(bytes: ArrayBuffer): void {
-    const { user } = this;
-    this.#wantsBytes = false;
+    const { listener } = this;
+    this.#isReadRequested = false;
     let wantsMore = true;
     try {
-      wantsMore = user.received(bytes);
+      wantsMore = listener.received(bytes);
     } finally {
-      if (wantsMore && this.user === user) this.read();
+      if (wantsMore && this.listener === listener) this.read();
     }
   }
 
   #onHandshake(upgrade: Upgrade, handshake: Handshake): void {
     if (this.isClosed) return;
-    let fault: unknown;
+    let certificateError: unknown;
     try {
-      fault = upgrade.certificateError(handshake);
+      certificateError = upgrade.certificateError(handshake);
     } catch (error) {
       return void this.close(error);
     }
-    if (fault && !upgrade.settings.acceptsAll) return void this.close(fault);
-    this.#isSecuring = false;
-    this.#handle.acceptPeer();
-    if (this.#wantsBytes) this.read();
-    this.user.secured(handshake, fault);
+    if (certificateError && !upgrade.settings.allowsInvalidCertificate) return void this.close(certificateError);
+    this.#isUpgrading = false;
+    this.#handle.acceptCertificate();
+    if (this.#isReadRequested) this.read();
+    this.listener.tlsEstablished(handshake, certificateError);
   }
 }

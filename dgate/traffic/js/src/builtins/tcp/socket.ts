@@ -1,4 +1,4 @@
-// `net.Socket`: a Node duplex stream on top of a TCP connection (`Link`).
+// `net.Socket`: a Node duplex stream on top of a `TcpConnection`.
 import { copyOf } from "dgate:idl";
 import { Buffer } from "dgate:node/buffer";
 import { nodeError, outOfRange, validateFunction, validateNumber, validateString } from "dgate:node/errors";
@@ -9,7 +9,7 @@ import { type Any, type Callback, nextTick, type Options } from "dgate:node/stre
 import { WritableState } from "dgate:node/stream/writing";
 import { isIP, toFamily, toPort } from "dgate:tcp/address";
 import { socketClosed, unsupported } from "dgate:tcp/errors";
-import { Link, type LinkListener } from "dgate:tcp/link";
+import { type ConnectionListener, TcpConnection } from "dgate:tcp/link";
 
 /** The number of bytes that a paused socket buffers. One further read may exceed it. */
 const READ_AHEAD = 16 * 1024;
@@ -48,8 +48,9 @@ export class Socket extends Duplex {
   connecting = false;
   bytesRead = 0;
   timeout?: number;
-  _link?: Link;
-  /** Links the plain socket and the TLS socket of an upgrade, so that they close together. */
+  /** The underlying connection. Undefined before `connect`, and after a TLS socket has taken it over. */
+  _link?: TcpConnection;
+  /** The other socket of a TLS upgrade. The plain socket and the TLS socket close together. */
   _partner?: Socket;
   #options: Options;
   /** A write or shutdown that is waiting for the custom `lookup` function. */
@@ -90,16 +91,17 @@ export class Socket extends Duplex {
   }
 
   _open(host: string, port: number, family: number): void {
-    this._link = new Link(host, port, family, this._user());
+    this._link = new TcpConnection(host, port, family, this._user());
     // Start reading so that, as in Node, the socket detects EOF even without a consumer.
     if (this._readableState.reading) this._link.read();
     else if (!this.isPaused()) this.read(0);
   }
 
-  _user(): LinkListener {
+  /** Creates the listener that turns connection events into stream events. */
+  _user(): ConnectionListener {
     return {
       connected: () => this._onConnected(),
-      secured: () => {},
+      tlsEstablished: () => {},
       received: (bytes) => this.#onBytes(bytes),
       ended: () => {
         this.push(null);
@@ -174,11 +176,17 @@ export class Socket extends Duplex {
 
   write(chunk: Any, encoding?: Any, callback?: Any): boolean {
     const state = this._writableState;
-    const link = this._link;
-    if (link && encoding === undefined && callback === undefined && !this.connecting && canBypassQueue(state, chunk)) {
+    const connection = this._link;
+    if (
+      connection &&
+      encoding === undefined &&
+      callback === undefined &&
+      !this.connecting &&
+      canBypassQueue(state, chunk)
+    ) {
       if (this.timeout) this.#recordActivity();
       // If the bytes were queued, an empty write applies backpressure to later writes.
-      return link.write(chunk) || super.write("");
+      return connection.write(chunk) || super.write("");
     }
     if (state.ending && this._readableState.endEmitted && !this.allowHalfOpen) {
       const error = nodeError(Error, "EPIPE", "This socket has been ended by the other party");
@@ -193,28 +201,28 @@ export class Socket extends Duplex {
   }
 
   _write(chunk: Any, encoding: string, done: Callback): void {
-    const link = this._link;
-    if (!link) return void this.#withoutLink(() => this._write(chunk, encoding, done), done);
+    const connection = this._link;
+    if (!connection) return void this.#deferUntilConnected(() => this._write(chunk, encoding, done), done);
     const isText = typeof chunk === "string";
     const bytes = isText && encoding !== "utf8" ? Buffer.from(chunk, encoding as BufferEncoding) : chunk;
     if (this.timeout) this.#recordActivity();
-    if (link.write(bytes)) return void done();
-    link.whenDrained((error) => {
+    if (connection.write(bytes)) return void done();
+    connection.whenDrained((error) => {
       if (!error) this.#recordActivity();
       done(error);
     });
   }
 
   _final(done: Callback): void {
-    const link = this._link;
-    if (!link && this.connecting) this.#afterLookup = () => this._final(done);
+    const connection = this._link;
+    if (!connection && this.connecting) this.#afterLookup = () => this._final(done);
     // The last write can complete before the connection is reported, but `finish` must follow `connect`.
     else if (this.connecting && !this._partner) this.once("connect", () => this._final(done));
-    else if (!link || link.end()) done();
-    else link.whenDrained(done);
+    else if (!connection || connection.end()) done();
+    else connection.whenDrained(done);
   }
 
-  #withoutLink(retry: () => void, done: Callback): void {
+  #deferUntilConnected(retry: () => void, done: Callback): void {
     if (this.connecting && !this._partner) this.#afterLookup = retry;
     else done(socketClosed());
   }

@@ -3,7 +3,7 @@ import { validateString } from "dgate:node/errors";
 import type { Any, Options } from "dgate:node/stream/state";
 import { type Certificate, checkServerIdentity, peerCertificate } from "dgate:tcp/certificate";
 import { socketClosed, unreadPlainBytes, unsupported } from "dgate:tcp/errors";
-import type { LinkListener } from "dgate:tcp/link";
+import type { ConnectionListener } from "dgate:tcp/link";
 import type { Handshake } from "dgate:tcp/native";
 import { createServer, Server } from "dgate:tcp/net";
 import { Socket, toOptions } from "dgate:tcp/socket";
@@ -40,7 +40,7 @@ export class TLSSocket extends Socket {
 
   override _open(host: string, port: number, family: number): void {
     super._open(host, port, family);
-    this._link?.secure(this.#upgrade);
+    this._link?.startTls(this.#upgrade);
     if (this._readableState.reading) this._read();
   }
 
@@ -50,19 +50,19 @@ export class TLSSocket extends Socket {
     plain._partner = this;
     this.connecting = plain.connecting;
     while (plain.writableCorked > 0) plain.uncork();
-    if (plain._writableState.writing) plain.write("", (error: unknown) => error || this.#takeLink(plain));
-    else this.#takeLink(plain);
+    if (plain._writableState.writing) plain.write("", (error: unknown) => error || this.#takeConnection(plain));
+    else this.#takeConnection(plain);
   }
 
-  #takeLink(plain: Socket): void {
-    const link = plain._link;
-    if (!link || link.isClosed) return void this.destroy(socketClosed());
+  #takeConnection(plain: Socket): void {
+    const connection = plain._link;
+    if (!connection || connection.isClosed) return void this.destroy(socketClosed());
     if (plain.readableLength > 0) return void this.destroy(unreadPlainBytes());
     plain._link = undefined;
-    this._link = link;
+    this._link = connection;
     this.connecting = plain.connecting;
-    link.user = this._user();
-    link.secure(this.#upgrade);
+    connection.listener = this._user();
+    connection.startTls(this.#upgrade);
     if (this._readableState.reading) this._read();
     else if (!this.isPaused()) this.read(0);
     this.#afterHandover?.();
@@ -78,8 +78,11 @@ export class TLSSocket extends Socket {
     else super._final(done);
   }
 
-  override _user(): LinkListener {
-    return { ...super._user(), secured: (handshake, fault) => this.#onSecured(handshake, fault) };
+  override _user(): ConnectionListener {
+    return {
+      ...super._user(),
+      tlsEstablished: (handshake, certificateError) => this.#onTlsEstablished(handshake, certificateError),
+    };
   }
 
   override _onConnected(): void {
@@ -87,11 +90,11 @@ export class TLSSocket extends Socket {
     super._onConnected();
   }
 
-  #onSecured(handshake: Handshake, fault: Any): void {
+  #onTlsEstablished(handshake: Handshake, certificateError: Any): void {
     this.#handshake = handshake;
     this.secureConnecting = false;
-    this.authorized = !fault;
-    this.authorizationError = fault ? fault.code || fault.message : null;
+    this.authorized = !certificateError;
+    this.authorizationError = certificateError ? certificateError.code || certificateError.message : null;
     this.alpnProtocol = handshake.protocol ?? false;
     this.emit("secure");
     this.emit("secureConnect");

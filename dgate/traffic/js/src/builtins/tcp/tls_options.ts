@@ -81,8 +81,8 @@ export function toUpgrade(options: TlsOptions, host: string): Upgrade {
     settings: {
       ...(secureContext ? SecureContext.credentialsOf(secureContext) : credentialsOf(options)),
       name: `${name}`,
-      checksName: !hasCustomCheck,
-      acceptsAll: options.rejectUnauthorized === false,
+      verifiesHostname: !hasCustomCheck,
+      allowsInvalidCertificate: options.rejectUnauthorized === false,
       protocols: toProtocols(options.ALPNProtocols),
     },
     certificateError({ fault, chain }) {

@@ -9,9 +9,9 @@ const NON_ASCII = /[\u0080-\uffff]/;
 export const toWire = (value: unknown, text = String(value ?? "")) =>
   NON_ASCII.test(text) ? String.fromCharCode(...new TextEncoder().encode(text)) : text;
 // A value with characters above U+00FF was set as a string by another module, and must not be decoded.
-const DECODED = /[\u0100-\uffff]/;
-const fromWire = (text: string) =>
-  NON_ASCII.test(text) && !DECODED.test(text)
+const NON_LATIN1 = /[\u0100-\uffff]/;
+const decodeHeaderValue = (text: string) =>
+  NON_ASCII.test(text) && !NON_LATIN1.test(text)
     ? new TextDecoder().decode(Uint8Array.from(text, (byte) => byte.charCodeAt(0)))
     : text;
 
@@ -22,7 +22,7 @@ const encodeValue = (fields: Fields, value: unknown) => (fields instanceof Heade
 /** Returns the DGate 1 interface. Its `get` returns the first value, or an empty string. */
 export function toV1Methods(fields: Fields) {
   const values = (name: string) =>
-    fields instanceof Headers ? native.values(fields, name).map(fromWire) : fields.getAll(name);
+    fields instanceof Headers ? native.values(fields, name).map(decodeHeaderValue) : fields.getAll(name);
   return {
     values,
     get: (name: string) => values(name)[0] ?? "",
@@ -39,7 +39,9 @@ export type Plain = Record<string, unknown>;
 
 /** Returns the DGate 2 representation. */
 export const toV2Object = (fields: Fields): Plain =>
-  Object.fromEntries([...fields].map(([name, value]) => [name, fields instanceof Headers ? fromWire(value) : value]));
+  Object.fromEntries(
+    [...fields].map(([name, value]) => [name, fields instanceof Headers ? decodeHeaderValue(value) : value]),
+  );
 
 /** Applies only the differences, so that unchanged fields keep their repeated values and exact bytes. */
 export function applyChanges(fields: Fields, before: Plain, after: Plain): void {
@@ -51,7 +53,7 @@ export function applyChanges(fields: Fields, before: Plain, after: Plain): void 
   }
 }
 
-export function cookiesOf(headers: Headers) {
+export function parseCookies(headers: Headers) {
   const pairs = native
     .values(headers, "cookie")
     .join(";")
@@ -61,17 +63,17 @@ export function cookiesOf(headers: Headers) {
 
 /** Builds a `Set-Cookie` value. Like DGate 1, it strips characters that would terminate a value. */
 export function cookie(name: string, value: string, options: Plain = {}): string {
-  const clean = (text: unknown) => String(text).replace(/[^ -~]|[";\\]/g, "");
+  const sanitize = (text: unknown) => String(text).replace(/[^ -~]|[";\\]/g, "");
   if (!/^[\w!#$%&'*+.^`|~-]+$/.test(name)) throw new TypeError(`invalid cookie name "${name}"`);
   const parts = [
-    /[ ,]/.test(value) ? `${name}="${clean(value)}"` : `${name}=${clean(value)}`,
-    options.path && `Path=${clean(options.path)}`,
-    options.domain && `Domain=${clean(options.domain)}`,
+    /[ ,]/.test(value) ? `${name}="${sanitize(value)}"` : `${name}=${sanitize(value)}`,
+    options.path && `Path=${sanitize(options.path)}`,
+    options.domain && `Domain=${sanitize(options.domain)}`,
     options.expires && `Expires=${new Date(options.expires as Date).toUTCString()}`,
     options.maxAge && `Max-Age=${Math.max(Math.trunc(Number(options.maxAge)), 0)}`,
     options.httpOnly && "HttpOnly",
     options.secure && "Secure",
-    options.sameSite && `SameSite=${clean(options.sameSite).replace(/^./, (first) => first.toUpperCase())}`,
+    options.sameSite && `SameSite=${sanitize(options.sameSite).replace(/^./, (first) => first.toUpperCase())}`,
   ];
   return parts.filter(Boolean).join("; ");
 }

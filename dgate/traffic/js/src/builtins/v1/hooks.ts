@@ -11,8 +11,7 @@ type LegacyHook = (ctx: object, secondArgument?: unknown) => unknown;
 type Pairs = [string, string][];
 
 /**
- * State passed between a request's hooks in `ctx.state`: pending response headers, and whether a handler produced the
- * response.
+ * State passed between a request's hooks in `ctx.state`. `headers` and `attempt` hold the response headers that `requestModifier` and `fetchUpstream` have set before a response exists. `isHandled` is set if `requestHandler` produced the response.
  */
 type AdapterState = { headers?: Pairs; attempt?: Pairs; isHandled?: boolean };
 const STATE_KEY = "dgate:v1";
@@ -24,7 +23,7 @@ const updateState = (ctx: Context, changes: AdapterState) => {
 };
 
 /** Moves the response headers set by earlier hooks into `into`. */
-function takeHeaders(ctx: Context, into = new Headers()): Headers {
+function takePendingHeaders(ctx: Context, into = new Headers()): Headers {
   const { headers = [], attempt = [] } = (ctx.state[STATE_KEY] ?? {}) as AdapterState;
   for (const [name, value] of [...headers, ...attempt]) into.append(name, value);
   if (ctx.state[STATE_KEY]) updateState(ctx, { headers: [], attempt: [] });
@@ -41,7 +40,7 @@ function pathParams(ctx: Context): Record<string, string> {
  * Implements DGate 2's synchronous document API. A hook sees its own changes immediately, and they are stored after it
  * returns.
  */
-function documents() {
+function createDocumentApi() {
   const changes = new Map<string, [name: string, id: string, json?: string]>();
   const key = (name: string, id: string) => JSON.stringify([collection(name).name, String(id)]);
   const methods = {
@@ -54,11 +53,11 @@ function documents() {
       void changes.set(key(name, id), [name, id, JSON.stringify(data)]),
     deleteDocument: (name: string, id: string) => void changes.set(key(name, id), [name, id]),
   };
-  async function store() {
+  async function commit() {
     for (const [name, id, json] of changes.values())
       await (json === undefined ? collection(name).delete(id) : collection(name).put(id, JSON.parse(json)));
   }
-  return { methods, store };
+  return { methods, commit };
 }
 
 /** Must produce the same result as DGate 2, because modules have stored these hashes as IDs. */
@@ -79,46 +78,54 @@ export function adapt(
   readsRequest: boolean,
   mayReadResponse: boolean,
 ): Plain {
-  function find(name: string): LegacyHook | undefined {
+  function findHook(name: string): LegacyHook | undefined {
     const object = exports.default as Plain | undefined;
     const found = exports[name] ?? object?.[name] ?? declared[name];
     return typeof found === "function" ? (found as LegacyHook) : undefined;
   }
 
   /** `route`, `service` and `namespace` are functions in DGate 1, and names in DGate 2. */
-  function named(value?: { name: string }) {
+  function toLegacyResource(value?: { name: string }) {
     const name = () => value?.name ?? null;
     return isV1 ? Object.assign(() => value ?? null, { toJSON: name, toString: name }) : name();
   }
 
-  /** Calls a legacy hook. Its `setHeader` modifies `target` if given, and the module's own response otherwise. */
-  async function run(
+  /**
+   * Builds the legacy `ctx` and calls a hook with it. `headers` collects the headers of the response that the hook may write. `ctx.setHeader` modifies `setHeaderTarget` if given, and `headers` otherwise.
+   */
+  async function runLegacyHook(
     hook: LegacyHook,
     ctx: Context,
-    options: { reads?: boolean; target?: Headers; headers: Headers; upstream?: object; secondArgument?: unknown },
+    options: {
+      buffersBody?: boolean;
+      setHeaderTarget?: Headers;
+      headers: Headers;
+      upstream?: object;
+      secondArgument?: unknown;
+    },
   ) {
     const { body, headers } = ctx.request;
     // Also check the headers, because the body is no longer available once the request has been sent.
     const hasBody = body !== null || Number(headers.get("content-length")) > 0 || headers.has("transfer-encoding");
-    const bytes = !hasBody ? null : options.reads ? await ctx.request.arrayBuffer() : undefined;
+    const bytes = !hasBody ? null : options.buffersBody ? await ctx.request.arrayBuffer() : undefined;
     const request = wrapRequest(ctx, bytes);
     const writer = createResponseWriter(ctx, options.headers);
-    const stored = documents();
-    const response = writer.shape;
+    const documentApi = createDocumentApi();
+    const response = writer.facade;
     let hasStatus = false;
     const legacyCtx = {
       id: ctx.id,
-      request: request.shape,
+      request: request.facade,
       response,
       upstream: () => options.upstream ?? null,
-      route: named(ctx.route),
-      service: named(ctx.service),
-      namespace: named(ctx.namespace),
+      route: toLegacyResource(ctx.route),
+      service: toLegacyResource(ctx.service),
+      namespace: toLegacyResource(ctx.namespace),
       pathParams: () => pathParams(ctx),
       pathParam: (name: string) => (name === "*" ? pathParams(ctx) : ctx.params)[name] || (isV1 ? "" : null),
-      query: () => request.shape().query,
-      queryParam: (name: string) => (Object.hasOwn(request.shape.query, name) && request.shape.query[name]) || null,
-      setHeader: toV1Methods(options.target ?? options.headers).set,
+      query: () => request.facade().query,
+      queryParam: (name: string) => (Object.hasOwn(request.facade.query, name) && request.facade.query[name]) || null,
+      setHeader: toV1Methods(options.setHeaderTarget ?? options.headers).set,
       setStatus: (code: number) => void legacyCtx.status(code),
       status(code: number) {
         [response.statusCode, hasStatus] = [code, true];
@@ -136,26 +143,30 @@ export function adapt(
         response().location(url);
       },
       hashString,
-      ...stored.methods,
+      ...documentApi.methods,
     };
     defineLazy(legacyCtx, "params", () => ctx.params);
     Object.defineProperty(legacyCtx, "env", { get: () => ctx.env });
     const result = await hook(legacyCtx, options.secondArgument);
-    await stored.store();
-    if (legacyCtx.request !== request.shape) Object.assign(request.shape, legacyCtx.request);
+    await documentApi.commit();
+    if (legacyCtx.request !== request.facade) Object.assign(request.facade, legacyCtx.request);
     if (legacyCtx.response !== response) Object.assign(response, legacyCtx.response);
-    return { result, request: request.finish, reply: (isNeeded = false) => writer.finish(hasStatus, isNeeded) };
+    return { result, request: request.finish, reply: (isRequired = false) => writer.finish(hasStatus, isRequired) };
   }
 
-  const [modifier, handler, onError] = ["requestModifier", "requestHandler", "errorHandler"].map(find);
-  const selectUpstream = find("fetchUpstream") ?? find("fetchUpstreamUrl");
-  const onResponse = find("responseModifier");
+  const [modifier, handler, onError] = ["requestModifier", "requestHandler", "errorHandler"].map(findHook);
+  const selectUpstream = findHook("fetchUpstream") ?? findHook("fetchUpstreamUrl");
+  const onResponse = findHook("responseModifier");
   const readsResponse = mayReadResponse && onResponse?.length !== 1;
   const hooks: Plain = { ...exports };
   if (modifier)
     hooks.requestModifier = async (ctx: Context) => {
-      const headers = takeHeaders(ctx);
-      const outcome = await run(modifier, ctx, { reads: readsRequest, target: ctx.request.headers, headers });
+      const headers = takePendingHeaders(ctx);
+      const outcome = await runLegacyHook(modifier, ctx, {
+        buffersBody: readsRequest,
+        setHeaderTarget: ctx.request.headers,
+        headers,
+      });
       const reply = outcome.reply();
       if (!reply && [...headers].length > 0) updateState(ctx, { headers: [...headers] });
       return reply ?? outcome.request();
@@ -163,10 +174,10 @@ export function adapt(
   if (selectUpstream)
     hooks.fetchUpstream = async (ctx: Context) => {
       const headers = new Headers();
-      const outcome = await run(selectUpstream, ctx, { target: ctx.request.headers, headers });
+      const outcome = await runLegacyHook(selectUpstream, ctx, { setHeaderTarget: ctx.request.headers, headers });
       if (outcome.reply()) throw new TypeError("fetchUpstream cannot respond: do that in requestModifier");
       // DGate 1 failed the request in this case. Only DGate 2's `fetchUpstreamUrl` could defer to the service.
-      if (!outcome.result && selectUpstream === find("fetchUpstream"))
+      if (!outcome.result && selectUpstream === findHook("fetchUpstream"))
         throw new TypeError("fetchUpstream returned no URL: return one, such as ctx.service().urls[0]");
       if ([...headers].length > 0) updateState(ctx, { attempt: [...headers] });
       outcome.request();
@@ -174,7 +185,7 @@ export function adapt(
     };
   if (handler)
     hooks.requestHandler = async (ctx: Context) => {
-      const outcome = await run(handler, ctx, { reads: true, headers: takeHeaders(ctx) });
+      const outcome = await runLegacyHook(handler, ctx, { buffersBody: true, headers: takePendingHeaders(ctx) });
       updateState(ctx, { isHandled: true });
       return outcome.reply(true);
     };
@@ -184,12 +195,12 @@ export function adapt(
       let result: Response | undefined;
       if (onResponse && !(ctx.state[STATE_KEY] as AdapterState | undefined)?.isHandled) {
         const isStreaming = /^(text\/event-stream|application\/grpc)/i.test(response.headers.get("content-type") ?? "");
-        const isRead = readsResponse && !isStreaming && response.status !== 101;
-        const bytes = isRead ? await response.arrayBuffer() : readsResponse ? null : undefined;
+        const shouldBuffer = readsResponse && !isStreaming && response.status !== 101;
+        const bytes = shouldBuffer ? await response.arrayBuffer() : readsResponse ? null : undefined;
         const { v1, v2, finish } = wrapUpstreamResponse(ctx, bytes);
         const headers = new Headers();
-        const outcome = await run(onResponse, ctx, {
-          target: response.headers,
+        const outcome = await runLegacyHook(onResponse, ctx, {
+          setHeaderTarget: response.headers,
           headers,
           upstream: v1,
           secondArgument: v2,
@@ -200,7 +211,7 @@ export function adapt(
           result = finish();
         }
       }
-      takeHeaders(ctx, (result ?? response).headers);
+      takePendingHeaders(ctx, (result ?? response).headers);
       return result;
     };
   if (onError)
@@ -208,7 +219,7 @@ export function adapt(
       // Omit the stack trace, because legacy modules send the message to the client.
       const message = error.code === "module_error" && error.cause ? String(error.cause).split("\n")[0] : error.message;
       const secondArgument = Object.assign(new Error(message), { code: error.code, status: error.status });
-      return (await run(onError, ctx, { headers: takeHeaders(ctx), secondArgument })).reply();
+      return (await runLegacyHook(onError, ctx, { headers: takePendingHeaders(ctx), secondArgument })).reply();
     };
   return hooks;
 }

@@ -1,18 +1,19 @@
-// Legacy wrappers for the request, the upstream response and the module's own response. Each supports both the DGate 1
-// and the DGate 2 API, and has a `finish` function that applies the hook's changes.
+// Legacy wrappers for the request, the upstream response and the module's own response.
+//
+// DGate 1 modules call functions (`ctx.request().headers.get(…)`), whereas DGate 2 modules use plain properties (`ctx.request.headers[…]`). A `facade` supports both: it is a function that returns the DGate 1 API and carries the DGate 2 properties. After the hook has run, each wrapper's `finish` applies the hook's changes.
 import { natives } from "dgate:idl";
-import { applyChanges, cookie, cookiesOf, type Plain, toV1Methods, toV2Object } from "dgate:v1/fields";
+import { applyChanges, cookie, type Plain, parseCookies, toV1Methods, toV2Object } from "dgate:v1/fields";
 import type { Context } from "dgate";
 
 type Data = string | BufferSource;
 
 const native = natives<{ uncheckedUrl(request: Request): string }>("dgate:v1/messages");
 
-const UNREAD = "this body is not available here: read the request body in requestModifier or requestHandler";
+const BODY_UNAVAILABLE = "this body is not available here: read the request body in requestModifier or requestHandler";
 
 const decode = (bytes: ArrayBuffer) => new TextDecoder().decode(bytes);
 
-const dataOf = (data: unknown) =>
+const toBodyData = (data: unknown) =>
   (data instanceof ArrayBuffer || ArrayBuffer.isView(data) ? data : String(data ?? "")) as Data;
 
 /**
@@ -22,17 +23,17 @@ const dataOf = (data: unknown) =>
 function wrapBody(headers: Headers, bytes: ArrayBuffer | null | undefined) {
   let text: string | undefined;
   const body = {
-    written: undefined as Data | undefined,
+    replacement: undefined as Data | undefined,
     bytes(): ArrayBuffer {
-      const { written } = body;
-      if (typeof written === "string") return new TextEncoder().encode(written).slice().buffer;
-      if (ArrayBuffer.isView(written))
-        return new Uint8Array(written.buffer, written.byteOffset, written.byteLength).slice().buffer;
-      if (written === undefined && bytes === undefined) throw new TypeError(UNREAD);
-      return (written as ArrayBuffer | undefined) ?? bytes ?? new ArrayBuffer(0);
+      const { replacement } = body;
+      if (typeof replacement === "string") return new TextEncoder().encode(replacement).slice().buffer;
+      if (ArrayBuffer.isView(replacement))
+        return new Uint8Array(replacement.buffer, replacement.byteOffset, replacement.byteLength).slice().buffer;
+      if (replacement === undefined && bytes === undefined) throw new TypeError(BODY_UNAVAILABLE);
+      return (replacement as ArrayBuffer | undefined) ?? bytes ?? new ArrayBuffer(0);
     },
     writeBody(data: unknown) {
-      body.written = dataOf(data);
+      body.replacement = toBodyData(data);
       headers.delete("content-encoding");
     },
     writeJson(data: unknown) {
@@ -43,7 +44,7 @@ function wrapBody(headers: Headers, bytes: ArrayBuffer | null | undefined) {
     property: {
       enumerable: bytes !== undefined,
       get() {
-        if (body.written !== undefined) return decode(body.bytes());
+        if (body.replacement !== undefined) return decode(body.bytes());
         if (bytes !== null) text ??= decode(body.bytes());
         return text ?? null;
       },
@@ -69,6 +70,7 @@ export function defineLazy(object: object, name: string, compute: () => unknown)
 const decodePath = (path: string) =>
   path.replace(/(%[\da-f]{2})+/gi, (run) => new URLSearchParams(`a=${run}`).get("a") ?? run);
 
+/** Wraps the client's request. `finish` returns a new `Request` if the URL, method or body changed. */
 export function wrapRequest(ctx: Context, bytes: ArrayBuffer | null | undefined) {
   const { request } = ctx;
   const { method, headers } = request;
@@ -88,41 +90,42 @@ export function wrapRequest(ctx: Context, bytes: ArrayBuffer | null | undefined)
     writeBody: body.writeBody,
     writeJson: body.writeJson,
   };
-  const before = { method, path: url.pathname, query: toV2Object(url.searchParams), headers: toV2Object(headers) };
+  const original = { method, path: url.pathname, query: toV2Object(url.searchParams), headers: toV2Object(headers) };
   // DGate 2 exposes only the last value of a repeated parameter. If the module uses it, forward only that value
   // upstream.
-  function dropRepeats(name: string | symbol): true {
+  function keepLastValue(name: string | symbol): true {
     if (typeof name === "string" && url.searchParams.getAll(name).length > 1)
-      url.searchParams.set(name, String(before.query[name]));
+      url.searchParams.set(name, String(original.query[name]));
     return true;
   }
-  const query = { ...before.query };
-  const watched = new Proxy(query, {
-    get: (_, name) => dropRepeats(name) && Reflect.get(query, name),
-    set: (_, name, value) => dropRepeats(name) && Reflect.set(query, name, value),
+  const query = { ...original.query };
+  const queryProxy = new Proxy(query, {
+    get: (_, name) => keepLastValue(name) && Reflect.get(query, name),
+    set: (_, name, value) => keepLastValue(name) && Reflect.set(query, name, value),
   });
-  const shape = Object.assign(() => v1, before, { query: watched, headers: { ...before.headers } });
-  Object.defineProperties(shape, { body: body.property, toJSON: { value: () => ({ ...shape }) } });
+  const facade = Object.assign(() => v1, original, { query: queryProxy, headers: { ...original.headers } });
+  Object.defineProperties(facade, { body: body.property, toJSON: { value: () => ({ ...facade }) } });
   const checkedPath = () => new URL(request.url).pathname;
   defineLazy(v1, "path", () => decodePath(checkedPath()));
-  defineLazy(shape, "path", checkedPath);
+  defineLazy(facade, "path", checkedPath);
   function finish(): Request | undefined {
-    applyChanges(headers, before.headers, shape.headers);
-    if (shape.query !== watched) Object.keys(before.query).forEach(dropRepeats);
-    applyChanges(url.searchParams, before.query, shape.query === watched ? query : shape.query);
-    const path = Object.getOwnPropertyDescriptor(shape, "path")?.value ?? before.path;
-    if (path !== before.path) url.pathname = path;
+    applyChanges(headers, original.headers, facade.headers);
+    if (facade.query !== queryProxy) Object.keys(original.query).forEach(keepLastValue);
+    applyChanges(url.searchParams, original.query, facade.query === queryProxy ? query : facade.query);
+    const path = Object.getOwnPropertyDescriptor(facade, "path")?.value ?? original.path;
+    if (path !== original.path) url.pathname = path;
     const rewritten = url.href === href ? undefined : new Request(url, request);
-    if (shape.method === method && body.written === undefined) return rewritten;
-    return new Request(rewritten ?? request, { method: shape.method, body: body.written });
+    if (facade.method === method && body.replacement === undefined) return rewritten;
+    return new Request(rewritten ?? request, { method: facade.method, body: body.replacement });
   }
-  return { shape, finish };
+  return { facade, finish };
 }
 
+/** Wraps the upstream response. `finish` returns a new `Response` if the hook replaced the body. */
 export function wrapUpstreamResponse({ response }: Context, bytes: ArrayBuffer | null | undefined) {
   const { status, headers } = response;
   const body = wrapBody(headers, bytes);
-  let read: Promise<ArrayBuffer> | undefined;
+  let pendingRead: Promise<ArrayBuffer> | undefined;
   const redirect = (code: number) => (url: string) => {
     v1.status(code).headers.set("location", url);
     body.writeBody("");
@@ -137,9 +140,9 @@ export function wrapUpstreamResponse({ response }: Context, bytes: ArrayBuffer |
       return v1;
     },
     async readBody() {
-      if (bytes !== undefined || body.written !== undefined) return body.bytes();
-      read ??= response.arrayBuffer();
-      return read;
+      if (bytes !== undefined || body.replacement !== undefined) return body.bytes();
+      pendingRead ??= response.arrayBuffer();
+      return pendingRead;
     },
     readJson: async (): Promise<unknown> => JSON.parse(decode(await v1.readBody())),
     writeBody: body.writeBody,
@@ -147,23 +150,26 @@ export function wrapUpstreamResponse({ response }: Context, bytes: ArrayBuffer |
     redirect: redirect(307),
     redirectPermanent: redirect(301),
   };
-  const before = toV2Object(headers);
-  const v2 = Object.defineProperty({ statusCode: status, headers: { ...before } }, "body", body.property);
+  const original = toV2Object(headers);
+  const v2 = Object.defineProperty({ statusCode: status, headers: { ...original } }, "body", body.property);
   function finish(): Response | undefined {
-    applyChanges(headers, before, v2.headers);
+    applyChanges(headers, original, v2.headers);
     const code = v1.statusCode === status ? v2.statusCode : v1.statusCode;
     if (code !== status) response.status = code;
-    return body.written === undefined || code === 101 ? undefined : respond([body.written], code, headers);
+    return body.replacement === undefined || code === 101
+      ? undefined
+      : buildResponse([body.replacement], code, headers);
   }
   return { v1, v2, finish };
 }
 
-function respond(parts: Data[], status: number, headers: Headers): Response {
+function buildResponse(parts: Data[], status: number, headers: Headers): Response {
   const isText = parts.every((part) => typeof part === "string");
   const body = isText ? parts.join("") || null : parts.length === 1 ? parts[0] : new Blob(parts);
   return new Response([204, 205, 304].includes(status) ? null : body, { status, headers });
 }
 
+/** Creates the API through which a legacy hook writes its own response. */
 export function createResponseWriter(ctx: Context, headers: Headers) {
   const parts: Data[] = [];
   const redirect = (code: number) => (url: string) => v1.status(code).location(url).end();
@@ -184,7 +190,7 @@ export function createResponseWriter(ctx: Context, headers: Headers) {
     end(data?: unknown) {
       // DGate 1 would have sent the status at this point, so later changes have no effect.
       sentStatus ??= status ?? 200;
-      parts.push(dataOf(data));
+      parts.push(toBodyData(data));
     },
     send: (data?: unknown) => v1.end(data),
     json(data: unknown) {
@@ -193,19 +199,19 @@ export function createResponseWriter(ctx: Context, headers: Headers) {
     },
     redirect: redirect(307),
     redirectPermanent: redirect(301),
-    getCookies: () => cookiesOf(ctx.request.headers),
+    getCookies: () => parseCookies(ctx.request.headers),
     getCookie: (name: string) => v1.getCookies().find((entry) => entry.name === name) ?? null,
   };
   let status: number | undefined;
   let sentStatus: number | undefined;
-  const shape = Object.assign(() => v1, { statusCode: 200, headers: {} as Plain, body: "" });
-  /** Returns the response that the hook wrote. If it wrote none, `isNeeded` forces an empty response. */
-  function finish(hasStatus: boolean, isNeeded: boolean): Response | undefined {
-    const usesV2Api = hasStatus || shape.statusCode !== 200 || shape.body !== "";
-    if (sentStatus === undefined && !usesV2Api && !isNeeded) return undefined;
-    applyChanges(headers, {}, shape.headers);
-    if (shape.body !== "") parts.push(dataOf(shape.body));
-    return respond(parts, sentStatus ?? (usesV2Api ? shape.statusCode : (status ?? 204)), headers);
+  const facade = Object.assign(() => v1, { statusCode: 200, headers: {} as Plain, body: "" });
+  /** Returns the response that the hook wrote. If it wrote none, `isRequired` forces an empty response. */
+  function finish(hasStatus: boolean, isRequired: boolean): Response | undefined {
+    const usesV2Api = hasStatus || facade.statusCode !== 200 || facade.body !== "";
+    if (sentStatus === undefined && !usesV2Api && !isRequired) return undefined;
+    applyChanges(headers, {}, facade.headers);
+    if (facade.body !== "") parts.push(toBodyData(facade.body));
+    return buildResponse(parts, sentStatus ?? (usesV2Api ? facade.statusCode : (status ?? 204)), headers);
   }
-  return { shape, finish };
+  return { facade, finish };
 }

@@ -28,12 +28,12 @@ export function join(parts: readonly Uint8Array[]): Bytes {
 export let isBlob: (value: unknown) => value is Blob;
 /** Returns a blob's bytes without copying them. They must never be exposed to user code. */
 export let bytesIn: (blob: Blob) => Bytes;
-let fill: <T extends Blob>(blob: T, bytes: Bytes, type: string) => T;
+let setContents: <T extends Blob>(blob: T, bytes: Bytes, type: string) => T;
 export let isFile: (value: unknown) => value is File;
 
 const isBuffer = (value: unknown) => ArrayBuffer.isView(value) || value instanceof ArrayBuffer;
 
-function partsOf(parts: unknown, what: string): (Uint8Array | string)[] {
+function normalizeParts(parts: unknown, what: string): (Uint8Array | string)[] {
   if (!isObject(parts) || !(Symbol.iterator in parts)) throw new TypeError(`the parts of a ${what} must be a list`);
   const list = [];
   for (const part of parts as Iterable<unknown>) {
@@ -47,19 +47,19 @@ function partsOf(parts: unknown, what: string): (Uint8Array | string)[] {
 /** Lowercases a MIME type. A type that is not printable ASCII becomes empty. */
 const normalizeType = (type: string) => (/^[ -~]*$/.test(type) ? type.toLowerCase() : "");
 
-function build(blob: Blob, parts: (Uint8Array | string)[], options: BlobPropertyBag | undefined): void {
+function initializeBlob(blob: Blob, parts: (Uint8Array | string)[], options: BlobPropertyBag | undefined): void {
   const bag = dictionary(options, "the options");
   const { endings: rawEndings = "transparent" } = bag;
   const endings = `${rawEndings}`;
   if (endings !== "transparent" && endings !== "native") throw new TypeError("endings must be transparent or native");
   const { type = "" } = bag;
   const text = (part: string) => encode(endings === "native" ? part.replace(/\r\n?/g, "\n") : part);
-  const kind = normalizeType(`${type}`);
-  fill(blob, join(parts.map((part) => (typeof part === "string" ? text(part) : part))), kind);
+  const mimeType = normalizeType(`${type}`);
+  setContents(blob, join(parts.map((part) => (typeof part === "string" ? text(part) : part))), mimeType);
 }
 
 /** Rounds half to even, like Web IDL's `[Clamp]`. */
-function position(value: number): number {
+function roundHalfToEven(value: number): number {
   const rounded = Math.round(+value);
   return (rounded - value === 0.5 && rounded % 2 !== 0 ? rounded - 1 : rounded) || 0;
 }
@@ -73,7 +73,7 @@ export class Blob {
   static {
     isBlob = (value): value is Blob => isObject(value) && #bytes in value;
     bytesIn = (blob) => blob.#bytes;
-    fill = (blob, bytes, type) => {
+    setContents = (blob, bytes, type) => {
       blob.#bytes = bytes;
       blob.#type = type;
       return blob;
@@ -81,7 +81,7 @@ export class Blob {
   }
 
   constructor(parts: unknown = [], options: BlobPropertyBag | undefined = undefined) {
-    build(this, partsOf(parts, "Blob"), options);
+    initializeBlob(this, normalizeParts(parts, "Blob"), options);
   }
   get size(): number {
     return this.#bytes.length;
@@ -90,7 +90,7 @@ export class Blob {
     return this.#type;
   }
   slice(start = 0, end = this.#bytes.length, type = ""): Blob {
-    return createBlob(this.#bytes.subarray(position(start), position(end)), `${type}`);
+    return createBlob(this.#bytes.subarray(roundHalfToEven(start), roundHalfToEven(end)), `${type}`);
   }
   stream(): ReadableStream<Uint8Array> {
     let rest = this.#bytes;
@@ -126,10 +126,10 @@ export class File extends Blob {
   constructor(...args: [parts: unknown, name: string, options?: FilePropertyBag]) {
     requireArguments(args, 2, "File");
     const [parts, name, options] = args;
-    const list = partsOf(parts, "File");
+    const list = normalizeParts(parts, "File");
     super();
     this.#name = usv(name);
-    build(this, list, options);
+    initializeBlob(this, list, options);
     const { lastModified = Date.now() } = options ?? {};
     const time = Math.trunc(+lastModified);
     this.#lastModified = Number.isFinite(time) ? time : 0;
@@ -145,11 +145,11 @@ tag(Blob);
 tag(File);
 
 /** Creates a blob that takes ownership of `bytes`. */
-export const createBlob = (bytes: Bytes, type: string): Blob => fill(new Blob(), bytes, normalizeType(type));
+export const createBlob = (bytes: Bytes, type: string): Blob => setContents(new Blob(), bytes, normalizeType(type));
 
 /** Creates a file that takes ownership of `bytes`. */
 export const createFile = (bytes: Bytes, name: string, type: string, lastModified?: number): File =>
-  fill(new File([], name, { lastModified }), bytes, normalizeType(type));
+  setContents(new File([], name, { lastModified }), bytes, normalizeType(type));
 
 /** Clones a blob or file for `structuredClone`. */
 export const copyOf = (blob: Blob): Blob =>

@@ -18,13 +18,14 @@ interface PullInto {
   length: number;
   filled: number;
   minBytes: number;
-  unit: number;
+  /** The size of one element of the caller's view, in bytes. */
+  elementSize: number;
   type: ViewClass;
   /** Whether the reader was released. Bytes that the source writes then go to the queue. */
-  isOrphan: boolean;
+  isReaderReleased: boolean;
 }
 
-interface Request {
+interface ReadRequest {
   chunk(view: View): void;
   close(view?: View): void;
   error(error: unknown): void;
@@ -32,7 +33,7 @@ interface Request {
 
 interface Reader {
   stream: StreamState | null;
-  requests: Request[];
+  requests: ReadRequest[];
   closed: { promise: Promise<undefined> };
   byob?: boolean;
 }
@@ -65,10 +66,10 @@ function addPendingRead(stream: StreamState, pull: PullInto): void {
   stream.pulls.push(pull);
 }
 
-function pullOf(view: View, min: number): PullInto {
+function createPullInto(view: View, min: number): PullInto {
   const name = arrayName?.call(view) as "Uint8Array" | undefined;
   const type = name === undefined ? DataView : globalThis[name];
-  const { byteOffset: offset, byteLength: length, BYTES_PER_ELEMENT: unit = 1 } = view;
+  const { byteOffset: offset, byteLength: length, BYTES_PER_ELEMENT: elementSize = 1 } = view;
   const buffer = transferBuffer(view.buffer);
   return {
     buffer,
@@ -76,23 +77,23 @@ function pullOf(view: View, min: number): PullInto {
     offset,
     length,
     filled: 0,
-    minBytes: min * unit,
-    unit,
+    minBytes: min * elementSize,
+    elementSize,
     type,
-    isOrphan: false,
+    isReaderReleased: false,
   };
 }
 
-const viewOf = (pull: PullInto) =>
-  new pull.type(transferBuffer(pull.buffer), pull.offset, Math.floor(pull.filled / pull.unit));
+const takeFilledView = (pull: PullInto) =>
+  new pull.type(transferBuffer(pull.buffer), pull.offset, Math.floor(pull.filled / pull.elementSize));
 
 /** Moves bytes from the queue into a pending read. Returns whether its minimum is reached. */
-function fill({ queue }: StreamState, pull: PullInto): boolean {
+function fillFromQueue({ queue }: StreamState, pull: PullInto): boolean {
   const maxFilled = pull.filled + Math.min(queue.total, pull.length - pull.filled);
-  const whole = maxFilled - (maxFilled % pull.unit);
-  const isReady = whole >= pull.minBytes;
+  const alignedLength = maxFilled - (maxFilled % pull.elementSize);
+  const isReady = alignedLength >= pull.minBytes;
   const target = new Uint8Array(pull.buffer, pull.offset);
-  const end = isReady ? whole : maxFilled;
+  const end = isReady ? alignedLength : maxFilled;
   while (pull.filled < end) {
     const [head] = queue.items;
     const count = Math.min(head.length, end - pull.filled);
@@ -113,14 +114,15 @@ function fill({ queue }: StreamState, pull: PullInto): boolean {
  */
 function takeReady(stream: StreamState, pulls: PullInto[]): PullInto[] {
   const ready = [];
-  while (pulls.length > 0 && stream.queue.total > 0 && fill(stream, pulls[0])) ready.push(...pulls.splice(0, 1));
+  while (pulls.length > 0 && stream.queue.total > 0 && fillFromQueue(stream, pulls[0]))
+    ready.push(...pulls.splice(0, 1));
   return ready;
 }
 
 function commit(stream: StreamState, pulls: PullInto[]): void {
   const requests = stream.reader?.requests.splice(0, pulls.length) ?? [];
   const step = stream.state === "closed" ? "close" : "chunk";
-  for (const [at, request] of requests.entries()) request[step](viewOf(pulls[at]));
+  for (const [at, request] of requests.entries()) request[step](takeFilledView(pulls[at]));
 }
 
 /** Moves the last bytes of a read to the queue. */
@@ -137,7 +139,7 @@ function invalidateRequest(stream: StreamState): void {
 }
 
 /** Fulfills pending reads from the queue. */
-function serve(stream: StreamState, pulls: PullInto[]): void {
+function fulfillPendingReads(stream: StreamState, pulls: PullInto[]): void {
   const { reader, queue } = stream;
   if (reader?.byob) commit(stream, takeReady(stream, pulls));
   else {
@@ -154,12 +156,12 @@ export function push(stream: StreamState, pulls: PullInto[], chunk: Bytes): void
   if (first.buffer.detached) throw new TypeError("the buffer of byobRequest is detached");
   invalidateRequest(stream);
   first.buffer = transferBuffer(first.buffer);
-  if (first.isOrphan) {
+  if (first.isReaderReleased) {
     requeueTail(stream, first, first.filled);
     pulls.shift();
   }
   stream.queue.push(chunk, chunk.length);
-  serve(stream, pulls);
+  fulfillPendingReads(stream, pulls);
   streams.pullIfNeeded(stream);
 }
 
@@ -167,18 +169,18 @@ function respond(stream: StreamState, pulls: PullInto[], count: number): void {
   const [first] = pulls;
   invalidateRequest(stream);
   if (stream.state === "closed") {
-    if (first.isOrphan) pulls.shift();
+    if (first.isReaderReleased) pulls.shift();
     if (stream.reader?.byob) commit(stream, pulls.splice(0));
     return;
   }
   first.filled += count;
-  if (first.isOrphan) {
+  if (first.isReaderReleased) {
     requeueTail(stream, first, first.filled);
     pulls.shift();
     if (pulls.length > 0) commit(stream, takeReady(stream, pulls));
-    else serve(stream, pulls);
+    else fulfillPendingReads(stream, pulls);
   } else if (first.filled >= first.minBytes) {
-    requeueTail(stream, first, first.filled % first.unit);
+    requeueTail(stream, first, first.filled % first.elementSize);
     pulls.shift();
     commit(stream, [first, ...takeReady(stream, pulls)]);
   }
@@ -187,7 +189,7 @@ function respond(stream: StreamState, pulls: PullInto[], count: number): void {
 
 /** Prepares to close the stream while a BYOB read is pending. */
 export function beforeClose(stream: StreamState, pulls: PullInto[]): void {
-  if (pulls[0].filled % pulls[0].unit !== 0) {
+  if (pulls[0].filled % pulls[0].elementSize !== 0) {
     const error = partialElementError();
     streams.fail(stream, error);
     throw error;
@@ -207,12 +209,12 @@ export function clear(stream: StreamState, pulls: PullInto[]): void {
 /** Handles a released reader. Keeps the first read, because the source may still write into its buffer. */
 export function release(_: StreamState, pulls: PullInto[]): void {
   pulls.length = 1;
-  pulls[0].isOrphan = true;
+  pulls[0].isReaderReleased = true;
 }
 
 /** Allocates a buffer for a default reader's read (`autoAllocateChunkSize`). */
 export function allocate(stream: StreamState, size: number): void {
-  addPendingRead(stream, pullOf(new Uint8Array(size), 1));
+  addPendingRead(stream, createPullInto(new Uint8Array(size), 1));
 }
 
 /** Returns the `byobRequest` for the first pending read. */
@@ -221,26 +223,26 @@ export function offer(stream: StreamState, pulls: PullInto[]): ReadableStreamBYO
   return stream.offer;
 }
 
-export function readInto(stream: StreamState, reader: Reader, view: View, min: number, request: Request): void {
+export function readInto(stream: StreamState, reader: Reader, view: View, min: number, request: ReadRequest): void {
   stream.disturbed = true;
   if (stream.state === "errored") {
     request.error(stream.error);
     return;
   }
-  const pull = pullOf(view, min);
+  const pull = createPullInto(view, min);
   const isFirst = !stream.pulls?.length;
-  if (stream.state === "closed" && isFirst) request.close(viewOf(pull));
-  else if (isFirst && stream.queue.total > 0 && fill(stream, pull)) {
+  if (stream.state === "closed" && isFirst) request.close(takeFilledView(pull));
+  else if (isFirst && stream.queue.total > 0 && fillFromQueue(stream, pull)) {
     streams.drained(stream);
-    request.chunk(viewOf(pull));
+    request.chunk(takeFilledView(pull));
   } else if (!isFirst || !stream.closing) {
     addPendingRead(stream, pull);
     reader.requests.push(request);
     streams.pullIfNeeded(stream);
-  } else if (pull.filled % pull.unit === 0) {
+  } else if (pull.filled % pull.elementSize === 0) {
     // The stream ends with fewer than `min` elements.
     streams.drained(stream);
-    request.close(viewOf(pull));
+    request.close(takeFilledView(pull));
   } else {
     streams.fail(stream, partialElementError());
     request.error(stream.error);
@@ -270,7 +272,7 @@ export class ReadableStreamBYOBRequest {
   get view(): Bytes | null {
     return this.#view;
   }
-  #first(buffer: ArrayBuffer | undefined, count: number): PullInto {
+  #validateResponse(buffer: ArrayBuffer | undefined, count: number): PullInto {
     if (this.#view === null) throw new TypeError("this byobRequest is no longer valid");
     if (buffer?.detached) throw new TypeError("the buffer of the view is detached");
     if ((this.#stream.state === "closed") !== (count === 0)) {
@@ -282,14 +284,14 @@ export class ReadableStreamBYOBRequest {
   }
   respond(bytesWritten: number): void {
     const count = enforceRange(bytesWritten, "bytesWritten");
-    const first = this.#first(this.#view?.buffer, count);
+    const first = this.#validateResponse(this.#view?.buffer, count);
     first.buffer = transferBuffer(first.buffer);
     respond(this.#stream, this.#pulls, count);
   }
   respondWithNewView(view: View): void {
     if (!ArrayBuffer.isView(view)) throw new TypeError("respondWithNewView needs a view of an ArrayBuffer");
     const count = view.buffer.detached ? 0 : view.byteLength;
-    const first = this.#first(view.buffer, count);
+    const first = this.#validateResponse(view.buffer, count);
     if (view.byteOffset !== first.offset + first.filled || view.buffer.byteLength !== first.capacity) {
       throw new RangeError("the new view must have the offset and the buffer length of byobRequest.view");
     }

@@ -1,4 +1,4 @@
-// Provides `env` outside of handler arguments: for `process.env`, for `cloudflare:workers`, and as globals.
+// Provides a module's `env` bindings to code that has no handler arguments: `process.env`, the `cloudflare:workers` module, and scripts that expect their bindings as global variables. Routes can override bindings, so the values are looked up on every access.
 import { natives } from "dgate:idl";
 
 export type Env = Record<string, unknown>;
@@ -12,6 +12,7 @@ interface Natives {
   loads(index: number): boolean;
   /** The names of the JSON values in the current `env`. */
   jsonNames(): string[];
+  /** Keeps the current hook invocation alive until `work` settles, like `ctx.waitUntil`. */
   waitUntil(work: unknown): void;
 }
 

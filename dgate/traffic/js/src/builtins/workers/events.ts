@@ -101,8 +101,8 @@ class FetchEvent extends ExtendableEvent {
   static handle(request: Request, _: Env, context: Context): unknown {
     expose();
     const event = new FetchEvent(request, context);
-    for (const listener of [...handlersOf(owner()).fetch]) {
-      call(listener, event);
+    for (const listener of [...getModuleListeners(owner()).fetch]) {
+      callListener(listener, event);
       if (event.#response) return event.#response.value;
     }
     event.#isDispatched = true;
@@ -115,7 +115,7 @@ class ScheduledEvent extends ExtendableEvent {
 
   static handle({ cron, scheduledTime }: Trigger, _: Env, context: Context): unknown {
     const event = Object.assign(new ScheduledEvent("scheduled", context), { cron, scheduledTime });
-    return Promise.all([...handlersOf(owner()).scheduled].map((listener) => call(listener, event)));
+    return Promise.all([...getModuleListeners(owner()).scheduled].map((listener) => callListener(listener, event)));
   }
 }
 
@@ -129,23 +129,23 @@ type Handlers = Record<"fetch" | "scheduled", Set<Listener>>;
  */
 const handlers: Handlers[] = [];
 
-function handlersOf(module: number): Handlers {
+function getModuleListeners(module: number): Handlers {
   handlers[module] ??= { fetch: new Set(), scheduled: new Set() };
   return handlers[module];
 }
 
 const target = new EventTarget();
 
-const call = (listener: Listener, event: Event): unknown =>
+const callListener = (listener: Listener, event: Event): unknown =>
   typeof listener === "function" ? listener.call(globalThis, event) : listener?.handleEvent(event);
 
-const listenersOf = (type: string) =>
-  type === "fetch" || type === "scheduled" ? handlersOf(owner())[type] : undefined;
+const findListeners = (type: string) =>
+  type === "fetch" || type === "scheduled" ? getModuleListeners(owner())[type] : undefined;
 
 let dispatchesErrors = false;
 
 /** Lets `reportError` dispatch an event before it writes to the log. */
-function dispatchErrors() {
+function enableErrorEvents() {
   const log = reportError;
   let isReporting = false;
   dispatchesErrors = true;
@@ -163,8 +163,8 @@ function dispatchErrors() {
 
 export function addEventListener(...args: Parameters<EventTarget["addEventListener"]>): void {
   requireArguments(args, 2, "addEventListener");
-  const listeners = listenersOf(args[0]);
-  if (args[0] === "error" && !dispatchesErrors) dispatchErrors();
+  const listeners = findListeners(args[0]);
+  if (args[0] === "error" && !dispatchesErrors) enableErrorEvents();
   if (listeners === undefined) {
     target.addEventListener(...args);
   } else if (args[1]) {
@@ -174,7 +174,7 @@ export function addEventListener(...args: Parameters<EventTarget["addEventListen
 }
 
 export function removeEventListener(...args: Parameters<EventTarget["removeEventListener"]>): void {
-  listenersOf(args[0])?.delete(args[1]);
+  findListeners(args[0])?.delete(args[1]);
   target.removeEventListener(...args);
 }
 
@@ -182,13 +182,13 @@ export const dispatchEvent = (event: Event): boolean => target.dispatchEvent(eve
 
 /** Returns a handler that dispatches to a module's listeners, or undefined if it has none. */
 export function handler(type: keyof Handlers, module: number) {
-  if (handlersOf(module)[type].size === 0) return undefined;
+  if (getModuleListeners(module)[type].size === 0) return undefined;
   return type === "fetch" ? FetchEvent.handle : ScheduledEvent.handle;
 }
 
 /** Dispatches `unhandledrejection`. Returns whether the rejection should be logged. */
 export function rejected(original: Promise<unknown> | undefined, reason: unknown): boolean {
-  // The gateway does not retain promises that are tagged with their request, so substitute an equivalent promise.
+  // The gateway sometimes records only the reason for a rejection, so substitute an equivalent promise.
   const promise = original ?? Promise.reject(reason);
   if (!original) promise.catch(() => {});
   return target.dispatchEvent(new PromiseRejectionEvent("unhandledrejection", { cancelable: true, promise, reason }));

@@ -53,13 +53,13 @@ const escapeKey = (key: string) =>
 const unescapeKey = (id: string) =>
   id.replace(/␛([0-9a-f]{2})/g, (_, code) => (code === "ff" ? "␛" : String.fromCharCode(Number.parseInt(code, 16))));
 
-function kindOf(options: GetOptions): ValueType {
+function parseValueType(options: GetOptions): ValueType {
   const kind = (typeof options === "object" ? options?.type : options) ?? "text";
   if (["text", "json", "arrayBuffer", "stream"].includes(kind)) return kind;
   throw new TypeError(`unknown type \`${kind}\`: use text, json, arrayBuffer or stream`);
 }
 
-function unwrap(json: string): { value: string | Uint8Array<ArrayBuffer>; about: EntryInfo } {
+function decodeDocument(json: string): { value: string | Uint8Array<ArrayBuffer>; about: EntryInfo } {
   const data = JSON.parse(json);
   if (typeof data === "string") return { value: data, about: {} };
   if (typeof data?.$kv !== "object" || data.$kv === null) return { value: json, about: {} };
@@ -76,7 +76,7 @@ function convert(value: string | Uint8Array<ArrayBuffer>, kind: ValueType): unkn
   return kind === "stream" ? new Response(bytes).body : bytes.slice().buffer;
 }
 
-async function collect(stream: ReadableStream<Uint8Array>): Promise<Uint8Array> {
+async function readStream(stream: ReadableStream<Uint8Array>): Promise<Uint8Array> {
   const all = new Uint8Array(new ArrayBuffer(0, { maxByteLength: MAX_VALUE_BYTES }));
   for await (const chunk of stream) {
     const bytes = bytesOf(chunk, "a chunk of the value");
@@ -90,7 +90,7 @@ async function collect(stream: ReadableStream<Uint8Array>): Promise<Uint8Array> 
   return all;
 }
 
-function contentOf(value: unknown): Omit<Envelope, "$kv"> {
+function encodeContent(value: unknown): Omit<Envelope, "$kv"> {
   if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) {
     return { base64: bytesOf(value, "the value").toBase64() };
   }
@@ -117,7 +117,7 @@ class KVNamespace {
     const id = escapeKey(validateKey(key));
     const found: { data: string } | null = await native.stateRequest(this.#name, { method: "get", id });
     if (found === null) return null;
-    const { value, about } = unwrap(found.data);
+    const { value, about } = decodeDocument(found.data);
     return { value: convert(value, kind), metadata: about.metadata ?? null };
   }
 
@@ -128,14 +128,14 @@ class KVNamespace {
   }
 
   async get(key: unknown, options?: GetOptions): Promise<unknown> {
-    if (!Array.isArray(key)) return (await this.#read(key, kindOf(options)))?.value ?? null;
-    const all = await this.#readAll(key, kindOf(options));
+    if (!Array.isArray(key)) return (await this.#read(key, parseValueType(options)))?.value ?? null;
+    const all = await this.#readAll(key, parseValueType(options));
     return new Map(all.map(([name, found]) => [name, found?.value ?? null]));
   }
 
   async getWithMetadata(key: unknown, options?: GetOptions): Promise<unknown> {
-    if (Array.isArray(key)) return new Map(await this.#readAll(key, kindOf(options)));
-    return { value: null, metadata: null, ...(await this.#read(key, kindOf(options))), cacheStatus: null };
+    if (Array.isArray(key)) return new Map(await this.#readAll(key, parseValueType(options)));
+    return { value: null, metadata: null, ...(await this.#read(key, parseValueType(options))), cacheStatus: null };
   }
 
   async put(key: unknown, value: unknown, options?: PutOptions | null): Promise<void> {
@@ -147,7 +147,7 @@ class KVNamespace {
     }
     const expiration = seconds && Math.round(Date.now() / 1000 + seconds);
     // Only await for streams, because after an `await` an error's stack no longer includes the caller.
-    const content = contentOf(value instanceof ReadableStream ? await withCallerStack(collect(value)) : value);
+    const content = encodeContent(value instanceof ReadableStream ? await withCallerStack(readStream(value)) : value);
     const isPlain = content.text !== undefined && seconds === undefined && metadata === undefined;
     const json = JSON.stringify(isPlain ? content.text : { $kv: { expiration, metadata }, ...content });
     const ttl = seconds && `${Math.ceil(seconds * 1000)}ms`;

@@ -1,7 +1,7 @@
-// The `cloudflare:sockets` module: exposes a TCP connection (`Link`) as a pair of web streams.
+// The `cloudflare:sockets` module: exposes a `TcpConnection` as a pair of web streams.
 import { load, tag } from "dgate:idl";
 import { socketClosed, unreadPlainBytes } from "dgate:tcp/errors";
-import { Link, type LinkListener } from "dgate:tcp/link";
+import { type ConnectionListener, TcpConnection } from "dgate:tcp/link";
 import type { TlsOptions } from "dgate:tcp/tls_options";
 
 interface SocketOptions {
@@ -15,15 +15,15 @@ interface SocketInfo {
 }
 
 /** The number of unsent bytes at which the writer gets backpressure. */
-const WRITE_AHEAD = 64 * 1024;
+const WRITE_HIGH_WATER_MARK = 64 * 1024;
 
 const toUpgrade = (options: TlsOptions, host: string) =>
   load<typeof import("dgate:tcp/tls_options")>("dgate:tcp/tls_options").toUpgrade(options, host);
 
-const withPort = (host: string, port: number) => (host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
+const formatAddress = (host: string, port: number) => (host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
 
 /** Creates a promise whose rejection is marked as handled, because the streams report the same error. */
-function quietResolvers<T>(): PromiseWithResolvers<T> {
+function createHandledPromise<T>(): PromiseWithResolvers<T> {
   const resolvers = Promise.withResolvers<T>();
   resolvers.promise.catch(() => {});
   return resolvers;
@@ -34,28 +34,32 @@ class Socket {
   readonly writable: WritableStream<BufferSource>;
   readonly secureTransport: string;
   upgraded = false;
-  readonly #link: Link;
+  readonly #connection: TcpConnection;
   readonly #allowsHalfOpen: boolean;
-  readonly #opened = quietResolvers<SocketInfo>();
-  readonly #closed = quietResolvers<void>();
+  readonly #opened = createHandledPromise<SocketInfo>();
+  readonly #closed = createHandledPromise<void>();
   #input!: ReadableByteStreamController;
   #output!: WritableStreamDefaultController;
   #hasInputEnded = false;
   #hasOutputEnded = false;
   #isClosing = false;
   /** Whether the connection has unsent bytes. */
-  #isBusy = false;
+  #hasUnsentBytes = false;
   /** The number of writes that have not completed. */
   #pendingWrites = 0;
   /** The error with which further writes fail. */
   #writeError?: Error;
 
-  constructor(secureTransport: string, allowsHalfOpen: boolean, linkFor: (user: LinkListener) => Link) {
+  constructor(
+    secureTransport: string,
+    allowsHalfOpen: boolean,
+    getConnection: (listener: ConnectionListener) => TcpConnection,
+  ) {
     this.secureTransport = secureTransport;
     this.#allowsHalfOpen = allowsHalfOpen;
-    this.#link = linkFor({
+    this.#connection = getConnection({
       connected: () => secureTransport === "on" || this.#onOpened(),
-      secured: () => this.#onOpened(),
+      tlsEstablished: () => this.#onOpened(),
       received: (bytes) => this.#onBytes(bytes),
       ended: () => this.#onInputEnded(),
       closed: (error) => this.#onClosed(error),
@@ -65,7 +69,7 @@ class Socket {
       start: (controller) => {
         this.#input = controller;
       },
-      pull: () => this.#link.read(),
+      pull: () => this.#connection.read(),
       cancel: () => this.#onInputCancelled(),
     };
     // Read one chunk ahead, in order to detect EOF.
@@ -74,13 +78,16 @@ class Socket {
       start: (controller) => {
         this.#output = controller;
       },
-      write: () => (this.#isBusy ? this.#drained().then(() => this.#onSent()) : this.#onSent()),
+      write: () => (this.#hasUnsentBytes ? this.#waitForDrain().then(() => this.#onSent()) : this.#onSent()),
       close: () => this.#endOutput(),
-      abort: () => (this.upgraded ? undefined : this.#link.close()),
+      abort: () => (this.upgraded ? undefined : this.#connection.close()),
     };
     // Send from `size`, which runs synchronously on `write`, so that `close` and `startTls` are ordered after all
     // earlier chunks.
-    this.writable = new WritableStream(sink, { highWaterMark: WRITE_AHEAD, size: (chunk) => this.#send(chunk) });
+    this.writable = new WritableStream(sink, {
+      highWaterMark: WRITE_HIGH_WATER_MARK,
+      size: (chunk) => this.#send(chunk),
+    });
   }
 
   get opened(): Promise<SocketInfo> {
@@ -97,10 +104,10 @@ class Socket {
     if (this.upgraded || this.#isClosing) return done;
     this.#isClosing = true;
     this.#rejectWrites("the socket is closed");
-    const link = this.#link;
+    const connection = this.#connection;
     // Do not wait for the connection to open if there is nothing to send.
-    if ((!link.addresses && !this.#isBusy) || link.end()) link.close();
-    else link.whenDrained(() => link.close());
+    if ((!connection.addresses && !this.#hasUnsentBytes) || connection.end()) connection.close();
+    else connection.whenDrained(() => connection.close());
     return done;
   }
 
@@ -108,27 +115,27 @@ class Socket {
     if (this.secureTransport !== "starttls")
       throw new TypeError("startTls needs a plain socket that was opened with `secureTransport: 'starttls'`");
     if (this.upgraded) throw new TypeError("startTls was already called on this socket");
-    const link = this.#link;
-    if (link.isClosed || this.#isClosing) throw new TypeError("startTls was called on a closed socket");
+    const connection = this.#connection;
+    if (connection.isClosed || this.#isClosing) throw new TypeError("startTls was called on a closed socket");
     const options = rawOptions ?? {};
-    const upgrade = toUpgrade(options, options.expectedServerHostname ?? link.host);
+    const upgrade = toUpgrade(options, options.expectedServerHostname ?? connection.host);
     const hasUnreadBytes = (this.#input.desiredSize ?? 0) < 1;
     this.upgraded = true;
-    const secure = new Socket("on", this.#allowsHalfOpen, (user) => Object.assign(link, { user }));
-    if (hasUnreadBytes) link.close(unreadPlainBytes());
-    else link.secure(upgrade);
+    const tlsSocket = new Socket("on", this.#allowsHalfOpen, (listener) => Object.assign(connection, { listener }));
+    if (hasUnreadBytes) connection.close(unreadPlainBytes());
+    else connection.startTls(upgrade);
     this.#endInput();
     this.#rejectWrites("this socket was upgraded: use the one that startTls has returned");
     // The `postgres` package awaits `closed` and expects the new writer to be ready by then.
-    secure.opened.then(this.#opened.resolve, this.#opened.reject).then(() => this.#closed.resolve());
-    return secure;
+    tlsSocket.opened.then(this.#opened.resolve, this.#opened.reject).then(() => this.#closed.resolve());
+    return tlsSocket;
   }
 
   #send(chunk: BufferSource): number {
     if (this.#writeError) throw this.#writeError;
     if (!ArrayBuffer.isView(chunk) && !(chunk instanceof ArrayBuffer))
       throw new TypeError("a socket accepts only bytes: encode strings with a TextEncoder");
-    this.#isBusy = !this.#link.write(chunk);
+    this.#hasUnsentBytes = !this.#connection.write(chunk);
     this.#pendingWrites++;
     return chunk.byteLength;
   }
@@ -148,10 +155,10 @@ class Socket {
     if (this.#writeError && this.#pendingWrites === 0) this.#output.error(this.#writeError);
   }
 
-  #drained(): Promise<void> {
+  #waitForDrain(): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.#link.whenDrained((error) => {
-        this.#isBusy = false;
+      this.#connection.whenDrained((error) => {
+        this.#hasUnsentBytes = false;
         if (error) reject(error);
         else resolve();
       });
@@ -160,9 +167,9 @@ class Socket {
 
   async #endOutput(): Promise<void> {
     if (this.upgraded) return;
-    if (!this.#link.isClosed && !this.#link.end()) await this.#drained();
+    if (!this.#connection.isClosed && !this.#connection.end()) await this.#waitForDrain();
     this.#hasOutputEnded = true;
-    if (this.#hasInputEnded) this.#link.close();
+    if (this.#hasInputEnded) this.#connection.close();
   }
 
   #endInput(): void {
@@ -173,11 +180,11 @@ class Socket {
   }
 
   #onOpened(): void {
-    const { addresses } = this.#link;
+    const { addresses } = this.#connection;
     if (!addresses) return;
     this.#opened.resolve({
-      remoteAddress: withPort(addresses.remoteAddress, addresses.remotePort),
-      localAddress: withPort(addresses.localAddress, addresses.localPort),
+      remoteAddress: formatAddress(addresses.remoteAddress, addresses.remotePort),
+      localAddress: formatAddress(addresses.localAddress, addresses.localPort),
     });
   }
 
@@ -225,9 +232,9 @@ export function connect(address: unknown, options?: SocketOptions): Socket {
   const secureTransport = options?.secureTransport ?? "off";
   if (!["off", "on", "starttls"].includes(secureTransport))
     throw new TypeError(`secureTransport must be "off", "on" or "starttls", and not "${secureTransport}"`);
-  return new Socket(secureTransport, Boolean(options?.allowHalfOpen), (user) => {
-    const link = new Link(host, port, 0, user);
-    if (secureTransport === "on") link.secure(toUpgrade({}, host));
-    return link;
+  return new Socket(secureTransport, Boolean(options?.allowHalfOpen), (listener) => {
+    const connection = new TcpConnection(host, port, 0, listener);
+    if (secureTransport === "on") connection.startTls(toUpgrade({}, host));
+    return connection;
   });
 }

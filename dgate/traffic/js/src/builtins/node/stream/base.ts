@@ -1,4 +1,4 @@
-// The `Stream` base class, and the lifecycle shared by all Node streams: construction, errors and destruction.
+// The `Stream` base class, and the lifecycle shared by all Node streams: construction, errors and destruction. A stream has a state object for its readable side, its writable side, or both, and lifecycle flags are set on each.
 
 import { invalidType } from "dgate:node/errors";
 import { type Emitter, EventEmitter } from "dgate:node/events";
@@ -92,28 +92,28 @@ export function installOptionMethods(stream: Any, options: Options, names: strin
   }
 }
 
-const sidesOf = (stream: Any): Any[] => [stream._writableState, stream._readableState].filter(Boolean);
+const getStates = (stream: Any): Any[] => [stream._writableState, stream._readableState].filter(Boolean);
 
-function setOnSides(stream: Any, field: string, value: boolean): void {
-  for (const side of sidesOf(stream)) side[field] = value;
+function setStateFlag(stream: Any, field: string, value: boolean): void {
+  for (const state of getStates(stream)) state[field] = value;
 }
 
 /** Records an error unless the stream already has one. */
 export function recordError(stream: Any, error: unknown): void {
   if (!error) return;
-  for (const side of sidesOf(stream)) side.errored ||= error;
+  for (const state of getStates(stream)) state.errored ||= error;
 }
 
 function emitError(stream: Any, error: unknown): void {
-  if (sidesOf(stream).some((side) => side.errorEmitted)) return;
-  setOnSides(stream, "errorEmitted", true);
+  if (getStates(stream).some((state) => state.errorEmitted)) return;
+  setStateFlag(stream, "errorEmitted", true);
   stream.emit("error", error);
 }
 
 function emitClose(stream: Any, error: unknown): void {
   if (error) emitError(stream, error);
-  setOnSides(stream, "closeEmitted", true);
-  if (sidesOf(stream).some((side) => side.emitClose)) stream.emit("close");
+  setStateFlag(stream, "closeEmitted", true);
+  if (getStates(stream).some((state) => state.emitClose)) stream.emit("close");
 }
 
 function runDestroy(stream: Any, error: unknown, callback?: Callback): void {
@@ -122,7 +122,7 @@ function runDestroy(stream: Any, error: unknown, callback?: Callback): void {
     if (isDone) return;
     isDone = true;
     recordError(stream, failure);
-    setOnSides(stream, "closed", true);
+    setStateFlag(stream, "closed", true);
     if (typeof callback === "function") callback(failure);
     nextTick(emitClose, stream, failure);
   };
@@ -135,22 +135,22 @@ function runDestroy(stream: Any, error: unknown, callback?: Callback): void {
 
 /** Implements `stream.destroy`. Calls `_destroy` once, after `_construct` has completed. */
 export function destroy(stream: Any, error?: unknown, callback?: Callback): void {
-  const sides = sidesOf(stream);
-  if (sides.some((side) => side.destroyed)) {
+  const states = getStates(stream);
+  if (states.some((state) => state.destroyed)) {
     if (typeof callback === "function") callback();
     return;
   }
   recordError(stream, error);
-  setOnSides(stream, "destroyed", true);
-  if (sides[0].constructed) runDestroy(stream, error, callback);
+  setStateFlag(stream, "destroyed", true);
+  if (states[0].constructed) runDestroy(stream, error, callback);
   else stream.once(CONSTRUCTED, (failure: unknown) => runDestroy(stream, failure || error, callback));
 }
 
 /** Destroys a stream with an error. Without `autoDestroy`, it only emits the error. */
 export function errorOrDestroy(stream: Any, error: unknown, isSync = false): void {
-  const sides = sidesOf(stream);
-  if (sides.some((side) => side.destroyed)) return;
-  if (sides.some((side) => side.autoDestroy)) return void stream.destroy(error);
+  const states = getStates(stream);
+  if (states.some((state) => state.destroyed)) return;
+  if (states.some((state) => state.autoDestroy)) return void stream.destroy(error);
   if (!error) return;
   recordError(stream, error);
   if (isSync) nextTick(emitError, stream, error);
@@ -160,13 +160,13 @@ export function errorOrDestroy(stream: Any, error: unknown, isSync = false): voi
 /** Runs `_construct` in the next tick, if the stream has one, and then `begin`. */
 export function construct(stream: Any, begin: () => void): void {
   if (typeof stream._construct !== "function") return;
-  setOnSides(stream, "constructed", false);
+  setStateFlag(stream, "constructed", false);
   let isDone = false;
   const done = (error?: unknown) => {
     if (isDone) return errorOrDestroy(stream, error ?? calledTwice());
     isDone = true;
-    setOnSides(stream, "constructed", true);
-    if (sidesOf(stream)[0].destroyed) stream.emit(CONSTRUCTED, error);
+    setStateFlag(stream, "constructed", true);
+    if (getStates(stream)[0].destroyed) stream.emit(CONSTRUCTED, error);
     else if (error) errorOrDestroy(stream, error, true);
     else nextTick(begin);
   };

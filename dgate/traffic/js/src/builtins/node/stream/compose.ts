@@ -22,12 +22,12 @@ import {
 } from "dgate:node/stream/state";
 
 /**
- * Creates a duplex stream that writes to `input` and reads from `output`. It does not finish until `work` has
+ * Creates a duplex stream that writes to `input` and reads from `output`. It does not finish until `completion` has
  * completed.
  */
-function join(input: Any, output: Any, work?: Promise<unknown>): Any {
+function joinAsDuplex(input: Any, output: Any, completion?: Promise<unknown>): Any {
   const parts = [input, output].filter(Boolean);
-  const inputFinished = input && Promise.all([whenFinished(input, { readable: false }), work]);
+  const inputFinished = input && Promise.all([whenFinished(input, { readable: false }), completion]);
   const duplex = new Duplex({
     readable: Boolean(output),
     writable: Boolean(input),
@@ -67,18 +67,18 @@ function fromFunction(body: Any): Any {
   const result = body(chunks, { signal: controller.signal });
   if (isIterable(result)) {
     const output = Readable.from(result).once("end", () => input.resume());
-    return join(input, output);
+    return joinAsDuplex(input, output);
   }
   if (typeof result?.then !== "function")
     throw invalidResult("Iterable, AsyncIterable or AsyncFunction", "body", result);
-  const work = result.then((value: unknown) => {
+  const completion = result.then((value: unknown) => {
     if (value !== undefined && value !== null) throw invalidResult("nully", "body", value);
     input.resume();
   });
-  return join(input, undefined, work);
+  return joinAsDuplex(input, undefined, completion);
 }
 
-async function* awaited(promise: Promise<unknown>): AsyncGenerator<unknown> {
+async function* promiseToIterable(promise: Promise<unknown>): AsyncGenerator<unknown> {
   const value = await promise;
   if (value !== undefined && value !== null) yield value;
 }
@@ -87,21 +87,21 @@ export function duplexFrom(source: Any): Any {
   if (isNodeStream(source)) {
     const reads = isNodeReadable(source);
     const writes = isNodeWritable(source);
-    return reads && writes ? source : join(writes ? source : undefined, reads ? source : undefined);
+    return reads && writes ? source : joinAsDuplex(writes ? source : undefined, reads ? source : undefined);
   }
   if (isWebReadable(source)) return duplexFrom(readableFromWeb(source));
   if (isWebWritable(source)) return duplexFrom(writableFromWeb(source));
   if (typeof source === "function") return fromFunction(source);
   if (isIterable(source)) return duplexFrom(Readable.from(source));
   if (typeof source?.then === "function") {
-    const duplex = duplexFrom(awaited(source));
+    const duplex = duplexFrom(promiseToIterable(source));
     source.then(noop, (error: unknown) => duplex.destroy(error));
     return duplex;
   }
   if (typeof source?.arrayBuffer === "function") return duplexFrom(source.arrayBuffer().then(Buffer.from));
-  const side = (stream: Any) => (stream && !isNodeStream(stream) ? duplexFrom(stream) : stream);
+  const toNodeStream = (stream: Any) => (stream && !isNodeStream(stream) ? duplexFrom(stream) : stream);
   if (typeof source?.readable === "object" || typeof source?.writable === "object")
-    return join(side(source.writable), side(source.readable));
+    return joinAsDuplex(toNodeStream(source.writable), toNodeStream(source.readable));
   throw invalidType("body", "a stream, an iterable, a function, a promise, a Blob or a pair of streams", source);
 }
 
@@ -120,7 +120,7 @@ export function compose(...streams: Any[]): Any {
   });
   const input = isNodeWritable(stages[0]) ? stages[0] : undefined;
   const output = isNodeReadable(stages.at(-1)) ? stages.at(-1) : undefined;
-  const duplex = join(input, output, output ? undefined : piped);
+  const duplex = joinAsDuplex(input, output, output ? undefined : piped);
   piped.then(
     () => input || output || duplex.destroy(),
     (error) => duplex.destroy(error),

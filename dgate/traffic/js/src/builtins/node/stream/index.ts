@@ -19,9 +19,11 @@ const web = () => load<typeof import("dgate:node/stream/web_state")>("dgate:node
 const isWeb = (stream: Any) => state.isWebReadable(stream) || state.isWebWritable(stream);
 
 export const isDisturbed = (stream: Any) => (isWeb(stream) ? web().isDisturbed(stream) : state.isDisturbed(stream));
-export const isErrored = (stream: Any) => (isWeb(stream) ? web().is(stream, "errored") : state.isErrored(stream));
-export const isReadable = (stream: Any) => (isWeb(stream) ? web().is(stream, "readable") : state.isReadable(stream));
-export const isWritable = (stream: Any) => (isWeb(stream) ? web().is(stream, "writable") : state.isWritable(stream));
+export const isErrored = (stream: Any) => (isWeb(stream) ? web().hasState(stream, "errored") : state.isErrored(stream));
+export const isReadable = (stream: Any) =>
+  isWeb(stream) ? web().hasState(stream, "readable") : state.isReadable(stream);
+export const isWritable = (stream: Any) =>
+  isWeb(stream) ? web().hasState(stream, "writable") : state.isWritable(stream);
 
 export const compose = (...stages: unknown[]) => load<Any>("dgate:node/stream/compose").compose(...stages);
 

@@ -8,7 +8,7 @@ import { type Any, abortError, isIterable, noop, type Options } from "dgate:node
 /** A marker for chunks that `filter` drops. */
 const DROPPED = Symbol("dropped");
 
-function signalOf(options?: Options): AbortSignal | undefined {
+function getSignal(options?: Options): AbortSignal | undefined {
   if (options === undefined || options === null) return undefined;
   if (typeof options !== "object") throw invalidType("options", "of type object", options);
   if (options.signal !== undefined) validateAbortSignal(options.signal, "options.signal");
@@ -16,21 +16,21 @@ function signalOf(options?: Options): AbortSignal | undefined {
 }
 
 /** Iterates over a stream's chunks. Aborting the signal destroys the stream. */
-function chunks(stream: Any, signal?: AbortSignal): AsyncIterableIterator<Any> {
+function iterateChunks(stream: Any, signal?: AbortSignal): AsyncIterableIterator<Any> {
   if (signal) destroyOnAbort(signal, stream.on("error", noop));
   return stream[Symbol.asyncIterator]();
 }
 
 /** Applies `action` to up to `concurrency` chunks at a time, and yields the results in order. */
-function mapped(stream: Any, action: Any, options?: Options): AsyncGenerator<Any> {
+function mapConcurrently(stream: Any, action: Any, options?: Options): AsyncGenerator<Any> {
   validateFunction(action, "fn");
-  const callerSignal = signalOf(options);
+  const callerSignal = getSignal(options);
   const concurrency = Math.floor(options?.concurrency ?? 1);
   validateInteger(concurrency, "concurrency", 1);
   async function* results() {
     const controller = new AbortController();
     const signal = callerSignal ? AbortSignal.any([callerSignal, controller.signal]) : controller.signal;
-    const source = chunks(stream, callerSignal);
+    const source = iterateChunks(stream, callerSignal);
     const start = async () => {
       const step = await source.next();
       if (signal.aborted) throw abortError(signal);
@@ -57,26 +57,28 @@ function mapped(stream: Any, action: Any, options?: Options): AsyncGenerator<Any
   return results();
 }
 
-function filtered(stream: Any, test: Any, options?: Options): AsyncGenerator<Any> {
+function filterConcurrently(stream: Any, test: Any, options?: Options): AsyncGenerator<Any> {
   validateFunction(test, "fn");
-  return mapped(
+  return mapConcurrently(
     stream,
     async (chunk: unknown, context: unknown) => ((await test(chunk, context)) ? chunk : DROPPED),
     options,
   );
 }
 
-function countOf(value: unknown): number {
+function parseCount(value: unknown): number {
   const count = Number(value) || 0;
   if (count < 0) throw outOfRange("number", ">= 0", count);
   return count;
 }
 
-export const map = (stream: Any, action: Any, options?: Options) => Readable.from(mapped(stream, action, options));
-export const filter = (stream: Any, test: Any, options?: Options) => Readable.from(filtered(stream, test, options));
+export const map = (stream: Any, action: Any, options?: Options) =>
+  Readable.from(mapConcurrently(stream, action, options));
+export const filter = (stream: Any, test: Any, options?: Options) =>
+  Readable.from(filterConcurrently(stream, test, options));
 
 export function flatMap(stream: Any, action: Any, options?: Options): Any {
-  const results = mapped(stream, action, options);
+  const results = mapConcurrently(stream, action, options);
   async function* flat() {
     for await (const result of results) yield* isIterable(result) ? result : [result];
   }
@@ -84,19 +86,19 @@ export function flatMap(stream: Any, action: Any, options?: Options): Any {
 }
 
 export function drop(stream: Any, count: unknown, options?: Options): Any {
-  const signal = signalOf(options);
-  let remaining = countOf(count);
+  const signal = getSignal(options);
+  let remaining = parseCount(count);
   async function* rest() {
-    for await (const chunk of chunks(stream, signal)) if (remaining-- <= 0) yield chunk;
+    for await (const chunk of iterateChunks(stream, signal)) if (remaining-- <= 0) yield chunk;
   }
   return Readable.from(rest());
 }
 
 export function take(stream: Any, count: unknown, options?: Options): Any {
-  const signal = signalOf(options);
-  let remaining = countOf(count);
+  const signal = getSignal(options);
+  let remaining = parseCount(count);
   async function* first() {
-    for await (const chunk of chunks(stream, signal)) {
+    for await (const chunk of iterateChunks(stream, signal)) {
       if (remaining-- > 0) yield chunk;
       if (remaining <= 0) return;
     }
@@ -105,7 +107,7 @@ export function take(stream: Any, count: unknown, options?: Options): Any {
 }
 
 export function compose(stream: Any, next: Any, options?: Options): Any {
-  const signal = signalOf(options);
+  const signal = getSignal(options);
   const composed = composeStreams(stream, next);
   if (signal) destroyOnAbort(signal, composed);
   return composed;
@@ -113,21 +115,21 @@ export function compose(stream: Any, next: Any, options?: Options): Any {
 
 export async function toArray(stream: Any, options?: Options): Promise<unknown[]> {
   const all: unknown[] = [];
-  for await (const chunk of chunks(stream, signalOf(options))) all.push(chunk);
+  for await (const chunk of iterateChunks(stream, getSignal(options))) all.push(chunk);
   return all;
 }
 
 export async function forEach(stream: Any, action: Any, options?: Options): Promise<void> {
-  for await (const _ of mapped(stream, action, options));
+  for await (const _ of mapConcurrently(stream, action, options));
 }
 
 export async function find(stream: Any, test: Any, options?: Options): Promise<unknown> {
-  for await (const chunk of filtered(stream, test, options)) return chunk;
+  for await (const chunk of filterConcurrently(stream, test, options)) return chunk;
   return undefined;
 }
 
 export async function some(stream: Any, test: Any, options?: Options): Promise<boolean> {
-  for await (const _ of filtered(stream, test, options)) return true;
+  for await (const _ of filterConcurrently(stream, test, options)) return true;
   return false;
 }
 
@@ -139,11 +141,11 @@ export async function every(stream: Any, test: Any, options?: Options): Promise<
 
 export async function reduce(stream: Any, reducer: Any, ...rest: Any[]): Promise<unknown> {
   validateFunction(reducer, "reducer");
-  const signal = signalOf(rest[1]);
+  const signal = getSignal(rest[1]);
   const context = { signal: signal ?? new AbortController().signal };
   let hasValue = rest.length > 0;
   let value = rest[0];
-  for await (const chunk of chunks(stream, signal)) {
+  for await (const chunk of iterateChunks(stream, signal)) {
     value = hasValue ? await reducer(value, chunk, context) : chunk;
     hasValue = true;
   }

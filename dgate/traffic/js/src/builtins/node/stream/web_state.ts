@@ -5,43 +5,45 @@ import { errorIfNeeded, writableOf } from "dgate:writable";
 
 const WATCHERS = Symbol("watchers");
 
-const innerOf = (stream: Any): Any => (isWebReadable(stream) ? stateOf(stream) : writableOf(stream));
+/** Returns the internal state object of a `ReadableStream` or `WritableStream`. */
+const getInternals = (stream: Any): Any => (isWebReadable(stream) ? stateOf(stream) : writableOf(stream));
 
-export const is = (stream: Any, state: string): boolean => innerOf(stream).state === state;
-export const isDisturbed = (stream: Any): boolean => Boolean(innerOf(stream).disturbed);
+export const hasState = (stream: Any, state: string): boolean => getInternals(stream).state === state;
+export const isDisturbed = (stream: Any): boolean => Boolean(getInternals(stream).disturbed);
 
 /**
  * Returns a stream's state change listeners. Installs an accessor on first use, so that unobserved streams have no
  * overhead.
  */
-function watchersOf(inner: Any): (() => void)[] {
-  if (inner[WATCHERS]) return inner[WATCHERS];
-  let { state } = inner;
-  inner[WATCHERS] = [];
-  Object.defineProperty(inner, "state", {
+function getWatchers(internals: Any): (() => void)[] {
+  if (internals[WATCHERS]) return internals[WATCHERS];
+  let { state } = internals;
+  internals[WATCHERS] = [];
+  Object.defineProperty(internals, "state", {
     get: () => state,
     set(value) {
       state = value;
-      for (const watcher of inner[WATCHERS]) nextTick(watcher);
+      for (const watcher of internals[WATCHERS]) nextTick(watcher);
     },
   });
-  return inner[WATCHERS];
+  return internals[WATCHERS];
 }
 
 /** Calls `done` when the stream is closed or has failed. */
 export function watchWeb(stream: Any, done: Callback): void {
-  const inner = innerOf(stream);
+  const internals = getInternals(stream);
   const check = () => {
-    if (inner.state === "closed") done();
-    else if (inner.state === "errored") done(inner.error);
+    if (internals.state === "closed") done();
+    else if (internals.state === "errored") done(internals.error);
   };
-  watchersOf(inner).push(check);
+  getWatchers(internals).push(check);
   nextTick(check);
 }
 
+/** Puts the stream into the errored state when the signal aborts. */
 export function failOnAbort(signal: AbortSignal, stream: Any): void {
   const failWith = isWebReadable(stream) ? fail : errorIfNeeded;
-  const abort = () => failWith(innerOf(stream), abortError(signal));
+  const abort = () => failWith(getInternals(stream), abortError(signal));
   if (signal.aborted) return void abort();
   signal.addEventListener("abort", abort);
   watchWeb(stream, () => signal.removeEventListener("abort", abort));
