@@ -3,7 +3,9 @@
 //! A plugin checks the request's credentials and produces a [`Proof`]. An [`Access`] policy then
 //! accepts or rejects the request and identifies the consumer to the upstream.
 //!
-//! The `hide*` functions remove credentials from the request so that the upstream does not receive them. The `shown*` functions return the values that the client originally sent, so that later authentication plugins can still check them.
+//! The `hide*` functions remove credentials from the request so that the upstream does not receive
+//! them. The `shown*` functions return the values that the client originally sent, so that later
+//! authentication plugins can still check them.
 //!
 //! ```
 //! use dgate_core::authenticate::{Access, Proof};

@@ -265,7 +265,8 @@ impl<'m> Collector<'_, 'm> {
         }
     }
 
-    /// Lists an object literal's statically known properties. The result is `open` if a spread or computed key may add more.
+    /// Lists an object literal's statically known properties. The result is `open` if a spread or
+    /// computed key may add more.
     fn describe_object(&self, object: &ObjectLit) -> DefaultExport {
         let mut properties: Vec<Property> = Vec::new();
         let mut open = false;

@@ -210,7 +210,8 @@ fn compile(input: &Input<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
     .unwrap_or_else(|| Err(panic_error()))
 }
 
-/// The stack of the thread that compiles a source. A large source is split into *parts*, which are runs of top-level statements, so that it needs a smaller stack.
+/// The stack of the thread that compiles a source. A large source is split into *parts*, which are
+/// runs of top-level statements, so that it needs a smaller stack.
 struct Stack {
     size: usize,
     /// False if the size is based only on the source's largest part.

@@ -2,7 +2,10 @@
 //! `namespace N { export const a = 1 } namespace N { export const b = a }`, the second block must
 //! read `a` as `N.a`, but swc resolves each block separately.
 //!
-//! The fix has two phases. Before swc's resolver runs, each block gets temporary declarations (`let a`) for the names that the other blocks export, so that the resolver binds their uses. Afterwards, the declarations are removed, and each bound use is rewritten to a member access (`N.a`).
+//! The fix has two phases. Before swc's resolver runs, each block gets temporary declarations
+//! (`let a`) for the names that the other blocks export, so that the resolver binds their uses.
+//! Afterwards, the declarations are removed, and each bound use is rewritten to a member access
+//! (`N.a`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -28,7 +28,8 @@ pub struct Outline {
     pub second: Option<Vec<String>>,
 }
 
-/// Summarizes each top-level function declaration, and each function assigned to a top-level variable.
+/// Summarizes each top-level function declaration, and each function assigned to a top-level
+/// variable.
 pub(crate) fn outline(module: &Module, lines: &LineIndex<'_>) -> Vec<Outline> {
     let mut uses = UsageCollector::default();
     module.visit_with(&mut uses);

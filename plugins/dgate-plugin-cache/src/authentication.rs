@@ -1,9 +1,13 @@
 //! Decides whether a response can be stored, and which headers it varies by, when a module or
 //! request handler may perform authentication.
 //!
-//! A cache hit skips the handler and therefore any access check that it makes. To prevent a bypass, the cache key includes the headers that the handler read, plus a *synthetic header*: a placeholder in the entry's `Vary` list that stands for a group of request headers, such as all credentials (see `custom_headers`).
+//! A cache hit skips the handler and therefore any access check that it makes. To prevent a bypass,
+//! the cache key includes the headers that the handler read, plus a *synthetic header*: a
+//! placeholder in the entry's `Vary` list that stands for a group of request headers, such as all
+//! credentials (see `custom_headers`).
 //!
-//! The gateway records the handler's behavior in `handler_report`. A request's `IdentityLevel` ranks how strongly it identifies its client, from anonymous to a specific consumer.
+//! The gateway records the handler's behavior in `handler_report`. A request's `IdentityLevel`
+//! ranks how strongly it identifies its client, from anonymous to a specific consumer.
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::PARTIAL_HEADERS;
@@ -94,7 +98,8 @@ impl CacheableRequest {
         }
     }
 
-    /// Returns the synthetic `Vary` header that separates users, if the response needs one. `audience` is the highest identity level that the response may be served to.
+    /// Returns the synthetic `Vary` header that separates users, if the response needs one.
+    /// `audience` is the highest identity level that the response may be served to.
     pub(crate) fn synthetic_vary_header(
         &self,
         audience: IdentityLevel,
@@ -114,7 +119,8 @@ impl CacheableRequest {
         if audience == IdentityLevel::Consumer {
             return Some(CUSTOM);
         }
-        // Otherwise, separate users only if a module may authenticate them with a custom header, and the response is not explicitly shareable.
+        // Otherwise, separate users only if a module may authenticate them with a custom header,
+        // and the response is not explicitly shareable.
         let is_for_all_users = audience == IdentityLevel::Authenticated;
         if is_for_all_users || !next.route_may_have_login() {
             return None;

@@ -1,4 +1,6 @@
-//! Captures the client's original request before plugins and modules rename or remove its credentials. The cache lookup runs after them, and could otherwise mistake an authenticated request for an anonymous one.
+//! Captures the client's original request before plugins and modules rename or remove its
+//! credentials. The cache lookup runs after them, and could otherwise mistake an authenticated
+//! request for an anonymous one.
 
 use crate::cacheable::CacheState;
 use crate::policy::IdentityLevel;
@@ -16,7 +18,8 @@ use std::sync::Arc;
 pub(crate) struct ClientRequest {
     /// The memory address that identifies the cache instance.
     owner: usize,
-    /// Whether the request is anonymous or carries cookies or credentials. `None` if it bypasses the cache.
+    /// Whether the request is anonymous or carries cookies or credentials. `None` if it bypasses
+    /// the cache.
     pub(crate) identity_level: Option<IdentityLevel>,
     /// A hash of the request's credentials, or 0 unless `per_consumer` is enabled.
     pub(crate) credentials: CacheKey,

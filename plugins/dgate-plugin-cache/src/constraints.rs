@@ -1,6 +1,9 @@
-//! Uses a request handler's response headers to decide whether, and for how long, the responses to its subrequests can be cached.
+//! Uses a request handler's response headers to decide whether, and for how long, the responses to
+//! its subrequests can be cached.
 //!
-//! For example, a module may forward a request to the service and add `Cache-Control: private` to the result. The cache sits between the module and the service, so it must apply that header to the service's response before storing it.
+//! For example, a module may forward a request to the service and add `Cache-Control: private` to
+//! the result. The cache sits between the module and the service, so it must apply that header to
+//! the service's response before storing it.
 
 use crate::directives::CDN_CACHE_CONTROL;
 use crate::entry::{EntryDraft, read_tags};
@@ -68,7 +71,8 @@ pub(crate) struct HandlerConstraints {
 }
 
 impl HandlerConstraints {
-    /// Derives the constraints from a handler's response. `sole_subrequest` is set if the handler made exactly one subrequest. Returns `None` if nothing may be stored.
+    /// Derives the constraints from a handler's response. `sole_subrequest` is set if the handler
+    /// made exactly one subrequest. Returns `None` if nothing may be stored.
     pub(crate) fn new(
         request: &http::Request<()>,
         response: &Response,

@@ -72,7 +72,8 @@ impl Directives {
         let mut directives = Self::default();
         for (name, entry) in &dictionary {
             let name = name.as_str().as_bytes();
-            // Used only to check whether the directive requires a duration. If so, a non-integer value invalidates the whole header.
+            // Used only to check whether the directive requires a duration. If so, a non-integer
+            // value invalidates the whole header.
             let mut scratch = Self::default();
             let value = match entry {
                 sfv::ListEntry::Item(item) => Some(&item.bare_item),

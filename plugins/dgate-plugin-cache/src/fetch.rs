@@ -400,7 +400,8 @@ impl Fetch {
         (entry, is_stored)
     }
 
-    /// Stores a subrequest's response after review. `handler_constraints` is `None` if a handler forbade caching.
+    /// Stores a subrequest's response after review. `handler_constraints` is `None` if a handler
+    /// forbade caching.
     fn store_reviewed(
         &self,
         draft: EntryDraft,
@@ -436,7 +437,8 @@ impl Fetch {
         (draft.reuse.source != LifetimeSource::Missing).then_some(draft)
     }
 
-    /// Builds the cache entry, adding the `Vary` names that keep different users' responses separate.
+    /// Builds the cache entry, adding the `Vary` names that keep different users' responses
+    /// separate.
     fn entry(
         &self,
         draft: EntryDraft,

@@ -4,9 +4,12 @@
 //! cache ─▶ handler ─▶ cache ─▶ service
 //! ```
 //!
-//! The outer lookup only caches responses that the handler generates without forwarding the request. The inner lookup caches all other responses, so the handler still sees every request for them. If there are several handlers, a lookup precedes each one.
+//! The outer lookup only caches responses that the handler generates without forwarding the
+//! request. The inner lookup caches all other responses, so the handler still sees every request
+//! for them. If there are several handlers, a lookup precedes each one.
 //!
-//! Each handler invocation has a `Review`, which defers storing the responses to its subrequests until the handler's own response shows that they are cacheable.
+//! Each handler invocation has a `Review`, which defers storing the responses to its subrequests
+//! until the handler's own response shows that they are cacheable.
 
 use crate::cacheable::{CacheState, CacheableRequest};
 use crate::client_request::ClientRequest;
@@ -16,7 +19,8 @@ use crate::review::Review;
 use dgate_core::{BoxError, BoxFuture, Exchange, Next, Request, Response};
 use std::sync::Arc;
 
-/// Serves a request through the cache. For a subrequest, `caller_review` is the calling handler's review.
+/// Serves a request through the cache. For a subrequest, `caller_review` is the calling handler's
+/// review.
 pub(crate) fn serve(
     shared: Arc<CacheState>,
     ctx: Exchange,

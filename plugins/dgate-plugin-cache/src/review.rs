@@ -52,7 +52,8 @@ struct ReviewProgress {
     pending: Vec<PendingEntry>,
     /// Whether the handler has responded, failed or been cancelled.
     has_ended: bool,
-    /// The caching constraints from the handler's response. After the review ends, `None` denies caching.
+    /// The caching constraints from the handler's response. After the review ends, `None` denies
+    /// caching.
     constraints: Option<Arc<HandlerConstraints>>,
 }
 
@@ -128,7 +129,8 @@ impl Review {
 pub(crate) struct ReviewGuard(pub(crate) Arc<Review>);
 
 impl ReviewGuard {
-    /// Ends the review with the handler's response, and stores the pending entries that it allows to be cached.
+    /// Ends the review with the handler's response, and stores the pending entries that it allows
+    /// to be cached.
     pub(crate) fn conclude(self, request: &http::Request<()>, response: &mut Response) {
         let review = &self.0;
         let sole_subrequest = review.state.lock().sole_subrequest.take();

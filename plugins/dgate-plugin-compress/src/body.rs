@@ -130,7 +130,8 @@ async fn compress_or_reuse(
     encoding_cache: Option<&Encodings>,
 ) -> io::Result<Option<Bytes>> {
     let encoding_index = encoding as usize;
-    // A cached result needs no encoder capacity. Passing a future that fails makes this a lookup only.
+    // A cached result needs no encoder capacity. Passing a future that fails makes this a lookup
+    // only.
     if let Some(encoding_cache) = encoding_cache
         && let Ok(existing) = encoding_cache
             .get_or_make(encoding_index, ready(Err(())))

@@ -1,8 +1,11 @@
 //! `compress`: compresses responses with Brotli, Zstandard or gzip.
 //!
-//! The plugin calls the codecs directly because tower-http's compression layer cannot share its output with a cache, does not yield during a long compression, and does not limit the number of encoders.
+//! The plugin calls the codecs directly because tower-http's compression layer cannot share its
+//! output with a cache, does not yield during a long compression, and does not limit the number of
+//! encoders.
 //!
-//! If several instances apply to a request, such as a global one and a route's own, only the innermost one compresses.
+//! If several instances apply to a request, such as a global one and a route's own, only the
+//! innermost one compresses.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, Pipeline};
@@ -40,7 +43,8 @@ use tower_layer::Layer;
 #[derive(Clone, Debug)]
 pub struct CompressLayer {
     rules: Arc<CompressionRules>,
-    /// Whether [`Plugin::guard`] prepares the request. A standalone tower layer must do that itself.
+    /// Whether [`Plugin::guard`] prepares the request. A standalone tower layer must do that
+    /// itself.
     has_guard: bool,
 }
 
@@ -135,7 +139,8 @@ impl Answer for Compress {
         }
         let is_nested = ctx.call_var::<Innermost>().is_some();
         ctx.set_call_var(Innermost(Arc::as_ptr(&rules).addr()));
-        // Tell the cache whether the response will be compressed, so that it can fetch one uncompressed copy for all encodings.
+        // Tell the cache whether the response will be compressed, so that it can fetch one
+        // uncompressed copy for all encodings.
         Encodings::announce(&ctx, rules.is_enabled());
         let request_info = rules.request_info(&req);
         if rules.is_enabled() && !self.layer.has_guard {

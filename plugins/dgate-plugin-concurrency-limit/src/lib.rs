@@ -133,7 +133,8 @@ impl Plugin for ConcurrencyLimitLayer {
         if let Some(fact) = Fact::from_key(&config.by) {
             setup.reads_even_if_hidden("/by", fact);
         }
-        // A rollout candidate shares the live version's limiters, so that the two limits do not add up.
+        // A rollout candidate shares the live version's limiters, so that the two limits do not add
+        // up.
         let live = setup.handover.live::<KeyedLimiters>();
         let limiters = Arc::new(match live.filter(|live| *live.keys.by() == config.by) {
             Some(live) => KeyedLimiters::sharing_with(&live, config.allowance()),

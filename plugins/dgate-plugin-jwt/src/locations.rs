@@ -49,7 +49,8 @@ impl TokenLocations {
         credential_fields
     }
 
-    /// Returns the first non-empty token in the client's original request, even if an earlier plugin has stripped it. If tokens are forwarded, differing tokens are an error.
+    /// Returns the first non-empty token in the client's original request, even if an earlier
+    /// plugin has stripped it. If tokens are forwarded, differing tokens are an error.
     pub(crate) fn find<'a>(
         &self,
         ctx: &Exchange,

@@ -40,7 +40,8 @@ pub(crate) struct SharedRefresh {
     /// The approximate memory usage in bytes.
     pub(crate) weight: u32,
     pub(crate) result: Shared<BoxFuture<'static, RefreshOutcome>>,
-    /// Whether the refresh has failed or its new cookie was sent to the browser. The entry then only needs a short TTL.
+    /// Whether the refresh has failed or its new cookie was sent to the browser. The entry then
+    /// only needs a short TTL.
     pub(crate) has_short_ttl: bool,
 }
 

@@ -1,6 +1,9 @@
-//! The cluster-wide session revocation list. A session cookie remains decryptable after logout, so every request is checked against this list. Each logout is stored as a replicated plugin record until all affected sessions have expired.
+//! The cluster-wide session revocation list. A session cookie remains decryptable after logout, so
+//! every request is checked against this list. Each logout is stored as a replicated plugin record
+//! until all affected sessions have expired.
 //!
-//! A logout targets a *subject*: one login, one provider session or a user. A session is revoked if it began no later than a logout of any of its subjects.
+//! A logout targets a *subject*: one login, one provider session or a user. A session is revoked if
+//! it began no later than a logout of any of its subjects.
 
 use crate::config::OidcConfig;
 use crate::seal::{RecordId, record_id};

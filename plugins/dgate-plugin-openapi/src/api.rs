@@ -23,10 +23,12 @@ const MAX_PARTS: usize = 500_000;
 const MAX_OPERATION_ID_CHARS: usize = 256;
 const MAX_PARAMETERS: usize = 1000;
 
-/// A path's operation indexes, by method and then by the query string in the path template. The map is sorted, so the operation without a query comes first.
+/// A path's operation indexes, by method and then by the query string in the path template. The map
+/// is sorted, so the operation without a query comes first.
 type Methods = BTreeMap<String, BTreeMap<String, usize>>;
 
-/// Selects the operation whose query parameters all appear in the request, or else the first one. Some documents distinguish operations by a fixed query, as in `/responses?beta=true`.
+/// Selects the operation whose query parameters all appear in the request, or else the first one.
+/// Some documents distinguish operations by a fixed query, as in `/responses?beta=true`.
 fn select_by_query(variants: &BTreeMap<String, usize>, request_query: &str) -> Option<usize> {
     let matching = variants.iter().rfind(|(fixed, _)| {
         query::parameters(fixed).all(|pair| {

@@ -1,6 +1,7 @@
 //! Validates a request body according to its media type.
 //!
-//! `prepare` selects the media type and starts recording the body. After authentication, `receive` waits for the complete body and `check` validates it against the schema.
+//! `prepare` selects the media type and starts recording the body. After authentication, `receive`
+//! waits for the complete body and `check` validates it against the schema.
 
 use crate::document::{Document, entries};
 use crate::media::{essence, has_form_charset, includes, is_json};

@@ -206,7 +206,8 @@ impl<'a> Document<'a> {
         found
     }
 
-    /// Walks the document to find the JSON Pointer of each value with a warning. `keys` is the path to `value`.
+    /// Walks the document to find the JSON Pointer of each value with a warning. `keys` is the path
+    /// to `value`.
     fn collect_warnings(
         &self,
         value: &Value,

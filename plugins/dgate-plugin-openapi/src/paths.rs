@@ -109,7 +109,8 @@ impl<T: Default> PathTree<T> {
         }
     }
 
-    /// Calls `select` for each matching entry, most specific first, until it returns a result. `variables` then contains the undecoded values of that template's variables.
+    /// Calls `select` for each matching entry, most specific first, until it returns a result.
+    /// `variables` then contains the undecoded values of that template's variables.
     pub(crate) fn find<'t, 'p, R>(
         &'t self,
         path: &'p str,

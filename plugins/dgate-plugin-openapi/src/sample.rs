@@ -46,7 +46,8 @@ impl<'a> Sampler<'a> {
             return None;
         }
         self.ancestors.push(node_id(schema));
-        // Generate a value for the first usable `oneOf` or `anyOf` branch, each inherited schema and the schema itself. Objects are then merged, and otherwise the first value wins.
+        // Generate a value for the first usable `oneOf` or `anyOf` branch, each inherited schema
+        // and the schema itself. Objects are then merged, and otherwise the first value wins.
         let mut parts = Vec::new();
         let mut branches = items(&schema["oneOf"])
             .iter()

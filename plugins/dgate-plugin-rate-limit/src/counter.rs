@@ -1,6 +1,9 @@
-//! Counts the requests of one rate limit. A cluster-wide limit spends tokens leased from shared buckets, and any other limit uses token buckets on this node. The local buckets are also the fallback when the cluster is unavailable.
+//! Counts the requests of one rate limit. A cluster-wide limit spends tokens leased from shared
+//! buckets, and any other limit uses token buckets on this node. The local buckets are also the
+//! fallback when the cluster is unavailable.
 //!
-//! During a rollout, a limit has two versions: the *live* one and the *candidate* that may replace it.
+//! During a rollout, a limit has two versions: the *live* one and the *candidate* that may replace
+//! it.
 
 use crate::gcra::{Buckets, Rate, Verdict};
 use crate::lease::{Decision, Leases};
@@ -126,8 +129,8 @@ impl Counter {
         }
     }
 
-    /// Counts locally and then in the cluster, so that [`Self::check_exhausted`] sees the request while
-    /// the cluster call is pending.
+    /// Counts locally and then in the cluster, so that [`Self::check_exhausted`] sees the request
+    /// while the cluster call is pending.
     pub(crate) async fn count_locally_and_in_cluster(
         &self,
         ctx: &Exchange,

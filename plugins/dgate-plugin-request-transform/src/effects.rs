@@ -1,6 +1,8 @@
-//! Declares which request fields the plugin's operations read and modify, so that the gateway can check their order relative to a route's authentication plugins.
+//! Declares which request fields the plugin's operations read and modify, so that the gateway can
+//! check their order relative to a route's authentication plugins.
 //!
-//! A `Fact` identifies a request field, such as a header or query parameter, and an `Effect` describes how the plugin changes it.
+//! A `Fact` identifies a request field, such as a header or query parameter, and an `Effect`
+//! describes how the plugin changes it.
 
 use crate::RequestTransformConfig;
 use crate::keep::ALWAYS_ALLOWED;
@@ -50,7 +52,8 @@ pub(crate) fn declare(config: &RequestTransformConfig, setup: &Setup) {
     );
 }
 
-/// Declares the operations on either headers or query parameters. `to_fact` converts a field name to the corresponding `Fact`.
+/// Declares the operations on either headers or query parameters. `to_fact` converts a field name
+/// to the corresponding `Fact`.
 fn declare_operations(
     operations: Operations<'_, String>,
     set_values: &BTreeMap<String, String>,
@@ -148,7 +151,9 @@ fn is_credential(header: &str) -> bool {
         .any(|name| header.eq_ignore_ascii_case(name))
 }
 
-/// Whether a template merely copies one client-supplied value, as in `Bearer {request.cookie.token}`. `require_auth` treats such a value as coming from the client. An authentication scheme or a cookie's name may precede the placeholder.
+/// Whether a template merely copies one client-supplied value, as in
+/// `Bearer {request.cookie.token}`. `require_auth` treats such a value as coming from the client.
+/// An authentication scheme or a cookie's name may precede the placeholder.
 fn copies_client_value(field: &str, template: &str) -> bool {
     const CLIENT_PLACEHOLDERS: [&str; 5] = [
         "client.ip",

@@ -21,8 +21,8 @@ use tokio::time::timeout;
 /// Maximum decompressed size of a chunk. Larger chunks would block the worker for too long.
 const MAX_DECODED_CHUNK: usize = 16 << 20;
 
-/// Feeds the response body to `meter`. `strips_usage_event` removes the usage event, which the client did
-/// not request.
+/// Feeds the response body to `meter`. `strips_usage_event` removes the usage event, which the
+/// client did not request.
 pub(crate) fn metered(
     mut response: Response,
     meter: Arc<Meter>,

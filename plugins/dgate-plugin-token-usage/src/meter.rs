@@ -293,7 +293,8 @@ impl Meter {
 }
 
 impl UsageMeter for Meter {
-    /// Called when the request ends. Reports the usage, delaying the access log `record` briefly if the usage event is still expected.
+    /// Called when the request ends. Reports the usage, delaying the access log `record` briefly if
+    /// the usage event is still expected.
     fn settle(self: Arc<Self>, record: AccessRecordGuard) {
         let runtime = match Handle::try_current() {
             Ok(runtime) if self.awaits_usage() => runtime,

@@ -37,7 +37,8 @@ enum PromptScanner {
 }
 
 impl Prompt {
-    /// Wraps the request body to measure it. `wants_prefixes` also hashes the prompt, to estimate hits in the provider's prompt cache.
+    /// Wraps the request body to measure it. `wants_prefixes` also hashes the prompt, to estimate
+    /// hits in the provider's prompt cache.
     pub(crate) fn watch(req: &mut Request, api: Api, wants_prefixes: bool) -> Self {
         let body_scanner = if api == Api::Unknown && is_media(req) {
             PromptScanner::Media

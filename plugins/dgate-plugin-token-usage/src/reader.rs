@@ -25,8 +25,8 @@ pub(crate) enum ResponseReader {
 }
 
 impl ResponseReader {
-    /// Selects a parser by `Content-Type`. `strips_usage_event` removes the usage-only event from an event
-    /// stream.
+    /// Selects a parser by `Content-Type`. `strips_usage_event` removes the usage-only event from
+    /// an event stream.
     pub(crate) fn from_headers(headers: &HeaderMap, strips_usage_event: bool) -> Self {
         let value = headers
             .get(CONTENT_TYPE)

@@ -9,7 +9,8 @@ use crate::target::Target;
 use async_trait::async_trait;
 use http::request::Parts;
 
-/// Defines `$name`, which implements the single hook `$hook` by calling a function. `$convert` turns the hook's `$given` argument into the `$owned` value that the function takes.
+/// Defines `$name`, which implements the single hook `$hook` by calling a function. `$convert`
+/// turns the hook's `$given` argument into the `$owned` value that the function takes.
 macro_rules! from_fn {
     ($name:ident, $point:ident, fn $hook:ident($arg:ident: $given:ty => $owned:ty = $convert:expr) -> $out:ty) => {
         pub(super) struct $name<F>(pub(super) F);

@@ -10,7 +10,8 @@ use crate::exchange::Exchange;
 use futures_util::future::{BoxFuture, Either};
 use std::future::Ready;
 
-/// The future of a modifier, which needs no allocation if the modifier completed synchronously. The borrowed message may be used again only if the future resolves to `Ok`.
+/// The future of a modifier, which needs no allocation if the modifier completed synchronously. The
+/// borrowed message may be used again only if the future resolves to `Ok`.
 pub type Modification<'a> = Either<Ready<Flow<()>>, BoxFuture<'a, Flow<()>>>;
 
 /// In-place versions of the two modifiers in [`Hooks`](super::Hooks). Both versions must behave

@@ -77,7 +77,8 @@ impl Destination for Arc<dyn Hooks> {
     }
 }
 
-/// Records the handler as a possible source of the response, reported as `responded_by`. A handler that only relays an error response is not recorded.
+/// Records the handler as a possible source of the response, reported as `responded_by`. A handler
+/// that only relays an error response is not recorded.
 #[inline]
 fn note_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &Response) {
     let source = ctx.response_source();

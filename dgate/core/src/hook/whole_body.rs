@@ -40,7 +40,8 @@ fn remove_partial_headers(headers: &mut HeaderMap) {
     }
 }
 
-/// Returns whether this is a `multipart/byteranges` response, which has no top-level `Content-Range`.
+/// Returns whether this is a `multipart/byteranges` response, which has no top-level
+/// `Content-Range`.
 fn has_several_ranges(response: &Response) -> bool {
     response.status() == StatusCode::PARTIAL_CONTENT
         && !response.headers().contains_key(CONTENT_RANGE)

@@ -35,7 +35,8 @@ pub fn find(authorization: &[HeaderValue]) -> Result<Option<&[u8]>, Rejected> {
     }
 }
 
-/// Builds the error for a failed verification: 401 with a `WWW-Authenticate` challenge if the token is invalid, or an error with `Retry-After` if the key set is unavailable.
+/// Builds the error for a failed verification: 401 with a `WWW-Authenticate` challenge if the token
+/// is invalid, or an error with `Retry-After` if the key set is unavailable.
 pub fn refused(reason: impl Into<Refused>) -> Error {
     refused_with(&CHALLENGE, reason)
 }

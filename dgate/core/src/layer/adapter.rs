@@ -1,6 +1,8 @@
 //! An adapter for layers whose inner service must not fail, such as `axum::middleware::from_fn`.
 //!
-//! The adapted layer is placed between two services. The inner one, `Carrying`, converts errors to responses that carry the original error. The outer one, `Delivering`, converts the layer's output back to DGate's response and error types.
+//! The adapted layer is placed between two services. The inner one, `Carrying`, converts errors to
+//! responses that carry the original error. The outer one, `Delivering`, converts the layer's
+//! output back to DGate's response and error types.
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, catch_panic, panic_to_error};

@@ -84,7 +84,8 @@ impl Inflight {
         }
     }
 
-    /// Shares the slots of `live`, so that the old and new versions of a service count against one limit during a rollout.
+    /// Shares the slots of `live`, so that the old and new versions of a service count against one
+    /// limit during a rollout.
     pub(crate) fn sharing_with(self, live: &Self) -> Self {
         Self {
             allowance: self.allowance.sharing_with(&live.allowance),
@@ -126,7 +127,8 @@ impl Inflight {
         })
     }
 
-    /// Like [`Self::enter`], but also records the queue time. A shadow request (a copy whose response the client never sees) takes no slot, and is discarded if none is free.
+    /// Like [`Self::enter`], but also records the queue time. A shadow request (a copy whose
+    /// response the client never sees) takes no slot, and is discarded if none is free.
     pub(crate) async fn enter_for(&self, ctx: &Exchange) -> Result<Option<Place>, Error> {
         let limits = self.allowance.limits_for(|| ctx.is_candidate());
         if ctx.is_shadow() {

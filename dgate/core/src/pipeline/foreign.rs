@@ -1,6 +1,9 @@
-//! Adapts an application's tower and axum services for use in a pipeline. The adapters provide the request extensions that axum extractors need, support protocol upgrades, and report an oversized body as 413.
+//! Adapts an application's tower and axum services for use in a pipeline. The adapters provide the
+//! request extensions that axum extractors need, support protocol upgrades, and report an oversized
+//! body as 413.
 //!
-//! Each adapter stores a `Recipient`, the kind of service that it wraps, which determines the extensions to add.
+//! Each adapter stores a `Recipient`, the kind of service that it wraps, which determines the
+//! extensions to add.
 
 use super::{Answer, Inner, call_when_ready};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
@@ -36,7 +39,8 @@ impl<S: Inner> Answer for Cloned<S> {
     }
 }
 
-/// Adapts a service on which `poll_ready` has already succeeded. As tower requires, the first call uses that instance rather than a clone.
+/// Adapts a service on which `poll_ready` has already succeeded. As tower requires, the first call
+/// uses that instance rather than a clone.
 pub(super) struct Polled<S>(pub(super) Mutex<S>, pub(super) Recipient);
 
 impl<S: Inner> Answer for Polled<S> {

@@ -1,4 +1,5 @@
-//! Describes the layers inside a pipeline, so that a new outer layer can warn about an unsafe order when the stack is built, such as a cache that responds before authentication.
+//! Describes the layers inside a pipeline, so that a new outer layer can warn about an unsafe order
+//! when the stack is built, such as a cache that responds before authentication.
 
 use std::fmt::Arguments;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The end of a stack: the position just before the innermost service. Request handlers that outer layers registered instead of calling (deferred handlers) run here.
+//! The end of a stack: the position just before the innermost service. Request handlers that outer
+//! layers registered instead of calling (deferred handlers) run here.
 
 use super::compat::lost;
 use super::next::first_deferred;

@@ -215,7 +215,8 @@ impl Url {
         self.out.get(at + 2..)
     }
 
-    /// Appends a value to the host, rejecting characters that could end the host or introduce user info.
+    /// Appends a value to the host, rejecting characters that could end the host or introduce user
+    /// info.
     fn push_host(&mut self, name: &Name, value: &[u8]) -> Result<(), Error> {
         // A redirect may keep the port that the client has used.
         let is_host_header = matches!(name, Name::Header(header) if header == http::header::HOST);

@@ -46,7 +46,8 @@ pub struct DeclaredCredential {
 }
 
 impl DeclaredCredential {
-    /// Builds the authentication declaration for the route compiler: where the plugin reads credentials, and whether it hides all of them.
+    /// Builds the authentication declaration for the route compiler: where the plugin reads
+    /// credentials, and whether it hides all of them.
     pub fn login(all: &[Self]) -> Login {
         let facts = all.iter().map(|credential| match &credential.location {
             CredentialLocation::Header(name) => Fact::header(name),

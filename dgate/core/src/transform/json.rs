@@ -90,7 +90,8 @@ impl JsonOperations {
     }
 
     /// Applies all operations: remove, rename, replace, set, add, append. The entries of a map run
-    /// in the order of their pointers, but `rename` reads all its sources first. In `remove`, a pointer segment that is not an index applies to every item of a list.
+    /// in the order of their pointers, but `rename` reads all its sources first. In `remove`, a
+    /// pointer segment that is not an index applies to every item of a list.
     ///
     /// # Errors
     /// The document is not valid JSON.
@@ -273,7 +274,8 @@ impl Node {
         }
     }
 
-    /// Removes a field. A segment that is not an index applies to every item of a list. `outer_lists` is the number of enclosing lists that were traversed in this way.
+    /// Removes a field. A segment that is not an index applies to every item of a list.
+    /// `outer_lists` is the number of enclosing lists that were traversed in this way.
     fn remove(&mut self, segments: &[String], outer_lists: usize) -> Result<(), serde_json::Error> {
         let Some((segment, rest)) = segments.split_first() else {
             return Ok(());

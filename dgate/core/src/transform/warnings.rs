@@ -35,7 +35,8 @@ impl<V> Operations<'_, V> {
         }
     }
 
-    /// Warns about `rename` and `replace` entries whose name the earlier `remove` operation deletes.
+    /// Warns about `rename` and `replace` entries whose name the earlier `remove` operation
+    /// deletes.
     fn warn_of_removed(&self, part: &str, setup: &Setup) {
         let is_removed = |name: &&String| {
             let is_same = |other: &String| {
@@ -80,7 +81,8 @@ impl Operations<'_, Value> {
     }
 }
 
-/// Returns whether any string in `value` contains a dotted placeholder such as `{request.path}`. The short form `{name}` is ignored, because URI templates and LLM prompts use it too.
+/// Returns whether any string in `value` contains a dotted placeholder such as `{request.path}`.
+/// The short form `{name}` is ignored, because URI templates and LLM prompts use it too.
 fn has_placeholder(value: &Value) -> bool {
     match value {
         Value::String(text) => match Template::parse(text, Escape::None) {

@@ -370,7 +370,8 @@ impl UpstreamBuilder {
         Some(("default".to_owned(), name))
     }
 
-    /// Returns the settings for later endpoint list updates, or `None` if updates are not allowed. `urls` are the parsed forms of `self.urls`.
+    /// Returns the settings for later endpoint list updates, or `None` if updates are not allowed.
+    /// `urls` are the parsed forms of `self.urls`.
     fn discovery_rules(&self, urls: &[EndpointUrl]) -> Option<Arc<DiscoveryRules>> {
         // Only configured services have these settings.
         if self.allows_tcp || self.require_auth.is_some() {

@@ -117,7 +117,9 @@ impl Step<Attempt> for Custom {
             && !retry.retries_method(&call.head.method)
             && shared.was_sent.load(Relaxed)
         {
-            // The endpoint may have received this non-retryable request. Discard the body to prevent a retry, even if a layer later reports a connection error, which is normally safe to retry.
+            // The endpoint may have received this non-retryable request. Discard the body to
+            // prevent a retry, even if a layer later reports a connection error, which is normally
+            // safe to retry.
             call.body = RequestBody::Consumed;
         }
         let response = result?;

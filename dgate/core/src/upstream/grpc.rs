@@ -57,7 +57,8 @@ async fn attribute_errors(
     let mut response = future.await?;
     let is_error = response.status().as_u16() >= 400;
     if is_error && response.extensions().get::<Substitute>().is_none() {
-        // Mark the error status as the upstream's own, since it is not a gateway fallback (`Substitute`).
+        // Mark the error status as the upstream's own, since it is not a gateway fallback
+        // (`Substitute`).
         response.extensions_mut().insert(FromService);
     }
     // The request body holds the only other reference to the slot, and is dropped when the upload

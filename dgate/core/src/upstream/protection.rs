@@ -17,7 +17,9 @@ pub(super) struct Protection {
 }
 
 impl Protection {
-    /// Reuses the breaker and limit of the `previous` service version if their settings are unchanged. During a rollout, `live` is the version that keeps serving alongside this one, and both share their concurrency slots.
+    /// Reuses the breaker and limit of the `previous` service version if their settings are
+    /// unchanged. During a rollout, `live` is the version that keeps serving alongside this one,
+    /// and both share their concurrency slots.
     pub(super) fn new(
         breaker: Option<BreakerConfig>,
         inflight: Option<MaxInflightConfig>,

@@ -1,6 +1,9 @@
-//! Resolves a `ServiceRef`, a service named in a plugin's configuration, to its upstream client at request time.
+//! Resolves a `ServiceRef`, a service named in a plugin's configuration, to its upstream client at
+//! request time.
 //!
-//! The client is stored in the matched route rather than in the plugin. The plugin therefore need not be rebuilt when the service changes, and each side of a rollout uses its own version of the service.
+//! The client is stored in the matched route rather than in the plugin. The plugin therefore need
+//! not be rebuilt when the service changes, and each side of a rollout uses its own version of the
+//! service.
 
 use super::Upstream;
 use crate::exchange::Exchange;

@@ -1,6 +1,9 @@
-//! Assembles the middleware stack around a service's HTTP client: load balancing, retries, timeouts and limits.
+//! Assembles the middleware stack around a service's HTTP client: load balancing, retries, timeouts
+//! and limits.
 //!
-//! Most layers are statically typed [steps](crate::pipeline::step), so they share one boxed future per request. `a.inside(b)` wraps `a` in the layer `b`, and `inside_if` does the same for an optional layer.
+//! Most layers are statically typed [steps](crate::pipeline::step), so they share one boxed future
+//! per request. `a.inside(b)` wraps `a` in the layer `b`, and `inside_if` does the same for an
+//! optional layer.
 
 use super::Upstream;
 use super::config::Timeouts;

@@ -121,7 +121,8 @@ impl Watch {
             return Ok(has_progressed);
         }
         let waiting_since = self.silent_since.unwrap_or(now);
-        // If only outgoing packets are lost, the peer retransmits its last data, which resets the kernel's `last_ack_age`. That age is therefore trusted only if something new has arrived.
+        // If only outgoing packets are lost, the peer retransmits its last data, which resets the
+        // kernel's `last_ack_age`. That age is therefore trusted only if something new has arrived.
         let silent_since = match now.checked_sub(info.last_ack_age) {
             Some(last_ack) if has_progressed || has_received => waiting_since.max(last_ack),
             _ => waiting_since,

@@ -20,8 +20,8 @@ thread_local! {
     static FREE_BUFFERS: RefCell<[Vec<Box<[u8]>>; 2]> = const { RefCell::new([Vec::new(), Vec::new()]) };
     /// The limit that [`with_read_limit`] has set.
     static READ_LIMIT: Cell<usize> = const { Cell::new(usize::MAX) };
-    /// Counts this thread's outstanding [`OutstandingBuffer`]s. It is an `Arc` because another thread may
-    /// drop a buffer.
+    /// Counts this thread's outstanding [`OutstandingBuffer`]s. It is an `Arc` because another
+    /// thread may drop a buffer.
     static OUTSTANDING_BUFFERS: Arc<()> = Arc::default();
 }
 

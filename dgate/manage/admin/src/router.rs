@@ -1,6 +1,6 @@
 //! Builds the router from the [endpoint table](super::endpoints). Every request passes the source
-//! check, authentication, the role check and [`serve_api`], in that order, even if its path or method
-//! is unknown. The dashboard's static files contain no data, so they need no authentication.
+//! check, authentication, the role check and [`serve_api`], in that order, even if its path or
+//! method is unknown. The dashboard's static files contain no data, so they need no authentication.
 
 use super::auth::caller;
 use super::blocking::catch_up_if_consistent;

@@ -200,7 +200,8 @@ impl SiteAlias {
         }
     }
 
-    /// Rewrites the body of a `PUT` or `PATCH`. An unconditional `PUT` is rejected if it would overwrite a resource in `default` that is unrelated to the site.
+    /// Rewrites the body of a `PUT` or `PATCH`. An unconditional `PUT` is rejected if it would
+    /// overwrite a resource in `default` that is unrelated to the site.
     fn resolve_resource(
         &self,
         write: &ResourceWrite,

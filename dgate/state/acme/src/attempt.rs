@@ -1,6 +1,9 @@
-//! The jobs that the ACME supervisor task runs for a host name: an attempt to obtain a certificate, or an ACME Renewal Information (ARI) check, which asks the certificate authority (CA) when to renew. Both jobs return the delay until the next ARI check.
+//! The jobs that the ACME supervisor task runs for a host name: an attempt to obtain a certificate,
+//! or an ACME Renewal Information (ARI) check, which asks the certificate authority (CA) when to
+//! renew. Both jobs return the delay until the next ARI check.
 //!
-//! An *on-demand name* is not listed in the configuration. It was first seen in a TLS handshake, and its `Demand` record shows that it was authorized.
+//! An *on-demand name* is not listed in the configuration. It was first seen in a TLS handshake,
+//! and its `Demand` record shows that it was authorized.
 
 use super::authority::Authority;
 use super::failure::{Failure, FailureKind};
@@ -29,7 +32,9 @@ const WRITE_BACKOFF: ExponentialBackoff =
 /// How long the permission granted during a handshake remains valid for the first order.
 const PERMISSION_TTL: time::Duration = time::Duration::MINUTE;
 
-/// Attempts to obtain a certificate and stores the result. The supervisor starts no other job for the name until this function returns, so retrying the write here prevents a storage failure from triggering further orders.
+/// Attempts to obtain a certificate and stores the result. The supervisor starts no other job for
+/// the name until this function returns, so retrying the write here prevents a storage failure from
+/// triggering further orders.
 pub(super) async fn get_certificate(
     authority: &Authority,
     name: &str,

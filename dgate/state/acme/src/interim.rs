@@ -26,7 +26,8 @@ impl InterimCertificates {
     }
 }
 
-/// Collects the interim certificates after a configuration change. `old_names` and `old` belong to the previous configuration. Performs blocking I/O.
+/// Collects the interim certificates after a configuration change. `old_names` and `old` belong to
+/// the previous configuration. Performs blocking I/O.
 pub(super) fn collect(
     acme: &Acme,
     state: &State,

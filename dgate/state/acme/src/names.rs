@@ -1,6 +1,8 @@
 //! Determines which host names need an automatic certificate.
 //!
-//! The names come from the patterns of domain resources and the `hosts` of routes. Other names may be eligible for an *on-demand* certificate, which is ordered during the first TLS handshake if a configured document collection or JavaScript module authorizes the name.
+//! The names come from the patterns of domain resources and the `hosts` of routes. Other names may
+//! be eligible for an *on-demand* certificate, which is ordered during the first TLS handshake if a
+//! configured document collection or JavaScript module authorizes the name.
 
 use super::settings::{DnsRecordHook, Settings};
 use dgate_model::config::OnDemandConfig;
@@ -110,12 +112,14 @@ impl CertificateNames {
                     _ => names.may_order(&key.namespace, &host),
                 };
                 let local = is_local(name, names.is_public_authority);
-                // A wildcard cannot be validated without a DNS hook. Skip it if its hosts can get individual certificates on demand.
+                // A wildcard cannot be validated without a DNS hook. Skip it if its hosts can get
+                // individual certificates on demand.
                 let lacks_hook = name.starts_with("*.") && !local && settings.hook.is_none();
                 if !may_order || lacks_hook && names.on_demand_authorizer_for(&host).is_some() {
                     continue;
                 }
-                // The first resource to list a name owns it, unless a later one is the first from the namespace that serves the name.
+                // The first resource to list a name owns it, unless a later one is the first from
+                // the namespace that serves the name.
                 let keeps_existing_owner = names.managed_names.get(name).is_some_and(|existing| {
                     let serving_namespace = names.serving_namespace(&host);
                     existing.owner.namespace == serving_namespace

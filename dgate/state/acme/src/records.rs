@@ -1,6 +1,8 @@
 //! Persistent ACME state: accounts, certificates, challenges and failed orders.
 //!
-//! Each table is a collection of [records](dgate_model::resource::PLUGIN_RECORDS) in the ledger (the gateway's replicated database), and is cached in memory. The ledger encrypts collections whose names end with `.sealed`.
+//! Each table is a collection of [records](dgate_model::resource::PLUGIN_RECORDS) in the ledger
+//! (the gateway's replicated database), and is cached in memory. The ledger encrypts collections
+//! whose names end with `.sealed`.
 
 use dgate_control::{Ledger, PluginRecords};
 use dgate_core::BoxError;
@@ -24,7 +26,8 @@ pub(super) const LOCAL: &str = "local";
 pub(super) const CERTIFICATES: &str = "acme.certificates.sealed";
 pub(super) const ACCOUNTS: &str = "acme.accounts.sealed";
 
-/// All ACME tables. Records are keyed by host name, except for accounts, certificates retained from a previously configured CA, and the local root certificate.
+/// All ACME tables. Records are keyed by host name, except for accounts, certificates retained from
+/// a previously configured CA, and the local root certificate.
 pub(super) struct Records {
     pub(super) accounts: Table<Account>,
     pub(super) certificates: Table<Certificate>,

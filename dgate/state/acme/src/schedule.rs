@@ -50,7 +50,8 @@ pub(super) struct RenewalPlan {
 }
 
 impl Acme {
-    /// Computes a name's renewal plan from its stored certificate, last failure and renewal requests.
+    /// Computes a name's renewal plan from its stored certificate, last failure and renewal
+    /// requests.
     pub(super) fn plan(&self, name: &str, managed_name: &ManagedName) -> RenewalPlan {
         let directory = self.directory_for(managed_name);
         let certificate = self.certificate(name, managed_name);
@@ -75,7 +76,8 @@ impl Acme {
         let retry_at = failed
             .as_ref()
             .map(|failed| next_retry_time(failed, managed_name, directory));
-        // A new operator request skips the backoff (`None` means immediately). If that attempt fails, it is retried after the backoff, without waiting for the regular renewal time.
+        // A new operator request skips the backoff (`None` means immediately). If that attempt
+        // fails, it is retried after the backoff, without waiting for the regular renewal time.
         let due = if is_requested_now {
             None
         } else if requested {

@@ -24,9 +24,11 @@ pub(super) struct CertificateView {
     covered: HashSet<String>,
     /// Certificates by name. The empty name is for clients that connect to an IP address.
     pub(super) served: HashMap<String, Arc<Certificate>>,
-    /// Certificates retained after a host name was replaced by a wildcard, or vice versa, keyed by host. They are served until the new name has a certificate.
+    /// Certificates retained after a host name was replaced by a wildcard, or vice versa, keyed by
+    /// host. They are served until the new name has a certificate.
     predecessors: HashMap<String, Arc<Certificate>>,
-    /// Manually configured certificates, which are served until their automatic replacements are issued.
+    /// Manually configured certificates, which are served until their automatic replacements are
+    /// issued.
     interim: Arc<InterimCertificates>,
 }
 
@@ -93,7 +95,10 @@ impl Acme {
         records.certificates.version() + records.failures.version() + records.demands.version()
     }
 
-    /// Returns whether the hosts under a wildcard can do without individual certificates. They cannot if the wildcard's orders fail and its certificate is missing or expires within two days. Failed orders are retried at least daily, and each failure rebuilds the view, so the expiry is noticed in time.
+    /// Returns whether the hosts under a wildcard can do without individual certificates. They
+    /// cannot if the wildcard's orders fail and its certificate is missing or expires within two
+    /// days. Failed orders are retried at least daily, and each failure rebuilds the view, so the
+    /// expiry is noticed in time.
     fn is_wildcard_reliable(&self, wildcard: &str, certificate: Option<&Arc<Certificate>>) -> bool {
         let soon = dgate_control::clock::now() + Duration::days(2);
         let cert_info = || certificate?.cert_info();
@@ -203,7 +208,8 @@ impl Acme {
         predecessors
     }
 
-    /// Marks the names that a reliable wildcard covers, so that no individual certificates are ordered for them.
+    /// Marks the names that a reliable wildcard covers, so that no individual certificates are
+    /// ordered for them.
     fn apply_wildcards(&self, view: &mut CertificateView) {
         for (name, cover) in &view.names.covered {
             let certificate = view.served.get(cover);

@@ -1,7 +1,10 @@
 //! Detects and handles a disk that was reset to an older copy, such as a restored volume snapshot.
 //! The `known_commit` module protects elections until the reset is detected.
 //!
-//! A node that has lost acknowledged Raft log entries may also have forgotten its votes, so it stops participating permanently, even across restarts. If membership is managed automatically (`cluster.expect`), the node then discards its storage and rejoins as a new node. The other voters commit that membership change, so it does not depend on the lost data.
+//! A node that has lost acknowledged Raft log entries may also have forgotten its votes, so it
+//! stops participating permanently, even across restarts. If membership is managed automatically
+//! (`cluster.expect`), the node then discards its storage and rejoins as a new node. The other
+//! voters commit that membership change, so it does not depend on the lost data.
 
 use super::types::Types;
 use super::{Cluster, start, tasks};

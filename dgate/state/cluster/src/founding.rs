@@ -119,7 +119,8 @@ impl Cluster {
             .map_err(|error| error.to_string())
     }
 
-    /// Builds the list of initial members from the discovered nodes, or explains why they cannot form a cluster yet.
+    /// Builds the list of initial members from the discovered nodes, or explains why they cannot
+    /// form a cluster yet.
     fn build_proposal(
         &self,
         expect: u64,
@@ -246,7 +247,8 @@ impl Cluster {
             origin: ClusterOrigin::now(true),
             ..AppliedState::default()
         };
-        // The snapshot needs a nominal leader, so use the unassigned node ID 0. Start a new term, because this node may already have voted for a founder that has since lost its storage.
+        // The snapshot needs a nominal leader, so use the unassigned node ID 0. Start a new term,
+        // because this node may already have voted for a founder that has since lost its storage.
         let term = self.raft.metrics().borrow().current_term + 1;
         let head = wire::SnapshotHead {
             vote: Vote::new_committed(term, 0).into(),

@@ -78,7 +78,8 @@ impl LogStore {
         self.vote.is_committed()
             && self.vote.leader_id().node_id == self.id
             && self.machine.read_applied_state(|applied_state| {
-                // The applied membership is current only once the last term or membership change has been applied.
+                // The applied membership is current only once the last term or membership change
+                // has been applied.
                 applied_state
                     .applied
                     .is_some_and(|at| at.index >= self.last_term_or_membership_index)
@@ -306,7 +307,8 @@ impl RaftLogStorage<Types> for LogStore {
         if space_check.is_err() && entries.iter().all(disk::is_urgent) {
             batch.set_urgent();
         }
-        // A leader can sync while it replicates, because `LogSyncer` delays the followers' acknowledgements until the entries are durable. Any other node must sync first.
+        // A leader can sync while it replicates, because `LogSyncer` delays the followers'
+        // acknowledgements until the entries are durable. Any other node must sync first.
         if self.is_leader_with_other_voters() {
             // When space is low, a write may be slow because the store reclaims space first.
             let can_write_inline = space_check.is_ok() && batch.bytes() <= INLINE_WRITE_BYTES;

@@ -1,6 +1,8 @@
 //! The lifecycle of this process as a cluster node.
 //!
-//! A [`Cluster`] holds the node's Raft instance and background tasks. In two cases, the node stops that instance, resets its storage and rejoins under a new identity, without restarting the process:
+//! A [`Cluster`] holds the node's Raft instance and background tasks. In two cases, the node stops
+//! that instance, resets its storage and rejoins under a new identity, without restarting the
+//! process:
 //!
 //! - Its disk was restored from an older copy, so it has lost log entries that it had acknowledged.
 //! - It accidentally created a duplicate cluster, and has now discovered the original one.
@@ -98,7 +100,8 @@ impl Node {
                 "this node had created a second cluster: it discards that cluster, and joins the older one",
             )
         } else {
-            // The duplicate cluster accepted a write after this node decided to leave. A reset would lose that write, so restart with the existing storage.
+            // The duplicate cluster accepted a write after this node decided to leave. A reset
+            // would lose that write, so restart with the existing storage.
             None
         };
         if let Some(reason) = reset_reason {

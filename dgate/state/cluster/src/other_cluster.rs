@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 pub(super) enum OtherCluster {
     /// An older cluster responds at this seed address.
     Older(String),
-    /// `dgate cluster recover` created a successor to this cluster at this address, without the local node.
+    /// `dgate cluster recover` created a successor to this cluster at this address, without the
+    /// local node.
     Recovered(String),
 }
 
@@ -139,7 +140,9 @@ impl Cluster {
         let ours = Precedence::from_status(local_status);
         let theirs = Precedence::from_status(other);
         if theirs.was_recovered_from(ours) {
-            // The recovery may have run on a copy of a live member's storage. Yield only if that member is really unreachable or this cluster has no leader, so that a working cluster keeps running.
+            // The recovery may have run on a copy of a live member's storage. Yield only if that
+            // member is really unreachable or this cluster has no leader, so that a working cluster
+            // keeps running.
             let has_left = local_status
                 .members
                 .contains(&(other.id, other.member.storage_id.clone()))

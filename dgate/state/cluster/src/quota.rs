@@ -1,9 +1,13 @@
 //! Token buckets for rate limits with `scope: cluster`. The leader grants tokens from memory,
 //! bypassing the Raft log.
 //!
-//! A node requests tokens with a *claim* and receives a *grant*. Changed buckets are replicated to all nodes at each heartbeat, so that a new leader can take them over. A node without a leader grants its share of the limit from its local copy.
+//! A node requests tokens with a *claim* and receives a *grant*. Changed buckets are replicated to
+//! all nodes at each heartbeat, so that a new leader can take them over. A node without a leader
+//! grants its share of the limit from its local copy.
 //!
-//! Buckets are measured in nanoseconds, as in the generic cell rate algorithm (GCRA): `Claim::interval` is the time to refill one token, `Claim::capacity` the time to refill an empty bucket, and `Grant::full` the time until the bucket is full again.
+//! Buckets are measured in nanoseconds, as in the generic cell rate algorithm (GCRA):
+//! `Claim::interval` is the time to refill one token, `Claim::capacity` the time to refill an empty
+//! bucket, and `Grant::full` the time until the bucket is full again.
 
 use super::peers::Recipient;
 use super::{Cluster, Node, tasks, wire};

@@ -105,7 +105,8 @@ impl Cluster {
         }
     }
 
-    /// Attempts to catch up with the leader. Returns whether this node's state is recent enough to serve traffic.
+    /// Attempts to catch up with the leader. Returns whether this node's state is recent enough to
+    /// serve traffic.
     async fn try_catch_up(&self) -> bool {
         let found = *self.progress.found_leader.lock();
         let Some(found_leader) = found else {

@@ -1,6 +1,9 @@
-//! Compatibility checks for clusters with mixed releases. A node halts on a command that it cannot parse, so the leader proposes only commands that all members support.
+//! Compatibility checks for clusters with mixed releases. A node halts on a command that it cannot
+//! parse, so the leader proposes only commands that all members support.
 //!
-//! Each command has a *kind*: a letter that identifies the newest feature it uses. `Member::commands` lists the kinds that a node supports. Each build also has a *vocabulary*: the plugins and configuration fields that it supports.
+//! Each command has a *kind*: a letter that identifies the newest feature it uses.
+//! `Member::commands` lists the kinds that a node supports. Each build also has a *vocabulary*: the
+//! plugins and configuration fields that it supports.
 
 use super::Cluster;
 use super::peers::Recipient;
@@ -113,7 +116,8 @@ impl Cluster {
             return Ok(());
         }
         let state = self.control.state();
-        // After a backup from another gateway is restored, the state contains that gateway's keys too.
+        // After a backup from another gateway is restored, the state contains that gateway's keys
+        // too.
         if state.keys().has_others() && !member.commands.contains(Entry::RESTORE) {
             return Err(format!(
                 "{OlderNode} {id} does not know the keys of a restored backup: upgrade that node first"

@@ -64,7 +64,8 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    /// Opens a file left by a previous process. The file is [not deleted on drop](Self::set_keep_on_drop).
+    /// Opens a file left by a previous process. The file is [not deleted on
+    /// drop](Self::set_keep_on_drop).
     pub(super) fn open(ledger: Arc<Ledger>, folder: &Path, name: &str) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             ledger,

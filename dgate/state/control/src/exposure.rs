@@ -1,6 +1,8 @@
-//! Warns when a configuration change lets unauthenticated clients reach something that required authentication, for example through a new public route to a protected service.
+//! Warns when a configuration change lets unauthenticated clients reach something that required
+//! authentication, for example through a new public route to a protected service.
 //!
-//! `dgate-snapshot` finds these exposures (its API calls them *openings*) by comparing the compiled configurations before and after the change. They never cause the change to be rejected.
+//! `dgate-snapshot` finds these exposures (its API calls them *openings*) by comparing the compiled
+//! configurations before and after the change. They never cause the change to be rejected.
 
 use super::log;
 use super::writer::{CompileOutcome, Writer};
@@ -18,7 +20,8 @@ pub(super) fn warn(writer: &Writer, planned: &mut Planned, outcome: &CompileOutc
         && writer.has_compiled
     {
         let mut exposures = snapshot.openings_since(&writer.compiled);
-        // Drop exposures in namespaces that the change's author cannot access, so that they neither count towards the warning limit nor appear in the total.
+        // Drop exposures in namespaces that the change's author cannot access, so that they neither
+        // count towards the warning limit nor appear in the total.
         exposures.all.retain(|exposure| {
             let mut namespaces = exposure
                 .other_namespace()

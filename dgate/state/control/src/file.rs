@@ -5,9 +5,13 @@
 //! resources whose digest has changed, so changes made through the Admin API are preserved.
 //! Resources that the file no longer declares are deleted unless others depend on them.
 //!
-//! Two kinds of edits are skipped: [`outdated`](super::outdated) finds edits by which an old file would undo newer changes in a cluster, and [`withheld`](super::withheld) finds edits that belong to a rollout (a canary release).
+//! Two kinds of edits are skipped: [`outdated`](super::outdated) finds edits by which an old file
+//! would undo newer changes in a cluster, and [`withheld`](super::withheld) finds edits that belong
+//! to a rollout (a canary release).
 //!
-//! A *bundle* is the parsed list of resources in the file. A `FileDigest` has two parts: `sensitive` covers credentials and secret data, and `fields` covers everything else. A *legacy file* was applied by a release that stored one digest for the whole file.
+//! A *bundle* is the parsed list of resources in the file. A `FileDigest` has two parts:
+//! `sensitive` covers credentials and secret data, and `fields` covers everything else. A *legacy
+//! file* was applied by a release that stored one digest for the whole file.
 
 use super::drift::FileComparison;
 use super::file_resource::{AUTHOR, FileResource, put_spec};
@@ -96,7 +100,9 @@ impl Control {
         let mut items = Vec::with_capacity(resources.len());
         for (mut spec, pointer) in resources {
             let key = spec.key();
-            // Replace masks (placeholders for redacted values) with the stored values before comparing. A mask without a stored value is left in place, so that the write reports it.
+            // Replace masks (placeholders for redacted values) with the stored values before
+            // comparing. A mask without a stored value is left in place, so that the write reports
+            // it.
             if let Ok(Some(filled)) = self.without_masks(&spec, &pointer, state)
                 && filled.missing.is_empty()
             {

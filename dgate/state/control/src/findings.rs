@@ -1,8 +1,12 @@
 //! Adds node-local facts to a change before it is replicated.
 //!
-//! Every cluster node runs the *planner*, which computes the next state from a log entry, and all nodes must reach the same result. Some checks need data that differs between nodes, such as the retained revision history or plugin schemas. The node that receives a change therefore evaluates that data once and stores the results in `entry.options.findings`.
+//! Every cluster node runs the *planner*, which computes the next state from a log entry, and all
+//! nodes must reach the same result. Some checks need data that differs between nodes, such as the
+//! retained revision history or plugin schemas. The node that receives a change therefore evaluates
+//! that data once and stores the results in `entry.options.findings`.
 //!
-//! A resource's *owner* is the configuration file or deployment pipeline (`dgate apply --owner`) that manages it.
+//! A resource's *owner* is the configuration file or deployment pipeline (`dgate apply --owner`)
+//! that manages it.
 
 use super::{Control, Op, Options, Rejection};
 use dgate_core::Registry;
@@ -14,7 +18,9 @@ use dgate_model::resource::{Key, Kind, Spec, State, is_plugin_record};
 const OWNERSHIP_ENTRY_KIND: char = 'w';
 
 impl Control {
-    /// Records digests of the consumer credentials and secret data that an owner declares, so that the planner can skip unchanged values. This must precede password hashing, because hashes use random salts.
+    /// Records digests of the consumer credentials and secret data that an owner declares, so that
+    /// the planner can skip unchanged values. This must precede password hashing, because hashes
+    /// use random salts.
     pub(super) fn record_credential_digests(&self, entry: &mut Entry) {
         if entry.options.owner.is_none() {
             return;
@@ -122,7 +128,8 @@ impl Control {
         let stored = current.get(key);
         let current_owner = stored.map(|stored| stored.ownership()).unwrap_or_default();
         let mut earlier_owner = match earlier_owner {
-            // Leave the resource unowned: the file no longer declares it, so a reload would never delete it.
+            // Leave the resource unowned: the file no longer declares it, so a reload would never
+            // delete it.
             Ownership::File(_) if !self.ledger.file().contains_key(key) => Ownership::Nobody,
             earlier_owner => earlier_owner,
         };
@@ -142,7 +149,8 @@ impl Control {
                 .ledger
                 .log()
                 .is_none_or(|log| log.all_members_support(OWNERSHIP_ENTRY_KIND)),
-            // Keep the current owner. The file can gain or lose resources without a revision, so the history does not reliably show whether it owned this one.
+            // Keep the current owner. The file can gain or lose resources without a revision, so
+            // the history does not reliably show whether it owned this one.
             _ => false,
         };
         let owner_changes = should_restore && earlier_owner.name() != current_owner.name();
@@ -169,11 +177,13 @@ pub fn has_own_writes(ledger: &Ledger) -> bool {
     let is_from_startup = (1..=newest).all(|id| {
         matches!(ledger.revision(id), Ok(Some(revision)) if authors.contains(&&*revision.author))
     });
-    // On a read error, assume that there is user data, so that a restore does not replace the gateway's key with the backup's.
+    // On a read error, assume that there is user data, so that a restore does not replace the
+    // gateway's key with the backup's.
     !is_from_startup || has_user_documents(ledger).unwrap_or(true)
 }
 
-/// Returns whether any document was written by a user or module, rather than by the configuration file or a plugin.
+/// Returns whether any document was written by a user or module, rather than by the configuration
+/// file or a plugin.
 fn has_user_documents(ledger: &Ledger) -> Result<bool, BackupError> {
     let is_user_data = |document: &BackupDocument| {
         let is_as_declared =

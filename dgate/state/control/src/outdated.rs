@@ -1,12 +1,16 @@
 //! Prevents one node's outdated configuration file from undoing changes that newer files have made
 //! to the cluster.
 //!
-//! Files are not versioned, so the revision history determines what is outdated. Suppose a file changed a resource from value A to B, and this node's file now declares A:
+//! Files are not versioned, so the revision history determines what is outdated. Suppose a file
+//! changed a resource from value A to B, and this node's file now declares A:
 //!
-//! - If this node's previous file declared B, and the node was running after the change to B, the operator has deliberately reverted the file, so A is written.
+//! - If this node's previous file declared B, and the node was running after the change to B, the
+//!   operator has deliberately reverted the file, so A is written.
 //! - Otherwise the node is new or has missed a deployment, so A is outdated and is skipped.
 //!
-//! A value that no file has declared before is always written. Deleting a resource counts as changing its value. Recreating a deleted consumer or secret also requires that the previous file was applied after the deletion.
+//! A value that no file has declared before is always written. Deleting a resource counts as
+//! changing its value. Recreating a deleted consumer or secret also requires that the previous file
+//! was applied after the deletion.
 //!
 //! The proposing node makes the decision and the entry contains only the result, so nodes of every
 //! release apply it identically.
@@ -93,7 +97,8 @@ impl PreviousFile {
                 (Some(previous_digest), Some(current_digest)) => {
                     same_part(previous_digest, current_digest)
                 }
-                // The previous file omitted the deleted resource, but may simply predate its creation. Count that as declaring the deletion only if the file was up to date.
+                // The previous file omitted the deleted resource, but may simply predate its
+                // creation. Count that as declaring the deletion only if the file was up to date.
                 (None, None) => self.last_change.was_up_to_date,
                 _ => false,
             };

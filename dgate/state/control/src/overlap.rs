@@ -1,6 +1,8 @@
 //! Handles ordinary configuration changes that overlap with an active rollout (a canary release).
 //!
-//! A rollout sends part of the traffic to *candidate* versions of some resources. A change that writes those versions directly completes the rollout. A change that redeclares the live versions leaves the rollout running, and produces a warning.
+//! A rollout sends part of the traffic to *candidate* versions of some resources. A change that
+//! writes those versions directly completes the rollout. A change that redeclares the live versions
+//! leaves the rollout running, and produces a warning.
 
 use super::{Applied, ChangeSet, Control, Op};
 use dgate_ledger::{Command, Entry};
@@ -25,7 +27,9 @@ impl Control {
         change.ops.iter().filter_map(key).collect()
     }
 
-    /// Sets `completes_rollouts` on a change that affects an active rollout's resources. The flag stays unset while the cluster has an older node, which would mark the rollout as rolled back instead of completed.
+    /// Sets `completes_rollouts` on a change that affects an active rollout's resources. The flag
+    /// stays unset while the cluster has an older node, which would mark the rollout as rolled back
+    /// instead of completed.
     pub(super) fn enable_rollout_completion(&self, entry: &mut Entry) {
         let input_keys = self.keys_if_rollout_active(&entry.change);
         let prune = entry.options.prune;
@@ -50,7 +54,8 @@ impl Control {
 pub(super) fn warn_of_rollouts(applied: &mut Applied, input_keys: &BTreeSet<Key>, prune: bool) {
     let changed = |key: Key| applied.changes.iter().any(|change| change.key == key);
     for rollout in applied.state.active_rollouts() {
-        // Skip rollouts whose resources were modified. The change ends them, but after a dry run they are still listed as active.
+        // Skip rollouts whose resources were modified. The change ends them, but after a dry run
+        // they are still listed as active.
         if let Some(key) = rollout.first_affected_key(input_keys, prune)
             && !rollout.keys().any(changed)
         {

@@ -1,6 +1,10 @@
-//! Warns about changes that appear to target the *site*, the resources that `dgate serve --domain` creates, but do not affect it. An authentication plugin added to the wrong resource would leave the site unprotected.
+//! Warns about changes that appear to target the *site*, the resources that `dgate serve --domain`
+//! creates, but do not affect it. An authentication plugin added to the wrong resource would leave
+//! the site unprotected.
 //!
-//! The site has one resource of each kind in `KINDS`, all called `NAME`. They are either in a namespace that is also called `NAME`, or in the default namespace, where `NAME/NAME` can serve as an alias for them.
+//! The site has one resource of each kind in `KINDS`, all called `NAME`. They are either in a
+//! namespace that is also called `NAME`, or in the default namespace, where `NAME/NAME` can serve
+//! as an alias for them.
 
 use dgate_ledger::Planned;
 use dgate_model::problem::Warning;

@@ -1,4 +1,5 @@
-//! Prevents a reload or restart from deploying the changes of a rollout (a canary release) to all traffic.
+//! Prevents a reload or restart from deploying the changes of a rollout (a canary release) to all
+//! traffic.
 //!
 //! If a user edits the configuration file and rolls it out, the next reload would normally apply
 //! the same edit directly. Instead, the rollout's resources are treated as unchanged in the file.
@@ -81,7 +82,8 @@ impl Control {
         if edits.is_empty() {
             return Ok(Vec::new());
         }
-        // Index the rollouts by the digests of the resource versions that they deploy, and by the keys that they delete. If several rollouts match, the newest one wins.
+        // Index the rollouts by the digests of the resource versions that they deploy, and by the
+        // keys that they delete. If several rollouts match, the newest one wins.
         let mut versions = BTreeMap::new();
         let mut deletions = BTreeMap::new();
         for rollout in current.rollouts().values() {
@@ -99,7 +101,8 @@ impl Control {
         for (key, item) in edits {
             match item {
                 Some(item) => {
-                    // Try the digests under all known keys, because a rollout restored from a backup was digested with the backup's key.
+                    // Try the digests under all known keys, because a rollout restored from a
+                    // backup was digested with the backup's key.
                     let spec = item.with_stored_credentials(current);
                     let found = current
                         .keys()

@@ -1,6 +1,8 @@
-//! Commits a planned change by writing its resources, documents, revision and the ledger's metadata in one atomic batch.
+//! Commits a planned change by writing its resources, documents, revision and the ledger's metadata
+//! in one atomic batch.
 //!
-//! Every changeset gets a sequence number, but only one that modifies configuration resources creates a *revision* in the history. Each commit also deletes some expired documents.
+//! Every changeset gets a sequence number, but only one that modifies configuration resources
+//! creates a *revision* in the history. Each commit also deletes some expired documents.
 
 use super::dry_run::DryRun;
 use super::record::{Record, millis};
@@ -51,7 +53,8 @@ impl Ledger {
         let before = self.committed();
         let index = entry.index.unwrap_or(inner.meta.applied + 1);
         let after = planned.next_state.map_or_else(|| before.clone(), Arc::new);
-        // Determine the new digests of the configuration file's declarations, if they change. Each cluster node has its own file, so there `set_file` records them instead.
+        // Determine the new digests of the configuration file's declarations, if they change. Each
+        // cluster node has its own file, so there `set_file` records them instead.
         let is_replicated = entry.position.is_some();
         let file = match entry.command.file() {
             Some(declaration) if !is_replicated => Some(declaration.declares.clone()),

@@ -1,6 +1,8 @@
-//! Records a digest of each resource in this node's configuration file, so that a reload can detect which declarations have changed.
+//! Records a digest of each resource in this node's configuration file, so that a reload can detect
+//! which declarations have changed.
 //!
-//! These digests are local, because each cluster node has its own file. Separately, each stored resource carries the replicated digest of the declaration that last wrote it.
+//! These digests are local, because each cluster node has its own file. Separately, each stored
+//! resource carries the replicated digest of the declaration that last wrote it.
 
 use super::{Ledger, LedgerError, Unreadable, layout, to_bytes};
 use dgate_model::resource::{FileDigest, Key};
@@ -65,7 +67,8 @@ impl Ledger {
             return Ok(serde_json::from_slice(&bytes)
                 .map_err(|error| Unreadable::new("mark of the configuration file", error))?);
         }
-        // Standalone gateways and earlier releases do not store this record. If they had a file, `u64::MAX` makes it count as newer than every revision.
+        // Standalone gateways and earlier releases do not store this record. If they had a file,
+        // `u64::MAX` makes it count as newer than every revision.
         let had_file = !self.file().is_empty() || self.store.get(layout::HAD_FILE)?.is_some();
         Ok(LastFileChange {
             revision: if had_file { u64::MAX } else { 0 },
@@ -73,8 +76,8 @@ impl Ledger {
         })
     }
 
-    /// Records the declarations of this cluster node's configuration file. `last_change` is only stored if
-    /// they have changed, or if the file has no such record yet.
+    /// Records the declarations of this cluster node's configuration file. `last_change` is only
+    /// stored if they have changed, or if the file has no such record yet.
     pub fn set_file(
         &self,
         declares: Arc<BTreeMap<Key, FileDigest>>,

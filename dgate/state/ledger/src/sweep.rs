@@ -19,7 +19,10 @@ const MAX_DELETIONS: usize = 256;
 /// would never catch up.
 const MAX_DELAY_MILLIS: u64 = 25 * 60 * 60 * 1000;
 
-/// Protects documents from a wrong clock at startup. A gateway cannot distinguish an hour of downtime from a clock that is an hour fast, which would delete documents early. Until `SETTLE_TIME` has passed, the sweep therefore uses the last stored cutoff plus the uptime instead of the wall clock.
+/// Protects documents from a wrong clock at startup. A gateway cannot distinguish an hour of
+/// downtime from a clock that is an hour fast, which would delete documents early. Until
+/// `SETTLE_TIME` has passed, the sweep therefore uses the last stored cutoff plus the uptime
+/// instead of the wall clock.
 pub(super) struct SweepDelay {
     /// The cutoff of the last sweep before startup.
     last_cutoff: Option<u64>,
@@ -52,7 +55,9 @@ impl SweepDelay {
 }
 
 impl Ledger {
-    /// Adds deletions to `batch` for documents that expired before `limit`. Returns the keys that do not fit in the batch. The caller hides them with tombstones until a background thread deletes them.
+    /// Adds deletions to `batch` for documents that expired before `limit`. Returns the keys that
+    /// do not fit in the batch. The caller hides them with tombstones until a background thread
+    /// deletes them.
     pub(super) fn sweep(
         &self,
         batch: &mut Batch,

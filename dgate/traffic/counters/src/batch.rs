@@ -1,6 +1,9 @@
-//! Encodes the arguments and decodes the reply of `batch.lua`, the Redis script that updates a batch of rate limit counters, called *counts*.
+//! Encodes the arguments and decodes the reply of `batch.lua`, the Redis script that updates a
+//! batch of rate limit counters, called *counts*.
 //!
-//! For calendar quotas, the script also maintains the *usage report*: Redis hashes with one entry (*row*) per consumer account. Usage that a gateway recorded locally before it used Redis is imported into the count once.
+//! For calendar quotas, the script also maintains the *usage report*: Redis hashes with one entry
+//! (*row*) per consumer account. Usage that a gateway recorded locally before it used Redis is
+//! imported into the count once.
 //!
 //! Each gateway gives its batches sequence numbers, and Redis stores the last one that it applied.
 //! The gateway uses that number to determine whether a batch with a lost reply was applied, and

@@ -400,8 +400,8 @@ impl Counts {
         update.claim = claim;
         if claim.returned.is_some() {
             // This claim returns tokens, so the amount in Redis can legitimately fall below the
-            // cached one. Clear `cached_amount`, so that the script does not mistake that for an eviction.
-            // After a real eviction, the limit's account is restored separately.
+            // cached one. Clear `cached_amount`, so that the script does not mistake that for an
+            // eviction. After a real eviction, the limit's account is restored separately.
             update.cached_amount = 0.0;
         }
         update

@@ -1,6 +1,9 @@
-//! Stores calendar quotas (limits per day, month or similar period) in Redis. Each account, such as a consumer, has one counter per period. For the usage report, `batch.lua` also copies each consumer's total into a Redis hash that outlives the period.
+//! Stores calendar quotas (limits per day, month or similar period) in Redis. Each account, such as
+//! a consumer, has one counter per period. For the usage report, `batch.lua` also copies each
+//! consumer's total into a Redis hash that outlives the period.
 //!
-//! The gateway may have usage in local storage as well, recorded before Redis was enabled or restored from a backup. That usage is imported into Redis and must not be counted twice.
+//! The gateway may have usage in local storage as well, recorded before Redis was enabled or
+//! restored from a backup. That usage is imported into Redis and must not be counted twice.
 
 use crate::RedisStore;
 use crate::batch::{parse_imported_usage, parse_report_row, report_key};
@@ -38,7 +41,8 @@ impl Accounts for RedisStore {
 }
 
 impl RemoteAccounts for RedisStore {
-    /// Returns a future that reloads the account's counter from Redis, or `None` if the cached value is still fresh.
+    /// Returns a future that reloads the account's counter from Redis, or `None` if the cached
+    /// value is still fresh.
     fn refresh(
         &self,
         period: CalendarPeriod,

@@ -1,6 +1,11 @@
-//! The background thread that synchronizes rate limit counters (*counts*) with Redis. It sends one batch at a time, containing the local changes since the previous batch and the *queries* that requests are waiting for. After a failure, requests use local counts until a new connection responds within the timeout.
+//! The background thread that synchronizes rate limit counters (*counts*) with Redis. It sends one
+//! batch at a time, containing the local changes since the previous batch and the *queries* that
+//! requests are waiting for. After a failure, requests use local counts until a new connection
+//! responds within the timeout.
 //!
-//! Batches have sequence numbers, and each reply includes the number of the last batch that Redis applied before. A number above `last_confirmed` means that only a reply was lost. A lower number means that Redis has lost data, so the counts are restored from the local copy.
+//! Batches have sequence numbers, and each reply includes the number of the last batch that Redis
+//! applied before. A number above `last_confirmed` means that only a reply was lost. A lower number
+//! means that Redis has lost data, so the counts are restored from the local copy.
 
 use crate::batch::{Batch, Reply, Update, UpdateResult};
 use crate::counts::build_grant;

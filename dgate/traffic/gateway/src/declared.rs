@@ -1,4 +1,5 @@
-//! Applies the resources declared in a configuration file, and maps their errors to positions in the file. A *bundle* is a document that lists resources such as routes and services.
+//! Applies the resources declared in a configuration file, and maps their errors to positions in
+//! the file. A *bundle* is a document that lists resources such as routes and services.
 
 use dgate_control::{Applied, ChangeSet, Control, Options, Rejection};
 use dgate_model::StartError;

@@ -162,8 +162,8 @@ impl Gateway {
         self.0.data_plane.recording.set_tracer(tracer);
     }
 
-    /// Sets the target port for `redirect_https` to the first TLS listener's port. `listens_on_port_80` means
-    /// that the gateway itself listens on port 80.
+    /// Sets the target port for `redirect_https` to the first TLS listener's port.
+    /// `listens_on_port_80` means that the gateway itself listens on port 80.
     #[cfg(feature = "tls")]
     pub(crate) fn set_https_port(&self, port: u16, listens_on_port_80: bool) {
         self.0.data_plane.https.set(port, listens_on_port_80);

@@ -60,7 +60,8 @@ impl<S> ResetReporter<S> {
                         .copy_from_slice(&rest[..self.filled - filled_before]);
                 }
             }
-            // A frame header contains a 24-bit length, the type, the flags and a 32-bit stream ID (RFC 9113 §4.1).
+            // A frame header contains a 24-bit length, the type, the flags and a 32-bit stream ID
+            // (RFC 9113 §4.1).
             let [high, middle, low, kind, _, a, b, c, d, code @ ..] = self.start;
             let needed = if kind == RST_STREAM {
                 RESET_LENGTH

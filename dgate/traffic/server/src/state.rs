@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker, ready};
 use tokio::io::AsyncWrite;
 
-/// The phase of an HTTP/1 connection. `Call`, `Response` and `Done` must be consecutive, because the phase advances with an atomic increment that preserves `INTERIM_FLAG`.
+/// The phase of an HTTP/1 connection. `Call`, `Response` and `Done` must be consecutive, because
+/// the phase advances with an atomic increment that preserves `INTERIM_FLAG`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Phase {

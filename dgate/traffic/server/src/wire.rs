@@ -5,7 +5,9 @@
 //! responses, and intercepts hyper's empty error responses so that they can be replaced. It also
 //! detects client disconnects. `LingeringClose` eventually closes the connection.
 //!
-//! A client that half-closes may have disconnected or may still be waiting. To find out, `Wire` sends a *probe*: one predictable byte of the response, sent early. A fully closed socket responds with a TCP reset.
+//! A client that half-closes may have disconnected or may still be waiting. To find out, `Wire`
+//! sends a *probe*: one predictable byte of the response, sent early. A fully closed socket
+//! responds with a TCP reset.
 //!
 //! This costs a few relaxed loads and stores per request, and no extra system calls or wake-ups. A
 //! single read receives the head and detects the protocol. Those bytes are replayed if hyper or h2

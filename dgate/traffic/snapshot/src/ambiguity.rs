@@ -9,7 +9,8 @@
 //! | `/admin/../x` | 400 | in S3 keys, dots are normal names |
 //! | `/a%2Fb`, `/a;v=1`, `/a/../b` | forwarded unchanged | the same route matches all interpretations |
 //!
-//! `check` routes each alternative interpretation of the path. It rejects the request if one leads to a different route with plugins or modules that the selected route lacks.
+//! `check` routes each alternative interpretation of the path. It rejects the request if one leads
+//! to a different route with plugins or modules that the selected route lacks.
 //!
 //! Most paths contain none of these sequences (see [`path::is_plain`]) and skip this check.
 
@@ -138,7 +139,8 @@ pub(super) fn check(
             }
         });
     }
-    // Each `other` is a set of flags for one way in which a server may parse the path, such as decoding `%2F` (`SLASH`) or removing `;` parameters (`PARAMETERS`).
+    // Each `other` is a set of flags for one way in which a server may parse the path, such as
+    // decoding `%2F` (`SLASH`) or removing `;` parameters (`PARAMETERS`).
     for other in interpretation::alternatives(lookup.path) {
         let interpreted = interpretation::interpret(lookup.path, other);
         let escapes_route =

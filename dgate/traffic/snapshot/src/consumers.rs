@@ -1,6 +1,8 @@
 //! Attaches consumers to routes lazily, so that changing a consumer does not recompile any route.
 //!
-//! Consumers are the configured API clients, which authentication plugins look up through a request's [`RouteInfo`]. A route is compiled without them. Its first request after a change creates a copy of the `RouteInfo` with the new consumers, and later requests share that copy.
+//! Consumers are the configured API clients, which authentication plugins look up through a
+//! request's [`RouteInfo`]. A route is compiled without them. Its first request after a change
+//! creates a copy of the `RouteInfo` with the new consumers, and later requests share that copy.
 
 use arc_swap::ArcSwapOption;
 use dgate_core::consumer::Consumers;

@@ -95,7 +95,8 @@ impl OuterMatch {
         Self { path, params }
     }
 
-    /// Restores this match in `extensions`. axum keeps parameters in a private type that cannot be removed, so they are overwritten instead.
+    /// Restores this match in `extensions`. axum keeps parameters in a private type that cannot be
+    /// removed, so they are overwritten instead.
     fn restore(self, extensions: &mut Extensions) {
         static EMPTY: LazyLock<Option<Extensions>> = LazyLock::new(|| with_params(&[]));
         let match_extensions = if self.params.is_empty() {

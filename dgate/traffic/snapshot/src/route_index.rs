@@ -1,6 +1,11 @@
-//! A secondary route index for the access audit, which searches for public routes that reach a protected route's content.
+//! A secondary route index for the access audit, which searches for public routes that reach a
+//! protected route's content.
 //!
-//! The router finds routes by request path, so it cannot tell that `/v1/**` with `strip_path` reaches the same upstream paths as `/admin/**`. This index finds such routes by their destination (a service, module or plugin) and the path that they forward. It also counts protected routes, and tracks the anonymous consumers in use. An updated index shares its unchanged parts with the previous one.
+//! The router finds routes by request path, so it cannot tell that `/v1/**` with `strip_path`
+//! reaches the same upstream paths as `/admin/**`. This index finds such routes by their
+//! destination (a service, module or plugin) and the path that they forward. It also counts
+//! protected routes, and tracks the anonymous consumers in use. An updated index shares its
+//! unchanged parts with the previous one.
 
 use crate::CompiledRoute;
 use crate::destination::{Destination, hash};
@@ -144,7 +149,8 @@ impl RouteIndex {
         let mut found = Vec::new();
         for destination in query.destination.keys() {
             for &protection in query.protections {
-                // Iterates from the given prefix and host to the last entry with this destination and protection.
+                // Iterates from the given prefix and host to the last entry with this destination
+                // and protection.
                 let scan_from = |prefix: &str, host| {
                     let first = IndexKey {
                         destination,
@@ -281,7 +287,8 @@ fn forwarded_prefixes(route: &Route) -> Vec<Arc<str>> {
     route.effective_paths().iter().map(prefix_for).collect()
 }
 
-/// Returns a hash for each exact host, or only `ANY_HOST` if the hosts cannot be indexed individually.
+/// Returns a hash for each exact host, or only `ANY_HOST` if the hosts cannot be indexed
+/// individually.
 fn host_keys(hosts: &[String]) -> Vec<u64> {
     let is_exact = |host: &String| !host.contains(['*', '/']);
     if hosts.is_empty() || hosts.len() > MAX_HOSTS || !hosts.iter().all(is_exact) {

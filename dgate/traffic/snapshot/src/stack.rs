@@ -1,4 +1,5 @@
-//! Assembles a route's stack of tower layers. `upstream/stack.rs` in `dgate-core` does the same for a service. A request passes through the layers in this order:
+//! Assembles a route's stack of tower layers. `upstream/stack.rs` in `dgate-core` does the same for
+//! a service. A request passes through the layers in this order:
 //!
 //! 1. `OuterLayers`, such as error pages, which plugins add around the whole stack.
 //! 2. *Exclusive* plugins such as `cors`, of which only the most specific instance runs.
@@ -94,7 +95,8 @@ impl OuterLayers {
     }
 }
 
-/// Assembles the part of the stack that follows the plugins: modules, the path rewrite and the upstream.
+/// Assembles the part of the stack that follows the plugins: modules, the path rewrite and the
+/// upstream.
 pub(super) fn inside_plugins(
     modules: &[Arc<dyn Hooks>],
     has_plugin_handler: bool,
@@ -113,7 +115,8 @@ pub(super) fn inside_plugins(
     for module in modules.iter().rev() {
         stack = ModuleLayer::shared(module.clone()).layer(stack);
     }
-    // A module cannot safely modify a partial (206) response. If one does, the modules receive the complete response instead, and plugins see only that result.
+    // A module cannot safely modify a partial (206) response. If one does, the modules receive the
+    // complete response instead, and plugins see only that result.
     with_whole_responses(modules, has_plugin_handler, stack)
 }
 
@@ -153,7 +156,9 @@ pub(super) fn route(
     }
 }
 
-/// Runs request handlers that may authenticate before the stack of a route defined in code. Handlers are normally deferred to the end of the stack, where the application's middleware could respond first and bypass them. A cache still runs at the end.
+/// Runs request handlers that may authenticate before the stack of a route defined in code.
+/// Handlers are normally deferred to the end of the stack, where the application's middleware could
+/// respond first and bypass them. A cache still runs at the end.
 pub(super) fn after_authenticating_handlers(stack: Pipeline) -> Pipeline {
     /// A no-op handler. Its `HookLayer` runs the deferred handlers first.
     struct PassThrough;

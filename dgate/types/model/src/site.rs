@@ -1,12 +1,17 @@
-//! Backward compatibility for the namespace of the *site*: the domain, service and route, each named `app`, that `dgate serve --domain` creates.
+//! Backward compatibility for the namespace of the *site*: the domain, service and route, each
+//! named `app`, that `dgate serve --domain` creates.
 //!
-//! Release 3.0.0 stored the site in a namespace called `app`, which existing scripts still refer to. A new site is stored in `default`. While it is there, the namespace name `app` is interpreted as follows:
+//! Release 3.0.0 stored the site in a namespace called `app`, which existing scripts still refer
+//! to. A new site is stored in `default`. While it is there, the namespace name `app` is
+//! interpreted as follows:
 //!
 //! - If no `app` namespace exists, the name is an *alias* for `default`.
 //! - If it exists and has resources or plugins, it is a real namespace.
 //! - If it exists but is empty, the name is ambiguous until a write uses it to refer to the site.
 //!
-//! The Admin API and the configuration loader resolve the alias before deserializing a resource, so other code never sees it. Resources written through the alias are tagged, and unrelated resources in `default` can never be replaced or deleted through it.
+//! The Admin API and the configuration loader resolve the alias before deserializing a resource, so
+//! other code never sees it. Resources written through the alias are tagged, and unrelated
+//! resources in `default` can never be replaced or deleted through it.
 
 use crate::config::{Diagnostic, Node, Value};
 use crate::resource::{Key, Kind, Spec, State};

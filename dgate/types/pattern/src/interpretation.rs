@@ -9,7 +9,9 @@
 //! | `/%40admin/x` | `/@admin/x` | [`RESERVED`] |
 //! | `/x/..;/admin`, `/x//../admin` | `/admin` | [`is_ambiguous`] |
 //!
-//! Each such server behavior is a bit flag, and an interpretation is a combination of flags. These functions are only used for the rare paths that contain escapes, dot segments or `;`, and are therefore not [plain](super::path::is_plain).
+//! Each such server behavior is a bit flag, and an interpretation is a combination of flags. These
+//! functions are only used for the rare paths that contain escapes, dot segments or `;`, and are
+//! therefore not [plain](super::path::is_plain).
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use std::borrow::Cow;

@@ -1,6 +1,10 @@
 //! Prevents a stack overflow in the validator, which recurses without a limit.
 //!
-//! A schema's *height* is the longest chain of subschemas that it applies to the same value, through `$ref`, `allOf` and similar keywords. The validator can descend that far at each nesting level of a value, so its recursion depth, measured in *steps*, is at most the height times the value's depth. If that is too much for the caller's stack, validation runs on a temporary thread with a larger one.
+//! A schema's *height* is the longest chain of subschemas that it applies to the same value,
+//! through `$ref`, `allOf` and similar keywords. The validator can descend that far at each nesting
+//! level of a value, so its recursion depth, measured in *steps*, is at most the height times the
+//! value's depth. If that is too much for the caller's stack, validation runs on a temporary thread
+//! with a larger one.
 
 use crate::children;
 use jsonschema::Draft;
@@ -30,7 +34,8 @@ pub struct RecursionGuard {
 impl RecursionGuard {
     /// Measures a schema, in time proportional to its size.
     pub fn new(schema: &Value) -> Self {
-        // The subschemas that apply further schemas to the same value, and can therefore extend a chain.
+        // The subschemas that apply further schemas to the same value, and can therefore extend a
+        // chain.
         let mut applicators = Vec::new();
         let mut has_nested_id = false;
         let mut uses_draft_4 = false;

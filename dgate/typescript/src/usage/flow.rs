@@ -1,4 +1,6 @@
-//! A data flow analysis that finds the variables holding a request context. The gateway passes this `ctx` object to a module's exported functions, called *hooks*, and the analysis follows it through assignments and calls to named functions.
+//! A data flow analysis that finds the variables holding a request context. The gateway passes this
+//! `ctx` object to a module's exported functions, called *hooks*, and the analysis follows it
+//! through assignments and calls to named functions.
 //!
 //! Tracking stops when the context is stored in an object or passed to a method. Variables that
 //! receive it that way are reported as unknown objects.
@@ -58,7 +60,8 @@ impl Flow {
         self.edges.entry(from).or_default().push(to);
     }
 
-    /// Records `function name(…parameters) {}`: each argument flows into the corresponding parameter.
+    /// Records `function name(…parameters) {}`: each argument flows into the corresponding
+    /// parameter.
     pub(super) fn add_function(&mut self, name: &Ident, parameters: &[&Pat]) {
         for (index, pattern) in parameters.iter().enumerate() {
             let Some(id) = bound_variable(pattern) else {

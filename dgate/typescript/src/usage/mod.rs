@@ -1,6 +1,10 @@
-//! A static analysis that reports how a JavaScript module uses selected property and variable names.
+//! A static analysis that reports how a JavaScript module uses selected property and variable
+//! names.
 //!
-//! The gateway lists the names in a [`Query`], and decides from the resulting [`Usage`] which optional runtime features the module needs. Many of those names are properties of the request *context*, the `ctx` object passed to the module's exported functions (*hooks*). `visitor` records each use, and `flow` finds the variables that hold a context.
+//! The gateway lists the names in a [`Query`], and decides from the resulting [`Usage`] which
+//! optional runtime features the module needs. Many of those names are properties of the request
+//! *context*, the `ctx` object passed to the module's exported functions (*hooks*). `visitor`
+//! records each use, and `flow` finds the variables that hold a context.
 
 mod flow;
 mod syntax;
@@ -17,7 +21,8 @@ pub struct Query {
     pub names: &'static [&'static str],
     /// For the name of a hook, the index of the parameter that receives the context.
     pub context_parameter: fn(&str) -> Option<usize>,
-    /// A filter that is called for global variables, property names and string literals. Each value that it returns is added to [`Usage::mentions`].
+    /// A filter that is called for global variables, property names and string literals. Each value
+    /// that it returns is added to [`Usage::mentions`].
     pub mention: fn(&str) -> Option<&'static str>,
 }
 

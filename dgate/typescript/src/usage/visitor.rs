@@ -1,6 +1,8 @@
-//! Walks a JavaScript syntax tree and records each use of the names in a `Query`: the operation (call, assignment, test and so on) and the object or scope that owns the name.
+//! Walks a JavaScript syntax tree and records each use of the names in a `Query`: the operation
+//! (call, assignment, test and so on) and the object or scope that owns the name.
 //!
-//! Each node records the action on its operands before visiting them. A name without a recorded action counts as [`Action::Read`].
+//! Each node records the action on its operands before visiting them. A name without a recorded
+//! action counts as [`Action::Read`].
 
 use std::collections::{HashMap, HashSet};
 

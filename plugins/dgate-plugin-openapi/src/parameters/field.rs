@@ -1,6 +1,8 @@
-//! Converts the string values of a parameter or form field to JSON, so that a schema can validate them.
+//! Converts the string values of a parameter or form field to JSON, so that a schema can validate
+//! them.
 //!
-//! `Syntax` describes how the value is serialized, and `Shape` lists the JSON types that its schema allows. For example, `ids=1,2` becomes `[1, 2]` if the schema expects an array of integers.
+//! `Syntax` describes how the value is serialized, and `Shape` lists the JSON types that its schema
+//! allows. For example, `ids=1,2` becomes `[1, 2]` if the schema expects an array of integers.
 
 use super::shape::{Shape, Types};
 use crate::schema::{InvalidValue, SchemaId, Schemas};
@@ -142,7 +144,8 @@ impl<'r> Field<'r> {
         self.children.entry(key.to_owned()).or_default()
     }
 
-    /// Converts the field to a JSON type that `shape` allows. If that is impossible, the value keeps its own type, so that the schema rejects it.
+    /// Converts the field to a JSON type that `shape` allows. If that is impossible, the value
+    /// keeps its own type, so that the schema rejects it.
     pub(super) fn to_json(
         &self,
         shape: &Shape,
@@ -231,7 +234,8 @@ fn parse_single_value(
     Some(parse_delimited_object(raw, shape, syntax, interpretation).unwrap_or(value))
 }
 
-/// Parses an object written as `a,1,b,2` or `a=1,b=2`. Returns `None` if it is malformed or repeats a key.
+/// Parses an object written as `a,1,b,2` or `a=1,b=2`. Returns `None` if it is malformed or repeats
+/// a key.
 fn parse_delimited_object(
     raw: &str,
     shape: &Shape,

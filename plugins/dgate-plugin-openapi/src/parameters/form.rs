@@ -46,7 +46,8 @@ impl Form {
         Some(form)
     }
 
-    /// Converts `body` to JSON and validates it. Ambiguous values, such as `7`, are tried as different types.
+    /// Converts `body` to JSON and validates it. Ambiguous values, such as `7`, are tried as
+    /// different types.
     pub(crate) fn check(
         &self,
         schemas: &Schemas,
@@ -77,7 +78,8 @@ impl Form {
         if properties.contains_key(name) {
             return root.child(name).values.push(raw);
         }
-        // An exploded object's properties appear as top-level form fields, so nest them under that object.
+        // An exploded object's properties appear as top-level form fields, so nest them under that
+        // object.
         let parent = self.syntaxes.iter().find(|(parent, syntax)| {
             syntax.explode && self.shape.property(parent).properties.contains_key(name)
         });

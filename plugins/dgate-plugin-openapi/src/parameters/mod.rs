@@ -278,7 +278,8 @@ impl Parameters {
             }
             Location::Query => {
                 let field = self.extract_field(parameter, &pairs);
-                // An authentication plugin may have stripped the parameter, so check the original URL too.
+                // An authentication plugin may have stripped the parameter, so check the original
+                // URL too.
                 if field.is_empty()
                     && parameter.is_required
                     && let Some(original) = shown_target(ctx)

@@ -1,4 +1,6 @@
-//! Summarizes a schema as a `Shape`: the JSON types that it allows for a value, its properties and its items. URLs and forms contain only strings, so the shape decides whether `7` is a number, a string or a list with one item.
+//! Summarizes a schema as a `Shape`: the JSON types that it allows for a value, its properties and
+//! its items. URLs and forms contain only strings, so the shape decides whether `7` is a number, a
+//! string or a list with one item.
 
 use crate::document::{Document, NodeId, entries, items, node_id, one_or_many};
 use serde_json::Value;

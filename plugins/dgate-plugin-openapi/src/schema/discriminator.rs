@@ -1,4 +1,5 @@
-//! Resolves an OpenAPI `discriminator`, which selects an object's schema by the value of one property. For example, `"petType": "Cat"` selects the `Cat` schema.
+//! Resolves an OpenAPI `discriminator`, which selects an object's schema by the value of one
+//! property. For example, `"petType": "Cat"` selects the `Cat` schema.
 
 use crate::document::{Document, entries, items};
 use serde_json::Value;
@@ -7,7 +8,8 @@ use std::collections::BTreeMap;
 /// The candidate schemas for each value. The list is empty if the value's mapping is broken.
 pub(super) type Cases<'a> = BTreeMap<&'a str, Vec<&'a Value>>;
 
-/// Maps each value of the discriminator `property` to its schemas. An explicit `mapping` overrides the inferred cases.
+/// Maps each value of the discriminator `property` to its schemas. An explicit `mapping` overrides
+/// the inferred cases.
 pub(super) fn find_cases<'a>(
     document: &Document<'a>,
     schema: &'a Value,
@@ -16,7 +18,8 @@ pub(super) fn find_cases<'a>(
     let components = &document.root["components"]["schemas"];
     let mut cases = Cases::new();
     for branch in branches(schema) {
-        // Many documents omit `mapping`, so infer the values from the branch's `const` or `enum`. Use the referenced schema's name instead if it is among them, or if there are none.
+        // Many documents omit `mapping`, so infer the values from the branch's `const` or `enum`.
+        // Use the referenced schema's name instead if it is among them, or if there are none.
         let mut values = allowed_values(document, branch, property);
         let name = branch["$ref"]
             .as_str()
@@ -28,7 +31,8 @@ pub(super) fn find_cases<'a>(
             cases.entry(value).or_default().push(branch);
         }
     }
-    // Without `oneOf` or `anyOf`, the subtypes are the components that inherit this schema through `allOf`.
+    // Without `oneOf` or `anyOf`, the subtypes are the components that inherit this schema through
+    // `allOf`.
     if branches(schema).next().is_none() {
         for (name, child) in entries(components) {
             if items(&child["allOf"])
@@ -50,12 +54,15 @@ pub(super) fn find_cases<'a>(
     cases
 }
 
-/// Whether `child`, which inherits `base` through `allOf`, is also one of the subtypes that `base` selects from. Validating `child` must then skip that selection, which would lead back to `child`.
+/// Whether `child`, which inherits `base` through `allOf`, is also one of the subtypes that `base`
+/// selects from. Validating `child` must then skip that selection, which would lead back to
+/// `child`.
 pub(super) fn is_subtype(document: &Document<'_>, child: &Value, base: &Value) -> bool {
     if branches(base).next().is_some() {
         return branches(base).any(|branch| refers_to(document, branch, child));
     }
-    // An inline `allOf` with one member often just attaches a description to a reference, so it is not treated as a subtype.
+    // An inline `allOf` with one member often just attaches a description to a reference, so it is
+    // not treated as a subtype.
     base.get("discriminator").is_some()
         && (items(&child["allOf"]).len() > 1
             || entries(&document.root["components"]["schemas"])

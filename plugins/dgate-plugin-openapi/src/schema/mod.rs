@@ -1,4 +1,6 @@
-//! Compiles all request schemas of an OpenAPI document into one validator, so that a component is compiled once however many operations use it. Each schema becomes a property of the root schema, and a value is validated by wrapping it as `{"<schema ID>": value}`.
+//! Compiles all request schemas of an OpenAPI document into one validator, so that a component is
+//! compiled once however many operations use it. Each schema becomes a property of the root schema,
+//! and a value is validated by wrapping it as `{"<schema ID>": value}`.
 //!
 //! `translate` converts OpenAPI's dialects to JSON Schema 2020-12, and marks the schemas from which
 //! it omits a constraint. `relax` then ensures that no omission causes a rejection.
@@ -22,9 +24,11 @@ use serde_json::{Map, Value};
 const INEXACT: &str = "x-inexact";
 /// The prefix of each translated `$ref`, which is followed by the definition's index.
 const DEFINITIONS: &str = "#/$defs/";
-/// For input with more JSON values than this, only the first error is reported, because there may be millions.
+/// For input with more JSON values than this, only the first error is reported, because there may
+/// be millions.
 const MAX_LISTED_VALUES: usize = 2000;
-/// The maximum nesting depth at which errors are located. With a recursive schema, the cost can double at each level.
+/// The maximum nesting depth at which errors are located. With a recursive schema, the cost can
+/// double at each level.
 const MAX_EXPLAINED_DEPTH: usize = 10;
 /// The JSON parser rejects deeper values.
 const MAX_PARSED_DEPTH: usize = 128;

@@ -18,7 +18,8 @@ pub(super) struct NestingLimits {
     pub(super) max_value_depth: usize,
 }
 
-/// Replaces circular and overly deep references with a schema that accepts everything, and computes how deeply values may nest.
+/// Replaces circular and overly deep references with a schema that accepts everything, and computes
+/// how deeply values may nest.
 pub(super) fn limit_nesting(definitions: &mut [Value]) -> NestingLimits {
     let count = definitions.len();
     let mut calculator = HeightCalculator {

@@ -9,7 +9,9 @@ use super::keywords::{holds_list, holds_map, holds_schema};
 use super::{DEFINITIONS, INEXACT, add_constraint};
 use serde_json::{Value, json};
 
-/// Relaxes all definitions. Inexactness propagates through `$ref`, so this first finds the directly inexact definitions, then marks everything that references them, and finally relaxes the marked definitions again.
+/// Relaxes all definitions. Inexactness propagates through `$ref`, so this first finds the directly
+/// inexact definitions, then marks everything that references them, and finally relaxes the marked
+/// definitions again.
 pub(super) fn relax_all(definitions: &mut [Value]) {
     let mut referrers = vec![Vec::new(); definitions.len()];
     let mut pending = Vec::new();

@@ -95,7 +95,8 @@ impl<'a> SchemaCompiler<'a> {
 
     /// Returns the index of a schema's definition, queuing it for translation if it is new.
     fn define(&mut self, schema: &'a Value, mut context: Context<'a>) -> usize {
-        // Keep only the read-only properties that affect this schema, so that most schemas need just one definition.
+        // Keep only the read-only properties that affect this schema, so that most schemas need
+        // just one definition.
         if !context.read_only.is_empty() {
             let parts = self
                 .document
@@ -181,7 +182,8 @@ impl<'a> SchemaCompiler<'a> {
                 None => {}
             }
         }
-        // `dependent` applies to whatever `omitted` does not cover. If `omitted` was dropped, `dependent` would reject valid values, so disable it.
+        // `dependent` applies to whatever `omitted` does not cover. If `omitted` was dropped,
+        // `dependent` would reject valid values, so disable it.
         for (omitted, dependent) in [
             ("properties", "additionalProperties"),
             ("patternProperties", "additionalProperties"),
@@ -337,7 +339,8 @@ impl<'a> SchemaCompiler<'a> {
             }
         }
         for (at, choice) in choices.into_iter().enumerate() {
-            // The discriminator replaces only the first union. If a schema has both `oneOf` and `anyOf`, the latter always applies.
+            // The discriminator replaces only the first union. If a schema has both `oneOf` and
+            // `anyOf`, the latter always applies.
             if cases.is_empty() || at > 0 {
                 add_constraint(out, choice);
                 continue;

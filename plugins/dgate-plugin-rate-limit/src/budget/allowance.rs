@@ -1,6 +1,8 @@
-//! Computes the limit that applies to a request, from `limit` or the consumer's `limit_from` override, and checks usage against it.
+//! Computes the limit that applies to a request, from `limit` or the consumer's `limit_from`
+//! override, and checks usage against it.
 //!
-//! With a `window`, usage drains continuously at `rate`, as in a leaky bucket of size `burst`. With a calendar `period`, which has a `Meter`, usage resets when the period ends.
+//! With a `window`, usage drains continuously at `rate`, as in a leaky bucket of size `burst`. With
+//! a calendar `period`, which has a `Meter`, usage resets when the period ends.
 
 use crate::config::{Count, MAX_AMOUNT, RateLimitConfig};
 use crate::gcra::Verdict;
@@ -107,7 +109,8 @@ impl Allowance {
         }
     }
 
-    /// Returns the reset time to report in headers: the time until the next request is allowed if none remain, and otherwise the time until the allowance is full.
+    /// Returns the reset time to report in headers: the time until the next request is allowed if
+    /// none remain, and otherwise the time until the allowance is full.
     pub(super) fn reset_time(self, verdict: Verdict) -> Duration {
         match verdict.wait {
             Some(wait) => wait,

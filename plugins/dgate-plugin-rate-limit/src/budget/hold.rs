@@ -209,7 +209,8 @@ impl Hold {
             // A window may be meant to throttle brute-force attacks, so it counts all other
             // failures.
             Some(_) if !self.is_quota() => true,
-            // Charge failed authentication only to per-client accounts, so that it cannot drain a consumer's quota or a shared one.
+            // Charge failed authentication only to per-client accounts, so that it cannot drain a
+            // consumer's quota or a shared one.
             Some(Rejection::Authentication) => {
                 accounts.consumer(&self.ctx).is_none() && !accounts.is_shared_by_clients()
             }

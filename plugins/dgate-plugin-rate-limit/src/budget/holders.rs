@@ -1,4 +1,7 @@
-//! Records who owns each recently used budget account (its *holder*), so that the [Admin API](super::view) can list them. Account keys are hashes, and holders such as IP addresses and identity provider users cannot be listed from the configuration. The map is kept in this node's memory.
+//! Records who owns each recently used budget account (its *holder*), so that the [Admin
+//! API](super::view) can list them. Account keys are hashes, and holders such as IP addresses and
+//! identity provider users cannot be listed from the configuration. The map is kept in this node's
+//! memory.
 
 use super::allowance::Allowance;
 use crate::gcra::SHARDS;
@@ -100,7 +103,8 @@ impl RecentHolders {
     }
 }
 
-/// Describes the request's client according to the limit's `by` setting, falling back to its IP address.
+/// Describes the request's client according to the limit's `by` setting, falling back to its IP
+/// address.
 fn identify_holder(by: &Key, key: u128, ctx: &Exchange, headers: &HeaderMap) -> BudgetHolder {
     match by {
         Key::Consumer if ctx.is_authenticated() => BudgetHolder::new(

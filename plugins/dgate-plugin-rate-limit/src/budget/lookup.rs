@@ -37,7 +37,8 @@ const MAX_POSITION_SHIFT: usize = 3;
 pub(super) struct Carryover {
     /// The usage counted at the plugin entry's previous list position, if it is higher.
     pub(super) moved_usage: Option<f64>,
-    /// The refill rate of an earlier, higher limit, which applies while usage exceeds the new burst.
+    /// The refill rate of an earlier, higher limit, which applies while usage exceeds the new
+    /// burst.
     pub(super) excess_rate: Option<f64>,
 }
 
@@ -168,7 +169,8 @@ impl BudgetAccounts {
         }
     }
 
-    /// Returns the request's hashed keys, using a thread-local cache. For quotas, external identities are kept separate from configured consumers with the same name.
+    /// Returns the request's hashed keys, using a thread-local cache. For quotas, external
+    /// identities are kept separate from configured consumers with the same name.
     fn stored_keys(&self, node: Option<u64>, ctx: &Exchange, headers: &HeaderMap) -> StoredKeys {
         let is_quota = self.meter.is_some();
         let source = self.consumer(ctx).map(|consumer| &consumer.source);

@@ -1,6 +1,9 @@
 //! The service that checks each request against a [`Budget`] and charges its usage.
 //!
-//! It locates the client's account, reloads it from Redis if necessary, and compares its usage with the client's limit (the `Allowance`). A request limit then reserves one request (a `Hold`), which can be released if a later plugin rejects the request. A token or cost limit is charged only when the response reports its usage.
+//! It locates the client's account, reloads it from Redis if necessary, and compares its usage with
+//! the client's limit (the `Allowance`). A request limit then reserves one request (a `Hold`),
+//! which can be released if a later plugin rejects the request. A token or cost limit is charged
+//! only when the response reports its usage.
 
 use super::Budget;
 use super::accounts::AccountRef;
@@ -106,7 +109,8 @@ impl BudgetService {
         let Some(mut hold) = hold else {
             return self.enforce(allowance, verdict, None, ctx, req);
         };
-        // Account replication lags, so a cluster-wide window also takes a token from a shared bucket.
+        // Account replication lags, so a cluster-wide window also takes a token from a shared
+        // bucket.
         let tiers = budget.tiers.as_ref();
         let Some(leases) = tiers.and_then(|tiers| tiers.leases(&budget.config, allowance)) else {
             return self.enforce(allowance, verdict, Some(hold), ctx, req);

@@ -36,7 +36,9 @@ impl AccountStore {
         self.journal.node()
     }
 
-    /// Converts a journal key to this store's key, or back. Redis keys are bitwise inverted: on a standalone gateway, a `node` and a `cluster` limit would otherwise have equal keys, and a request would be charged to only one of them.
+    /// Converts a journal key to this store's key, or back. Redis keys are bitwise inverted: on a
+    /// standalone gateway, a `node` and a `cluster` limit would otherwise have equal keys, and a
+    /// request would be charged to only one of them.
     pub(super) fn convert_key(&self, key: u128) -> u128 {
         if self.quota.store().is_some() {
             !key

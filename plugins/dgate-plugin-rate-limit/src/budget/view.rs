@@ -48,7 +48,8 @@ impl AdminView {
             let is_used = !matches!(account, BudgetAccount::Unused);
             return (allowance, is_used.then_some(locator));
         };
-        // A recently seen client is identified only by its hashed key. Recover its consumer and limit override from the record of its last request.
+        // A recently seen client is identified only by its hashed key. Recover its consumer and
+        // limit override from the record of its last request.
         let consumer = budget.holders.holder(key).and_then(consumer_account);
         let ctx = exchange_for(&consumer.unwrap_or(account));
         let limit_override = budget
@@ -134,7 +135,8 @@ impl BudgetView for AdminView {
             if let Some(locator) = locator {
                 let accounts = &self.budget.accounts;
                 let stored = accounts.inspect(locator).await;
-                // Include the usage that the next request would carry over from before a configuration change.
+                // Include the usage that the next request would carry over from before a
+                // configuration change.
                 let carryover = accounts.carryover(
                     locator,
                     accounts.account(locator),

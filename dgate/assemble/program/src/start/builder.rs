@@ -552,7 +552,8 @@ impl Builder {
         in_thread("dgate-start", build).await?
     }
 
-    /// Builds the gateway on the current thread: loads the configuration, opens the storage, applies the declared resources and compiles the routes.
+    /// Builds the gateway on the current thread: loads the configuration, opens the storage,
+    /// applies the declared resources and compiles the routes.
     pub(crate) fn build_now(mut self) -> Result<Gateway, StartError> {
         #[cfg(feature = "tls")]
         let _random = super::random::WarmUp::start();

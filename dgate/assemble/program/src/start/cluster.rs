@@ -43,9 +43,11 @@ pub(super) async fn start_cluster(
     Ok(Some(running))
 }
 
-/// The configuration loaded at startup, whose resources must be applied once the cluster is ready. A successful reload clears it.
+/// The configuration loaded at startup, whose resources must be applied once the cluster is ready.
+/// A successful reload clears it.
 ///
-/// Both the startup thread and a reload hold the lock while applying resources, so the startup version cannot overwrite a newer one.
+/// Both the startup thread and a reload hold the lock while applying resources, so the startup
+/// version cannot overwrite a newer one.
 pub(super) type PendingFile = Arc<Mutex<Option<Loaded>>>;
 
 /// Applies the configuration file's resources once this node has received the cluster state and a
@@ -57,7 +59,8 @@ pub(super) fn spawn_resource_apply(
     pending: PendingFile,
     status: Arc<Status>,
 ) {
-    // Spawns the thread that applies the resources. `is_restart` is set after the node has switched clusters.
+    // Spawns the thread that applies the resources. `is_restart` is set after the node has switched
+    // clusters.
     let start = move |is_restart: bool| {
         let gateway = gateway.clone();
         let file = file.clone();

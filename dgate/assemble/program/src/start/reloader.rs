@@ -51,8 +51,8 @@ pub(super) struct Reloader<'a> {
 /// reload appear to predate it.
 const FILE_CLOCK_LAG: Duration = Duration::from_millis(20);
 
-/// Starts watching the configuration's files if `reload: watch` is set. `load_started_at` is when loading
-/// started.
+/// Starts watching the configuration's files if `reload: watch` is set. `load_started_at` is when
+/// loading started.
 pub(super) fn start_watch(loaded: &Loaded, load_started_at: SystemTime) -> Option<Watch> {
     if loaded.config.reload != Reload::Watch {
         return None;
@@ -108,7 +108,8 @@ impl Reloader<'_> {
         outcome
     }
 
-    /// Applies a loaded configuration to the gateway, and then to telemetry, backups, the file watcher and ACME.
+    /// Applies a loaded configuration to the gateway, and then to telemetry, backups, the file
+    /// watcher and ACME.
     async fn apply(
         &mut self,
         mut loaded: Loaded,
@@ -140,7 +141,8 @@ impl Reloader<'_> {
             let result = notify::while_reloading(|| {
                 reload(&loaded, old, gateway, server, self.status, self.admin)
             });
-            // A successful reload supersedes the startup configuration that may still be waiting for the cluster.
+            // A successful reload supersedes the startup configuration that may still be waiting
+            // for the cluster.
             #[cfg(feature = "cluster")]
             pending.take_if(|_| result.is_ok());
             result?

@@ -1,6 +1,9 @@
-//! Derives the secret for QUIC stateless resets (RFC 9000 §10.3), which tell HTTP/3 clients that their connection was lost in a restart. The secret must therefore be the same before and after the restart.
+//! Derives the secret for QUIC stateless resets (RFC 9000 §10.3), which tell HTTP/3 clients that
+//! their connection was lost in a restart. The secret must therefore be the same before and after
+//! the restart.
 //!
-//! The key stored with the resources (`State::derive_key`) is unsuitable, because it is random without storage and is replaced when a node joins a cluster.
+//! The key stored with the resources (`State::derive_key`) is unsuitable, because it is random
+//! without storage and is replaced when a node joins a cluster.
 
 use aws_lc_rs::hmac::{self, HMAC_SHA256, Key};
 use dgate_model::config::{Config, Environment, StorageConfig};

@@ -183,7 +183,9 @@ impl Shutdown {
         if interrupt.race(saved).await == Some(false) {
             tracing::warn!(target: LOG_TARGET, "recent budget usage may not be saved");
         }
-        // Step 4: close everything else. These listeners stop after the proxy, so that `/readyz` returns 503 during shutdown, and before the storage is released, because the next process needs their ports.
+        // Step 4: close everything else. These listeners stop after the proxy, so that `/readyz`
+        // returns 503 during shutdown, and before the storage is released, because the next process
+        // needs their ports.
         #[cfg(feature = "admin")]
         if let Some(admin) = self.admin {
             admin.end().await;

@@ -186,9 +186,12 @@ impl Site {
         Ok(Some(namespace))
     }
 
-    /// Chooses the site's namespace and builds its resources. Returns `None` if the site cannot be created safely.
+    /// Chooses the site's namespace and builds its resources. Returns `None` if the site cannot be
+    /// created safely.
     ///
-    /// A user may have replaced the site with authenticated routes, for example with `apply --prune`. Recreating the site's public route must not bypass them. In that case, the route is added with the lowest priority, so that the existing routes still match first.
+    /// A user may have replaced the site with authenticated routes, for example with
+    /// `apply --prune`. Recreating the site's public route must not bypass them. In that case, the
+    /// route is added with the lowest priority, so that the existing routes still match first.
     fn plan(&self, control: &Control) -> Result<Option<(&'static str, Json)>, StartError> {
         let state = control.state();
         let exists =
@@ -275,7 +278,8 @@ impl Site {
         sites.any(|site| ![DEFAULT, own_namespace].contains(&&**site.namespace()))
     }
 
-    /// Builds the site's resources for `namespace`. Stored resources keep their other fields, and only their hosts and upstream URL are updated.
+    /// Builds the site's resources for `namespace`. Stored resources keep their other fields, and
+    /// only their hosts and upstream URL are updated.
     fn build_resources(&self, state: &State, namespace: &str) -> Json {
         let stored_or = |kind: Kind, mut new: Json| {
             if let Some(stored) = state.get(&Key::new(kind, namespace, NAME)) {

@@ -8,7 +8,8 @@ use std::sync::{Arc, Weak};
 #[derive(Debug)]
 pub struct ConsumerStamp {
     name: Box<str>,
-    /// The consumer's version number, or `None` if the name comes from a token and matches no configured consumer.
+    /// The consumer's version number, or `None` if the name comes from a token and matches no
+    /// configured consumer.
     serial: Option<u64>,
     /// The index at the time of creation. While it is current, the lookup by name can be skipped.
     index: Weak<Consumers>,

@@ -1,10 +1,15 @@
-//! Lets a cache store compressed variants (such as gzip or Brotli) of a response body, so that a cache hit need not be compressed again.
+//! Lets a cache store compressed variants (such as gzip or Brotli) of a response body, so that a
+//! cache hit need not be compressed again.
 //!
-//! The `compress` plugin runs in a layer outside the cache, and the two communicate through the request's `Exchange`:
+//! The `compress` plugin runs in a layer outside the cache, and the two communicate through the
+//! request's `Exchange`:
 //!
-//! 1. Before forwarding the request, `compress` calls `Encodings::announce` to record that compression is enabled.
-//! 2. The cache checks that flag with `is_announced`, and attaches its entry's `Encodings` to the exchange with `offer`.
-//! 3. `compress` takes them with `of`, and calls `get_or_make` to reuse or create the variant that the client accepts.
+//! 1. Before forwarding the request, `compress` calls `Encodings::announce` to record that
+//!    compression is enabled.
+//! 2. The cache checks that flag with `is_announced`, and attaches its entry's `Encodings` to the
+//!    exchange with `offer`.
+//! 3. `compress` takes them with `of`, and calls `get_or_make` to reuse or create the variant that
+//!    the client accepts.
 
 use crate::exchange::Exchange;
 use bytes::Bytes;
@@ -52,7 +57,8 @@ impl Encodings {
             .is_some_and(|enabled| enabled.0)
     }
 
-    /// Attaches the cached body and its compressed variants to the exchange, for the compression layer to take.
+    /// Attaches the cached body and its compressed variants to the exchange, for the compression
+    /// layer to take.
     #[doc(alias = "attach")]
     pub fn offer(self: Arc<Self>, ctx: &Exchange) {
         ctx.request_locals().insert(self);
@@ -65,7 +71,9 @@ impl Encodings {
         std::ptr::eq(&*attached.uncompressed, &**body).then_some(attached)
     }
 
-    /// Returns the compressed variant at `index`, running `compress` to create it if necessary. The caller assigns each compression algorithm an index below [`Self::FORMS`]. Concurrent callers share one compression.
+    /// Returns the compressed variant at `index`, running `compress` to create it if necessary. The
+    /// caller assigns each compression algorithm an index below [`Self::FORMS`]. Concurrent callers
+    /// share one compression.
     ///
     /// # Errors
     /// Returns the error if `compress` fails.

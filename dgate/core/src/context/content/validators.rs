@@ -9,7 +9,8 @@ pub fn restore_if_match(headers: &mut HeaderMap) {
         return;
     };
     for tags in tags.iter_mut() {
-        // After splitting at quotes, odd parts are ETag contents and must not change. Even parts precede an ETag and hold its `W/` prefix.
+        // After splitting at quotes, odd parts are ETag contents and must not change. Even parts
+        // precede an ETag and hold its `W/` prefix.
         let parts = tags.as_bytes().split(|byte| *byte == b'"').enumerate();
         let parts = parts.map(|(at, part)| match at % 2 {
             0 => part.strip_suffix(b"W/").unwrap_or(part),

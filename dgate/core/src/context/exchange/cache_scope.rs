@@ -1,6 +1,9 @@
-//! Lets a route's cached responses survive configuration changes that do not affect them: all such versions of the route share one [`CacheScope`].
+//! Lets a route's cached responses survive configuration changes that do not affect them: all such
+//! versions of the route share one [`CacheScope`].
 //!
-//! The scope also records the latency of recent cache misses. A rollout compares a new (candidate) configuration with the live one, and uses these samples so that it does not mistake the candidate's empty cache for a slowdown.
+//! The scope also records the latency of recent cache misses. A rollout compares a new (candidate)
+//! configuration with the live one, and uses these samples so that it does not mistake the
+//! candidate's empty cache for a slowdown.
 
 use super::{Exchange, RouteInfo};
 use parking_lot::Mutex;
@@ -138,7 +141,8 @@ impl Exchange {
         }
     }
 
-    /// Returns whether rollout statistics have counted a miss for this request that a warm cache might have avoided.
+    /// Returns whether rollout statistics have counted a miss for this request that a warm cache
+    /// might have avoided.
     pub(crate) fn has_observed_miss(&self) -> bool {
         self.rollout_miss_counter()
             .is_some_and(|misses| misses.load(Relaxed) > 0)

@@ -1,6 +1,8 @@
-//! Per-request state for response caches: inputs from other layers, such as the response deadline, and the cache result for the access log.
+//! Per-request state for response caches: inputs from other layers, such as the response deadline,
+//! and the cache result for the access log.
 //!
-//! A request handler can send one client request through the middleware stack several times. Each pass is a *call*, and most of this state is tracked per call.
+//! A request handler can send one client request through the middleware stack several times. Each
+//! pass is a *call*, and most of this state is tracked per call.
 
 use super::Exchange;
 use std::collections::BTreeSet;

@@ -53,7 +53,8 @@ pub(super) struct CallState {
 #[derive(Default)]
 pub(super) struct Results {
     attempt: AtomicU32,
-    /// The number of times that request handlers deferred to the innermost service have been started.
+    /// The number of times that request handlers deferred to the innermost service have been
+    /// started.
     handler_runs: AtomicU32,
     has_reached_handler: AtomicBool,
     has_reached_upstream: AtomicBool,

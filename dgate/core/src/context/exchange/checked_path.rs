@@ -1,6 +1,9 @@
 //! Prevents `..` segments from bypassing a hook's path-based access check.
 //!
-//! Hooks see `/u/bob/../ann` as `/u/ann`, but the upstream receives the original path, in which frameworks such as Express find the parameter `bob`. A hook could thus authorize access to `ann` while the upstream serves `bob`. The path is therefore marked as *checked* when a hook reads it, and a checked path that still contains `..` is rejected.
+//! Hooks see `/u/bob/../ann` as `/u/ann`, but the upstream receives the original path, in which
+//! frameworks such as Express find the parameter `bob`. A hook could thus authorize access to `ann`
+//! while the upstream serves `bob`. The path is therefore marked as *checked* when a hook reads it,
+//! and a checked path that still contains `..` is rejected.
 
 use super::Exchange;
 use crate::error::{Error, ErrorKind};
@@ -37,7 +40,8 @@ impl Exchange {
         Err(rejection(self))
     }
 
-    /// Like [`Self::param`], but does not mark the path as checked. Never use the result for access control.
+    /// Like [`Self::param`], but does not mark the path as checked. Never use the result for access
+    /// control.
     pub(crate) fn unchecked_param(&self, name: &str) -> Option<&str> {
         let (_, value) = self
             .unchecked_params()

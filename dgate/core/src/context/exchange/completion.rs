@@ -1,6 +1,8 @@
 //! Notifies `request_complete` hooks when a client request has finished.
 //!
-//! Each hook registers a listener on the exchange, and the trace layer calls the listeners when the response ends. For an upgraded connection (a tunnel), such as a WebSocket, the hooks wait until it closes.
+//! Each hook registers a listener on the exchange, and the trace layer calls the listeners when the
+//! response ends. For an upgraded connection (a tunnel), such as a WebSocket, the hooks wait until
+//! it closes.
 
 use super::Exchange;
 use crate::error::ErrorKind;
@@ -29,7 +31,8 @@ pub struct Completion {
     pub upstream: Option<String>,
 }
 
-/// The response details that the trace layer passes to listeners, from which a [`Completion`] is built.
+/// The response details that the trace layer passes to listeners, from which a [`Completion`] is
+/// built.
 #[derive(Clone, Copy)]
 pub(crate) struct ResponseEnd {
     pub(crate) status: StatusCode,
@@ -40,7 +43,8 @@ pub(crate) struct ResponseEnd {
     pub(crate) error: Option<ErrorKind>,
 }
 
-/// A callback that starts one hook. It receives the request's exchange, the response details, and a guard to hold until the hook finishes.
+/// A callback that starts one hook. It receives the request's exchange, the response details, and a
+/// guard to hold until the hook finishes.
 type Listener = Box<dyn FnOnce(&Exchange, ResponseEnd, Arc<()>) + Send>;
 
 /// The completion hooks of one client request.
@@ -48,7 +52,8 @@ type Listener = Box<dyn FnOnce(&Exchange, ResponseEnd, Arc<()>) + Send>;
 pub(super) struct CompletionState {
     /// Each listener with its ID, which is the memory address of its hooks.
     listeners: Vec<(usize, Listener)>,
-    /// Set once the listeners have been called. Its strong count is nonzero while any hook is running.
+    /// Set once the listeners have been called. Its strong count is nonzero while any hook is
+    /// running.
     running: Option<Weak<()>>,
     /// Each open tunnel holds a receiver of this channel.
     tunnels: Option<watch::Sender<()>>,
@@ -125,7 +130,8 @@ impl Exchange {
         }
     }
 
-    /// Returns a channel that closes when all [tunnel tokens](Self::tunnel_token) have been dropped.
+    /// Returns a channel that closes when all [tunnel tokens](Self::tunnel_token) have been
+    /// dropped.
     pub(crate) fn tunnels(&self) -> Option<watch::Sender<()>> {
         self.existing_extras()?.completion.tunnels.clone()
     }

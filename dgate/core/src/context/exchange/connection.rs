@@ -1,6 +1,9 @@
-//! Gives request processing access to the client's connection, to send interim (1xx) responses and to store per-connection state, such as NTLM-authenticated upstream connections.
+//! Gives request processing access to the client's connection, to send interim (1xx) responses and
+//! to store per-connection state, such as NTLM-authenticated upstream connections.
 //!
-//! A listener implements the [`Link`] trait for each connection that it accepts, and owns that connection's state in a `Belongings` value. Requests reach both through the weak handle in [`Client::connection`](super::Client::connection).
+//! A listener implements the [`Link`] trait for each connection that it accepts, and owns that
+//! connection's state in a `Belongings` value. Requests reach both through the weak handle in
+//! [`Client::connection`](super::Client::connection).
 
 use super::interim;
 use http::{HeaderMap, StatusCode, Version};

@@ -1,6 +1,8 @@
-//! Preserves the original `Error` after it has been converted to an HTTP response, so that outer layers can still retry, handle or log it.
+//! Preserves the original `Error` after it has been converted to an HTTP response, so that outer
+//! layers can still retry, handle or log it.
 //!
-//! The error is stored in a shared slot in the response's extensions. The exchange also refers to the latest slot, so the error is logged even if an application's layer replaces the response.
+//! The error is stored in a shared slot in the response's extensions. The exchange also refers to
+//! the latest slot, so the error is logged even if an application's layer replaces the response.
 
 use super::Exchange;
 use crate::error::Error;

@@ -81,7 +81,8 @@ impl Exchange {
         step
     }
 
-    /// Adds a step that is timed by the given span. `span_guard` is `None` if the request has reached its span limit, in which case the step is only counted as omitted.
+    /// Adds a step that is timed by the given span. `span_guard` is `None` if the request has
+    /// reached its span limit, in which case the step is only counted as omitted.
     pub(crate) fn add_step(
         &self,
         span_guard: Option<&mut SpanGuard>,

@@ -1,6 +1,7 @@
 //! Callbacks for a request's lifecycle events, such as the response head and the end of the body.
 //!
-//! Rollouts use an observer to compare the error rate and latency of a new (candidate) configuration with the live one. An application can register one more observer.
+//! Rollouts use an observer to compare the error rate and latency of a new (candidate)
+//! configuration with the live one. An application can register one more observer.
 
 use super::Exchange;
 use crate::body::Response;

@@ -1,6 +1,8 @@
-//! Records an exchange's [timeline](crate::timeline) of spans, and propagates its trace context to the subrequests that hooks send.
+//! Records an exchange's [timeline](crate::timeline) of spans, and propagates its trace context to
+//! the subrequests that hooks send.
 //!
-//! A `Recording` holds a request's tracing state. Its spans are used for OpenTelemetry export, for the `Server-Timing` header that a debug token enables, and for live traces (`dgate trace`).
+//! A `Recording` holds a request's tracing state. Its spans are used for OpenTelemetry export, for
+//! the `Server-Timing` header that a debug token enables, and for live traces (`dgate trace`).
 
 use super::{Client, Exchange, RouteInfo};
 use crate::timeline::live::{Phase, Subscribers};

@@ -40,7 +40,8 @@ pub trait Extractors: std::fmt::Debug + Send + Sync {
     /// Adds the peer address, and the matched path and its parameters if the recipient needs them.
     fn prepare(&self, ctx: &Exchange, req: &mut Request, recipient: Recipient);
 
-    /// Logs a hint if the response of a [`Recipient::Unknown`] service looks like an axum extractor's rejection.
+    /// Logs a hint if the response of a [`Recipient::Unknown`] service looks like an axum
+    /// extractor's rejection.
     fn diagnose(&self, ctx: &Exchange, response: &Response);
 }
 

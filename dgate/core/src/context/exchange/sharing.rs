@@ -101,7 +101,8 @@ impl Exchange {
         names.push(name.clone());
     }
 
-    /// Records that the request passed through a module's hook, which may have authenticated it without telling the gateway.
+    /// Records that the request passed through a module's hook, which may have authenticated it
+    /// without telling the gateway.
     #[inline]
     pub(crate) fn set_passed_module(&self) {
         self.request().has_passed_module.store(true, Relaxed);

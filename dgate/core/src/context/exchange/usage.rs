@@ -1,6 +1,9 @@
 //! Tracks an exchange's LLM token usage.
 //!
-//! The `token-usage` plugin registers a `UsageMeter`, which counts tokens and reports them to the exchange. Quota plugins each register a `UsagePayer`, a token budget to which the reported usage is charged. Because they communicate only through the exchange, the plugins can be listed in any order.
+//! The `token-usage` plugin registers a `UsageMeter`, which counts tokens and reports them to the
+//! exchange. Quota plugins each register a `UsagePayer`, a token budget to which the reported usage
+//! is charged. Because they communicate only through the exchange, the plugins can be listed in any
+//! order.
 
 use super::Exchange;
 use super::log_fields;

@@ -1,6 +1,8 @@
 //! The circuit breaker state machine: closed, open or half-open.
 //!
-//! Each call acquires a `Permit` and reports its result through it. A half-open circuit admits trial calls (probes) in *rounds* of `half_open_requests` each. If a round's probes do not finish in time, another round starts.
+//! Each call acquires a `Permit` and reports its result through it. A half-open circuit admits
+//! trial calls (probes) in *rounds* of `half_open_requests` each. If a round's probes do not finish
+//! in time, another round starts.
 //!
 //! While the circuit is closed, a call costs one atomic load before it and two additions after it.
 //! The lock is taken only for state changes and in the half-open state, when few calls pass.
@@ -207,7 +209,9 @@ impl Breaker {
         })
     }
 
-    /// Like [`Self::enter`], but a shadow request (a copy whose response the client never sees) gets no permit, so it is never counted or used as a probe. It is discarded unless the circuit is closed.
+    /// Like [`Self::enter`], but a shadow request (a copy whose response the client never sees)
+    /// gets no permit, so it is never counted or used as a probe. It is discarded unless the
+    /// circuit is closed.
     pub(crate) fn enter_for(self: &Arc<Self>, ctx: &Exchange) -> Result<Option<Permit>, Duration> {
         if !ctx.is_shadow() {
             return self.enter().map(Some);

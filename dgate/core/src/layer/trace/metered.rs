@@ -1,6 +1,8 @@
 //! Defers an access log record until LLM token usage is known.
 //!
-//! A usage meter reads the token counts from an upstream's response, and may finish after the client has disconnected. Each meter therefore holds a reference to the record, which is written when the last reference is dropped.
+//! A usage meter reads the token counts from an upstream's response, and may finish after the
+//! client has disconnected. Each meter therefore holds a reference to the record, which is written
+//! when the last reference is dropped.
 
 use super::access::{AccessRecord, Outcome};
 use crate::exchange::Exchange;

@@ -306,7 +306,8 @@ pub struct Record {
     grpc_code: Option<Code>,
     /// Whether a `grpc-status` trailer is still expected.
     awaits_grpc_status: bool,
-    /// An error that a hook replaced with its own response. It appears in the access log, but metrics and rollouts count the hook's response instead.
+    /// An error that a hook replaced with its own response. It appears in the access log, but
+    /// metrics and rollouts count the hook's response instead.
     replaced_error: Option<ErrorKind>,
     /// Whether the record only triggers completion hooks, without logs or metrics.
     is_unlogged: bool,
@@ -439,7 +440,9 @@ impl Record {
         }
     }
 
-    /// Records which component produced the response, and logs an error that an inner layer has already converted to a response. Returns that error's kind if the client gets an error status because of it.
+    /// Records which component produced the response, and logs an error that an inner layer has
+    /// already converted to a response. Returns that error's kind if the client gets an error
+    /// status because of it.
     #[inline(never)]
     fn record_ending(&mut self, result: &Result<Response, BoxError>) -> Option<ErrorKind> {
         let ending = Ending::from_result(&self.ctx, result);
@@ -593,7 +596,9 @@ impl Record {
         self.write_and_cancel(status, bytes, error, None);
     }
 
-    /// Finishes the request: updates the metrics, ends the trace span, starts the completion hooks and writes the access log record. `cancel`, if given, drops the request's future before the record is written.
+    /// Finishes the request: updates the metrics, ends the trace span, starts the completion hooks
+    /// and writes the access log record. `cancel`, if given, drops the request's future before the
+    /// record is written.
     fn write_and_cancel(
         &mut self,
         status: StatusCode,

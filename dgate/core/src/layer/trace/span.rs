@@ -1,6 +1,7 @@
 //! Makes the trace sampling decision for a request and sets the attributes of its server span.
 //!
-//! A request's spans are collected in a `Timeline`, which exists if the request is sampled or carries a debug token.
+//! A request's spans are collected in a `Timeline`, which exists if the request is sampled or
+//! carries a debug token.
 
 use super::access::Outcome;
 use super::policy;

@@ -1,6 +1,7 @@
 //! Runs completion hooks for service stacks that have no gateway or trace layer around them.
 //!
-//! These hooks are normally started by the access log `Record` when the response body ends. Such stacks use a `Record` with logging and metrics disabled.
+//! These hooks are normally started by the access log `Record` when the response body ends. Such
+//! stacks use a `Record` with logging and metrics disabled.
 
 use super::{Record, Recorded};
 use crate::body::{BoxError, Request, Response};
@@ -19,7 +20,8 @@ impl Record {
         record
     }
 
-    /// Completes the record when the response body ends, or immediately on an error. Unlike [`Self::finish`], it returns the error unchanged, because outer layers may downcast it.
+    /// Completes the record when the response body ends, or immediately on an error. Unlike
+    /// [`Self::finish`], it returns the error unchanged, because outer layers may downcast it.
     pub(crate) fn follow(
         mut self,
         result: Result<Response, BoxError>,

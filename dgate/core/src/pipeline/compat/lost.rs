@@ -1,9 +1,14 @@
-//! Detects when a tower layer has discarded a request's deferred handlers, and fails the request, because a skipped handler may have been responsible for authentication.
+//! Detects when a tower layer has discarded a request's deferred handlers, and fails the request,
+//! because a skipped handler may have been responsible for authentication.
 //!
-//! A *deferred* handler is registered by an outer layer but runs just before the innermost service. Until then it is stored in the request's extensions, so a layer that rebuilds the request without them loses it. There are two checks:
+//! A *deferred* handler is registered by an outer layer but runs just before the innermost service.
+//! Until then it is stored in the request's extensions, so a layer that rebuilds the request
+//! without them loses it. There are two checks:
 //!
-//! - A layer added to a pipeline is placed between a `CheckpointTrigger` and a [`Checkpoint`], which verifies that the exchange passed through the layer.
-//! - A prebuilt service cannot be instrumented inside, so [`Tracked`] puts a token into the extensions. If the token is dropped before the handlers have run, they were lost.
+//! - A layer added to a pipeline is placed between a `CheckpointTrigger` and a [`Checkpoint`],
+//!   which verifies that the exchange passed through the layer.
+//! - A prebuilt service cannot be instrumented inside, so [`Tracked`] puts a token into the
+//!   extensions. If the token is dropped before the handlers have run, they were lost.
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};

@@ -1,6 +1,9 @@
 //! Compatibility with deferred request handlers in stacks that an application builds.
 //!
-//! `ModuleLayer` and `plugin::layer` *defer* their request handler: it runs after all other layers, just before the innermost service (the *end* of the stack). A configured route marks that position explicitly, but an arbitrary tower service does not, so this module infers it heuristically.
+//! `ModuleLayer` and `plugin::layer` *defer* their request handler: it runs after all other layers,
+//! just before the innermost service (the *end* of the stack). A configured route marks that
+//! position explicitly, but an arbitrary tower service does not, so this module infers it
+//! heuristically.
 //!
 //! **The heuristics are frozen.** Existing applications depend on them, and no list of types can
 //! make them fully correct. `HookLayer` runs its handler in place and does not depend on them.

@@ -1,6 +1,8 @@
 //! Warns when a stack is built if a request handler may run in an unexpected position.
 //!
-//! `ModuleLayer` and `plugin::layer` *defer* their handler until just before the innermost service, regardless of where the layer was added. The stack's `outline` records whether that position is known, and which layers precede it.
+//! `ModuleLayer` and `plugin::layer` *defer* their handler until just before the innermost service,
+//! regardless of where the layer was added. The stack's `outline` records whether that position is
+//! known, and which layers precede it.
 
 use crate::pipeline::Pipeline;
 use crate::pipeline::outline::{End, WarnOnce};

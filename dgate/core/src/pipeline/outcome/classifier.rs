@@ -240,7 +240,8 @@ impl OutcomeClassifier {
         !is_grpc && self.upload.current_wait() >= Some(SLOW_CLIENT)
     }
 
-    /// Returns the time elapsed until `time`, excluding time spent waiting for the client's request body.
+    /// Returns the time elapsed until `time`, excluding time spent waiting for the client's request
+    /// body.
     #[inline]
     pub(crate) fn waited_until(&self, time: Instant) -> Duration {
         let elapsed = time.saturating_duration_since(self.begun);

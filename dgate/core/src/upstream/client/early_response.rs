@@ -4,7 +4,8 @@
 //! Many clients stop sending once they have the whole response, so the last response frame is [held
 //! back](HeldResponseEnd) while the upload makes progress. Other clients wait for the response
 //! before sending more, so the frame is released after a short stall. Either way, a background task
-//! continues the upload until the request body ends, the upstream connection closes or the idle timeout expires. A graceful shutdown waits for that task.
+//! continues the upload until the request body ends, the upstream connection closes or the idle
+//! timeout expires. A graceful shutdown waits for that task.
 
 use crate::log_limit::NamespaceRateLimit;
 use crate::metrics::{UPLOAD_STALLED, closed_connections_counter};

@@ -4,7 +4,9 @@
 use crate::target::Target;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Returns whether the target's restrictions permit `ip`. A `public_only` target requires a globally reachable address, and an `elsewhere_only` target excludes loopback and link-local addresses.
+/// Returns whether the target's restrictions permit `ip`. A `public_only` target requires a
+/// globally reachable address, and an `elsewhere_only` target excludes loopback and link-local
+/// addresses.
 pub(super) fn is_allowed_address(target: &Target, ip: IpAddr) -> bool {
     if target.is_public_only() {
         return is_public(ip);

@@ -1,4 +1,5 @@
-//! Opens a connection to an endpoint when no pooled one is available: HTTP/1.1, HTTP/2, raw TCP, or a tunnel through `HTTPS_PROXY`.
+//! Opens a connection to an endpoint when no pooled one is available: HTTP/1.1, HTTP/2, raw TCP, or
+//! a tunnel through `HTTPS_PROXY`.
 
 use super::connect::{self, with_connect_timeout};
 use super::happy_eyeballs::race;

@@ -26,7 +26,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Maximum number of *spare* connection attempts per endpoint and worker. An attempt becomes spare when its request is served by another connection first. It then finishes in the background and joins the pool.
+/// Maximum number of *spare* connection attempts per endpoint and worker. An attempt becomes spare
+/// when its request is served by another connection first. It then finishes in the background and
+/// joins the pool.
 const MAX_SPARE: usize = 1024;
 /// With the PROXY protocol, the maximum number of clients per endpoint and worker whose connections
 /// are kept. Most clients do not return, and their idle connections would exhaust the upstream's
@@ -241,7 +243,9 @@ impl<C: Reusable> Pools<C> {
     }
 
     /// Takes the client's own connection, or the most recently used idle one that is still open.
-    /// For a request that cannot be resent, pass the current time as `check_at`. A system call then checks that the upstream has not closed a connection that was idle for longer than `MAX_UNCHECKED_IDLE`.
+    /// For a request that cannot be resent, pass the current time as `check_at`. A system call then
+    /// checks that the upstream has not closed a connection that was idle for longer than
+    /// `MAX_UNCHECKED_IDLE`.
     pub(super) fn take(
         self: &Arc<Self>,
         owner: Option<&Connection>,
@@ -275,7 +279,8 @@ impl<C: Reusable> Pools<C> {
         (receiver, has_spare)
     }
 
-    /// Returns a guard that counts one spare connection attempt, or `None` if `MAX_SPARE` is reached.
+    /// Returns a guard that counts one spare connection attempt, or `None` if `MAX_SPARE` is
+    /// reached.
     pub(super) fn track_spare_attempt(&self) -> Option<Arc<()>> {
         let spare_attempts = &self.worker_pool().spare_attempts;
         (Arc::strong_count(spare_attempts) <= MAX_SPARE).then(|| spare_attempts.clone())

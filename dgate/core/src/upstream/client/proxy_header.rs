@@ -27,7 +27,8 @@ pub(super) fn client_addresses(client: &Client) -> Option<Addresses> {
 }
 
 fn tls_version(client: &Client) -> TlsVersion {
-    // If the client IP came from a trusted proxy, the local TLS session is the proxy's, so the client's TLS version is unknown.
+    // If the client IP came from a trusted proxy, the local TLS session is the proxy's, so the
+    // client's TLS version is unknown.
     let is_behind_proxy = client.ip != client.peer.map(|peer| peer.ip());
     match (client.balancer_tls, &client.tls) {
         _ if is_behind_proxy => TlsVersion::Unknown,

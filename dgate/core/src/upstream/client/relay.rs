@@ -56,7 +56,8 @@ pub enum RelayEnd {
     Aborted,
 }
 
-/// Copies bytes in both directions until both sides close, one resets, the connection is idle for `idle_timeout`, or `abort` completes.
+/// Copies bytes in both directions until both sides close, one resets, the connection is idle for
+/// `idle_timeout`, or `abort` completes.
 pub(crate) async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
     client: &mut C,
     upstream: &mut BatchedStream,

@@ -100,7 +100,8 @@ impl OpeningStage {
     }
 }
 
-/// A guard that stores the result of `from` in `to` when dropped, so that the last stage is recorded even if a timeout cancels the future.
+/// A guard that stores the result of `from` in `to` when dropped, so that the last stage is
+/// recorded even if a timeout cancels the future.
 pub(crate) struct StageReportGuard<'a, F: Fn() -> Stage> {
     pub(crate) from: F,
     pub(crate) to: &'a StageCell,

@@ -184,7 +184,8 @@ impl IdleTimer {
         self.waiting_since = None;
     }
 
-    /// Resolves to a timeout error once the transfer has been idle for the limit. Call it while the response body is pending.
+    /// Resolves to a timeout error once the transfer has been idle for the limit. Call it while the
+    /// response body is pending.
     pub(crate) fn poll_waiting(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
         let Some(limit) = self.limit else {
             return Poll::Pending;

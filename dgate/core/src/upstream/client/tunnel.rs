@@ -133,7 +133,8 @@ pub(crate) fn tunnel(
     });
 }
 
-/// Copies bytes both ways until both directions close, and returns which side closed first. `prefetched` is upstream data that was read together with the 101 response.
+/// Copies bytes both ways until both directions close, and returns which side closed first.
+/// `prefetched` is upstream data that was read together with the 101 response.
 fn copy_bidirectional<C, U>(
     mut client: C,
     mut upstream: U,
@@ -264,7 +265,8 @@ struct FrameTracker {
     head_length: usize,
     /// The number of bytes remaining in the current payload.
     payload: u64,
-    /// The status code of the first close frame. It is initialized with the frame's masking key, and the payload bytes are XORed into it to unmask them.
+    /// The status code of the first close frame. It is initialized with the frame's masking key,
+    /// and the payload bytes are XORed into it to unmask them.
     close_code: Option<[u8; 2]>,
     /// The number of `close_code` bytes not yet received.
     missing_code_bytes: u8,

@@ -41,7 +41,8 @@ pub(crate) struct Attempt {
     pub(super) waiting: Option<WaitingGuard>,
     /// Whether the outcome has yet to be recorded. Always false for shadow requests.
     pub(super) needs_recording: bool,
-    /// If the attempt is cancelled after waiting at least this many microseconds, it counts as a sign that the endpoint is unresponsive.
+    /// If the attempt is cancelled after waiting at least this many microseconds, it counts as a
+    /// sign that the endpoint is unresponsive.
     pub(super) unanswered_threshold: u32,
     /// The attempt's open span, if the exchange is traced.
     pub(crate) span_guard: Option<SpanGuard>,
@@ -95,7 +96,9 @@ impl Attempt {
         outcome.waited >= Duration::from_micros(self.unanswered_threshold.into())
     }
 
-    /// Records an attempt that ended without a response head, unless its outcome is already recorded. `siblings` lists the service's endpoints, which passive health checks need to limit ejections.
+    /// Records an attempt that ended without a response head, unless its outcome is already
+    /// recorded. `siblings` lists the service's endpoints, which passive health checks need to
+    /// limit ejections.
     #[cold]
     pub(super) fn end_without_response(&mut self, outcome: &Outcome, siblings: &[Arc<Endpoint>]) {
         self.waiting = None;

@@ -4,7 +4,9 @@
 //! and its circuit is not open. If none qualifies, the next best endpoint is tried anyway, unless
 //! its circuit is open or it is a `tcp://` endpoint that has not passed its HTTP health check.
 //!
-//! A sticky session cookie takes precedence over the load balancing policy. Endpoints are grouped into priority *tiers* (SRV priorities, then backups), and the policy chooses within the first tier that has a qualifying endpoint. An endpoint is *paused* while its `Retry-After` is honored.
+//! A sticky session cookie takes precedence over the load balancing policy. Endpoints are grouped
+//! into priority *tiers* (SRV priorities, then backups), and the policy chooses within the first
+//! tier that has a qualifying endpoint. An endpoint is *paused* while its `Retry-After` is honored.
 
 use super::Endpoint;
 use super::health::Health;
@@ -274,7 +276,8 @@ impl EndpointSet {
             && self.admits(index, ctx)
     }
 
-    /// Applies the load balancing policy to the best-ranked endpoints, until one's circuit breaker admits the attempt.
+    /// Applies the load balancing policy to the best-ranked endpoints, until one's circuit breaker
+    /// admits the attempt.
     fn balance(
         &self,
         ctx: &Exchange,
@@ -310,7 +313,8 @@ impl EndpointSet {
             {
                 choice = self.pick(ctx, parts, true, |index| rank(index) == Some(best));
                 if best == Rank::Deprioritized && !is_out_of_turn {
-                    // All endpoints are in cooldown, so end it for all of them. Otherwise the first one to recover would receive all requests for a while.
+                    // All endpoints are in cooldown, so end it for all of them. Otherwise the first
+                    // one to recover would receive all requests for a while.
                     for endpoint in endpoints.iter() {
                         endpoint.reachability.end_cooldown();
                     }
@@ -332,7 +336,8 @@ impl EndpointSet {
     }
 
     /// Lets the policy choose among the endpoints for which `is_eligible` returns true.
-    /// `is_out_of_turn` is set for a retry, a shadow request or a second choice, which must not advance the round robin.
+    /// `is_out_of_turn` is set for a retry, a shadow request or a second choice, which must not
+    /// advance the round robin.
     #[inline]
     fn pick(
         &self,
@@ -388,7 +393,8 @@ impl EndpointSet {
             if shares[index].is_none_or(|share| fastrand::f32() * largest <= share) {
                 return Some(index);
             }
-            // Exclude the rejected endpoint, because a load-based policy would otherwise pick it again for being idle.
+            // Exclude the rejected endpoint, because a load-based policy would otherwise pick it
+            // again for being idle.
             if self.list[index]
                 .state
                 .as_ref()

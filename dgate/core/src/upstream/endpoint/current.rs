@@ -67,8 +67,8 @@ impl Drop for Endpoints {
 }
 
 impl Endpoints {
-    /// Creates the endpoints, reusing the unchanged parts of `previous`. Outside a tokio runtime, each
-    /// new connection resolves its host name itself.
+    /// Creates the endpoints, reusing the unchanged parts of `previous`. Outside a tokio runtime,
+    /// each new connection resolves its host name itself.
     ///
     /// # Errors
     /// Fails if a host is not a valid header value.

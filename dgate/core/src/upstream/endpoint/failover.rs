@@ -11,7 +11,8 @@ const MAX_LISTED: usize = 8;
 pub(super) struct FailoverLog {
     /// Whether a failover has been logged since the last attempt at a primary.
     is_logged: AtomicBool,
-    /// Rate limits the warning, because a failing primary that stays in rotation causes a failover on every request.
+    /// Rate limits the warning, because a failing primary that stays in rotation causes a failover
+    /// on every request.
     limit: LogRateLimit,
 }
 

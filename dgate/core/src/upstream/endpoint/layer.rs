@@ -1,6 +1,9 @@
-//! The load balancing layer, which selects an endpoint for each attempt and records the outcome in that endpoint's metrics and health state.
+//! The load balancing layer, which selects an endpoint for each attempt and records the outcome in
+//! that endpoint's metrics and health state.
 //!
-//! An endpoint that responds with `Retry-After` may be *paused*: taken out of rotation for that time. Shadow requests, which are copies whose responses the client never sees, are balanced but not recorded.
+//! An endpoint that responds with `Retry-After` may be *paused*: taken out of rotation for that
+//! time. Shadow requests, which are copies whose responses the client never sees, are balanced but
+//! not recorded.
 
 use super::Endpoint;
 use super::attempt::Attempt;
@@ -44,7 +47,8 @@ pub(crate) struct BalanceLayer {
     require_auth: Option<Arc<AuthRequirement>>,
 }
 
-/// The services, identified by memory address, in which this client request has already paused an endpoint.
+/// The services, identified by memory address, in which this client request has already paused an
+/// endpoint.
 #[derive(Clone, Default)]
 struct PausedServices(Vec<usize>);
 
@@ -335,7 +339,9 @@ impl BalanceLayer {
         true
     }
 
-    /// Returns whether the endpoint may be paused: either it is consistently busy, or enough other endpoints stay in rotation. This keeps requests for one unavailable path from pausing most endpoints.
+    /// Returns whether the endpoint may be paused: either it is consistently busy, or enough other
+    /// endpoints stay in rotation. This keeps requests for one unavailable path from pausing most
+    /// endpoints.
     #[cold]
     fn may_pause(&self, endpoint: &Endpoint) -> bool {
         endpoint.reachability.extend_busy_streak()

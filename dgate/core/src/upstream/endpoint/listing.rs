@@ -1,6 +1,8 @@
 //! Keeps an endpoint's health checks and status reporting active while the endpoint is configured.
 //!
-//! Requests in flight keep a removed endpoint in memory, so its `Arc` count cannot show when to stop them. Instead, each active version of a service holds one `Listing` guard per endpoint. The guards are counted in `listings`, and checks and reporting stop when that count reaches zero.
+//! Requests in flight keep a removed endpoint in memory, so its `Arc` count cannot show when to
+//! stop them. Instead, each active version of a service holds one `Listing` guard per endpoint. The
+//! guards are counted in `listings`, and checks and reporting stop when that count reaches zero.
 
 use super::Endpoint;
 use crate::metrics::{self, Names, Seen, Watched};

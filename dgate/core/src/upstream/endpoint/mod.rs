@@ -95,7 +95,8 @@ impl Endpoint {
             .as_ref()
             .is_some_and(|health| health.take_outage())
         {
-            // The endpoint failed since the last call and may have recovered unobserved, so restart its slow start.
+            // The endpoint failed since the last call and may have recovered unobserved, so restart
+            // its slow start.
             warmup.observe(true);
         }
         warmup.observe(is_down)

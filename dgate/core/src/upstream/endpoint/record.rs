@@ -1,6 +1,8 @@
-//! Records the outcome of one upstream attempt in the endpoint's metrics, circuit breaker and health state.
+//! Records the outcome of one upstream attempt in the endpoint's metrics, circuit breaker and
+//! health state.
 //!
-//! An outcome's `Blame` identifies who caused a failure. An attempt is *inconclusive* if it shows neither success nor failure of the endpoint, for example because the client disconnected.
+//! An outcome's `Blame` identifies who caused a failure. An attempt is *inconclusive* if it shows
+//! neither success nor failure of the endpoint, for example because the client disconnected.
 
 use super::Endpoint;
 use super::state::Admission;

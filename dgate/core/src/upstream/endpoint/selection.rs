@@ -15,7 +15,8 @@ pub(crate) type CustomPolicy = dyn for<'a> Fn(&Exchange, &Parts, &'a [EndpointSt
     + Send
     + Sync;
 
-/// The data from which [`Exchange::endpoints`] is computed. It is stored in the exchange while `fetch_upstream` hooks run.
+/// The data from which [`Exchange::endpoints`] is computed. It is stored in the exchange while
+/// `fetch_upstream` hooks run.
 #[derive(Clone)]
 pub(super) struct EndpointOffer {
     pub(super) set: Arc<EndpointSet>,
@@ -47,7 +48,8 @@ impl Exchange {
 }
 
 impl EndpointSet {
-    /// Returns the available endpoints in the highest-priority tier (primaries before backups), preferring tiers that contain an untried endpoint.
+    /// Returns the available endpoints in the highest-priority tier (primaries before backups),
+    /// preferring tiers that contain an untried endpoint.
     fn selectable_endpoints(&self, ctx: &Exchange, tried: &[usize]) -> Vec<EndpointStatus> {
         let available = || {
             self.weighted_indexes()
@@ -64,7 +66,8 @@ impl EndpointSet {
             .collect()
     }
 
-    /// Starts an attempt at the endpoint that a hook or the custom policy selects. If this returns `None`, the caller uses `call.target` if set, and otherwise the built-in policy.
+    /// Starts an attempt at the endpoint that a hook or the custom policy selects. If this returns
+    /// `None`, the caller uses `call.target` if set, and otherwise the built-in policy.
     #[inline(never)]
     pub(super) fn choose_custom(
         &self,
@@ -91,7 +94,8 @@ impl EndpointSet {
         Some(choice)
     }
 
-    /// Returns the hook's selection if a hook set a target. Otherwise, with a custom policy, returns the client's sticky endpoint or the policy's selection.
+    /// Returns the hook's selection if a hook set a target. Otherwise, with a custom policy,
+    /// returns the client's sticky endpoint or the policy's selection.
     fn selected_endpoint(
         &self,
         policy: Option<&CustomPolicy>,

@@ -1,6 +1,8 @@
-//! Records the trace span for an upstream attempt or a module's `fetch`. The span ends when the response head arrives or an error occurs.
+//! Records the trace span for an upstream attempt or a module's `fetch`. The span ends when the
+//! response head arrives or an error occurs.
 //!
-//! If the request is being captured for a live trace, the same details are also added to a *step*, one entry in that trace.
+//! If the request is being captured for a live trace, the same details are also added to a *step*,
+//! one entry in that trace.
 
 use super::attempt::Attempt;
 use crate::body::Response;
@@ -82,7 +84,8 @@ pub(super) fn end_with_error(mut span_guard: SpanGuard, attempt: &Attempt, error
     span_guard.end();
 }
 
-/// Adds connection reuse, the failed phase and the upload time to the live trace step, if there is one.
+/// Adds connection reuse, the failed phase and the upload time to the live trace step, if there is
+/// one.
 pub(super) fn describe_transfer(
     span_guard: &SpanGuard,
     attempt: &Attempt,

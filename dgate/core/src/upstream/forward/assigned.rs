@@ -1,6 +1,8 @@
 //! Warns when the gateway drops a request header that a JavaScript module set.
 //!
-//! Headers are registered with `AssignedHeader::watch` when a module's hook sets them, and compared with the outgoing request in `report_dropped`. The check is deferred because it depends on the service's settings, and the service is not known while the hook runs.
+//! Headers are registered with `AssignedHeader::watch` when a module's hook sets them, and compared
+//! with the outgoing request in `report_dropped`. The check is deferred because it depends on the
+//! service's settings, and the service is not known while the hook runs.
 
 use super::ForwardLayer;
 use super::hidden_client::describes_client;
@@ -36,7 +38,8 @@ impl AssignedHeader {
             || claims_identity(name)
     }
 
-    /// Registers a header, so that `author` is warned if the gateway drops it from the upstream request.
+    /// Registers a header, so that `author` is warned if the gateway drops it from the upstream
+    /// request.
     pub fn watch(
         ctx: &Exchange,
         name: &HeaderName,
@@ -64,7 +67,8 @@ impl AssignedHeader {
             .map_or(0, |registered| registered.0.len())
     }
 
-    /// Moves all but the first `count_before` registered headers from the exchange to `req`. A handler can send several requests, and each must be checked only for its own headers.
+    /// Moves all but the first `count_before` registered headers from the exchange to `req`. A
+    /// handler can send several requests, and each must be checked only for its own headers.
     pub fn move_to_request(ctx: &Exchange, count_before: usize, req: &mut Request) {
         if let Some(RegisteredHeaders(registered)) = ctx.locals().get_mut()
             && registered.len() > count_before

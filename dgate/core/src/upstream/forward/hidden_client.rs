@@ -83,7 +83,8 @@ impl ClientHeaders {
         affected: impl Fn(&HeaderName) -> bool,
     ) {
         let overrides: Self = ctx.request_locals().get().cloned().unwrap_or_default();
-        // Remove credentials only if an authentication plugin accepted the request. Otherwise they may be intended for the upstream.
+        // Remove credentials only if an authentication plugin accepted the request. Otherwise they
+        // may be intended for the upstream.
         if ctx.is_personal() {
             for (name, credential) in overrides
                 .credentials

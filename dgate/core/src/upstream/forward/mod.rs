@@ -86,7 +86,8 @@ impl ForwardLayer {
         Ok(())
     }
 
-    /// Removes a response's hop-by-hop headers, rewrites its cookies and redirects, and logs a hint if it suggests that `preserve_host` is needed.
+    /// Removes a response's hop-by-hop headers, rewrites its cookies and redirects, and logs a hint
+    /// if it suggests that `preserve_host` is needed.
     fn finish(&self, call: &Call, attempt: &Attempt, response: &mut Response) -> Result<(), Error> {
         let has_urls = hop::process_response(response, self.response_via())?;
         if let Some(cookies) = &self.cookies {

@@ -1,6 +1,7 @@
 //! Redacts errors and warnings, so that they do not reveal namespaces that the caller cannot read.
 //!
-//! Messages name a resource by its kind, followed by `namespace/name` in backticks. This module scans for that pattern.
+//! Messages name a resource by its kind, followed by `namespace/name` in backticks. This module
+//! scans for that pattern.
 
 use dgate_model::resource::Kind;
 

@@ -1,6 +1,7 @@
 //! Status checks for rate limit counters, quota accounts and the Redis server that stores them.
 //!
-//! A quota account holds one consumer's usage of one quota. Accounts are pinned, meaning exempt from eviction, so their number is limited.
+//! A quota account holds one consumer's usage of one quota. Accounts are pinned, meaning exempt
+//! from eviction, so their number is limited.
 
 use super::{Check, Components, problem};
 use dgate_core::condition::{Condition, Severity};

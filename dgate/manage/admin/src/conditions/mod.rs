@@ -5,7 +5,8 @@
 //! that plugins raise. The status endpoint, the log and the `dgate_condition` metric read only the
 //! registry.
 //!
-//! A condition is a current error, warning or notice about the gateway's health, identified by a stable code.
+//! A condition is a current error, warning or notice about the gateway's health, identified by a
+//! stable code.
 
 pub(crate) mod bypasses;
 #[cfg(feature = "tls")]

@@ -106,7 +106,8 @@ fn check_telemetry(node: &Components) -> Option<Condition> {
     )
 }
 
-/// Reports controllers, such as the Kubernetes controller, that have stopped sending status reports.
+/// Reports controllers, such as the Kubernetes controller, that have stopped sending status
+/// reports.
 fn check_controllers(node: &Components) -> Option<Condition> {
     let reports = node.status.owner_reports.lock();
     let mut lines = Vec::new();
@@ -127,7 +128,8 @@ fn check_controllers(node: &Components) -> Option<Condition> {
     )
 }
 
-/// Reports resources that their owner, the controller or deployment pipeline that manages them, could not apply.
+/// Reports resources that their owner, the controller or deployment pipeline that manages them,
+/// could not apply.
 fn check_owners(node: &Components) -> Option<Condition> {
     let mut reports = node.status.owner_reports.lock();
     reports.retain(|_, report| report.is_current());

@@ -1,7 +1,9 @@
 //! `POST /api/v1/apply`: applies a bundle of resources atomically, or previews the changes from a
 //! bundle or a reload.
 //!
-//! A bundle is a set of resources, grouped by kind. With `owner`, it replaces all resources that this owner, such as a deployment pipeline, applied earlier. `part` marks a request that contains only some of the owner's resources.
+//! A bundle is a set of resources, grouped by kind. With `owner`, it replaces all resources that
+//! this owner, such as a deployment pipeline, applied earlier. `part` marks a request that contains
+//! only some of the owner's resources.
 
 use super::deletions;
 use super::restore::{self, Restore};

@@ -1,7 +1,9 @@
 //! The `reset-budgets` endpoint: resets a consumer's balance in every budget and quota that applies
 //! to its namespace.
 //!
-//! A budget is one limit of the `rate-limit` plugin. A consumer is either declared as a resource, or identified by another source, such as an identity provider or a module. Different sources can use the same name.
+//! A budget is one limit of the `rate-limit` plugin. A consumer is either declared as a resource,
+//! or identified by another source, such as an identity provider or a module. Different sources can
+//! use the same name.
 
 use super::usage::current_sources;
 use crate::call::{ApiResult, Call, json_response};

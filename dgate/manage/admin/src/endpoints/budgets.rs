@@ -233,8 +233,8 @@ impl AccountFilter {
 
     /// Returns a budget's matching accounts by sort key.
     fn accounts(&self, budget: &Arc<ListedBudget>) -> BTreeMap<String, AccountEntry> {
-        // Later entries overwrite earlier entries for the same holder, because their limits are more
-        // accurate.
+        // Later entries overwrite earlier entries for the same holder, because their limits are
+        // more accurate.
         let mut entries = self.requested_consumer(budget);
         for (holder, key) in budget.view.recent_holders() {
             entries.push(AccountEntry {

@@ -1,7 +1,8 @@
 //! `GET /api/v1/rollout/{id}/diff`: reports how the live and candidate responses differed during a
 //! rollout's `shadow` step.
 //!
-//! In that step, the candidate (the new configuration) receives copies of live requests, and its responses are compared instead of returned.
+//! In that step, the candidate (the new configuration) receives copies of live requests, and its
+//! responses are compared instead of returned.
 
 use super::rollouts;
 use crate::auth::caller;

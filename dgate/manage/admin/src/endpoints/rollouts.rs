@@ -1,6 +1,7 @@
 //! `/api/v1/rollout`: starts, lists and controls rollouts (canary releases).
 //!
-//! A rollout serves a candidate (a changed configuration) alongside the live configuration, and increases the candidate's share of traffic in steps.
+//! A rollout serves a candidate (a changed configuration) alongside the live configuration, and
+//! increases the candidate's share of traffic in steps.
 
 use super::deletions;
 use crate::auth::{Caller, author, caller};

@@ -1,6 +1,7 @@
 //! Decides whether a test run executes its module as a plugin, and with which configuration.
 //!
-//! A module is user-written JavaScript or TypeScript. A route can list it under `modules`, or under `plugins`, where it also receives a configuration and can authenticate requests.
+//! A module is user-written JavaScript or TypeScript. A route can list it under `modules`, or under
+//! `plugins`, where it also receives a configuration and can authenticate requests.
 
 use crate::call::ApiResult;
 use crate::problem::ApiError;

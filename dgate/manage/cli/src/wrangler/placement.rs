@@ -4,7 +4,8 @@
 //! hosts, so a deployment never removes authentication. A new host inherits them from the Worker's
 //! first route.
 //!
-//! A Cloudflare Worker's routes are named `NAME`, `NAME.2`, `NAME.3` and so on. A route's index is its zero-based position in that sequence.
+//! A Cloudflare Worker's routes are named `NAME`, `NAME.2`, `NAME.3` and so on. A route's index is
+//! its zero-based position in that sequence.
 
 use super::names;
 use super::routes::{self, Pattern};

@@ -35,7 +35,8 @@ impl StoredResource {
     }
 }
 
-/// The objects whose gateway resources are protected from changes. Each is identified by the `SourceId` that its resources carry.
+/// The objects whose gateway resources are protected from changes. Each is identified by the
+/// `SourceId` that its resources carry.
 #[derive(Default, PartialEq)]
 pub(crate) struct FrozenSources {
     /// Objects with an incomplete translation, each with the tags of its unavailable inputs.

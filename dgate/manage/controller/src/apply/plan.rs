@@ -152,7 +152,8 @@ impl Plan {
         }
     }
 
-    /// Returns the write for a resource, or `None` if it must be omitted. Each rejection of a route selects a simpler fallback form.
+    /// Returns the write for a resource, or `None` if it must be omitted. Each rejection of a route
+    /// selects a simpler fallback form.
     fn build_put(&self, desired: &DesiredResource) -> Option<Put> {
         let key = &desired.resource.key;
         let form = match self.rejections.get(key).map(|rejection| rejection.form) {

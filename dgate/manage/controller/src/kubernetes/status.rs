@@ -73,7 +73,8 @@ impl StatusWriter<'_> {
         fields
     }
 
-    /// Builds a condition that is true unless there is an error. `parent` is the status entry containing the previous `conditions`.
+    /// Builds a condition that is true unless there is an error. `parent` is the status entry
+    /// containing the previous `conditions`.
     fn condition(&self, kind: &str, error: &Option<ConditionError>, parent: &Value) -> Value {
         match error {
             Some(error) => self.explicit_condition(kind, false, error, parent),

@@ -330,7 +330,8 @@ impl ChainBuilder<'_> {
         self.push(entry("request-transform", config), Level::Global);
     }
 
-    /// Translates consumer-scoped `request-termination` by putting each consumer in a group that an `acl` plugin denies.
+    /// Translates consumer-scoped `request-termination` by putting each consumer in a group that an
+    /// `acl` plugin denies.
     fn deny_terminated_consumers(&mut self, selection: &ApplicableInstances) {
         let mut groups = Vec::new();
         let mut level = Level::Global;
@@ -355,7 +356,8 @@ impl ChainBuilder<'_> {
         }
     }
 
-    /// Adds one `rate-limit` plugin per time window. Consumer-scoped limits are stored in consumer metadata and read through `limit_from`.
+    /// Adds one `rate-limit` plugin per time window. Consumer-scoped limits are stored in consumer
+    /// metadata and read through `limit_from`.
     fn add_limits(&mut self, selection: &ApplicableInstances) {
         let instance_limit = |instance: &Instance| instance.translation.limit.clone();
         let mut consumer_limits = Vec::new();

@@ -1,6 +1,9 @@
-//! Converts a Kong route path into DGate patterns, with rewrites that produce the same upstream path as Kong.
+//! Converts a Kong route path into DGate patterns, with rewrites that produce the same upstream
+//! path as Kong.
 //!
-//! Kong matches string prefixes, whereas DGate strips whole segments. One Kong path can therefore need several variants with different rewrites. For example, stripping `/a` needs one variant for `/a/b` and another for `/ab`.
+//! Kong matches string prefixes, whereas DGate strips whole segments. One Kong path can therefore
+//! need several variants with different rewrites. For example, stripping `/a` needs one variant for
+//! `/a/b` and another for `/ab`.
 
 use super::rules::PathRule;
 use crate::regex;
@@ -183,7 +186,8 @@ fn strip_regex_variants(regex: &str, base: &str) -> Vec<PathVariant> {
     vec![segment_aligned, general]
 }
 
-/// Implements `path_handling: v1`, which joins the service path and the request path without a slash.
+/// Implements `path_handling: v1`, which joins the service path and the request path without a
+/// slash.
 fn v1_variant(path: &PathRule, handling: &PathHandling) -> PathVariant {
     let regex = path.to_regex();
     let rest = unused_group_name(&regex);

@@ -1,6 +1,9 @@
-//! Translates Kong HTTP routes. One Kong route becomes several DGate routes if its paths need different settings.
+//! Translates Kong HTTP routes. One Kong route becomes several DGate routes if its paths need
+//! different settings.
 //!
-//! Each route is expanded into *entries*: path patterns with their match conditions and rewrite. The entries are sorted in Kong's order and given priorities that preserve it. A route's entries that differ only in their patterns are then merged into one DGate route.
+//! Each route is expanded into *entries*: path patterns with their match conditions and rewrite.
+//! The entries are sorted in Kong's order and given priorities that preserve it. A route's entries
+//! that differ only in their patterns are then merged into one DGate route.
 
 use super::chain::{Chain, Chains, Level, Step};
 use super::consumers::Consumers;
@@ -230,7 +233,8 @@ impl SourceRoute {
         })
     }
 
-    /// Builds the DGate route and plugin list for one entry. The first entry keeps the Kong route's name and its informational warnings.
+    /// Builds the DGate route and plugin list for one entry. The first entry keeps the Kong route's
+    /// name and its informational warnings.
     fn output(
         &self,
         part: &Entry,

@@ -1,6 +1,8 @@
 //! Translates nginx's `auth_request` into the `forward-auth` plugin.
 //!
-//! nginx sends a subrequest to another location, which proxies it to the authentication service. That location provides the plugin's address and headers, and `error_page 401` provides the sign-in URL. A `SymbolicRequest` is a set of requests with nginx's evaluation state for them.
+//! nginx sends a subrequest to another location, which proxies it to the authentication service.
+//! That location provides the plugin's address and headers, and `error_page 401` provides the
+//! sign-in URL. A `SymbolicRequest` is a set of requests with nginx's evaluation state for them.
 
 use super::action::Action;
 use super::auth_variables::{copied_header, with_unset_variables};

@@ -98,7 +98,8 @@ fn text_before_group(source: &str) -> Option<&str> {
     upstream_prefix.strip_suffix('/')
 }
 
-/// Returns the directory on disk for a `try_files` entry of the form `/dir/$1`. `lookup` is the request state in the location with `try_files`.
+/// Returns the directory on disk for a `try_files` entry of the form `/dir/$1`. `lookup` is the
+/// request state in the location with `try_files`.
 fn file_root(
     lookup: &SymbolicRequest<'_>,
     try_files: &Directive,

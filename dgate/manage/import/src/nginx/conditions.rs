@@ -1,6 +1,8 @@
 //! Splits a set of requests by the condition of an nginx `if`, `rewrite` or `map`.
 //!
-//! A `SymbolicRequest` stands for all requests that match its `selection` of hosts, paths, methods and headers. Each `split_by_*` function narrows that selection into cases for which the predicate has a known result. It returns `None` if route conditions cannot express the split.
+//! A `SymbolicRequest` stands for all requests that match its `selection` of hosts, paths, methods
+//! and headers. Each `split_by_*` function narrows that selection into cases for which the
+//! predicate has a known result. It returns `None` if route conditions cannot express the split.
 //!
 //! Routes cannot negate a condition, so negation is expressed by ordering: the matching requests
 //! come first, followed by a catch-all case.
@@ -67,7 +69,8 @@ pub(super) fn split<'a>(
             .or_else(|| split_by_value(request, &request.variable(variable)?, predicate))?,
         _ => split_by_value(request, &request.variable(variable)?, predicate)?,
     };
-    // Routes match normalized paths, so these cases hold in nginx only for paths sent in canonical form. Mark them so that `rules` can check whether other forms would bypass a restriction.
+    // Routes match normalized paths, so these cases hold in nginx only for paths sent in canonical
+    // form. Mark them so that `rules` can check whether other forms would bypass a restriction.
     if variable == "request_uri" && depends_on_normalization(predicate) {
         if request.has_noncanonical_path {
             cases.clear();
@@ -350,7 +353,8 @@ fn accepted_paths(predicate: &Predicate) -> Option<Paths> {
     }
 }
 
-/// Splits off the paths that satisfy the predicate, preferring patterns in which its capture groups can be resolved.
+/// Splits off the paths that satisfy the predicate, preferring patterns in which its capture groups
+/// can be resolved.
 fn split_by_path<'a>(
     request: &SymbolicRequest<'a>,
     predicate: &Predicate,

@@ -1,6 +1,9 @@
-//! Resolves nginx file paths whose directory contains a variable, as in `root /srv/$host` and `try_files /$host/public/$uri @app`.
+//! Resolves nginx file paths whose directory contains a variable, as in `root /srv/$host` and
+//! `try_files /$host/public/$uri @app`.
 //!
-//! The `files` plugin needs a constant root. Requests are therefore split by host, which makes `$host` a constant in each route. Constant directory prefixes in `try_files` move into the root, and capture groups become a path rewrite.
+//! The `files` plugin needs a constant root. Requests are therefore split by host, which makes
+//! `$host` a constant in each route. Constant directory prefixes in `try_files` move into the root,
+//! and capture groups become a path rewrite.
 
 use super::hosts::Host;
 use super::symbolic_request::{SymbolicRequest, variables_in};

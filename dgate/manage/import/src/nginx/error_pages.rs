@@ -46,7 +46,8 @@ pub(super) fn take_page(action: &mut Action, status: u64) -> Option<Value> {
     plugin["config"]["pages"].get(status.to_string()).cloned()
 }
 
-/// Builds the plugin configuration, for all statuses or just `only_status`. Returns `None` if there are no pages.
+/// Builds the plugin configuration, for all statuses or just `only_status`. Returns `None` if there
+/// are no pages.
 fn config(
     request: &SymbolicRequest<'_>,
     only_status: Option<u16>,

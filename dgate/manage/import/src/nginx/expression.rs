@@ -209,7 +209,8 @@ impl Expression {
         self.search_for_dir(prefix, name).unwrap_or(true)
     }
 
-    /// Searches the automaton for a directory path that the regex matches only once `name` is appended. Returns `None` if a limit is exceeded.
+    /// Searches the automaton for a directory path that the regex matches only once `name` is
+    /// appended. Returns `None` if a limit is exceeded.
     fn search_for_dir(&self, prefix: &str, name: &str) -> Option<bool> {
         let mut pending = vec![self.state_after(prefix.trim_end_matches('/'))?];
         let mut visited = HashSet::new();

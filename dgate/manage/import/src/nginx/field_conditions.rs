@@ -1,6 +1,8 @@
 //! Splits requests by an nginx condition on a header, cookie, query parameter or the whole query.
 //!
-//! Each `split_by_*` function returns ordered cases, which pair a `Selection` (a route's match conditions) with the predicate's result, or `None` if routes cannot express the predicate. A route condition is a literal value or a `/regex/`. nginx treats missing values as empty.
+//! Each `split_by_*` function returns ordered cases, which pair a `Selection` (a route's match
+//! conditions) with the predicate's result, or `None` if routes cannot express the predicate. A
+//! route condition is a literal value or a `/regex/`. nginx treats missing values as empty.
 
 use super::case::Case;
 use super::expression::{Expression, any_string_matches};
@@ -96,8 +98,8 @@ pub(super) fn split_by_query<'a>(
     split_by_field(request, Field::Query(WHOLE_QUERY), predicate)
 }
 
-/// Like [`split_by_query`], for `$args`. If the predicate accepts every non-empty query, the remaining
-/// requests are known to have none.
+/// Like [`split_by_query`], for `$args`. If the predicate accepts every non-empty query, the
+/// remaining requests are known to have none.
 pub(super) fn split_by_args<'a>(
     request: &SymbolicRequest<'a>,
     predicate: &Predicate,
@@ -193,7 +195,8 @@ fn cases<'a>(
             cases.push(predicate.matching_case(request, selection, Vec::new()));
         }
     }
-    // Routes cannot match a missing value directly. Match all remaining non-empty values first, so that the catch-all case gets only empty or missing ones.
+    // Routes cannot match a missing value directly. Match all remaining non-empty values first, so
+    // that the catch-all case gets only empty or missing ones.
     if predicate.accepts("") {
         for selection in field.narrow(&request.selection, not_empty)? {
             cases.push(Case {

@@ -1,6 +1,10 @@
-//! Creates separate routes for static file requests that the `files` plugin would handle differently from nginx: directory redirects under `alias`, `index.php` scripts and unsupported methods.
+//! Creates separate routes for static file requests that the `files` plugin would handle
+//! differently from nginx: directory redirects under `alias`, `index.php` scripts and unsupported
+//! methods.
 //!
-//! A `SymbolicRequest` is a set of requests with nginx's evaluation state. Its `file_lookup` is set if an earlier location already tried a file, and its `path` equals `Template::path()` unless it was rewritten. An `Outcome` either continues evaluation or ends it with a route action.
+//! A `SymbolicRequest` is a set of requests with nginx's evaluation state. Its `file_lookup` is set
+//! if an earlier location already tried a file, and its `path` equals `Template::path()` unless it
+//! was rewritten. An `Outcome` either continues evaluation or ends it with a route action.
 
 use super::expression::Expression;
 use super::handlers;
@@ -156,7 +160,8 @@ pub(super) fn capture_path_after_alias<'a>(
     if request.path != Template::path() || request.file_lookup.is_some() || has_fixed_file {
         return None;
     }
-    // Try several ways to write the regex as `^prefix(rest)`, and use the first that matches exactly the same paths.
+    // Try several ways to write the regex as `^prefix(rest)`, and use the first that matches
+    // exactly the same paths.
     let head = format!("^{}", escape(prefix));
     let sources = [
         regex.source().to_owned(),

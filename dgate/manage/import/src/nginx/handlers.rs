@@ -204,7 +204,8 @@ fn content_action(
     Ok(action)
 }
 
-/// Builds the action for `proxy_pass` or `grpc_pass`, including any static files that nginx tries first.
+/// Builds the action for `proxy_pass` or `grpc_pass`, including any static files that nginx tries
+/// first.
 pub(super) fn upstream(
     request: &SymbolicRequest<'_>,
     pass: &Directive,
@@ -310,7 +311,8 @@ pub(super) fn files(
     Ok(action)
 }
 
-/// Returns the path of the `try_files` fallback relative to `root`, or `None` if it is outside that directory or not constant.
+/// Returns the path of the `try_files` fallback relative to `root`, or `None` if it is outside that
+/// directory or not constant.
 fn fallback(request: &SymbolicRequest<'_>, root: &str) -> Option<String> {
     let (dir, path) = static_files::resolve_file_path(request, &request.path).ok()??;
     let file = format!("{dir}{}", path.constant()?);

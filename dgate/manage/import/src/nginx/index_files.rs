@@ -161,7 +161,8 @@ fn guards<'a>(request: &SymbolicRequest<'a>, name: &str) -> Vec<&'a LocationEntr
     entries
 }
 
-/// Returns the locations that match the index file in the top directory, or in a directory whose index file a location names explicitly.
+/// Returns the locations that match the index file in the top directory, or in a directory whose
+/// index file a location names explicitly.
 fn locations_of_known_files<'a>(
     request: &SymbolicRequest<'a>,
     name: &str,

@@ -1,8 +1,12 @@
 //! Applies the correct response headers to directory requests.
 //!
-//! nginx redirects internally to a directory's index file, so the headers come from the location that matches that file. For example, `location = /index.html { expires -1; }` also affects `/`. DGate's `files` plugin does not redirect, so such directories need their own routes.
+//! nginx redirects internally to a directory's index file, so the headers come from the location
+//! that matches that file. For example, `location = /index.html { expires -1; }` also affects `/`.
+//! DGate's `files` plugin does not redirect, so such directories need their own routes.
 //!
-//! This module simulates the redirect for each directory that the configuration mentions, and for one sample subdirectory that represents all others. Each resulting `Outcome` pairs a set of requests with its route action, and is kept only if that action differs from the default.
+//! This module simulates the redirect for each directory that the configuration mentions, and for
+//! one sample subdirectory that represents all others. Each resulting `Outcome` pairs a set of
+//! requests with its route action, and is kept only if that action differs from the default.
 
 use super::action::{Action, is_literal_path};
 use super::expression::Expression;

@@ -57,7 +57,9 @@ impl ListKind {
         })
     }
 
-    /// Returns a regex for an item with any other name. `chars` holds both cases of each character in the name. Lookahead is unavailable, so the regex lists each position at which a name can differ or end.
+    /// Returns a regex for an item with any other name. `chars` holds both cases of each character
+    /// in the name. Lookahead is unavailable, so the regex lists each position at which a name can
+    /// differ or end.
     fn other_name_regex(self, chars: &[String]) -> String {
         // In a cookie, nginx also skips a separator that directly follows the name.
         let (separators, after_name) = match self {

@@ -102,7 +102,8 @@ fn block_entries<'a>(
     prefixes.sort_by_key(|prefix| Reverse(prefix.path.len()));
     let mut entries = exact;
     let mut after_regexes = Vec::new();
-    // Place each prefix's entries before or after the regex locations. If an enclosing prefix has entries before the regexes, all entries of this longer prefix must precede them too.
+    // Place each prefix's entries before or after the regex locations. If an enclosing prefix has
+    // entries before the regexes, all entries of this longer prefix must precede them too.
     for prefix in &prefixes {
         let is_inside =
             |other: &&Prefix| other.path != prefix.path && prefix.path.starts_with(other.path);
@@ -113,7 +114,8 @@ fn block_entries<'a>(
             prefix.count_before_regexes()
         };
         for entry in &prefix.entries[..early_count] {
-            // The regexes still win over this entry in nginx, so insert their overlap with it first.
+            // The regexes still win over this entry in nginx, so insert their overlap with it
+            // first.
             if !entry.overrides_regexes && !prefix.skips_regexes {
                 entries.extend(regexes.iter().flat_map(|regex| regex.within(&entry.paths)));
             }

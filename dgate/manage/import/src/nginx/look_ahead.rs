@@ -1,7 +1,9 @@
 //! Rewrites common PCRE negative lookaheads as plain alternations, because the `regex` crate does
 //! not support lookahead. For example, `^/(?!ab)` becomes `^/(?:[^a]|a(?:[^b]|$)|$)`.
 //!
-//! A *word* is one alternative inside the lookahead. It consists of *atoms*, each of which matches one character. The replacement walks the words like a trie: at each position, the input either differs from all words, ends, or continues along one of them.
+//! A *word* is one alternative inside the lookahead. It consists of *atoms*, each of which matches
+//! one character. The replacement walks the words like a trie: at each position, the input either
+//! differs from all words, ends, or continues along one of them.
 
 use super::pcre_scanner::top_level_chars;
 use regex_automata::nfa::thompson::pikevm::PikeVM;
@@ -27,7 +29,8 @@ pub(super) fn expand(source: &str) -> Option<Expanded> {
     expand_before_end_or_wildcard(source).or_else(|| expand_before_final_class(source))
 }
 
-/// Expands a pattern such as `^/(?!login$)([a-z]+)$`, in which one repeated class follows the lookahead.
+/// Expands a pattern such as `^/(?!login$)([a-z]+)$`, in which one repeated class follows the
+/// lookahead.
 fn expand_before_final_class(source: &str) -> Option<Expanded> {
     let (before_lookahead, lookahead_and_rest) = source.split_once("(?!")?;
     let (words, after_lookahead) = lookahead_and_rest.split_once(')')?;
@@ -97,7 +100,8 @@ fn complement_in_class(words: &[&[String]], class: &str) -> String {
         if suffixes.iter().any(|rest| rest.is_empty()) {
             continue;
         }
-        // A word ending in `$` excludes only the exact string, so at least one more character is required.
+        // A word ending in `$` excludes only the exact string, so at least one more character is
+        // required.
         let is_end = |rest: &&[String]| matches!(rest, [last] if last == "$");
         let quantifier = if suffixes.iter().any(is_end) { "" } else { "?" };
         suffixes.retain(|rest| !is_end(rest));
@@ -191,8 +195,9 @@ fn expand_before_wildcard(words: &[&[String]], after_lookahead: &str) -> Option<
     Some(format!("{group_opener}(?:{alternatives}){after_wildcard}"))
 }
 
-/// Returns an alternation for the non-empty strings that start with none of the words. `after_mismatch`
-/// follows the first character that differs from all words, and `after_partial_word` follows a partial word.
+/// Returns an alternation for the non-empty strings that start with none of the words.
+/// `after_mismatch` follows the first character that differs from all words, and
+/// `after_partial_word` follows a partial word.
 fn complement(words: &[&[String]], after_mismatch: &str, after_partial_word: &str) -> String {
     let first_atoms = BTreeSet::from_iter(words.iter().filter_map(|word| word.first()));
     let class = String::from_iter(

@@ -1,6 +1,8 @@
 //! Converts the key of an nginx `map` entry into conditions on individual variables.
 //!
-//! A map can look up several joined variables, but routes test each one separately. For `map $request_method:$uri`, the key `~^GET:/api` becomes one condition on the method and one on the path.
+//! A map can look up several joined variables, but routes test each one separately. For
+//! `map $request_method:$uri`, the key `~^GET:/api` becomes one condition on the method and one on
+//! the path.
 
 use super::expression::Expression;
 use super::pcre;
@@ -10,7 +12,8 @@ use super::template::Template;
 use crate::regex::escape;
 
 const SEPARATORS: [char; 7] = [':', '|', ',', ';', '=', '#', ' '];
-/// Variables whose value ends at the first separator whenever it matches a plain word such as `GET`. A key can safely be split after them.
+/// Variables whose value ends at the first separator whenever it matches a plain word such as
+/// `GET`. A key can safely be split after them.
 const WORD_VARIABLES: [&str; 5] = ["request_method", "scheme", "https", "server_port", "host"];
 
 /// Converts a literal or `~regex` key into a predicate on one variable.
@@ -76,7 +79,8 @@ impl CompositeSource {
         self.split_regex(&format!("^{}$", escape(key)), true)
     }
 
-    /// Splits an anchored regex at the separators. Every part except the last must be an alternation of plain words.
+    /// Splits an anchored regex at the separators. Every part except the last must be an
+    /// alternation of plain words.
     fn split_regex(&self, regex: &str, ignores_case: bool) -> Option<Vec<Condition>> {
         let condition = |variable: &str, regex: String| {
             let regex = Expression::from_pcre(&regex, ignores_case)?;

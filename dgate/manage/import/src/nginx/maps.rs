@@ -1,6 +1,7 @@
 //! Resolves nginx `map` and `geo` variables by splitting the requests into one set per entry.
 //!
-//! Within each set (a `SymbolicRequest`), the variable has a known value. If routes cannot express a map's keys, the variable is recorded as `None`, meaning unknown.
+//! Within each set (a `SymbolicRequest`), the variable has a known value. If routes cannot express
+//! a map's keys, the variable is recorded as `None`, meaning unknown.
 //!
 //! A *redirect table* is a map keyed by path or host, as used in
 //! `if ($target) { return 301 $target; }`.
@@ -256,7 +257,8 @@ fn split_by_map<'a>(
     Some(requests)
 }
 
-/// Tests the entries in order. Matching requests get the entry's value, and the rest continue to the next entry.
+/// Tests the entries in order. Matching requests get the entry's value, and the rest continue to
+/// the next entry.
 fn split_by_entries<'a>(
     request: &SymbolicRequest<'a>,
     name: &str,

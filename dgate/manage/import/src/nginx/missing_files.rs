@@ -1,9 +1,11 @@
 //! Translates nginx `try_files` fallbacks that target a named location with `return`, or a fixed
 //! proxied path such as `/app`.
 //!
-//! The `mock` and `redirect` plugins would respond before `files` can look for a file, so their response is converted into a 404 error page.
+//! The `mock` and `redirect` plugins would respond before `files` can look for a file, so their
+//! response is converted into a 404 error page.
 //!
-//! In this module, `lookup` is the request's state in the location that looks for the file, and `request` is its state in the fallback location.
+//! In this module, `lookup` is the request's state in the location that looks for the file, and
+//! `request` is its state in the fallback location.
 
 use super::action::Action;
 use super::error_pages;
@@ -83,7 +85,8 @@ fn omitted_files_warning(lookup: &SymbolicRequest<'_>) -> ImportWarning {
     ImportWarning::note(&lookup.block().source_pos, text)
 }
 
-/// Replaces the action's final response plugin with `files` and a 404 page. Returns `None` if the result would differ from nginx.
+/// Replaces the action's final response plugin with `files` and a 404 page. Returns `None` if the
+/// result would differ from nginx.
 fn try_add_file_lookup(
     lookup: &SymbolicRequest<'_>,
     request: &SymbolicRequest<'_>,
@@ -115,7 +118,8 @@ fn try_add_file_lookup(
     Some(action)
 }
 
-/// Adds an `error-pages` plugin that replaces the 404 for a missing file with `response`, a `mock` or `redirect` configuration.
+/// Adds an `error-pages` plugin that replaces the 404 for a missing file with `response`, a `mock`
+/// or `redirect` configuration.
 fn add_not_found_page(response: &Value, status: u64, action: &mut Action) -> Option<()> {
     let configured_page = error_pages::take_page(action, status);
     if status == 404 && configured_page.is_none() && response["body"].is_null() {

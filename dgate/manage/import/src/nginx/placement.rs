@@ -119,7 +119,8 @@ fn plugin_name(plugin: &Value) -> &str {
         .unwrap_or_default()
 }
 
-/// Returns the route's first plugin with this name, if moving it would preserve the execution order.
+/// Returns the route's first plugin with this name, if moving it would preserve the execution
+/// order.
 fn first_movable<'a>(action: &'a Action, name: &str) -> Option<&'a Value> {
     let mut plugins = action.plugins.iter();
     if RESPONSE_PLUGINS.contains(&name) {

@@ -173,7 +173,8 @@ fn merge_slash_redirect(route: &mut Route, earlier: &[(usize, &Route)]) -> Optio
 }
 
 impl Route {
-    /// Whether the routes match a common path, including the `/a` that a route for `/a/` may also match.
+    /// Whether the routes match a common path, including the `/a` that a route for `/a/` may also
+    /// match.
     fn shares_paths(&self, later: &Self) -> bool {
         let earlier_paths = &self.rule.selection.paths;
         let later_paths = &later.rule.selection.paths;

@@ -22,7 +22,8 @@ const DEFAULT_READ_TIMEOUT_MS: u64 = 60_000;
 const DEFAULT_RETRIES: usize = 2;
 const MAX_RETRIES: usize = 100;
 
-/// Sets the action's service, path rewrite and proxy plugins. `pass` is the `proxy_pass` or `grpc_pass` directive.
+/// Sets the action's service, path rewrite and proxy plugins. `pass` is the `proxy_pass` or
+/// `grpc_pass` directive.
 pub(super) fn add(
     request: &SymbolicRequest<'_>,
     pass: &Directive,

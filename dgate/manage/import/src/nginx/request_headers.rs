@@ -212,7 +212,8 @@ fn deduplicate<'a>(settings: Vec<&'a Directive>, action: &mut Action) -> Vec<&'a
     unique_settings
 }
 
-/// Translates the `Host` header for the upstream. Returns whether the service needs `preserve_host`.
+/// Translates the `Host` header for the upstream. Returns whether the service needs
+/// `preserve_host`.
 fn set_host(
     request: &SymbolicRequest<'_>,
     set: Option<&Directive>,

@@ -244,7 +244,8 @@ fn merge_header(headers: &mut Vec<AddedHeader>, header: AddedHeader, has_upstrea
     }
 }
 
-/// Translates one header directive. Returns `None` if the header is handled elsewhere or cannot be translated.
+/// Translates one header directive. Returns `None` if the header is handled elsewhere or cannot be
+/// translated.
 fn translate_header(
     request: &SymbolicRequest<'_>,
     directive: &Directive,

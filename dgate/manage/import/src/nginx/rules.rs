@@ -1,6 +1,9 @@
-//! Executes an nginx `server` block symbolically and produces an ordered list of rules, each pairing a set of requests with an action.
+//! Executes an nginx `server` block symbolically and produces an ordered list of rules, each
+//! pairing a set of requests with an action.
 //!
-//! Evaluation starts with one `SymbolicRequest` that stands for all of the server's requests. Each step advances it through nginx's phases and splits it wherever nginx would branch. A set that reaches a response becomes a rule.
+//! Evaluation starts with one `SymbolicRequest` that stands for all of the server's requests. Each
+//! step advances it through nginx's phases and splits it wherever nginx would branch. A set that
+//! reaches a response becomes a rule.
 
 use super::action::Action;
 use super::file_requests;
@@ -40,7 +43,8 @@ pub(super) struct Rule {
     canonical_only_at: Option<SourcePos>,
 }
 
-/// Returns a server's rules. If any depends on the raw `$request_uri`, the server is evaluated again for non-canonical paths to detect bypasses.
+/// Returns a server's rules. If any depends on the raw `$request_uri`, the server is evaluated
+/// again for non-canonical paths to detect bypasses.
 pub(super) fn for_site(request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String> {
     let mut rules = evaluate(request.clone())?;
     if rules.iter().any(|rule| rule.canonical_only_at.is_some()) {
@@ -242,7 +246,8 @@ fn remove_redundant(rules: Vec<Rule>) -> Vec<Rule> {
     reversed_rules
 }
 
-/// Runs the next of nginx's phases: rewrite directives, location selection, access checks or content.
+/// Runs the next of nginx's phases: rewrite directives, location selection, access checks or
+/// content.
 fn step(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning> {
     if let Some(directive) = request.script.last().copied() {
         if let Some(requests) = maps::split(&request, &directive.args) {

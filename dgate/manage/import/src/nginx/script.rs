@@ -1,6 +1,10 @@
-//! Runs the directives of nginx's rewrite module on a set of requests: `if`, `return`, `rewrite`, `set` and `break`.
+//! Runs the directives of nginx's rewrite module on a set of requests: `if`, `return`, `rewrite`,
+//! `set` and `break`.
 //!
-//! A `SymbolicRequest` holds the set's match conditions and nginx's state, including `script`, the stack of directives still to run. A directive can split the set into several outcomes, each of which continues evaluation or ends with a response. An error makes the affected route respond with 500.
+//! A `SymbolicRequest` holds the set's match conditions and nginx's state, including `script`, the
+//! stack of directives still to run. A directive can split the set into several outcomes, each of
+//! which continues evaluation or ends with a response. An error makes the affected route respond
+//! with 500.
 
 use super::expression::Expression;
 use super::file_tests;
@@ -50,7 +54,8 @@ pub(super) fn run<'a>(
     Ok(vec![Outcome::Continues(request)])
 }
 
-/// Implements `break`: skips the remaining rewrite directives and keeps the current location, even if the path was rewritten.
+/// Implements `break`: skips the remaining rewrite directives and keeps the current location, even
+/// if the path was rewritten.
 fn stay_in_location(request: &mut SymbolicRequest<'_>) {
     request.script.clear();
     if request.location.is_some() && request.needs_location {
@@ -92,7 +97,8 @@ fn is_safe_to_skip(directive: &Directive) -> bool {
     }
 }
 
-/// Runs an `if`. If its condition is untranslatable but its block cannot restrict access, the block is skipped with a warning.
+/// Runs an `if`. If its condition is untranslatable but its block cannot restrict access, the block
+/// is skipped with a warning.
 fn run_if<'a>(
     mut request: SymbolicRequest<'a>,
     directive: &'a Directive,
@@ -119,7 +125,8 @@ fn run_if<'a>(
     Ok(vec![Outcome::Continues(request)])
 }
 
-/// Whether this is an `if ($moved) { return 301 $moved; }` whose map was omitted for its size. Skipping it loses only redirects.
+/// Whether this is an `if ($moved) { return 301 $moved; }` whose map was omitted for its size.
+/// Skipping it loses only redirects.
 fn redirects_by_omitted_table(request: &SymbolicRequest<'_>, directive: &Directive) -> bool {
     let words = condition_words(directive);
     let variable = match words.as_slice() {
@@ -444,7 +451,8 @@ fn run_rewrite<'a>(
     Ok(outcomes)
 }
 
-/// Applies a `rewrite` to requests that match its regex, either redirecting the client or changing the path and query.
+/// Applies a `rewrite` to requests that match its regex, either redirecting the client or changing
+/// the path and query.
 fn rewrite<'a>(
     mut request: SymbolicRequest<'a>,
     directive: &Directive,

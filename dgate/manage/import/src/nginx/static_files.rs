@@ -1,6 +1,8 @@
 //! Translates nginx's `root`, `alias`, `index` and `try_files` directives into the `files` plugin.
 //!
-//! The plugin appends the request path to a constant root. A file path in nginx is therefore split into a constant directory, which becomes the root, and a remainder, which may need a path rewrite on the route.
+//! The plugin appends the request path to a constant root. A file path in nginx is therefore split
+//! into a constant directory, which becomes the root, and a remainder, which may need a path
+//! rewrite on the route.
 
 use super::action::Action;
 use super::dynamic_roots::{self, TriedFiles};
@@ -180,7 +182,8 @@ fn has_listing(request: &SymbolicRequest<'_>, index: &[String], action: &mut Act
     true
 }
 
-/// Translates the `try_files` entries into the plugin's `try_files`, `index` and `fallback` settings.
+/// Translates the `try_files` entries into the plugin's `try_files`, `index` and `fallback`
+/// settings.
 fn add_tried_files(
     request: &SymbolicRequest<'_>,
     tried: &TriedFiles,

@@ -1,6 +1,7 @@
 //! Simulates nginx's location selection and internal redirects for a set of requests.
 //!
-//! A `SymbolicRequest` describes the set. Its `selection` holds the match conditions on the original request, and its `path` is a template for the current, possibly rewritten, path.
+//! A `SymbolicRequest` describes the set. Its `selection` holds the match conditions on the
+//! original request, and its `path` is a template for the current, possibly rewritten, path.
 
 use super::action::Action;
 use super::case::Case;
@@ -81,7 +82,8 @@ pub(super) fn choose_location<'a>(
     Ok(outcomes)
 }
 
-/// Selects locations after a rewrite. Routes match the original path, so each location's paths must be mapped back through the rewrite.
+/// Selects locations after a rewrite. Routes match the original path, so each location's paths must
+/// be mapped back through the rewrite.
 fn choose_location_after_rewrite<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {

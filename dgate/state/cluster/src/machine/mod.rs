@@ -1,6 +1,9 @@
-//! The Raft state machine, which applies committed log entries to this node's configuration and documents.
+//! The Raft state machine, which applies committed log entries to this node's configuration and
+//! documents.
 //!
-//! Each entry is stored together with an `AppliedState` (the last applied log position and the membership), so a restarted node resumes at the correct entry. `snapshots` creates and installs snapshots.
+//! Each entry is stored together with an `AppliedState` (the last applied log position and the
+//! membership), so a restarted node resumes at the correct entry. `snapshots` creates and installs
+//! snapshots.
 
 mod snapshots;
 
@@ -190,7 +193,8 @@ impl StateMachine {
         self.0.waiting.lock().remove(id);
     }
 
-    /// Applies committed entries in order, and sends each result to the local caller waiting for it.
+    /// Applies committed entries in order, and sends each result to the local caller waiting for
+    /// it.
     fn apply_all(&self, entries: Vec<LogEntry>) -> Result<()> {
         let ledger = self.0.control.ledger();
         let mut results = Vec::new();
@@ -225,7 +229,8 @@ impl StateMachine {
                                 document_entries += 1;
                             }
                             applied_state.changesets += 1;
-                            // `unwritten` stays set while all changes come from configuration files.
+                            // `unwritten` stays set while all changes come from configuration
+                            // files.
                             applied_state.origin.unwritten &= entry.command.file().is_some();
                             entry.position = Some(applied_state.to_bytes());
                             self.0.disk.retry(as_store_error, || {

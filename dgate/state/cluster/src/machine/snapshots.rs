@@ -149,7 +149,8 @@ impl StateMachine {
         tasks::blocking(move || this.write_file(last, &|| waiting.strong_count() > 0)).await?
     }
 
-    /// Writes the state to a snapshot file, or reuses a file that covers the log up to `last`. Aborts when `should_continue` returns `false`.
+    /// Writes the state to a snapshot file, or reuses a file that covers the log up to `last`.
+    /// Aborts when `should_continue` returns `false`.
     fn write_file(
         &self,
         last: Option<LogId<u64>>,

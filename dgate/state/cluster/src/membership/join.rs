@@ -1,6 +1,8 @@
 //! The background loop that makes this node a cluster member and keeps it one.
 //!
-//! After each startup, the node finds the leader through its seeds (the peer addresses in `cluster.seeds`) and sends a join request with its address and supported log commands. It then probes its peers periodically to detect address changes and duplicate clusters.
+//! After each startup, the node finds the leader through its seeds (the peer addresses in
+//! `cluster.seeds`) and sends a join request with its address and supported log commands. It then
+//! probes its peers periodically to detect address changes and duplicate clusters.
 
 use crate::Cluster;
 use crate::discovery::{Contact, ProbeResult};
@@ -183,7 +185,8 @@ impl Cluster {
         if !is_join_complete {
             return false;
         }
-        // A voter configured with `voter: false` must request its own demotion, unless the leader chooses the voters (`cluster.expect`).
+        // A voter configured with `voter: false` must request its own demotion, unless the leader
+        // chooses the voters (`cluster.expect`).
         if self.me.never_votes
             && self.config.expect.is_none()
             && matches!(response, Some(MembershipOutcome::Done { voter: true }))

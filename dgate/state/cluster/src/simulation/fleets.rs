@@ -1,4 +1,5 @@
-//! Simulation tests for clusters with learners (non-voting nodes): graceful shutdowns, large clusters and remote regions.
+//! Simulation tests for clusters with learners (non-voting nodes): graceful shutdowns, large
+//! clusters and remote regions.
 
 use super::clients::Clients;
 use super::membership::{for_each_seed, form_cluster, learner, voters, wait_until_settled};

@@ -109,7 +109,8 @@ fn services_for_streams(bundle: &Bundle) -> BTreeSet<Key> {
 }
 
 impl Attempt<'_> {
-    /// Computes the changes, commits the direct ones, starts the new rollouts and aborts the superseded ones.
+    /// Computes the changes, commits the direct ones, starts the new rollouts and aborts the
+    /// superseded ones.
     fn run(&mut self) -> Result<(), Rejection> {
         let files = self.files;
         let options = Options {

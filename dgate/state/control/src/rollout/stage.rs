@@ -1,4 +1,5 @@
-//! Converts a stored rollout (a canary release) to the input of the [`guard`], the analysis that decides whether the rollout advances to its next traffic step.
+//! Converts a stored rollout (a canary release) to the input of the [`guard`], the analysis that
+//! decides whether the rollout advances to its next traffic step.
 
 use super::guard::{self, Baseline, EndCondition, StepContext};
 use dgate_model::resource::rollout::{Rollout, Status, Step};

@@ -1,6 +1,8 @@
-//! The background thread that advances or rolls back rollouts (canary releases). It runs only while a rollout is active, and exits with its [`Control`].
+//! The background thread that advances or rolls back rollouts (canary releases). It runs only while
+//! a rollout is active, and exits with its [`Control`].
 //!
-//! A `Split` divides a rollout's traffic between the live version and the new version, the *candidate*. A *round* is a period during which their statistics accumulate without being reset.
+//! A `Split` divides a rollout's traffic between the live version and the new version, the
+//! *candidate*. A *round* is a period during which their statistics accumulate without being reset.
 //!
 //! In a cluster, only the leader makes decisions. A node without a leader evaluates its local
 //! statistics, and stops serving a candidate that fails.
@@ -35,7 +37,8 @@ struct Supervisor {
     leader_presence: Option<(bool, Instant)>,
     /// The monitors, keyed by rollout ID and round.
     monitors: BTreeMap<(u64, u64), RoundMonitor>,
-    /// For each rollout, the routes whose 4xx responses have already paused it for an operator's review. They are tracked here only while older nodes prevent storing them with the rollout.
+    /// For each rollout, the routes whose 4xx responses have already paused it for an operator's
+    /// review. They are tracked here only while older nodes prevent storing them with the rollout.
     reviewed_routes: BTreeMap<u64, Vec<String>>,
 }
 
@@ -135,7 +138,8 @@ impl Supervisor {
             if let Some(action) = self.monitor(&split.rollout).decide(split, &stats) {
                 let failed = matches!(action, Action::Fail { .. });
                 let action = match action {
-                    // `Question` pauses the rollout for a review of one route. Older releases do not support it, so use a plain pause and remember the route locally.
+                    // `Question` pauses the rollout for a review of one route. Older releases do
+                    // not support it, so use a plain pause and remember the route locally.
                     Action::Question { route, reason, .. }
                         if !control.all_support_new_rollout_commands() =>
                     {

@@ -1,6 +1,10 @@
-//! Persists the usage counters of calendar quotas (such as requests per month) in the ledger, which replicates them and includes them in backups.
+//! Persists the usage counters of calendar quotas (such as requests per month) in the ledger, which
+//! replicates them and includes them in backups.
 //!
-//! The counters are grow-only. Each gateway process has a [writer ID](writer_id), under which it appends its running total for each changed account to immutable records called [segments](segment). An account's usage is the sum of every writer's highest total. Restoring a backup only adds segments, so it neither lowers a total nor counts a request twice.
+//! The counters are grow-only. Each gateway process has a [writer ID](writer_id), under which it
+//! appends its running total for each changed account to immutable records called
+//! [segments](segment). An account's usage is the sum of every writer's highest total. Restoring a
+//! backup only adds segments, so it neither lowers a total nor counts a request twice.
 
 mod segment;
 mod writer;
@@ -19,7 +23,8 @@ pub(crate) fn connect(metering: &Metering, ledger: &Arc<Ledger>) {
     metering.set_storage(move |metering| writer::start(metering, &ledger));
 }
 
-/// Reads the usage in `period` for one partition (a shard of the accounts), with one row per account and writer. Blocks the thread.
+/// Reads the usage in `period` for one partition (a shard of the accounts), with one row per
+/// account and writer. Blocks the thread.
 ///
 /// # Errors
 /// Fails if the store cannot be read.

@@ -1,6 +1,9 @@
-//! The storage format for quota usage. A *segment* is an immutable record with a list of rows, each containing one account's running total.
+//! The storage format for quota usage. A *segment* is an immutable record with a list of rows, each
+//! containing one account's running total.
 //!
-//! Its ID is `END.UNIT.PARTITION.WRITER.PROCESS.NUMBER`: the end time and unit of the quota period, the shard of the accounts, the writing gateway's ID, that process's start time, and a sequence number. IDs sort by the end of their period, so current periods come last.
+//! Its ID is `END.UNIT.PARTITION.WRITER.PROCESS.NUMBER`: the end time and unit of the quota period,
+//! the shard of the accounts, the writing gateway's ID, that process's start time, and a sequence
+//! number. IDs sort by the end of their period, so current periods come last.
 //!
 //! Release 3.3 stores its node ID as `WRITER`. Each release treats the other's segments as coming
 //! from additional writers, so stored usage needs no migration.

@@ -1,7 +1,10 @@
 //! Keeps the in-memory quota accounts and the ledger in sync. One thread writes, so no request
 //! waits for the disk.
 //!
-//! Usage is stored in *segments*: immutable records with one row (a running total) per changed account. Each gateway writes under its own *writer* ID. A *series* consists of one writer's segments for one quota period and one partition (shard) of the accounts, and is compacted once most of its rows are superseded.
+//! Usage is stored in *segments*: immutable records with one row (a running total) per changed
+//! account. Each gateway writes under its own *writer* ID. A *series* consists of one writer's
+//! segments for one quota period and one partition (shard) of the accounts, and is compacted once
+//! most of its rows are superseded.
 
 use super::segment::{self, MAX_ROWS, SegmentId, Series};
 use super::writer_id;

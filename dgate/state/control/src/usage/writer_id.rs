@@ -1,4 +1,5 @@
-//! Chooses the *writer ID* under which this process stores its running totals of quota usage. An account's usage is the sum of the totals of all writers.
+//! Chooses the *writer ID* under which this process stores its running totals of quota usage. An
+//! account's usage is the sum of the totals of all writers.
 //!
 //! Two gateways must never share an ID, because a reader keeps only the highest total of each
 //! writer. A new ID for each process would be safe, but would add one row per account with every
@@ -18,7 +19,8 @@ use std::os::unix::fs::MetadataExt;
 use std::time::SystemTime;
 use time::OffsetDateTime;
 
-/// A reboot is indistinguishable from a cloned disk image, so it causes a new writer ID. After this many reboots in a month, the ID is reused to bound the number of stored rows.
+/// A reboot is indistinguishable from a cloned disk image, so it causes a new writer ID. After this
+/// many reboots in a month, the ID is reused to bound the number of stored rows.
 const MAX_REBOOTS: u32 = 3;
 
 /// The writer of one node in one month. Backups do not contain this record.

@@ -1,4 +1,6 @@
-//! Checks every planned change, including implied ones such as pruning, against the author's permissions and against `unchanged_since`, an optimistic concurrency check that fails if a resource was modified after a given revision.
+//! Checks every planned change, including implied ones such as pruning, against the author's
+//! permissions and against `unchanged_since`, an optimistic concurrency check that fails if a
+//! resource was modified after a given revision.
 
 use super::Plan;
 use crate::{Command, Entry, Op, Rejection};

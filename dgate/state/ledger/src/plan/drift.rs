@@ -1,4 +1,5 @@
-//! Tracks configuration drift: manual changes to resources that have an *owner*, meaning the configuration file or deployment pipeline that manages them.
+//! Tracks configuration drift: manual changes to resources that have an *owner*, meaning the
+//! configuration file or deployment pipeline that manages them.
 //!
 //! The author of a manual change gets a warning, and the change is recorded on the resource until
 //! the owner's next `apply` reverts or adopts it. These records outlive the revision history. They

@@ -1,6 +1,10 @@
-//! The planner, which computes the next configuration state from a changeset without writing anything.
+//! The planner, which computes the next configuration state from a changeset without writing
+//! anything.
 //!
-//! It applies the operations to a copy of the state, deletes the resources that their *owner* (the configuration file or a deployment pipeline) no longer declares, checks permissions and preconditions, and collects warnings. Document operations are only collected, and are validated at commit.
+//! It applies the operations to a copy of the state, deletes the resources that their *owner* (the
+//! configuration file or a deployment pipeline) no longer declares, checks permissions and
+//! preconditions, and collects warnings. Document operations are only collected, and are validated
+//! at commit.
 
 mod conditions;
 mod consumer_routes;
@@ -142,7 +146,8 @@ pub(super) fn plan(
     deletions: Deletions,
     has_documents: HasDocuments<'_>,
 ) -> Result<Planned, Rejection> {
-    // A restore can replace the gateway's secret keys, which requires a recompilation. Entries that contain only documents are not compiled, so they must leave the keys unchanged.
+    // A restore can replace the gateway's secret keys, which requires a recompilation. Entries that
+    // contain only documents are not compiled, so they must leave the keys unchanged.
     let may_change_keys = !entry.only_documents();
     let ops = std::mem::take(&mut entry.change.ops);
     let is_single_put = matches!(ops.as_slice(), [Op::Put(..)]);

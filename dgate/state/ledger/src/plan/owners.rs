@@ -1,4 +1,6 @@
-//! Plans ownership changes for `dgate apply --owner`. A deployment pipeline takes ownership of the resources that it declares, and the resources that it stops declaring are deleted. Declaring another owner's resource is a conflict unless the `take` option is set.
+//! Plans ownership changes for `dgate apply --owner`. A deployment pipeline takes ownership of the
+//! resources that it declares, and the resources that it stops declaring are deleted. Declaring
+//! another owner's resource is a conflict unless the `take` option is set.
 
 use super::Plan;
 use super::undeclared::SecretPolicy;
@@ -16,7 +18,9 @@ pub fn is_reference(spec: &Spec) -> bool {
 }
 
 impl Plan<'_> {
-    /// Returns whether a namespace in a bundle (a list of resources) only refers to an existing namespace that the author cannot write or does not own. Such an item is skipped instead of being rejected.
+    /// Returns whether a namespace in a bundle (a list of resources) only refers to an existing
+    /// namespace that the author cannot write or does not own. Such an item is skipped instead of
+    /// being rejected.
     pub(super) fn is_namespace_reference(&self, spec: &Spec, pointer: &str) -> bool {
         let Spec::Namespace(namespace) = spec else {
             return false;

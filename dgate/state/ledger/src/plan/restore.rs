@@ -29,7 +29,8 @@ pub fn is_in_use(state: &State, has_own_documents: bool, identity: Option<&Ident
     if has_own_documents || !state.rollouts().is_empty() {
         return true;
     }
-    // A first startup with `--domain` creates two revisions: one for that domain's generated resources, and one for the configuration file.
+    // A first startup with `--domain` creates two revisions: one for that domain's generated
+    // resources, and one for the configuration file.
     if identity.is_some_and(|identity| site::serves_any(state, &identity.site_hosts)) {
         return state.revision() > 2;
     }
@@ -52,9 +53,12 @@ pub fn is_in_use(state: &State, has_own_documents: bool, identity: Option<&Ident
 }
 
 impl Plan<'_> {
-    /// Imports the backup's secret keys, and repeats its deletions on a fresh gateway. Must run after the operations are planned.
+    /// Imports the backup's secret keys, and repeats its deletions on a fresh gateway. Must run
+    /// after the operations are planned.
     ///
-    /// A large backup arrives as several changesets, distinguished by `identity.stage`. The `Containers` stage only creates namespaces and collections, so resource deletions wait for the `Resources` stage.
+    /// A large backup arrives as several changesets, distinguished by `identity.stage`. The
+    /// `Containers` stage only creates namespaces and collections, so resource deletions wait for
+    /// the `Resources` stage.
     pub(super) fn restore_identity(&mut self, identity: &Identity) -> Result<(), Rejection> {
         let local_keys = self.current.keys();
         let has_same_key = local_keys.current() == identity.keys.current();
@@ -77,7 +81,8 @@ impl Plan<'_> {
         if identity.stage != Some(RestoreStage::Containers) {
             self.replay_deletions(identity)?;
         }
-        // A new key changes the state hash and the compiled configuration, so it needs a revision. If nothing else changed, record a placeholder update to create one.
+        // A new key changes the state hash and the compiled configuration, so it needs a revision.
+        // If nothing else changed, record a placeholder update to create one.
         if self.changes.is_empty() {
             let key = Key::namespace("default");
             self.changes.push(Change { op: "update", key });

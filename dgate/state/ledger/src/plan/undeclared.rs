@@ -1,4 +1,5 @@
-//! Deletes resources that are no longer declared, for the `prune` option, configuration file reloads and `dgate apply --owner`. Resources that are still needed are retained with a warning.
+//! Deletes resources that are no longer declared, for the `prune` option, configuration file
+//! reloads and `dgate apply --owner`. Resources that are still needed are retained with a warning.
 
 use super::{DocumentOp, Plan};
 use crate::change::{Change, MAX_LISTED};
@@ -107,7 +108,8 @@ impl Plan<'_> {
         if dropped.is_empty() {
             return Ok(Vec::new());
         }
-        // First retain the resources that have a surviving dependent, are secrets or contain documents. Then retain everything that those depend on, transitively.
+        // First retain the resources that have a surviving dependent, are secrets or contain
+        // documents. Then retain everything that those depend on, transitively.
         let mut referrers_by_key = referrers_by_key(&self.next, dropped, &self.options.findings);
         let mut retained_keys = BTreeSet::new();
         let mut to_keep = Vec::new();

@@ -1,4 +1,6 @@
-//! Detects when a resource's owner (the configuration file or a deployment pipeline) recreates a resource that someone deleted manually, so that the result can report the reverted deletion. A deleted resource has no record, so this searches the revision history.
+//! Detects when a resource's owner (the configuration file or a deployment pipeline) recreates a
+//! resource that someone deleted manually, so that the result can report the reverted deletion. A
+//! deleted resource has no record, so this searches the revision history.
 
 use super::{ChangeRecord, Revision};
 use crate::{Applied, Ledger, LedgerError, layout};

@@ -85,7 +85,8 @@ pub(super) fn plan(
     Ok(planned)
 }
 
-/// Plans a new rollout whose candidate consists of the entry's changes, leaving the live resources unchanged. `older` is the ID and final statistics of an active rollout to replace.
+/// Plans a new rollout whose candidate consists of the entry's changes, leaving the live resources
+/// unchanged. `older` is the ID and final statistics of an active rollout to replace.
 fn start(
     current: &State,
     entry: Entry,
@@ -252,7 +253,8 @@ fn apply_action(
         Action::Advance { round, baseline } if round == rollout.round && running => {
             (end_step(&mut next, baseline), None)
         }
-        // `reason` is set when the automated analysis (the guard) has paused the rollout. A manual `next` that assumed a healthy candidate must not override that.
+        // `reason` is set when the automated analysis (the guard) has paused the rollout. A manual
+        // `next` that assumed a healthy candidate must not override that.
         Action::Next { .. } if rollout.reason.is_some() => {
             let reason = rollout.reason.as_deref().unwrap_or_default();
             return Err(Rejection::Precondition(format!(

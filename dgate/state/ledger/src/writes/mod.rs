@@ -265,7 +265,8 @@ impl<'a> Writes<'a> {
         &mut versions.current.insert(record).head
     }
 
-    /// Validates a document. Returns `Some` with its collection's optional TTL if it is valid. Otherwise records the errors and returns `None`.
+    /// Validates a document. Returns `Some` with its collection's optional TTL if it is valid.
+    /// Otherwise records the errors and returns `None`.
     fn validate(
         &mut self,
         document: &Document,

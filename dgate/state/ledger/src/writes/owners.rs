@@ -1,4 +1,5 @@
-//! Tracks which deployment pipeline owns a document. A pipeline owns the documents that it declares in `dgate apply --owner`.
+//! Tracks which deployment pipeline owns a document. A pipeline owns the documents that it declares
+//! in `dgate apply --owner`.
 //!
 //! An owner only overwrites a document when its declared data changes. A document that is no longer
 //! declared becomes unowned, and is never deleted.
@@ -47,7 +48,8 @@ impl Writes<'_> {
         let mut json = json!(document);
         let previous_digest = ownership.declared(Kind::Document);
         let declared = self.state.declaration(&json, previous_digest);
-        // The previous digest may come from the configuration file, which can omit the default namespace, so also compare the digest without that field.
+        // The previous digest may come from the configuration file, which can omit the default
+        // namespace, so also compare the digest without that field.
         let mut without_namespace = || {
             if key.namespace == "default"
                 && let Json::Object(fields) = &mut json

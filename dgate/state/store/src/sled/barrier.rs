@@ -1,4 +1,5 @@
-//! Adds the `fdatasync` calls (write barriers) that sled's log needs to survive a power failure. The log consists of fixed-size *segments*, and a *position* counts all bytes ever written to it.
+//! Adds the `fdatasync` calls (write barriers) that sled's log needs to survive a power failure.
+//! The log consists of fixed-size *segments*, and a *position* counts all bytes ever written to it.
 //!
 //! On Linux, sled considers data durable after `sync_file_range`, which flushes neither the file
 //! size nor the drive's cache. It acts on that assumption in two ways:
@@ -9,7 +10,10 @@
 //! - After writing such a header, sled reuses earlier segments. Without the header, they look like
 //!   the end of the log.
 //!
-//! Both assumptions concern whole segments, so it is enough to call `fdatasync` whenever the log has crossed a segment boundary, before sled writes again. A batch that spans many segments needs no syncs in between, because sled does not advance its stable position until the batch is complete.
+//! Both assumptions concern whole segments, so it is enough to call `fdatasync` whenever the log
+//! has crossed a segment boundary, before sled writes again. A batch that spans many segments needs
+//! no syncs in between, because sled does not advance its stable position until the batch is
+//! complete.
 
 use super::log::segment_start;
 use parking_lot::Mutex;

@@ -73,7 +73,8 @@ impl StoredChecksum {
     pub(super) fn verify(self, stored: Option<Self>, synced: SyncPoint) -> Result<(), OpenFailure> {
         let is_valid = match stored {
             Some(stored) if stored.batch >= self.batch => stored == self,
-            // The stored checksum predates the last batch. That is valid if an older release wrote the later batches, but not if the last sync is known to have stored a newer checksum.
+            // The stored checksum predates the last batch. That is valid if an older release wrote
+            // the later batches, but not if the last sync is known to have stored a newer checksum.
             Some(stored) => !synced.has_checksum || stored.batch >= synced.batches,
             None => !synced.has_checksum,
         };

@@ -1,7 +1,11 @@
 //! Offline compaction: returns unused space to the file system by copying sled's live pages to a
 //! new log.
 //!
-//! sled's log consists of fixed-size segments, and its *page table* maps each page to *positions* (log sequence numbers). The new log's positions continue after the old log's, so replaying it on top of the old page table replaces every page. A single rename therefore switches logs, and a crash leaves either one intact. Copying the entries through sled instead would write each of them three times and leave most of that garbage in the file.
+//! sled's log consists of fixed-size segments, and its *page table* maps each page to *positions*
+//! (log sequence numbers). The new log's positions continue after the old log's, so replaying it on
+//! top of the old page table replaces every page. A single rename therefore switches logs, and a
+//! crash leaves either one intact. Copying the entries through sled instead would write each of
+//! them three times and leave most of that garbage in the file.
 
 use super::failure::OpenFailure;
 use super::files::{TEMPORARY_FILE, create_like, size_of_folder, sync_folder};
@@ -97,7 +101,8 @@ fn make_room(
     space.check_room(path, needed)
 }
 
-/// Writes and verifies a compacted log, then renames it over the old log. Keeps the old log if the copy is not smaller.
+/// Writes and verifies a compacted log, then renames it over the old log. Keeps the old log if the
+/// copy is not smaller.
 fn replace_log(state_dir: &Path, old: &File, pages: &PageTable) -> Result<(), OpenFailure> {
     let old_metadata = old.metadata()?;
     let new = create_like(&state_dir.join(TEMPORARY_FILE), &old_metadata)?;

@@ -5,9 +5,13 @@
 //! - It skips a damaged message in the middle of the log, and then returns old values.
 //! - It fails to start after an incomplete write of its page table or its `conf` file.
 //!
-//! [`recover`] changes nothing until it has read the whole log successfully. It then writes the *page table*, the index from pages to log messages, so that sled has nothing to replay. sled still reads the last segment, so [`TailBackup`] backs that segment up.
+//! [`recover`] changes nothing until it has read the whole log successfully. It then writes the
+//! *page table*, the index from pages to log messages, so that sled has nothing to replay. sled
+//! still reads the last segment, so [`TailBackup`] backs that segment up.
 //!
-//! The log consists of fixed-size *segments*, which sled reuses. A *position* is a log sequence number, and an *offset* is a location in the file. A `SyncPoint` records the position up to which writes were acknowledged as durable.
+//! The log consists of fixed-size *segments*, which sled reuses. A *position* is a log sequence
+//! number, and an *offset* is a location in the file. A `SyncPoint` records the position up to
+//! which writes were acknowledged as durable.
 
 use super::failure::OpenFailure;
 use super::files::{TEMPORARY_FILE, if_exists, read_whole, replace, sync_folder};
@@ -23,8 +27,8 @@ use std::path::{Path, PathBuf};
 
 const LOG_TARGET: &str = "dgate::store::sled::recover";
 
-/// Recovers the files in `state_dir` to the end of the last complete batch. The caller must have locked
-/// the log, `file`. Recovery can safely be repeated after an error or crash at any step.
+/// Recovers the files in `state_dir` to the end of the last complete batch. The caller must have
+/// locked the log, `file`. Recovery can safely be repeated after an error or crash at any step.
 pub(super) fn recover(state_dir: &Path, file: &File) -> Result<PageTable, OpenFailure> {
     finish_recovery(state_dir, file, begin_recovery(state_dir, file)?)
 }
@@ -116,7 +120,8 @@ pub(super) struct Inspection<'a> {
     /// The position after the last complete batch, and the offset of its segment.
     batches_end: u64,
     segment_offset: Option<u64>,
-    /// The positions of invalid messages that were skipped because their segment seemed to be reused.
+    /// The positions of invalid messages that were skipped because their segment seemed to be
+    /// reused.
     skipped: Vec<u64>,
 }
 
@@ -150,7 +155,8 @@ pub(super) fn inspect_files<'a>(
     };
     let mut log = Log::scan(file, from)?;
     if is_table_invalid {
-        // sled erases any segment that its page table does not reference, even a recent one, so a gap before the last synced segment is not the end of the log.
+        // sled erases any segment that its page table does not reference, even a recent one, so a
+        // gap before the last synced segment is not the end of the log.
         log.stable_until = log.stable_until.max(segment_start(synced.position));
     }
     let end = log.walk(from.max(log.stable_until), |_, _| Ok(true))?.end;
@@ -160,13 +166,16 @@ pub(super) fn inspect_files<'a>(
     }
     let mut pages = stored.clone();
     let skipped = replay(state_dir, &log, &mut pages, from, end)?;
-    // The replay skips invalid messages on the assumption that sled has reused their segment. sled never reuses a segment that still contains live pages, so an invalid message there means either corruption or a torn write.
+    // The replay skips invalid messages on the assumption that sled has reused their segment. sled
+    // never reuses a segment that still contains live pages, so an invalid message there means
+    // either corruption or a torn write.
     let is_in_live_segment = |position: &u64| {
         let mut parts = pages.all.iter().flat_map(Page::parts);
         parts.any(|part| segment_start(part.location.position) == segment_start(*position))
     };
     if let Some(invalid) = skipped.iter().copied().find(is_in_live_segment) {
-        // A power failure can tear only unacknowledged writes, in which case the log is replayed up to the invalid message. If that message may have been acknowledged, the store is corrupt.
+        // A power failure can tear only unacknowledged writes, in which case the log is replayed up
+        // to the invalid message. If that message may have been acknowledged, the store is corrupt.
         if !(1..=invalid).contains(&synced.position) {
             let reason = format!("the log has an invalid record at position {invalid}");
             return Err(OpenFailure::Damaged(reason));

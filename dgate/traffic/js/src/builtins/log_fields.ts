@@ -1,4 +1,5 @@
-// `ctx.log`, an object whose properties become fields of the request's access log entry. Each change is passed to Rust immediately, because a stream callback may set a field after its hook has returned.
+// `ctx.log`, an object whose properties become fields of the request's access log entry. Each change is passed to Rust
+// immediately, because a stream callback may set a field after its hook has returned.
 
 /** Native accessors provided by `bridge/log_fields.rs`. */
 type GetFields = () => Record<string, unknown>;
@@ -26,7 +27,8 @@ export function logFields(get: GetFields, set: SetField): object {
 }
 
 /**
- * Creates a lenient `ctx.log` for modules that may also store their own data under that name. It stores any value, and logs only the values that are valid fields.
+ * Creates a lenient `ctx.log` for modules that may also store their own data under that name. It stores any value, and
+ * logs only the values that are valid fields.
  */
 export function sharedLogFields(get: GetFields, set: SetField): object {
   const tryToLog = (name: string | symbol, value: unknown) => {

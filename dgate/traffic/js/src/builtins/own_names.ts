@@ -1,4 +1,6 @@
-// Keeps modules working that store their own data on `ctx` under a name that is also a built-in property. The compiler detects such name conflicts (`compile/custom_properties.rs`), and this module hides the built-in properties from the affected module.
+// Keeps modules working that store their own data on `ctx` under a name that is also a built-in property. The compiler
+// detects such name conflicts (`compile/custom_properties.rs`), and this module hides the built-in properties from the
+// affected module.
 import { aliasPrototype } from "dgate:contents";
 
 /** Cached `ctx` prototypes, keyed by the names that they omit. */
@@ -6,7 +8,8 @@ const prototypes = new Map<string, object>();
 
 /** Replaces the prototype of `ctx` with a copy that omits the comma-separated `names`. */
 export function hide(ctx: object, names: string): void {
-  // If the module runs as a plugin, an additional prototype provides `config`. Copy that property to `ctx` and skip the additional prototype, so that the cached prototype can be shared.
+  // If the module runs as a plugin, an additional prototype provides `config`. Copy that property to `ctx` and skip the
+  // additional prototype, so that the cached prototype can be shared.
   const directPrototype = Object.getPrototypeOf(ctx);
   const config = Object.getOwnPropertyDescriptor(directPrototype, "config");
   if (config) {

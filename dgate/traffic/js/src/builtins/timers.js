@@ -1,6 +1,7 @@
 // The global timers and `queueMicrotask`.
 //
-// Concurrent requests share one JavaScript engine, so this module also lets Rust observe promises in order to attribute each callback to its request (see `engine/vm/labels.rs`).
+// Concurrent requests share one JavaScript engine, so this module also lets Rust observe promises in order to attribute
+// each callback to its request (see `engine/vm/labels.rs`).
 import native from "dgate:native";
 import { defineLazyGlobals } from "dgate:idl";
 
@@ -58,7 +59,8 @@ Object.defineProperty(Promise.prototype, "constructor", {
   get: native.promiseClass,
   set(value) {
     if (value === Promise.prototype.constructor) return;
-    // `await` treats a promise with another constructor as a custom thenable. Those can only be attributed to a request if every promise is tracked, so enable that.
+    // `await` treats a promise with another constructor as a custom thenable. Those can only be attributed to a request
+    // if every promise is tracked, so enable that.
     native.labelAll();
     if (this === Promise.prototype) native.setPromiseClass(value);
     else Reflect.defineProperty(this, "constructor", { value, writable: true, enumerable: true, configurable: true });

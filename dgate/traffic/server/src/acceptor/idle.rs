@@ -1,6 +1,9 @@
 //! Tracks idle connections that can be evicted, oldest first, when the connection limit is reached.
 //!
-//! When a connection's timer finds it idle, the connection joins the `EvictionQueue` and receives an `EvictionHandle`. The acceptor evicts the oldest entry to free a slot for a new client. A new request cancels the entry with one atomic store, and the timer removes it later, so requests never lock the queue.
+//! When a connection's timer finds it idle, the connection joins the `EvictionQueue` and receives
+//! an `EvictionHandle`. The acceptor evicts the oldest entry to free a slot for a new client. A new
+//! request cancels the entry with one atomic store, and the timer removes it later, so requests
+//! never lock the queue.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -10,9 +13,11 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::task::Waker;
 use std::time::Duration;
 
-/// How long a connection must be idle before it becomes evictable. Until then, another request is likely.
+/// How long a connection must be idle before it becomes evictable. Until then, another request is
+/// likely.
 pub(crate) const EVICTION_DELAY: Duration = Duration::from_secs(1);
-/// The eviction delay before the first request, which clients do not retry if the connection closes.
+/// The eviction delay before the first request, which clients do not retry if the connection
+/// closes.
 pub(crate) const EVICTION_DELAY_UNUSED: Duration = Duration::from_secs(10);
 /// The eviction delay for HTTP/2, measured from the last data that the client acknowledged.
 pub(crate) const EVICTION_DELAY_HTTP2: Duration = Duration::from_secs(4);

@@ -1,4 +1,6 @@
-//! Evicts idle connections at the connection limit. After a delay, an idle connection joins the eviction queue (`acceptor/idle.rs`). It closes if the acceptor selects it to make room for a new client.
+//! Evicts idle connections at the connection limit. After a delay, an idle connection joins the
+//! eviction queue (`acceptor/idle.rs`). It closes if the acceptor selects it to make room for a new
+//! client.
 
 use super::{Driver, Handler, Stage};
 use crate::acceptor::{EVICTION_DELAY, EVICTION_DELAY_HTTP2, EVICTION_DELAY_UNUSED};
@@ -14,7 +16,8 @@ where
     S: Transport,
     H: Handler,
 {
-    /// Queues the connection for eviction once it has been idle long enough. Called on each timer tick. Returns the time of the next tick, which is no later than `next`.
+    /// Queues the connection for eviction once it has been idle long enough. Called on each timer
+    /// tick. Returns the time of the next tick, which is no later than `next`.
     pub(super) fn mark_evictable_if_idle(
         &mut self,
         now: Instant,
@@ -26,7 +29,9 @@ where
             .eviction_handle
             .take_if(|eviction_handle| eviction_handle.is_cancelled())
             .is_some();
-        // The kernel may still be sending the end of a response. An HTTP/2 client sends frames while it reads, and a closed socket would respond with a reset that truncates the response. Acknowledged data therefore counts as activity.
+        // The kernel may still be sending the end of a response. An HTTP/2 client sends frames
+        // while it reads, and a closed socket would respond with a reset that truncates the
+        // response. Acknowledged data therefore counts as activity.
         let may_still_read = requests > 0 && matches!(self.stage, Stage::Http2(_));
         let progress = self.info.state.progress();
         let has_progressed = mem::replace(&mut self.idle_progress, progress) != progress;
@@ -62,7 +67,8 @@ where
         next
     }
 
-    /// Closes the connection and returns `true` if a new client needs its slot. Cancels the eviction instead if a request has arrived.
+    /// Closes the connection and returns `true` if a new client needs its slot. Cancels the
+    /// eviction instead if a request has arrived.
     #[cold]
     pub(super) fn close_if_evicted(&mut self) -> bool {
         let Some(eviction_handle) = &self.eviction_handle else {

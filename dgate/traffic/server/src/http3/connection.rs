@@ -121,7 +121,9 @@ impl<H: Handler> Connection<H> {
         let quic = self.shared.quic.clone();
         let mut accept = pin!(quic.accept_bi());
         let mut tick = pin!(sleep_until(self.next_tick()));
-        // Streams are accepted from quinn here, and passed to h3 through `next_stream`. While a stream waits there, this holds quinn's `stopped` future for it, and only the h3 branch below is enabled.
+        // Streams are accepted from quinn here, and passed to h3 through `next_stream`. While a
+        // stream waits there, this holds quinn's `stopped` future for it, and only the h3 branch
+        // below is enabled.
         let mut stopped = None;
         loop {
             let guard = &self.guard;

@@ -4,7 +4,8 @@
 //! rule with status 200 serves its target without routing again, so `/open/* /private/:splat 200`
 //! bypasses the authentication on a route for `/private/**`.
 //!
-//! An `AssetAlias` describes one such alternative path, and a module's `asset_detours` method lists them. Each alias is confirmed by routing a sample request (`Probe`).
+//! An `AssetAlias` describes one such alternative path, and a module's `asset_detours` method lists
+//! them. Each alias is confirmed by routing a sample request (`Probe`).
 
 use super::hosts;
 use super::route_version::{Overlap, RouteVersion};

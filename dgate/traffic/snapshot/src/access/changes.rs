@@ -1,7 +1,10 @@
 //! Finds what a configuration change exposes: new authentication bypasses, routes that lose their
 //! protection, and requests that move from a protected route to a public one.
 //!
-//! The old and new snapshots are compared one namespace at a time. A rollout's candidate is compared as a separate version of its namespace. Findings are confirmed by routing sample requests (`Probe`) through both versions. A `Region` is the set of hosts and paths in which competing routes are searched.
+//! The old and new snapshots are compared one namespace at a time. A rollout's candidate is
+//! compared as a separate version of its namespace. Findings are confirmed by routing sample
+//! requests (`Probe`) through both versions. A `Region` is the set of hosts and paths in which
+//! competing routes are searched.
 //!
 //! Only the affected routes and their neighbours in the router are examined. A route is affected if
 //! it was recompiled, if the domain for one of its hosts changed, or if its access level depends on
@@ -67,7 +70,8 @@ impl Snapshot {
         findings.finish()
     }
 
-    /// Pairs each changed routing table with its previous version. After a rollout completes, the previous version is its candidate, which was already audited.
+    /// Pairs each changed routing table with its previous version. After a rollout completes, the
+    /// previous version is its candidate, which was already audited.
     fn changes_since<'a>(
         &'a self,
         old: &'a Self,
@@ -206,7 +210,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Adds warnings about ineffective `require_auth` settings and about paths that the audit cannot check.
+    /// Adds warnings about ineffective `require_auth` settings and about paths that the audit
+    /// cannot check.
     fn add_notes(&self, findings: &mut Findings) {
         for route in self.affected_routes(Some(self.new)) {
             let before = self.old_route(route.name());
@@ -218,7 +223,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Reports routes that lose their protection, and requests that move from a protected route to a public one.
+    /// Reports routes that lose their protection, and requests that move from a protected route to
+    /// a public one.
     fn find_newly_public(&self, findings: &mut Findings) {
         let Some(old) = self.old.filter(NamespaceVersion::may_have_protected_routes) else {
             return;

@@ -1,6 +1,8 @@
-//! Lists the parts of a route that the access audit cannot check, so that the absence of a warning is not mistaken for safety.
+//! Lists the parts of a route that the access audit cannot check, so that the absence of a warning
+//! is not mistaken for safety.
 //!
-//! The audit finds authentication bypasses by routing generated sample requests. It cannot check a path if no sample matches it, or if the upstream path cannot be mapped back to a request path.
+//! The audit finds authentication bypasses by routing generated sample requests. It cannot check a
+//! path if no sample matches it, or if the upstream path cannot be mapped back to a request path.
 
 use super::findings::is_suppressed;
 use super::route_version::RouteVersion;
@@ -16,9 +18,11 @@ impl RouteVersion<'_> {
         {
             return gaps;
         }
-        // A route's overlap with itself contains sample hosts, ports and methods that match the route.
+        // A route's overlap with itself contains sample hosts, ports and methods that match the
+        // route.
         let overlap = self.overlap(self);
-        // Without a publicly reachable host, the route is not exposed, so a missing sample is no gap in coverage.
+        // Without a publicly reachable host, the route is not exposed, so a missing sample is no
+        // gap in coverage.
         let has_no_public_host = overlap.hosts.is_empty() && !self.has_regex_host();
         for path in self.samples() {
             let text = path.pattern.as_str();

@@ -1,6 +1,9 @@
-//! Host analysis for the access audit: generates sample hosts for domain patterns, and determines whether all of a route's hosts require a client certificate (mTLS).
+//! Host analysis for the access audit: generates sample hosts for domain patterns, and determines
+//! whether all of a route's hosts require a client certificate (mTLS).
 //!
-//! A host resolves to a `Site`, which contains the namespace and access rules of the best matching domain. A domain with `ports` can override the mTLS rule on those ports, but only in the `default` namespace. Patterns that start with `/` are regular expressions.
+//! A host resolves to a `Site`, which contains the namespace and access rules of the best matching
+//! domain. A domain with `ports` can override the mTLS rule on those ports, but only in the
+//! `default` namespace. Patterns that start with `/` are regular expressions.
 
 use super::regex_samples::samples;
 use crate::domain::DomainPattern;

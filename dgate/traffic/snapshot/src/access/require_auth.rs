@@ -1,6 +1,10 @@
-//! Audits a service's `require_auth` setting, which rejects unauthenticated requests for the listed upstream path prefixes. Reports bypasses through another service with the same address, changes that narrow the setting, and routes that cannot satisfy it.
+//! Audits a service's `require_auth` setting, which rejects unauthenticated requests for the listed
+//! upstream path prefixes. Reports bypasses through another service with the same address, changes
+//! that narrow the setting, and routes that cannot satisfy it.
 //!
-//! Findings are confirmed with a `Probe`, a generated sample request. A `RouteVersion` is a route in either the live configuration or a rollout's candidate, and a `Destination` is a service, module or plugin that produces its responses.
+//! Findings are confirmed with a `Probe`, a generated sample request. A `RouteVersion` is a route
+//! in either the live configuration or a rollout's candidate, and a `Destination` is a service,
+//! module or plugin that produces its responses.
 
 use super::findings::{Finding, Findings, relative_name};
 use super::rewrites::Rewrite;
@@ -58,7 +62,8 @@ pub(super) fn find_aliases<'a>(
     }
 }
 
-/// Reports a bypass if the route forwards an unauthenticated request through `alias` to a path that `service` protects.
+/// Reports a bypass if the route forwards an unauthenticated request through `alias` to a path that
+/// `service` protects.
 fn report_alias(
     route: &RouteVersion<'_>,
     alias: &Destination,

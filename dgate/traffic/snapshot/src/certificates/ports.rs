@@ -1,6 +1,9 @@
-//! Applies port-specific domains. A domain with `ports` overrides a host's certificate or mutual TLS (`mtls`) settings on those listeners, but never changes the host's namespace.
+//! Applies port-specific domains. A domain with `ports` overrides a host's certificate or mutual
+//! TLS (`mtls`) settings on those listeners, but never changes the host's namespace.
 //!
-//! A host first resolves to a `Site`, which contains its namespace and the access rules for all ports. `ListenerAccess::find` then applies the `PortRule` that matches the host on the request's port.
+//! A host first resolves to a `Site`, which contains its namespace and the access rules for all
+//! ports. `ListenerAccess::find` then applies the `PortRule` that matches the host on the request's
+//! port.
 
 use super::Access;
 use crate::domain::{DomainPattern, DomainTable, Rank};
@@ -10,7 +13,8 @@ use std::sync::Arc;
 
 /// The domains that list one port.
 pub(crate) struct PortDomains {
-    /// The precedence of each domain pattern. A TCP stream on the same port cannot capture a server name that one of these patterns matches more specifically.
+    /// The precedence of each domain pattern. A TCP stream on the same port cannot capture a server
+    /// name that one of these patterns matches more specifically.
     pub(crate) names: DomainTable<Rank>,
     /// The rule for each host pattern. Domains with `certificate_only` have no rule.
     pub(crate) rules: DomainTable<Arc<PortRule>>,

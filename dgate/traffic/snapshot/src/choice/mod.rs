@@ -1,4 +1,6 @@
-//! Lets a route's JavaScript modules select the upstream service at request time, with `ctx.next(request, {service})`. The *route's own service* is the one in the route's configuration, and the *chosen service* is the one that a module selects instead.
+//! Lets a route's JavaScript modules select the upstream service at request time, with
+//! `ctx.next(request, {service})`. The *route's own service* is the one in the route's
+//! configuration, and the *chosen service* is the one that a module selects instead.
 //!
 //! ```text
 //! route plugins ─▶ handlers ─┬─ the route's own service

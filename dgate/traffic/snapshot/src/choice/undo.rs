@@ -1,7 +1,10 @@
 //! Reverts the headers and query parameters that a route's own service plugins set, such as an API
 //! key, when a module selects a different service.
 //!
-//! Those plugins run before the modules, when the service has not been selected yet. Each plugin is therefore wrapped in a pair of layers (`LoginWatch`) that copy the request head before and after it runs. `undo_changes` later reverts the differences in reverse order. Removals are not reverted, because a later plugin or module may rely on them.
+//! Those plugins run before the modules, when the service has not been selected yet. Each plugin is
+//! therefore wrapped in a pair of layers (`LoginWatch`) that copy the request head before and after
+//! it runs. `undo_changes` later reverts the differences in reverse order. Removals are not
+//! reverted, because a later plugin or module may rely on them.
 
 use crate::on_request::on_request;
 use dgate_core::authenticate::retain_values;

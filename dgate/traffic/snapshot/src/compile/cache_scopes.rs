@@ -1,8 +1,11 @@
 //! Decides whether a route's cached responses survive a configuration change.
 //!
-//! A [`CacheScope`] identifies the cache entries of one route, so assigning a new scope invalidates them. A recompiled route keeps its scope only if its `ResponseDependencies` are unchanged.
+//! A [`CacheScope`] identifies the cache entries of one route, so assigning a new scope invalidates
+//! them. A recompiled route keeps its scope only if its `ResponseDependencies` are unchanged.
 //!
-//! A rollout's candidate (the new version under test) never inherits the live scope, because cache hits would hide the candidate's errors and its responses would reach all clients. The candidate keeps its own scope during and after the rollout.
+//! A rollout's candidate (the new version under test) never inherits the live scope, because cache
+//! hits would hide the candidate's errors and its responses would reach all clients. The candidate
+//! keeps its own scope during and after the rollout.
 
 use super::lineage::is_equal_without;
 use super::{Artifacts, Compilation, secrets};
@@ -39,7 +42,8 @@ struct ResponseDependencies {
     reads_paths: bool,
     /// The tags of the namespace, the service and the route, if a hook can read them.
     tags: Option<[Vec<String>; 3]>,
-    /// The lineage ID of each service that can respond. An ID changes only if an edit to the service can affect its responses.
+    /// The lineage ID of each service that can respond. An ID changes only if an edit to the
+    /// service can affect its responses.
     services: Vec<u64>,
     /// The secrets in the route's `env`.
     secrets: Vec<Arc<Stored>>,
@@ -149,7 +153,8 @@ impl Compilation<'_> {
         }))
     }
 
-    /// Returns the scope of the route's previous live or candidate version, if its dependencies are unchanged.
+    /// Returns the scope of the route's previous live or candidate version, if its dependencies are
+    /// unchanged.
     fn inherited_scope(
         &self,
         info: &RouteInfo,

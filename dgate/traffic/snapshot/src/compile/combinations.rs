@@ -1,6 +1,10 @@
-//! Warns about plugins that do not work together, such as an `acl` on a route without authentication.
+//! Warns about plugins that do not work together, such as an `acl` on a route without
+//! authentication.
 //!
-//! Each changed route is checked separately, and its [problems](PluginProblem) are cached until it is recompiled. A plugin may be inherited by many routes from its *owner*, the namespace or service that lists it. The problems are therefore grouped by plugin instance, and each group produces one warning.
+//! Each changed route is checked separately, and its [problems](PluginProblem) are cached until it
+//! is recompiled. A plugin may be inherited by many routes from its *owner*, the namespace or
+//! service that lists it. The problems are therefore grouped by plugin instance, and each group
+//! produces one warning.
 
 use super::super::order::{
     ChainMember, Checks, PluginProblem, find_plugin_problems, find_supplied_values,
@@ -37,7 +41,8 @@ struct InstanceProblem<'a> {
 }
 
 impl Snapshot {
-    /// Returns the plugin warnings that a change contributes to, but that are attached to a resource outside the change. `is_written` returns whether the change includes a resource.
+    /// Returns the plugin warnings that a change contributes to, but that are attached to a
+    /// resource outside the change. `is_written` returns whether the change includes a resource.
     // Public only for `dgate-control`.
     #[doc(hidden)]
     pub fn warnings_caused_by(
@@ -128,7 +133,8 @@ impl Compilation<'_> {
         })
     }
 
-    /// Combines each listed plugin with its registry entry and the namespace's consumers, for analysis.
+    /// Combines each listed plugin with its registry entry and the namespace's consumers, for
+    /// analysis.
     pub(super) fn members<'p>(
         &'p self,
         namespace: &str,
@@ -190,7 +196,9 @@ impl Compilation<'_> {
         for (key, route) in self.artifacts.plugin_problems.iter() {
             let namespace = key.namespace.as_str();
             for problem in &route.problems {
-                // A quota lacks a plugin that measures its usage. Suppress the warning if the route's modules may select a service with such a plugin. This result cannot be cached, because changing that service does not recompile the route.
+                // A quota lacks a plugin that measures its usage. Suppress the warning if the
+                // route's modules may select a service with such a plugin. This result cannot be
+                // cached, because changing that service does not recompile the route.
                 if let Some(usage) = problem.missing_usage
                     && route.has_modules
                     && self
@@ -229,7 +237,8 @@ impl Compilation<'_> {
                         counts.get(instance.owner).copied().unwrap_or_default()
                     }
                     Some(_) => all_routes.get(namespace).map_or(0, |routes| routes.len()),
-                    // A rollout's candidate lacks the routes of other namespaces, so the total for a global plugin is unknown.
+                    // A rollout's candidate lacks the routes of other namespaces, so the total for
+                    // a global plugin is unknown.
                     None if self.live.is_some() => continue,
                     None => all_routes.values().map(|routes| routes.len()).sum(),
                 };

@@ -1,4 +1,5 @@
-//! Compiles each namespace's consumers (configured API clients) into an index that authentication plugins search by credential.
+//! Compiles each namespace's consumers (configured API clients) into an index that authentication
+//! plugins search by credential.
 
 use super::super::consumers::ConsumerVersion;
 use super::{Artifacts, Compilation, ProblemKind};
@@ -26,7 +27,8 @@ impl Compilation<'_> {
     /// Updates the index of each namespace with the consumers that have changed since the last
     /// compilation.
     pub(super) fn consumers(&mut self) {
-        // `live` is set when compiling a rollout's candidate. Rollouts cannot change consumers, so it shares the live index.
+        // `live` is set when compiling a rollout's candidate. Rollouts cannot change consumers, so
+        // it shares the live index.
         if let Some(live) = self.live {
             self.artifacts.consumers.clone_from(&live.consumers);
             return;

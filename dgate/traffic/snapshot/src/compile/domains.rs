@@ -1,6 +1,11 @@
-//! Compiles domain resources into lookup tables that map a host to its namespace, access rules and certificate. The tables refer to namespaces by name and contain no routes, so snapshots share them until a domain changes. A `Site` combines a matched domain with one snapshot's routing table.
+//! Compiles domain resources into lookup tables that map a host to its namespace, access rules and
+//! certificate. The tables refer to namespaces by name and contain no routes, so snapshots share
+//! them until a domain changes. A `Site` combines a matched domain with one snapshot's routing
+//! table.
 //!
-//! Two kinds of domains do not select a namespace. A domain with `ports` only overrides TLS settings on those ports, and a `certificate_only` domain provides a certificate for hosts that are routed as usual.
+//! Two kinds of domains do not select a namespace. A domain with `ports` only overrides TLS
+//! settings on those ports, and a `certificate_only` domain provides a certificate for hosts that
+//! are routed as usual.
 
 use super::super::access::NamespaceHosts;
 #[cfg(feature = "tls")]

@@ -1,6 +1,10 @@
-//! Decides whether a cache key can omit the query parameters that a later plugin removes, such as tracking parameters. Omitting them is unsafe if their values can still affect the response, for example by being copied into a header.
+//! Decides whether a cache key can omit the query parameters that a later plugin removes, such as
+//! tracking parameters. Omitting them is unsafe if their values can still affect the response, for
+//! example by being copied into a header.
 //!
-//! The decision uses the inputs and outputs that each plugin (`ChainMember`) declares. `Fact::Query` identifies a query parameter, and `Effect::Overwrites` means that the plugin discards its value.
+//! The decision uses the inputs and outputs that each plugin (`ChainMember`) declares.
+//! `Fact::Query` identifies a query parameter, and `Effect::Overwrites` means that the plugin
+//! discards its value.
 
 use super::super::order::ChainMember;
 use dgate_core::Registry;
@@ -30,7 +34,8 @@ pub(super) fn can_omit_from_cache_key(
         let login = member.role.login.as_ref();
         cache_role(member) == CacheRole::Unknown || login.is_some_and(|login| login.is_delegated)
     };
-    // A later plugin must remove a parameter, and no plugin or placeholder may read the removed value.
+    // A later plugin must remove a parameter, and no plugin or placeholder may read the removed
+    // value.
     later
         .iter()
         .any(|member| removes_parameter(member, &Fact::query("*")))
@@ -58,7 +63,8 @@ fn may_copy_dropped_value(member: &ChainMember<'_>, later: &[ChainMember<'_>]) -
         })
 }
 
-/// Returns whether the plugin's configuration contains a placeholder that can expand to a query value.
+/// Returns whether the plugin's configuration contains a placeholder that can expand to a query
+/// value.
 fn has_query_placeholder(plugin: &PluginUse) -> bool {
     let config = plugin.settings().to_string();
     let config = config.replace("{raw.", "{");

@@ -39,7 +39,8 @@ fn subject(pointer: &str) -> String {
     }
 }
 
-/// Returns a warning if `behavior`, declared by the plugin at `position`, conflicts with the route or an earlier plugin.
+/// Returns a warning if `behavior`, declared by the plugin at `position`, conflicts with the route
+/// or an earlier plugin.
 fn check_behavior(
     route: &Route,
     members: &[ChainMember<'_>],

@@ -1,4 +1,6 @@
-//! Lets scheduled jobs, which are JavaScript modules run on a cron schedule, call the services in their namespace. Each call passes through the service's plugins. Plugins expect a route, so the job gets a synthetic one.
+//! Lets scheduled jobs, which are JavaScript modules run on a cron schedule, call the services in
+//! their namespace. Each call passes through the service's plugins. Plugins expect a route, so the
+//! job gets a synthetic one.
 
 use super::references::NamespaceServices;
 use super::route_info::add_referenced_services;
@@ -33,7 +35,8 @@ pub(super) struct CallableServices {
 }
 
 impl Compilation<'_> {
-    /// Compiles the services for jobs in the changed namespaces. A rollout's candidate (`self.live` is set) is skipped, because it runs no jobs.
+    /// Compiles the services for jobs in the changed namespaces. A rollout's candidate (`self.live`
+    /// is set) is skipped, because it runs no jobs.
     pub(super) fn job_services(&mut self) {
         if self.live.is_some() || !self.problems.is_empty() {
             return;
@@ -119,7 +122,8 @@ impl CallableServices {
             ctx.note_service_choice(Some(choice.clone()));
             req.extensions_mut().insert(choice.clone());
         });
-        // Save the job's original headers, because `require_auth` checks that a credential came from the caller and not from a plugin.
+        // Save the job's original headers, because `require_auth` checks that a credential came
+        // from the caller and not from a plugin.
         Ok(enter.layer(RequestParts::Headers.around(stack)))
     }
 }

@@ -1,4 +1,6 @@
-//! Decides whether editing a service invalidates its cached responses. Each compiled service has a `Lineage`, an ID that stays the same across edits that cannot affect responses, such as a new timeout. `cache_scopes.rs` discards a route's cached responses when this ID changes.
+//! Decides whether editing a service invalidates its cached responses. Each compiled service has a
+//! `Lineage`, an ID that stays the same across edits that cannot affect responses, such as a new
+//! timeout. `cache_scopes.rs` discards a route's cached responses when this ID changes.
 
 use dgate_core::Target;
 use dgate_model::resource::{Endpoint, Service};
@@ -41,7 +43,8 @@ impl Lineage {
         if !sends_the_same_requests(old, new) {
             return Self::new();
         }
-        // Compare all endpoints, and then only the primaries. Swapping a primary and a backup keeps the same URLs, but may switch traffic to another release of the upstream.
+        // Compare all endpoints, and then only the primaries. Swapping a primary and a backup keeps
+        // the same URLs, but may switch traffic to another release of the upstream.
         if retains_endpoints(old, new, |_| true)
             && retains_endpoints(old, new, |endpoint| !endpoint.is_backup())
         {

@@ -2,7 +2,10 @@
 //! than one resource. Unchanged parts of the previous snapshot are reused, including their
 //! connections and plugin state. [`changes`] determines what to recompile.
 //!
-//! `Compiler` holds the long-lived settings, `Compilation` is the state of one run, and `Artifacts` holds the reusable output. The *live* configuration is compiled first. Each active rollout (canary release) then gets its own compilation for its *candidate*, the namespace with the rollout's changes applied.
+//! `Compiler` holds the long-lived settings, `Compilation` is the state of one run, and `Artifacts`
+//! holds the reusable output. The *live* configuration is compiled first. Each active rollout
+//! (canary release) then gets its own compilation for its *candidate*, the namespace with the
+//! rollout's changes applied.
 
 mod admin_routes;
 mod app_routes;

@@ -1,4 +1,6 @@
-//! Creates plugins from JavaScript modules that are listed as `module/NAME` in a `plugins` list. Such an entry declares its credentials and outputs through `Setup`, as a native plugin does, so plugin ordering, the access audit and the cache need no separate rules for it.
+//! Creates plugins from JavaScript modules that are listed as `module/NAME` in a `plugins` list.
+//! Such an entry declares its credentials and outputs through `Setup`, as a native plugin does, so
+//! plugin ordering, the access audit and the cache need no separate rules for it.
 
 use super::Compilation;
 use super::plugins::{PluginArtifact, PluginPosition};
@@ -61,7 +63,8 @@ impl Compilation<'_> {
         self.configure_module(owner, index, usage, resolved)
     }
 
-    /// Validates the entry's configuration against the module's schema, declares how it authenticates, and creates the instance.
+    /// Validates the entry's configuration against the module's schema, declares how it
+    /// authenticates, and creates the instance.
     #[cfg(feature = "js")]
     fn configure_module(
         &mut self,

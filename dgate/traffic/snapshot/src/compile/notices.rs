@@ -32,7 +32,8 @@ fn listing(owner: Option<&Key>, index: usize) -> ListPosition {
 }
 
 impl Compilation<'_> {
-    /// Returns all notices, after rechecking the reachability of the routes that the changes affect.
+    /// Returns all notices, after rechecking the reachability of the routes that the changes
+    /// affect.
     pub(super) fn notices(&mut self, domains: &DomainTable<Arc<MatchedDomain>>) -> Vec<Notice> {
         let state = self.state;
         let changes = self.changes;
@@ -153,7 +154,8 @@ impl Compilation<'_> {
         routes
     }
 
-    /// Returns the warnings that plugins declared at setup. A plugin cannot see its route or other plugins, so it may attach conditions to a warning, which are evaluated here.
+    /// Returns the warnings that plugins declared at setup. A plugin cannot see its route or other
+    /// plugins, so it may attach conditions to a warning, which are evaluated here.
     fn plugin_notices(&self, domains: &DomainTable<Arc<MatchedDomain>>) -> Vec<Notice> {
         let mut notices = Vec::new();
         let mut served = HashMap::new();
@@ -188,7 +190,8 @@ impl Compilation<'_> {
                 {
                     continue;
                 }
-                // Skip a warning about a client-controlled value if an earlier plugin removes the value, or (below) a later plugin verifies it as a credential.
+                // Skip a warning about a client-controlled value if an earlier plugin removes the
+                // value, or (below) a later plugin verifies it as a credential.
                 if let Some(fact) = &declared.unless_removed
                     && self.is_removed_before(owner.as_ref(), *at, fact)
                 {

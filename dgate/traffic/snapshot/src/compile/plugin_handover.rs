@@ -1,6 +1,10 @@
-//! Lets a plugin that a rollout reconfigures share state, such as rate limit counters, with its live instance.
+//! Lets a plugin that a rollout reconfigures share state, such as rate limit counters, with its
+//! live instance.
 //!
-//! During a rollout, the live configuration and the new one (the *candidate*) both serve traffic. Plugin entries have no IDs, so this module matches each new instance to the live instance that it most likely replaces. A `Handover` gives the new instance access to that instance's state. An *owner* is the route or service that lists a plugin.
+//! During a rollout, the live configuration and the new one (the *candidate*) both serve traffic.
+//! Plugin entries have no IDs, so this module matches each new instance to the live instance that
+//! it most likely replaces. A `Handover` gives the new instance access to that instance's state. An
+//! *owner* is the route or service that lists a plugin.
 
 use super::Compilation;
 use dgate_core::handover::Handover;

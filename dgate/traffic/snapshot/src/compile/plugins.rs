@@ -1,6 +1,10 @@
-//! Creates plugin instances from `plugins` lists. An instance with an unchanged configuration is reused, which preserves its state.
+//! Creates plugin instances from `plugins` lists. An instance with an unchanged configuration is
+//! reused, which preserves its state.
 //!
-//! A `PluginUse` is one list entry, and its *owner* is the namespace, service or route that lists it. Compiling the entry produces a `PluginArtifact`, which contains the runnable instance (`Plugged`) and the `Declarations` that the plugin made at setup, such as the services that it references.
+//! A `PluginUse` is one list entry, and its *owner* is the namespace, service or route that lists
+//! it. Compiling the entry produces a `PluginArtifact`, which contains the runnable instance
+//! (`Plugged`) and the `Declarations` that the plugin made at setup, such as the services that it
+//! references.
 
 use super::super::order::{ChainMember, ConfigSummary, ListPosition};
 use super::super::stack::OuterLayers;
@@ -348,7 +352,8 @@ impl Compilation<'_> {
                 continue;
             };
             let usage = &PluginUse::new(&declared.name, resolved.config.clone());
-            // Reuse an instance with the same configuration, from this position or from elsewhere in the list.
+            // Reuse an instance with the same configuration, from this position or from elsewhere
+            // in the list.
             let known = self
                 .artifacts
                 .plugins

@@ -1,4 +1,7 @@
-//! Compiles rollout candidates. A *candidate* is a namespace with a rollout's changes applied, and a `Split` divides traffic between it and the live version. A candidate shares all unchanged compiled resources (`Artifacts`) with the live version, and its own artifacts keep their state across snapshots.
+//! Compiles rollout candidates. A *candidate* is a namespace with a rollout's changes applied, and
+//! a `Split` divides traffic between it and the live version. A candidate shares all unchanged
+//! compiled resources (`Artifacts`) with the live version, and its own artifacts keep their state
+//! across snapshots.
 //!
 //! A candidate's first compilation covers every resource in its namespace. Later compilations are
 //! incremental.
@@ -83,7 +86,9 @@ impl Compiler {
         let reusable = live.reusable_for_candidate(rollout.id, previous);
         let mut origin = CandidateOrigin::new(live, rollout, previous);
         let state = origin.state(rollout);
-        // If the live version gained its first route whose modules can select a service, it has just compiled the set of selectable services. Recompile the whole candidate so that it shares this set.
+        // If the live version gained its first route whose modules can select a service, it has
+        // just compiled the set of selectable services. Recompile the whole candidate so that it
+        // shares this set.
         let namespace = &rollout.settings.namespace;
         if live.has_service_selecting_route(namespace)
             && previous

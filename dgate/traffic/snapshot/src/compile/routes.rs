@@ -1,4 +1,6 @@
-//! Compiles each route into a layer stack. `route_inputs` collects the resources that the route depends on. If they are unchanged, the previous `RouteArtifact` is reused. Otherwise, `build_route` creates and orders the plugins, and assembles the stack.
+//! Compiles each route into a layer stack. `route_inputs` collects the resources that the route
+//! depends on. If they are unchanged, the previous `RouteArtifact` is reused. Otherwise,
+//! `build_route` creates and orders the plugins, and assembles the stack.
 
 use super::super::CompiledRoute;
 use super::super::ambiguity::RouteResources;

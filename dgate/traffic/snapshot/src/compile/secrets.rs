@@ -211,7 +211,8 @@ impl Compilation<'_> {
     pub(super) fn hide_secrets_in_messages(&mut self) {
         let may_quote_globals = self.artifacts.plugins.may_expose_global_secrets();
         let hide = |key: &Key, detail: &mut String| {
-            // `Scope::Team` excludes global plugins' secrets, because redacting one would confirm a user's guess.
+            // `Scope::Team` excludes global plugins' secrets, because redacting one would confirm a
+            // user's guess.
             let scope = if may_quote_globals || key.is_globals() {
                 Scope::Namespace(&key.namespace)
             } else {

@@ -1,4 +1,6 @@
-//! Shares stateless plugin instances between the routes in one compilation, to save memory. A `key-auth` instance uses 2 KiB including its declarations, and thousands of routes may configure it identically.
+//! Shares stateless plugin instances between the routes in one compilation, to save memory. A
+//! `key-auth` instance uses 2 KiB including its declarations, and thousands of routes may configure
+//! it identically.
 
 use super::Compilation;
 use dgate_core::plugin::{Plugged, Setup};
@@ -27,7 +29,8 @@ impl Compilation<'_> {
         uses: &[PluginUse],
         setup: &Setup,
     ) -> Vec<Plugged> {
-        // Store shared instances at the route's positions first, so that `plugins` reuses them. Afterwards, register the newly created instances for later routes.
+        // Store shared instances at the route's positions first, so that `plugins` reuses them.
+        // Afterwards, register the newly created instances for later routes.
         let mut first_uses = Vec::new();
         for (index, declared) in uses.iter().enumerate() {
             let Some(key) = self.sharing_key(route, index, declared) else {

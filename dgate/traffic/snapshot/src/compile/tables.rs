@@ -73,7 +73,9 @@ impl Compilation<'_> {
             .unwrap_or_default();
         let no_routes = Routes::default();
         let consumers = self.artifacts.consumers.get(namespace).cloned();
-        // Select the table to update. A rollout's candidate can start from the live table or from its own previous table, whichever has fewer differences. An unchanged table is reused as it is.
+        // Select the table to update. A rollout's candidate can start from the live table or from
+        // its own previous table, whichever has fewer differences. An unchanged table is reused as
+        // it is.
         let mut previous = None;
         let mut changed = Vec::new();
         for version in self.old.into_iter().chain(self.older_candidate) {

@@ -1,6 +1,10 @@
-//! Adds a route's plugins and modules to a request explanation, the report on how the gateway would handle a request. The report shows where each is configured and what it may do at runtime. Their settings are never read, because they may contain secrets.
+//! Adds a route's plugins and modules to a request explanation, the report on how the gateway would
+//! handle a request. The report shows where each is configured and what it may do at runtime. Their
+//! settings are never read, because they may contain secrets.
 //!
-//! Two kinds of plugins also run for requests that are rejected before the route's stack: plugins with *outer layers*, such as error pages, and *exclusive* plugins such as `cors`, of which only the most specific instance runs.
+//! Two kinds of plugins also run for requests that are rejected before the route's stack: plugins
+//! with *outer layers*, such as error pages, and *exclusive* plugins such as `cors`, of which only
+//! the most specific instance runs.
 
 use super::super::CompiledRoute;
 use super::super::compile::{Artifacts, ListedPlugin};
@@ -109,7 +113,8 @@ impl<'a> StackExplainer<'a> {
                 Some(entry) if entry.decides_alone() => {}
                 // A plugin that looks up consumers authenticates requests.
                 Some(entry) if entry.consumers() => capabilities.authenticators.push(title),
-                // A handler that normally forwards requests, such as a cache, does not replace the service.
+                // A handler that normally forwards requests, such as a cache, does not replace the
+                // service.
                 Some(entry) if entry.passes_on() => capabilities.request_modifiers.push(title),
                 None if is_authenticating_module(instance) => {
                     report.notes.extend(credentials_note(instance));
@@ -213,7 +218,8 @@ fn effective_hooks(instance: &ListedPlugin<'_>) -> HookSet {
     let Some(mut hooks) = instance.settings.module_hooks else {
         return points;
     };
-    // `module_hooks` covers only the module's code. Add the handler that serves static assets, and the completion hook that only a `module/NAME` entry enables.
+    // `module_hooks` covers only the module's code. Add the handler that serves static assets, and
+    // the completion hook that only a `module/NAME` entry enables.
     for added in [HookSet::REQUEST_HANDLER, HookSet::REQUEST_COMPLETE] {
         if points.contains(added) {
             hooks = hooks | added;

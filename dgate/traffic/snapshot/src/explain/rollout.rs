@@ -1,4 +1,6 @@
-//! Explains which version would serve a request during a rollout: the live configuration or the new one (the *candidate*). The real traffic split routes a copy of the request. Comparing that result with each version's own routing result reveals which version was selected.
+//! Explains which version would serve a request during a rollout: the live configuration or the new
+//! one (the *candidate*). The real traffic split routes a copy of the request. Comparing that
+//! result with each version's own routing result reveals which version was selected.
 
 use super::super::router::Methods;
 use super::super::split::Split;

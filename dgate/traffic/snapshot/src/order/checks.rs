@@ -1,8 +1,14 @@
-//! Determines how a route's plugins and modules treat an unauthenticated client, which has no credential, certificate or allowlisted IP address.
+//! Determines how a route's plugins and modules treat an unauthenticated client, which has no
+//! credential, certificate or allowlisted IP address.
 //!
-//! `Checks::new` simulates such a client passing through the plugins in order. It runs no plugin code, and reads only what each plugin declared at setup. Every plugin that takes part in access control becomes a `Check`, whose `Restriction` maps to an `AccessLevel`. The `access` module combines these levels with the requirements of the route and its domains.
+//! `Checks::new` simulates such a client passing through the plugins in order. It runs no plugin
+//! code, and reads only what each plugin declared at setup. Every plugin that takes part in access
+//! control becomes a `Check`, whose `Restriction` maps to an `AccessLevel`. The `access` module
+//! combines these levels with the requirements of the route and its domains.
 //!
-//! A *consumer* is a configured client identity. Instead of rejecting a request without a credential, an authentication plugin may assign it an *anonymous consumer*. That consumer's groups and allowed routes then decide whether the request passes.
+//! A *consumer* is a configured client identity. Instead of rejecting a request without a
+//! credential, an authentication plugin may assign it an *anonymous consumer*. That consumer's
+//! groups and allowed routes then decide whether the request passes.
 
 use super::constants::constants_for;
 use super::member::{ChainMember, ConfigSummary};
@@ -332,7 +338,8 @@ impl UnauthenticatedClient {
         restriction
     }
 
-    /// Simulates an authentication plugin. The client sends no credential, but one of the `earlier` plugins may add a configured (constant) credential to the request.
+    /// Simulates an authentication plugin. The client sends no credential, but one of the `earlier`
+    /// plugins may add a configured (constant) credential to the request.
     fn simulate_auth(
         &mut self,
         authenticator: &ChainMember<'_>,
@@ -341,7 +348,8 @@ impl UnauthenticatedClient {
         self.may_have_consumer = true;
         let constants = constants_for(earlier, authenticator);
         let may_receive_moved = may_receive_moved_constant(authenticator, earlier);
-        // An earlier plugin adds a valid credential, so every client passes as that credential's consumer.
+        // An earlier plugin adds a valid credential, so every client passes as that credential's
+        // consumer.
         if let Some(constant) = constants.iter().find(|constant| constant.is_accepted()) {
             if !self.has_supplied_credential {
                 self.anonymous_consumer = constant.consumer().map(str::to_owned);
@@ -367,7 +375,8 @@ impl UnauthenticatedClient {
             self.is_rejected = true;
             return Restriction::Authentication;
         }
-        // From here on, authentication is optional, so the only question is which consumer the client gets.
+        // From here on, authentication is optional, so the only question is which consumer the
+        // client gets.
         if self.has_supplied_credential {
             return Restriction::None;
         }
@@ -395,7 +404,9 @@ impl UnauthenticatedClient {
     }
 }
 
-/// Returns the restriction for an authentication plugin that assigns `consumer` to unauthenticated clients. Only built-in plugins are known to enforce the consumer's `routes` allowlist, so other plugins count as unrestricted.
+/// Returns the restriction for an authentication plugin that assigns `consumer` to unauthenticated
+/// clients. Only built-in plugins are known to enforce the consumer's `routes` allowlist, so other
+/// plugins count as unrestricted.
 fn allowed_routes_restriction(
     authenticator: &ChainMember<'_>,
     consumer: Option<&str>,
@@ -406,7 +417,8 @@ fn allowed_routes_restriction(
     }
 }
 
-/// Returns whether one earlier plugin sets a constant value and a second one may move it to a credential location of `authenticator`, for example by renaming a header.
+/// Returns whether one earlier plugin sets a constant value and a second one may move it to a
+/// credential location of `authenticator`, for example by renaming a header.
 fn may_receive_moved_constant(
     authenticator: &ChainMember<'_>,
     earlier: &[ChainMember<'_>],

@@ -1,6 +1,12 @@
-//! Finds constant credentials: fixed values that a plugin writes to a header or query parameter from which a later authentication plugin reads its credential. An example is `request-transform` setting `Authorization`.
+//! Finds constant credentials: fixed values that a plugin writes to a header or query parameter
+//! from which a later authentication plugin reads its credential. An example is `request-transform`
+//! setting `Authorization`.
 //!
-//! Such a value is meant either for the upstream (a provider's API key) or for the authentication plugin (a consumer's key). To tell them apart, an authentication plugin declares a `Recognizer`, a callback that reports whether the plugin would accept, reject or ignore a value. The callback looks the value up among the consumers, which is the only reason why the plugin order depends on consumers.
+//! Such a value is meant either for the upstream (a provider's API key) or for the authentication
+//! plugin (a consumer's key). To tell them apart, an authentication plugin declares a `Recognizer`,
+//! a callback that reports whether the plugin would accept, reject or ignore a value. The callback
+//! looks the value up among the consumers, which is the only reason why the plugin order depends on
+//! consumers.
 
 use super::member::ChainMember;
 use dgate_core::consumer::Consumers;

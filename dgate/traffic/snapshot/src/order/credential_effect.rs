@@ -1,6 +1,11 @@
-//! Classifies how a plugin affects the credential that a later authentication plugin reads. `repair.rs` uses the result to decide whether to reorder the two.
+//! Classifies how a plugin affects the credential that a later authentication plugin reads.
+//! `repair.rs` uses the result to decide whether to reorder the two.
 //!
-//! A *location* is a header, cookie or query parameter in which the authentication plugin looks for a credential. Other plugins declare an `Effect` on each location that they write: `SetsConstant` always writes a fixed value, `SetsDefault` writes one only if the location is empty, and `Overwrites` discards the client's value. `Recognition` describes how the authentication plugin would treat a fixed value.
+//! A *location* is a header, cookie or query parameter in which the authentication plugin looks for
+//! a credential. Other plugins declare an `Effect` on each location that they write: `SetsConstant`
+//! always writes a fixed value, `SetsDefault` writes one only if the location is empty, and
+//! `Overwrites` discards the client's value. `Recognition` describes how the authentication plugin
+//! would treat a fixed value.
 
 use super::constants::{ConstantCredential, constants_for};
 use super::member::ChainMember;
@@ -37,8 +42,8 @@ impl CredentialEffect {
     }
 }
 
-/// Returns the effect of `member` on the credential of `authenticator`, if `authenticator` is an authentication
-/// plugin. `earlier` contains the plugins that run before both.
+/// Returns the effect of `member` on the credential of `authenticator`, if `authenticator` is an
+/// authentication plugin. `earlier` contains the plugins that run before both.
 pub(super) fn credential_effect(
     earlier: &[ChainMember<'_>],
     member: &ChainMember<'_>,
@@ -91,7 +96,8 @@ pub(super) fn credential_effect(
         }
         return Some(CredentialEffect::RemovesFromSecondary);
     }
-    // The remaining case is a default value. If the authentication plugin strips credentials, the default is lost when it is rejected or occupies the only location of a required credential.
+    // The remaining case is a default value. If the authentication plugin strips credentials, the
+    // default is lost when it is rejected or occupies the only location of a required credential.
     let is_always_consumed = authenticator.requires_credential() && locations.len() == 1;
     let is_lost = auth.hides_credentials && (is_rejected || is_always_consumed);
     if !is_lost || !has_effect_anywhere(Effect::SetsDefault) {

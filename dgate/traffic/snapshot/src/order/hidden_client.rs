@@ -1,6 +1,10 @@
-//! Supports a service's `hide_client` setting, which withholds the client's credentials and identifying headers from the upstream.
+//! Supports a service's `hide_client` setting, which withholds the client's credentials and
+//! identifying headers from the upstream.
 //!
-//! Headers that a plugin sets for the upstream, such as a provider's API key, must still be forwarded. The layers in this module therefore record the source of each header in `ClientHeaders`. A `LoginWatch` is a pair of layers that run directly before and after one plugin.
+//! Headers that a plugin sets for the upstream, such as a provider's API key, must still be
+//! forwarded. The layers in this module therefore record the source of each header in
+//! `ClientHeaders`. A `LoginWatch` is a pair of layers that run directly before and after one
+//! plugin.
 
 use super::ChainMember;
 use crate::on_request::on_request;

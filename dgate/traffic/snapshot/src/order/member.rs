@@ -1,6 +1,9 @@
 //! Describes one plugin in a route's plugin chain, for plugin ordering and the access audit.
 //!
-//! At setup, a plugin declares a `Role`, which lists its inputs, its outputs and how it authenticates (`Login`). Inputs and outputs refer to a `Fact`: a part of the request or its context, such as a header or the authenticated consumer. `ChainMember` combines these declarations with the plugin's registry entry, and provides queries on them.
+//! At setup, a plugin declares a `Role`, which lists its inputs, its outputs and how it
+//! authenticates (`Login`). Inputs and outputs refer to a `Fact`: a part of the request or its
+//! context, such as a header or the authenticated consumer. `ChainMember` combines these
+//! declarations with the plugin's registry entry, and provides queries on them.
 
 use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
@@ -132,7 +135,8 @@ impl<'a> ChainMember<'a> {
         let reads_consumer = role.inputs.iter().any(|input| {
             input.fact == Fact::Consumer && input.dependence != Dependence::ReadsLater
         });
-        // A plugin that needs the consumer index without reading the current consumer is assumed to authenticate.
+        // A plugin that needs the consumer index without reading the current consumer is assumed to
+        // authenticate.
         let searches_consumers = entry.is_some_and(|entry| entry.consumers());
         let sets_consumer = provides_consumer || searches_consumers && !reads_consumer;
         let hooks = settings
@@ -209,7 +213,8 @@ impl<'a> ChainMember<'a> {
             .filter(|output| output.affects(fact))
         {
             result = match (result, output.effect) {
-                // A default always applies after the value was removed, and never applies after a value was set.
+                // A default always applies after the value was removed, and never applies after a
+                // value was set.
                 (Some(Effect::Overwrites), Effect::SetsDefault) => Some(Effect::SetsConstant),
                 (Some(earlier), Effect::SetsDefault) => Some(earlier),
                 (_, effect) => Some(effect),

@@ -1,10 +1,15 @@
-//! Determines the execution order of a route's plugins and modules. The compiler builds a `PluginOrder` in three steps:
+//! Determines the execution order of a route's plugins and modules. The compiler builds a
+//! `PluginOrder` in three steps:
 //!
-//! 1. `new` concatenates the global, namespace, service and route plugins. *Exclusive* plugins such as `cors` move to the front, and only their most specific instance is kept.
-//! 2. `repair` moves plugins that cannot work in their listed position, such as `acl` before `key-auth`.
-//! 3. `wrap_plugins` surrounds individual plugins with a *wrapper* (`LoginWatch`), a pair of layers that run directly before and after the plugin.
+//! 1. `new` concatenates the global, namespace, service and route plugins. *Exclusive* plugins such
+//!    as `cors` move to the front, and only their most specific instance is kept.
+//! 2. `repair` moves plugins that cannot work in their listed position, such as `acl` before
+//!    `key-auth`.
+//! 3. `wrap_plugins` surrounds individual plugins with a *wrapper* (`LoginWatch`), a pair of layers
+//!    that run directly before and after the plugin.
 //!
-//! The route stores the result for its layer stack, rollouts, request explanations and the Admin API's sandbox.
+//! The route stores the result for its layer stack, rollouts, request explanations and the Admin
+//! API's sandbox.
 
 mod checks;
 mod constants;
@@ -44,7 +49,8 @@ pub struct PluginOrder {
     /// The positions of the `module/NAME` entries among the plugins.
     module_positions: Box<[usize]>,
     checks: Checks,
-    /// The fixed credentials that plugins set before an authentication plugin. They are rechecked when consumers change.
+    /// The fixed credentials that plugins set before an authentication plugin. They are rechecked
+    /// when consumers change.
     constants: Box<[ConstantCredential]>,
     moves: Box<[Move]>,
     /// Extra layers placed directly around plugins, with each plugin's position.
@@ -55,7 +61,8 @@ pub struct PluginOrder {
 struct Move {
     listing: ListPosition,
     explanation: String,
-    /// Lets the moved plugin observe the authentication that now precedes it, so that a rate limit still counts failed attempts.
+    /// Lets the moved plugin observe the authentication that now precedes it, so that a rate limit
+    /// still counts failed attempts.
     wrapper: Option<LoginWatch>,
     /// The positions of the authentication plugins that this plugin was moved past.
     passed_auth_positions: Vec<usize>,
@@ -158,7 +165,8 @@ impl PluginOrder {
         let mut members = listed.clone();
         let mut moves = Vec::new();
         for (listing, explanation) in repair::repair(&mut members) {
-            // Find the authentication plugins that were listed after the moved plugin but now run before it.
+            // Find the authentication plugins that were listed after the moved plugin but now run
+            // before it.
             let mut from_moved = listed.iter().skip_while(|member| member.listing != listing);
             let wrapper = from_moved
                 .next()

@@ -1,6 +1,10 @@
-//! Finds the plugin configuration problems that remain on a route after [reordering](super::repair), such as an `acl` without any authentication. The compiler reports them as warnings.
+//! Finds the plugin configuration problems that remain on a route after
+//! [reordering](super::repair), such as an `acl` without any authentication. The compiler reports
+//! them as warnings.
 //!
-//! The checks compare the inputs and outputs that each plugin (`ChainMember`) declares. A `Fact` is one such value, for example a header or the authenticated consumer. The *responder* is the first plugin that responds to every request, so the plugins after it never run.
+//! The checks compare the inputs and outputs that each plugin (`ChainMember`) declares. A `Fact` is
+//! one such value, for example a header or the authenticated consumer. The *responder* is the first
+//! plugin that responds to every request, so the plugins after it never run.
 
 use super::member::{ChainMember, ListPosition};
 use super::repair::misplacement;

@@ -5,7 +5,9 @@
 //! plugins never move, so a plugin listed after one always runs after it. No plugin moves past one
 //! that always responds, because it would never run.
 //!
-//! `repair` calls `misplacement` for each plugin to find a later plugin that must run first, either because it provides an input or because this plugin would break its authentication. `MovePlan` then determines which dependent plugins must move too, or that moving is unsafe.
+//! `repair` calls `misplacement` for each plugin to find a later plugin that must run first, either
+//! because it provides an input or because this plugin would break its authentication. `MovePlan`
+//! then determines which dependent plugins must move too, or that moving is unsafe.
 //!
 //! Explanations omit header and parameter names, because these come from settings that may be
 //! secret.
@@ -138,7 +140,8 @@ fn must_precede_auth(
         Some(CredentialEffect::RemovesFromPrimary | CredentialEffect::RemovesFromSecondary) => true,
         _ => erases_identity(member, authenticator),
     };
-    // If the listed order already makes authentication impossible, there is no working behaviour to preserve.
+    // If the listed order already makes authentication impossible, there is no working behaviour to
+    // preserve.
     position_matters
         && !later.iter().any(|other| {
             credential_effect(earlier, member, other).is_some_and(CredentialEffect::is_fatal)
@@ -287,7 +290,8 @@ fn find_auth_conflict(
             format!("it removes the credential that `{name}` checks"),
             false,
         ),
-        // Warn if the credential is set in a different plugin list, because someone who reads only the list with the authentication plugin would assume that the route is protected.
+        // Warn if the credential is set in a different plugin list, because someone who reads only
+        // the list with the authentication plugin would assume that the route is protected.
         CredentialEffect::SuppliesDefault | CredentialEffect::Impersonates if !is_same_list => {
             conflict(
                 format!(

@@ -1,6 +1,11 @@
-//! Prevents a credential injected by a transform or module from satisfying a service's `require_auth` setting.
+//! Prevents a credential injected by a transform or module from satisfying a service's
+//! `require_auth` setting.
 //!
-//! `require_auth` admits only requests that were marked as verified. Without this check, a transform that adds a default key would make every request pass. Authentication plugins are therefore wrapped in two layers (`LoginWatch`) that suspend the marking if the credential is *supplied*, meaning that the client did not send that value in any header, cookie or parameter. A transform may still move a token from a cookie to `Authorization`.
+//! `require_auth` admits only requests that were marked as verified. Without this check, a
+//! transform that adds a default key would make every request pass. Authentication plugins are
+//! therefore wrapped in two layers (`LoginWatch`) that suspend the marking if the credential is
+//! *supplied*, meaning that the client did not send that value in any header, cookie or parameter.
+//! A transform may still move a token from a cookie to `Authorization`.
 //!
 //! `forward-auth`, and modules that do not export `credentials`, may read a credential from any
 //! header or query parameter. For those plugins, every header and parameter is checked.
@@ -92,7 +97,8 @@ fn credential_locations(member: &ChainMember<'_>) -> Vec<Fact> {
     locations
 }
 
-/// Returns whether the plugin authenticates without declaring every location from which it reads credentials.
+/// Returns whether the plugin authenticates without declaring every location from which it reads
+/// credentials.
 fn has_unknown_credential(member: &ChainMember<'_>) -> bool {
     member
         .auth
@@ -169,7 +175,8 @@ fn sets_generated_value(writer: &ChainMember<'_>, locations: &[Fact]) -> bool {
     })
 }
 
-/// Returns whether `writer` may put a value at `location` that the authentication plugin `reader` treats as a credential.
+/// Returns whether `writer` may put a value at `location` that the authentication plugin `reader`
+/// treats as a credential.
 fn may_supply(writer: &ChainMember<'_>, location: &Fact, reader: &ChainMember<'_>) -> bool {
     let is_ignored = |fact: &Fact, value: &str| {
         let recognizer = reader.role.recognizer.as_ref();

@@ -1,4 +1,6 @@
-//! Implements `sticky: consumer`, which keeps each authenticated consumer on one version during a rollout: the live configuration or the new one (the *candidate*). The consumer is unknown when the request is routed, so the route's layer stack forks after authentication:
+//! Implements `sticky: consumer`, which keeps each authenticated consumer on one version during a
+//! rollout: the live configuration or the new one (the *candidate*). The consumer is unknown when
+//! the request is routed, so the route's layer stack forks after authentication:
 //!
 //! ```text
 //! plugins of the live route, up to its last authentication ─┬─ the rest of the live route
@@ -78,7 +80,8 @@ impl Split {
         {
             return None;
         }
-        // Outer layers wrap the whole forked stack. Do not fork if the live route has one that the candidate lacks, because it would also modify the candidate's responses.
+        // Outer layers wrap the whole forked stack. Do not fork if the live route has one that the
+        // candidate lacks, because it would also modify the candidate's responses.
         if !live.outer.without(&candidate.outer).is_empty() {
             return None;
         }

@@ -1,6 +1,10 @@
-//! Collects this node's request statistics during one round of a rollout, for comparing the live version with the candidate. Each worker writes to its own shard, and readers drain the shards into a total.
+//! Collects this node's request statistics during one round of a rollout, for comparing the live
+//! version with the candidate. Each worker writes to its own shard, and readers drain the shards
+//! into a total.
 //!
-//! Besides completed requests, the statistics include the elapsed time of in-flight requests, so that a hanging candidate is detected. They also include recent cache misses on the live routes, as a latency baseline for a candidate whose cache starts empty.
+//! Besides completed requests, the statistics include the elapsed time of in-flight requests, so
+//! that a hanging candidate is detected. They also include recent cache misses on the live routes,
+//! as a latency baseline for a candidate whose cache starts empty.
 
 use super::stopwatch::Stopwatch;
 use dgate_core::exchange::CacheScope;

@@ -1,6 +1,10 @@
-//! Splits a namespace's traffic during a rollout (canary release) between the live configuration and the new one, called the *candidate*.
+//! Splits a namespace's traffic during a rollout (canary release) between the live configuration
+//! and the new one, called the *candidate*.
 //!
-//! Each request maps to a point on a hash ring (`ClientPoint`), based on its sticky key or at random. The candidate serves the points within the rollout's current traffic share. A *preview* request selects the candidate explicitly with a configured header. Requests that reach the same route in both versions are excluded from the statistics.
+//! Each request maps to a point on a hash ring (`ClientPoint`), based on its sticky key or at
+//! random. The candidate serves the points within the rollout's current traffic share. A *preview*
+//! request selects the candidate explicitly with a configured header. Requests that reach the same
+//! route in both versions are excluded from the statistics.
 
 mod consumer;
 mod counters;
@@ -25,7 +29,8 @@ use pairing::Pairing;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The traffic split for one rollout, with both versions' routing tables and the statistics that compare them.
+/// The traffic split for one rollout, with both versions' routing tables and the statistics that
+/// compare them.
 pub struct Split {
     pub rollout: Arc<Rollout>,
     pub counters: Arc<Counters>,

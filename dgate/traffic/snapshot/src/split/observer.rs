@@ -1,6 +1,9 @@
-//! Tracks each request during a rollout, and records its result for the version that served it: live or candidate. Also adds `X-DGate-Rollout` to the candidate's responses.
+//! Tracks each request during a rollout, and records its result for the version that served it:
+//! live or candidate. Also adds `X-DGate-Rollout` to the candidate's responses.
 //!
-//! A request is counted when its response head is ready. A `Fault` is a failure that counts against the version. Faults that occur later, such as a broken body or a gRPC error in the trailers, are recorded as separate events.
+//! A request is counted when its response head is ready. A `Fault` is a failure that counts against
+//! the version. Faults that occur later, such as a broken body or a gRPC error in the trailers, are
+//! recorded as separate events.
 
 use super::counters::{CountedRequest, InFlightId};
 use super::pairing::{FaultClassifier, RoutePair};

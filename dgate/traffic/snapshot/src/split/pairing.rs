@@ -1,4 +1,6 @@
-//! Pairs the routes that a request matches in a rollout's two versions: the live configuration and the candidate. The pair determines under which route name the request is counted, and which errors count as a `Fault` of the version.
+//! Pairs the routes that a request matches in a rollout's two versions: the live configuration and
+//! the candidate. The pair determines under which route name the request is counted, and which
+//! errors count as a `Fault` of the version.
 
 use super::{CompiledRoute, Table, same_plugins};
 use dgate_core::ErrorKind;

@@ -207,7 +207,8 @@ impl RecordEncoder {
         self.add_attribute("", key, value);
     }
 
-    /// Adds a log field as the record's body, its trace context or an attribute, depending on `name`.
+    /// Adds a log field as the record's body, its trace context or an attribute, depending on
+    /// `name`.
     fn add_field(&mut self, name: &str, value: Field<'_>) {
         match (name, value) {
             ("message", _) => write_any_value(&mut self.encoded, BODY, value),

@@ -191,7 +191,8 @@ impl BatchWriter<'_> {
         }
     }
 
-    /// Appends `points` to the current batch as one metric. `kind` is any sample of the metric, and determines its type.
+    /// Appends `points` to the current batch as one metric. `kind` is any sample of the metric, and
+    /// determines its type.
     fn append_points(
         &mut self,
         name: &str,

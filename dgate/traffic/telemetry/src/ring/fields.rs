@@ -1,4 +1,5 @@
-//! Serializes the fields of tracing events and access records as JSON for the in-memory log. Also records the byte ranges of filterable values, so that log queries need not parse the JSON.
+//! Serializes the fields of tracing events and access records as JSON for the in-memory log. Also
+//! records the byte ranges of filterable values, so that log queries need not parse the JSON.
 
 use super::json::{FILTER_FIELDS, FieldPositions, escape, quote};
 use crate::redaction::EventRedactor;
@@ -144,7 +145,8 @@ impl Visit for Fields {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // Redaction and filters need the complete string. Other values are written without an intermediate copy.
+        // Redaction and filters need the complete string. Other values are written without an
+        // intermediate copy.
         let needs_whole_text = self.redactor.is_some()
             || matches!(field.name(), "client" | "path")
             || filter_index(field.name()).is_some()

@@ -1,4 +1,6 @@
-//! Admin API types for recent traffic statistics: request counts, error rates and latencies. `Figures` in a type name means statistics, and the names are fixed by the published OpenAPI document. Errors and latencies are defined as in rollout statistics.
+//! Admin API types for recent traffic statistics: request counts, error rates and latencies.
+//! `Figures` in a type name means statistics, and the names are fixed by the published OpenAPI
+//! document. Errors and latencies are defined as in rollout statistics.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,6 @@
-//! Admin API types for rollouts (canary releases). A rollout sends a growing share of traffic to a changed configuration, the *candidate*, and compares its statistics (`figures`) with those of the current, *live* one.
+//! Admin API types for rollouts (canary releases). A rollout sends a growing share of traffic to a
+//! changed configuration, the *candidate*, and compares its statistics (`figures`) with those of
+//! the current, *live* one.
 
 use super::changes::{Applied, Change, ChangeWarning};
 use super::lenient;

@@ -196,7 +196,8 @@ pub fn read_source(path: &Path) -> io::Result<String> {
 pub fn position_in_file(file: &str, start: Span, value: &str, at: Span) -> Option<Span> {
     let file_lines: Vec<&str> = file.lines().collect();
     let first = start.known()?.line - 1;
-    // Locate the value's first non-blank line in the file. Its line number and indentation give the offset for every position in a multi-line string.
+    // Locate the value's first non-blank line in the file. Its line number and indentation give the
+    // offset for every position in a multi-line string.
     let (first_text_line, text) = value
         .lines()
         .enumerate()

@@ -18,7 +18,8 @@ pub(super) fn redact(errors: &mut [Diagnostic], tree: &Node, secret_pointers: &B
     if secrets.is_empty() {
         return;
     }
-    // Validate again with the secrets hidden, which produces the same schema errors without their values.
+    // Validate again with the secrets hidden, which produces the same schema errors without their
+    // values.
     let mut redacted_errors = validate_hiding(tree, &schema_of::<Config>(), "", secret_pointers);
     for error in errors {
         let is_related =

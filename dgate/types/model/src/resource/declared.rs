@@ -1,6 +1,9 @@
 //! Preserves the notation in which the user wrote a resource, called its *declared form*.
 //!
-//! A serde round trip normalizes values and fills in defaults. With the declared form, `60s` stays `60s`, and `retry: {attempts: 1}` is stored without this release's defaults, so that the defaults of later releases apply. To save memory, a resource only records the fields that serde would serialize differently.
+//! A serde round trip normalizes values and fills in defaults. With the declared form, `60s` stays
+//! `60s`, and `retry: {attempts: 1}` is stored without this release's defaults, so that the
+//! defaults of later releases apply. To save memory, a resource only records the fields that serde
+//! would serialize differently.
 
 use super::{Kind, Spec};
 use serde_json::{Map, Value as Json};
@@ -52,7 +55,8 @@ impl fmt::Debug for Declared {
 }
 
 impl Declared {
-    /// Compares the user's `json` with serde's output, and records the fields that differ. The field at the `sensitive` pointer is never recorded.
+    /// Compares the user's `json` with serde's output, and records the fields that differ. The
+    /// field at the `sensitive` pointer is never recorded.
     fn new(mut json: Json, serialized: &Map<String, Json>, sensitive: Option<&str>) -> Self {
         if let Some(pointer) = sensitive
             && let Some((parent, last)) = pointer.rsplit_once('/')

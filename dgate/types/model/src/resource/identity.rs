@@ -1,4 +1,6 @@
-//! A gateway's *identity*: the metadata that a backup stores alongside the resources. It consists of the gateway's secret keys, and the owner and last author of each resource. An owner is the configuration file or deployment pipeline that manages the resource.
+//! A gateway's *identity*: the metadata that a backup stores alongside the resources. It consists
+//! of the gateway's secret keys, and the owner and last author of each resource. An owner is the
+//! configuration file or deployment pipeline that manages the resource.
 //!
 //! A decrypted backup starts with a JSON bundle whose first member is `"documents": IDENTITY`. The
 //! actual documents follow in a second member with the same name. This keeps backups readable by

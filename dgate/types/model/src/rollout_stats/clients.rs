@@ -1,6 +1,10 @@
-//! Per-client statistics for a rollout (canary release). They prevent one busy client from deciding whether the new version, the *candidate*, is healthy.
+//! Per-client statistics for a rollout (canary release). They prevent one busy client from deciding
+//! whether the new version, the *candidate*, is healthy.
 //!
-//! Each client is hashed to a `u32`. A candidate with 10% of the traffic serves the lowest 10% of the hash range. The range is divided into 500 equal buckets, called *slots*, and all clients in a slot are counted together. This bounds memory use and avoids storing IP addresses. Each slot is also a random sample of clients, so the slots of both versions can be compared.
+//! Each client is hashed to a `u32`. A candidate with 10% of the traffic serves the lowest 10% of
+//! the hash range. The range is divided into 500 equal buckets, called *slots*, and all clients in
+//! a slot are counted together. This bounds memory use and avoids storing IP addresses. Each slot
+//! is also a random sample of clients, so the slots of both versions can be compared.
 
 use super::Fault;
 use crate::resource::rollout::Percent;
@@ -26,7 +30,9 @@ impl ClientPoint {
         u64::from(self.0) * u64::from(Percent::ALL.0) < u64::from(share.0) << 32
     }
 
-    /// Returns the client's slot. If the candidate's share covers fewer than `MIN_SLOTS` slots, its clients are distributed over extra slots numbered from `SLOTS`, so that there are enough samples to compare.
+    /// Returns the client's slot. If the candidate's share covers fewer than `MIN_SLOTS` slots, its
+    /// clients are distributed over extra slots numbered from `SLOTS`, so that there are enough
+    /// samples to compare.
     pub fn slot(self, share: Percent) -> u16 {
         let needs_extra_slots = share.0 * u32::from(SLOTS) < Percent::ALL.0 * u32::from(MIN_SLOTS);
         if needs_extra_slots && self.is_within(share) {
@@ -43,7 +49,8 @@ impl ClientPoint {
 #[serde(from = "[u64; 7]", into = "[u64; 7]")]
 pub struct Client {
     pub requests: u64,
-    /// The number of failed requests, indexed by [`Fault`]: server errors, client errors and exceeded module limits.
+    /// The number of failed requests, indexed by [`Fault`]: server errors, client errors and
+    /// exceeded module limits.
     pub(super) faults: [u64; 3],
     /// The number of latency samples.
     pub timed: u64,

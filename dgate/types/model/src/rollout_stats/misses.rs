@@ -7,7 +7,8 @@ use dgate_core::internal::exchange::Miss;
 use serde::{Deserialize, Serialize};
 use std::time::Instant;
 
-/// The latency multiplier for misses from before the rollout's current traffic step. The upstream may have been under less load then, so those latencies may be too low.
+/// The latency multiplier for misses from before the rollout's current traffic step. The upstream
+/// may have been under less load then, so those latencies may be too low.
 const EARLIER_MISS_FACTOR: u32 = 2;
 
 /// Counts the requests that a warm cache would have served.

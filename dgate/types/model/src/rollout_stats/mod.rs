@@ -1,4 +1,6 @@
-//! Request statistics for one measurement period of a rollout (canary release). They compare the current configuration (*live*) with the new one (the *candidate*) in total, per route and per client. Clients are grouped by hash into a fixed number of buckets, called *slots*.
+//! Request statistics for one measurement period of a rollout (canary release). They compare the
+//! current configuration (*live*) with the new one (the *candidate*) in total, per route and per
+//! client. Clients are grouped by hash into a fixed number of buckets, called *slots*.
 
 mod clients;
 mod misses;
@@ -301,7 +303,8 @@ impl RolloutStats {
         self.limit_slots();
     }
 
-    /// Halves the number of slots retained per route and version until the total is within `MAX_SLOTS`.
+    /// Halves the number of slots retained per route and version until the total is within
+    /// `MAX_SLOTS`.
     fn limit_slots(&mut self) {
         loop {
             let mut used = 0;

@@ -146,7 +146,8 @@ impl Check {
     }
 }
 
-/// Checks the files as one configuration, with the overlays applied. Module files are checked individually.
+/// Checks the files as one configuration, with the overlays applied. Module files are checked
+/// individually.
 fn check_merged_files(
     builder: &Builder,
     files: &[PathBuf],

@@ -9,7 +9,8 @@ use dgate_model::config::ConfigError;
 use std::cell::RefCell;
 use std::path::Path;
 
-/// Loads, bundles and compiles a module with its imports, and returns the warnings. Positions in errors and warnings refer to the original files.
+/// Loads, bundles and compiles a module with its imports, and returns the warnings. Positions in
+/// errors and warnings refer to the original files.
 pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
     let bundler_warnings = RefCell::new(Vec::new());
     let modules = module_with_imports(file, |file, module| {

@@ -1,6 +1,9 @@
-//! Loads the folder served by `dgate dev` from its `dgate.yaml`, its wrangler (Cloudflare Workers) file, or its module files. In the last case, each module with a request handler gets a route, and the other modules run on requests proxied to `--upstream`.
+//! Loads the folder served by `dgate dev` from its `dgate.yaml`, its wrangler (Cloudflare Workers)
+//! file, or its module files. In the last case, each module with a request handler gets a route,
+//! and the other modules run on requests proxied to `--upstream`.
 //!
-//! An error in a `.ts` or `.js` file fails the load. Other source files, such as `.jsx`, are *optional*: they are skipped with a warning if they are unusable.
+//! An error in a `.ts` or `.js` file fails the load. Other source files, such as `.jsx`, are
+//! *optional*: they are skipped with a warning if they are unusable.
 
 use crate::cli::module::{config_file, module_resources, problem};
 use dgate_cli::bundler::{
@@ -358,7 +361,8 @@ fn to_problems(module_files: &ModuleFiles, faults: Vec<Fault>) -> Vec<Problem> {
     faults.into_iter().map(to_problem).collect()
 }
 
-/// Generates a route for each module with a request handler, and a catch-all route to the upstream that runs the remaining modules.
+/// Generates a route for each module with a request handler, and a catch-all route to the upstream
+/// that runs the remaining modules.
 fn generate_routes(
     module_files: &ModuleFiles,
     compiled: &Modules,

@@ -36,7 +36,8 @@ use watch::Watch;
 
 const LOG_TARGET: &str = "dgate::cli::dev";
 
-/// How long new connections are queued if the first load fails, because a concurrent build may still be writing to the folder.
+/// How long new connections are queued if the first load fails, because a concurrent build may
+/// still be writing to the folder.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(5);
 
 /// Arguments of `dgate dev`.
@@ -169,7 +170,8 @@ impl Dev {
                 || self.is_configured() || folder::needs_bundling(&self.dir);
             watch.needs_polling =
                 !watch.is_watching_root() || loaded.is_err() && may_have_unknown_inputs();
-            // If this added a watch, load again, because a file may have changed before it was watched.
+            // If this added a watch, load again, because a file may have changed before it was
+            // watched.
             match &loaded {
                 Ok(found) if watch.add_files(found.loaded.files.values()) => {}
                 _ => return loaded,

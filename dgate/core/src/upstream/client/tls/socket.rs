@@ -1,4 +1,5 @@
-//! TLS handshakes for raw sockets opened by JavaScript modules, where each connection has its own settings.
+//! TLS handshakes for raw sockets opened by JavaScript modules, where each connection has its own
+//! settings.
 //!
 //! Certificate errors are reported to the caller even with `skip_verify`. Session resumption is
 //! disabled so that the server presents its certificate on every connection.

@@ -1,6 +1,8 @@
-//! Tracks endpoint health with active checks (periodic probe requests) and passive checks (the results of real requests).
+//! Tracks endpoint health with active checks (periodic probe requests) and passive checks (the
+//! results of real requests).
 //!
-//! Failed active checks mark an endpoint *unhealthy* until it passes again. Failed real requests *eject* it, which removes it from load balancing for a fixed time.
+//! Failed active checks mark an endpoint *unhealthy* until it passes again. Failed real requests
+//! *eject* it, which removes it from load balancing for a fixed time.
 
 mod config;
 #[cfg(any(test, dgate_fuzz))]
@@ -262,7 +264,8 @@ impl Health {
         let down =
             failures.iter().all(|failure| !failure.has_response) || self.streak.load(Relaxed) < 0;
         self.checks_end_ejection.store(down, Relaxed);
-        // Reset the success streak, so that only checks that pass from now on can end this ejection.
+        // Reset the success streak, so that only checks that pass from now on can end this
+        // ejection.
         let _ = self
             .streak
             .fetch_update(Relaxed, Relaxed, |streak| Some(streak.min(0)));

@@ -31,8 +31,8 @@ export function setChildren(element: Element, ...children: Child[]): void {
 }
 
 /**
- * Like `setChildren`, but patches matching nodes in place to preserve focus, selection and scroll position. Reused elements
- * keep their old listeners, so set `data-key` if the listeners depend on the data.
+ * Like `setChildren`, but patches matching nodes in place to preserve focus, selection and scroll position. Reused
+ * elements keep their old listeners, so set `data-key` if the listeners depend on the data.
  */
 export function patchChildren(element: Element, ...children: Child[]): void {
   patchNode(element, append(document.createDocumentFragment(), children));

@@ -1,7 +1,8 @@
 //! Maps Traefik entry points to gateway listeners, and determines the ports and schemes that each
 //! router matches.
 //!
-//! An entry point is Traefik's name for a listener. By convention, `web` serves HTTP and `websecure` serves HTTPS.
+//! An entry point is Traefik's name for a listener. By convention, `web` serves HTTP and
+//! `websecure` serves HTTPS.
 //!
 //! As in Traefik, the listener selects the router. A trusted proxy can also report HTTPS on a
 //! plaintext listener. TLS routers receive such a request if no plaintext router matches it, or if
@@ -198,7 +199,8 @@ impl EntryPoints {
         Ok(selection)
     }
 
-    /// Returns each combination of ports and scheme for which a router needs routes, including redirects to HTTPS.
+    /// Returns each combination of ports and scheme for which a router needs routes, including
+    /// redirects to HTTPS.
     pub(super) fn bindings(
         &self,
         selection: &Selection,
@@ -240,14 +242,16 @@ impl EntryPoints {
             {
                 direct_ports.extend(&web)
             }
-            // An HTTP-only router gets requests reported as HTTPS only if no TLS router matches them.
+            // An HTTP-only router gets requests reported as HTTPS only if no TLS router matches
+            // them.
             (true, false) if has_plaintext_listener => {
                 bindings.push(Binding::new(&plaintext_ports, http, Tier::Direct));
                 if !web.is_empty() || websecure.is_empty() {
                     bindings.push(Binding::new(&web, https, Tier::PlainRouterBehindProxy));
                 }
             }
-            // On plaintext listeners, an HTTPS-only router serves requests that a proxy reports as HTTPS and redirects the rest.
+            // On plaintext listeners, an HTTPS-only router serves requests that a proxy reports as
+            // HTTPS and redirects the rest.
             (false, true) => {
                 direct_ports.extend(&websecure);
                 if has_plaintext_listener {
@@ -273,7 +277,8 @@ impl EntryPoints {
     }
 }
 
-/// Returns one binding for both schemes, or one per scheme if the middlewares treat them differently.
+/// Returns one binding for both schemes, or one per scheme if the middlewares treat them
+/// differently.
 fn for_both_schemes(ports: &BTreeSet<u16>, scheme_handling: SchemeHandling) -> Vec<Binding> {
     if scheme_handling == SchemeHandling::Same {
         return vec![Binding::new(ports, None, Tier::Direct)];

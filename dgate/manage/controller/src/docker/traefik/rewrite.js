@@ -46,8 +46,7 @@ function changePath(path, step, headers) {
   return replaced;
 }
 
-// Replaces all matches, or returns undefined if there are none. As in Go, an empty match directly
-// after another match is ignored.
+// As in Go, an empty match directly after another one does not count. Without a match, the result is undefined.
 function replaceAll(text, { source, groups, replacement }) {
   const regex = compile(source);
   if (text.search(regex) < 0) return undefined;
@@ -76,8 +75,7 @@ function compile(source) {
   return compiled.get(source);
 }
 
-// Detects `.` and `..` segments, which could escape an added prefix. Percent-encoded forms count
-// too, because the upstream may decode them.
+// Such a path could leave an added prefix, also at a server that decodes it first.
 function hasDotSegment(path) {
   const decoded = path.replaceAll("%25", "%").replace(/%(2e|2f|3b|5c)/gi, decodeURIComponent);
   return /[/\\]\.\.?([/\\;]|$)/.test(decoded);

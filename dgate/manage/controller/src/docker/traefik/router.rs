@@ -1,6 +1,8 @@
 //! Translates a Traefik router into gateway routes.
 //!
-//! A router's rule is split at `||` into *alternatives*. Its entry points become *bindings*, each a combination of listener ports and scheme. Routes are generated for every pair of alternative and binding. If the router cannot be translated safely, its routes fail closed with status 500.
+//! A router's rule is split at `||` into *alternatives*. Its entry points become *bindings*, each a
+//! combination of listener ports and scheme. Routes are generated for every pair of alternative and
+//! binding. If the router cannot be translated safely, its routes fail closed with status 500.
 
 use super::budget::ROUTE_COST;
 use super::definitions::{Catalog, Definitions};
@@ -235,7 +237,8 @@ impl<'r> Router<'r> {
         self.definitions.application.warn(translation, &message);
     }
 
-    /// Translates the router's middlewares and service, and adds the resources they need to `translation`.
+    /// Translates the router's middlewares and service, and adds the resources they need to
+    /// `translation`.
     fn target(&self, translation: &mut Translation) -> Result<Target, String> {
         self.listeners.as_ref().map_err(String::clone)?;
         self.check_tls_options(translation)?;
@@ -283,7 +286,8 @@ impl<'r> Router<'r> {
         })
     }
 
-    /// Fails if the router's TLS options may require client certificates, which its routes would not enforce.
+    /// Fails if the router's TLS options may require client certificates, which its routes would
+    /// not enforce.
     fn check_tls_options(&self, translation: &mut Translation) -> Result<(), String> {
         let name = self
             .tls_options

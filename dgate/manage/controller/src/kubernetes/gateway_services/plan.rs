@@ -1,6 +1,9 @@
-//! Plans the Kubernetes Services that give each Gateway a dedicated address. This module performs no I/O.
+//! Plans the Kubernetes Services that give each Gateway a dedicated address. This module performs
+//! no I/O.
 //!
-//! `--gateway-ports` reserves a pool of *spare* DGate listeners. Each Gateway port is assigned one of them, and the Gateway's Service records the assignment as its `targetPort`. These Services are copies of the Helm release's Service.
+//! `--gateway-ports` reserves a pool of *spare* DGate listeners. Each Gateway port is assigned one
+//! of them, and the Gateway's Service records the assignment as its `targetPort`. These Services
+//! are copies of the Helm release's Service.
 
 use super::manifest;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
@@ -112,7 +115,9 @@ impl Planner {
         changes
     }
 
-    /// Returns the Services that still lack their Gateway's `infrastructure` metadata after the grace period. That metadata may request an internal load balancer, so these Services may be public by mistake.
+    /// Returns the Services that still lack their Gateway's `infrastructure` metadata after the
+    /// grace period. That metadata may request an internal load balancer, so these Services may be
+    /// public by mistake.
     pub(crate) fn stalled(&self) -> BTreeSet<ObjectKey> {
         let stalled = self
             .outdated_since

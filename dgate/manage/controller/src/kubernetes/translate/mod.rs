@@ -64,7 +64,9 @@ pub(super) struct Translator {
     /// Why the Service of a Gateway cannot be written, by Gateway.
     service_failures: BTreeMap<ObjectKey, String>,
     translations: BTreeMap<ObjectKey, Box<ObjectTranslation>>,
-    /// The number of translations that depend on each topic, keyed by topic ID. A topic is something a translation can read, such as one object or all objects of a kind. Most changes have no subscribers and need no scan.
+    /// The number of translations that depend on each topic, keyed by topic ID. A topic is
+    /// something a translation can read, such as one object or all objects of a kind. Most changes
+    /// have no subscribers and need no scan.
     subscribers: HashMap<u64, u32>,
     services: HashMap<ResourceKey, Service>,
     /// The gateway services that use each Kubernetes Service's endpoints, keyed by topic ID.
@@ -72,7 +74,8 @@ pub(super) struct Translator {
     conflicts: BTreeMap<ObjectKey, Vec<String>>,
     /// Counts of relationships reported in statuses, such as the routes attached to a listener.
     relations: BTreeMap<Relation, usize>,
-    /// The previous certificates of retranslated objects, which stay in use if their replacements cannot be read.
+    /// The previous certificates of retranslated objects, which stay in use if their replacements
+    /// cannot be read.
     last_certificates: BTreeMap<ObjectKey, Vec<Certificate>>,
     needs_assembly: bool,
     /// The Services whose endpoints have changed since the last output.
@@ -191,7 +194,8 @@ impl Translator {
         self.translations.insert(key, Box::new(translation));
     }
 
-    /// Returns the Secrets, ConfigMaps and Filters to fetch, or `None` if nothing has changed since the last output.
+    /// Returns the Secrets, ConfigMaps and Filters to fetch, or `None` if nothing has changed since
+    /// the last output.
     pub(super) fn references(&self) -> Option<HashSet<&ObjectKey>> {
         let references = self
             .translations
@@ -201,7 +205,8 @@ impl Translator {
         self.needs_assembly.then(|| references.collect())
     }
 
-    /// Returns the objects whose gateway resources must be preserved because a referenced object cannot be read.
+    /// Returns the objects whose gateway resources must be preserved because a referenced object
+    /// cannot be read.
     pub(super) fn frozen_sources(&self, store: &Store) -> FrozenSources {
         let source = |key: &ObjectKey| SourceId::new(&key.to_source());
         let mut frozen = FrozenSources::default();
@@ -231,7 +236,8 @@ impl Translator {
             .any(|key| store.is_unavailable(key))
     }
 
-    /// Returns all desired resources, or only the affected services if nothing but endpoints has changed.
+    /// Returns all desired resources, or only the affected services if nothing but endpoints has
+    /// changed.
     pub(super) fn take_output(&mut self, store: &Store) -> Output {
         self.last_certificates.clear();
         let refreshed = self.refresh_endpoints(store);

@@ -1,6 +1,8 @@
 //! The result of translating one Kubernetes object, and the builder that produces it.
 //!
-//! An *input* is a Secret, ConfigMap or Filter that the translation reads. Resources are tagged with their inputs. If an input later becomes unreadable, the tags show whether the gateway's existing resources still correspond to the object and can be kept.
+//! An *input* is a Secret, ConfigMap or Filter that the translation reads. Resources are tagged
+//! with their inputs. If an input later becomes unreadable, the tags show whether the gateway's
+//! existing resources still correspond to the object and can be kept.
 
 use super::backend::Backend;
 use super::handler::RouteHandler;
@@ -16,10 +18,12 @@ use serde_json::json;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// The maximum total size of one object's routes. Each route repeats the object's settings, so a small object could otherwise produce a change too large for the gateway.
+/// The maximum total size of one object's routes. Each route repeats the object's settings, so a
+/// small object could otherwise produce a change too large for the gateway.
 const MAX_ROUTE_BYTES: usize = 4 << 20;
 
-/// The maximum number of input tags per resource. If an input beyond this limit becomes unavailable, the object fails closed instead of keeping its resources.
+/// The maximum number of input tags per resource. If an input beyond this limit becomes
+/// unavailable, the object fails closed instead of keeping its resources.
 const MAX_INPUT_TAGS: usize = 16;
 
 /// A route without its priority, which depends on the routes of other objects.
@@ -86,7 +90,8 @@ pub(crate) struct ObjectTranslation {
     pub(super) resources: Vec<Arc<Resource>>,
     pub(super) backends: Vec<Arc<Backend>>,
     pub(super) relations: Vec<Relation>,
-    /// Hashes that identify what the translation read. A change to any of it triggers a new translation.
+    /// Hashes that identify what the translation read. A change to any of it triggers a new
+    /// translation.
     pub(super) topics: Box<[u64]>,
     /// The referenced objects that must be fetched on demand.
     pub(super) references: Box<[ObjectKey]>,

@@ -1,6 +1,8 @@
 //! Translation results from which Kubernetes object statuses are built.
 //!
-//! Each Gateway API status condition is stored as an optional error, and is true if there is no error: `rejection` for `Accepted`, `programming_error` for `Programmed`, and `reference_error` for `ResolvedRefs`.
+//! Each Gateway API status condition is stored as an optional error, and is true if there is no
+//! error: `rejection` for `Accepted`, `programming_error` for `Programmed`, and `reference_error`
+//! for `ResolvedRefs`.
 
 use crate::kubernetes::objects::ObjectKind;
 use crate::kubernetes::objects::gateway::Reference;

@@ -1,6 +1,8 @@
 //! A read-only view of the object store that records a translation's dependencies.
 //!
-//! Each read records a *topic*, such as one object or all objects of a kind, so that the translation runs again when the topic changes. Secrets, ConfigMaps and Filters are fetched on demand, so reading one also records that it must be fetched.
+//! Each read records a *topic*, such as one object or all objects of a kind, so that the
+//! translation runs again when the topic changes. Secrets, ConfigMaps and Filters are fetched on
+//! demand, so reading one also records that it must be fetched.
 
 use crate::kubernetes::objects::gateway::{AllowedNamespaces, GrantEntry, ReferenceGrant};
 use crate::kubernetes::objects::ingress::Ingress;

@@ -1,4 +1,7 @@
-//! Compensates for a cold response cache during a rollout (a canary release). The new version, the *candidate*, starts with no cached responses and has fewer clients to keep them fresh, so it appears slower than the live version. For a fair comparison, the *guard* (the automated canary analysis) estimates how the live version would perform at the candidate's miss rate.
+//! Compensates for a cold response cache during a rollout (a canary release). The new version, the
+//! *candidate*, starts with no cached responses and has fewer clients to keep them fresh, so it
+//! appears slower than the live version. For a fair comparison, the *guard* (the automated canary
+//! analysis) estimates how the live version would perform at the candidate's miss rate.
 //!
 //! Comparing only cache misses would not work, because a warm cache has almost none, or misses only
 //! on a broken page.
@@ -43,7 +46,8 @@ fn scale_latencies(sample: &Latencies, misses: f64) -> Latencies {
     }))
 }
 
-/// Builds a histogram from pairs of a latency and the number of requests at least that slow, slowest first. This is the inverse of [`Latencies::tail`].
+/// Builds a histogram from pairs of a latency and the number of requests at least that slow,
+/// slowest first. This is the inverse of [`Latencies::tail`].
 fn from_tail(tail: impl Iterator<Item = (f64, u64)>) -> Latencies {
     let mut latencies = Latencies::default();
     let mut slower = 0;
@@ -56,7 +60,9 @@ fn from_tail(tail: impl Iterator<Item = (f64, u64)>) -> Latencies {
     latencies
 }
 
-/// Estimates the number of failures per successful miss. If a fraction `p` of the attempts fails, each success is preceded by `p / (1 - p)` failures on average. The result is capped at 1, because a page that always fails is not representative.
+/// Estimates the number of failures per successful miss. If a fraction `p` of the attempts fails,
+/// each success is preceded by `p / (1 - p)` failures on average. The result is capped at 1,
+/// because a page that always fails is not representative.
 fn failures_per_miss(sample: &MissSample) -> f64 {
     let failing = upper_bound_ratio(sample.after_failure, sample.latency.total()).min(0.5);
     failing / (1.0 - failing)

@@ -1,4 +1,6 @@
-//! Pairs the statistics of a canary release's new version (the *candidate*) with the live version's, both per route and *pooled* (summed across routes). A release proceeds in *steps* with increasing traffic shares.
+//! Pairs the statistics of a canary release's new version (the *candidate*) with the live
+//! version's, both per route and *pooled* (summed across routes). A release proceeds in *steps*
+//! with increasing traffic shares.
 //!
 //! Per-client statistics are keyed by *slot*, the bucket that a client is hashed to. *Evidence* is
 //! the negative natural logarithm of a p-value.
@@ -105,8 +107,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Sums the routes selected by `includes`, which reveals a small regression spread over many routes.
-    /// Returns `None` for fewer than two routes.
+    /// Sums the routes selected by `includes`, which reveals a small regression spread over many
+    /// routes. Returns `None` for fewer than two routes.
     ///
     /// The route with the greatest `weight` represents the pool. Merging per-client statistics is
     /// expensive, so `is_suspect` first filters the pool by its totals.
@@ -167,7 +169,9 @@ impl<'a> Comparison<'a> {
 
     /// Returns whether the per-client ranking confirms a regression.
     ///
-    /// With few clients, the rank test cannot reach significance. It then suffices that every candidate client scores worse than every live client, provided that the regression is severe or the same clients did better in an earlier step.
+    /// With few clients, the rank test cannot reach significance. It then suffices that every
+    /// candidate client scores worse than every live client, provided that the regression is severe
+    /// or the same clients did better in an earlier step.
     pub(super) fn clients_confirm(
         &self,
         subject: &ComparedRoutes<'_>,

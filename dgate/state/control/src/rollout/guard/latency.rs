@@ -1,8 +1,11 @@
-//! Compares the latency of a canary release's new version (the *candidate*) with the live version's.
+//! Compares the latency of a canary release's new version (the *candidate*) with the live
+//! version's.
 //!
-//! A candidate starts cold, and any server can stall briefly, so a slow route gets one warm-up period per rollout step. The rollout fails if the route is still too slow afterwards.
+//! A candidate starts cold, and any server can stall briefly, so a slow route gets one warm-up
+//! period per rollout step. The rollout fails if the route is still too slow afterwards.
 //!
-//! Routes are tested individually and *pooled* (summed). A test yields *evidence*, the negative natural logarithm of its p-value; `CERTAIN` is the threshold for 99.9 % confidence.
+//! Routes are tested individually and *pooled* (summed). A test yields *evidence*, the negative
+//! natural logarithm of its p-value; `CERTAIN` is the threshold for 99.9 % confidence.
 
 use super::StepContext;
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE};
@@ -53,7 +56,8 @@ pub(super) fn describe_slow_route(guard: &Guard, comparison: &Comparison<'_>) ->
 }
 
 impl WarmUps {
-    /// Starts a warm-up for each newly slow route, and retests the routes whose warm-up has ended using only the requests since then.
+    /// Starts a warm-up for each newly slow route, and retests the routes whose warm-up has ended
+    /// using only the requests since then.
     pub(super) fn check(
         &mut self,
         step: &StepContext<'_>,

@@ -40,7 +40,8 @@ pub(super) struct Connection(Arc<Mutex<Shared>>);
 struct Shared {
     transport: Transport,
     queue: VecDeque<QueuedWrite>,
-    /// Writes that are withheld from the start of a TLS upgrade until [`Connection::accept_certificate`].
+    /// Writes that are withheld from the start of a TLS upgrade until
+    /// [`Connection::accept_certificate`].
     withheld: Option<VecDeque<QueuedWrite>>,
     output: Output,
     /// Whether the last attempt to flush returned `Pending`.

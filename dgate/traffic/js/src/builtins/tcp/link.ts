@@ -1,4 +1,5 @@
-// Wraps the promise-based native socket in a callback API. Both `node:net` and `cloudflare:sockets` build their sockets on `TcpConnection`. A TLS upgrade keeps the connection and replaces its listener with the new TLS socket.
+// Wraps the promise-based native socket in a callback API. Both `node:net` and `cloudflare:sockets` build their sockets
+// on `TcpConnection`. A TLS upgrade keeps the connection and replaces its listener with the new TLS socket.
 import { socketClosed, unreadPlainBytes, withDetails } from "dgate:tcp/errors";
 import { type Addresses, type Handle, type Handshake, native } from "dgate:tcp/native";
 import type { Upgrade } from "dgate:tcp/tls_options";
@@ -107,7 +108,8 @@ export class TcpConnection {
   #onDrained = (wasDrained: boolean): void => {
     if (this.isClosed) return;
     if (!wasDrained) {
-      // The socket has closed. Call `runWriteLoop` again to fetch the error, which `close` passes to the callbacks. The constructor's call cannot report the error if it was cancelled when its request ended.
+      // The socket has closed. Call `runWriteLoop` again to fetch the error, which `close` passes to the callbacks. The
+      // constructor's call cannot report the error if it was cancelled when its request ended.
       this.#handle.runWriteLoop().catch(this.#onError);
       return;
     }

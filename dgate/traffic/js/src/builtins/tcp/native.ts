@@ -43,7 +43,8 @@ export interface Handshake {
 /**
  * A native socket. Its promises resolve to `undefined` if the socket closes first.
  *
- * Call `then` on these promises immediately. A socket can outlive the request that opened it, and a callback that is attached later would run on behalf of the current request instead of the socket's owner.
+ * Call `then` on these promises immediately. A socket can outlive the request that opened it, and a callback that is
+ * attached later would run on behalf of the current request instead of the socket's owner.
  */
 export interface Handle {
   /** Resolves the host and connects. `family` is the IP version: 4, 6, or 0 for either. */

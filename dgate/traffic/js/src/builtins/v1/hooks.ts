@@ -11,7 +11,9 @@ type LegacyHook = (ctx: object, secondArgument?: unknown) => unknown;
 type Pairs = [string, string][];
 
 /**
- * State passed between a request's hooks in `ctx.state`. `headers` and `attempt` hold the response headers that `requestModifier` and `fetchUpstream` have set before a response exists. `isHandled` is set if `requestHandler` produced the response.
+ * State passed between a request's hooks in `ctx.state`. `headers` and `attempt` hold the response headers that
+ * `requestModifier` and `fetchUpstream` have set before a response exists. `isHandled` is set if `requestHandler`
+ * produced the response.
  */
 type AdapterState = { headers?: Pairs; attempt?: Pairs; isHandled?: boolean };
 const STATE_KEY = "dgate:v1";
@@ -91,7 +93,8 @@ export function adapt(
   }
 
   /**
-   * Builds the legacy `ctx` and calls a hook with it. `headers` collects the headers of the response that the hook may write. `ctx.setHeader` modifies `setHeaderTarget` if given, and `headers` otherwise.
+   * Builds the legacy `ctx` and calls a hook with it. `headers` collects the headers of the response that the hook may
+   * write. `ctx.setHeader` modifies `setHeaderTarget` if given, and `headers` otherwise.
    */
   async function runLegacyHook(
     hook: LegacyHook,

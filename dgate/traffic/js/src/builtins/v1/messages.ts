@@ -1,6 +1,8 @@
 // Legacy wrappers for the request, the upstream response and the module's own response.
 //
-// DGate 1 modules call functions (`ctx.request().headers.get(…)`), whereas DGate 2 modules use plain properties (`ctx.request.headers[…]`). A `facade` supports both: it is a function that returns the DGate 1 API and carries the DGate 2 properties. After the hook has run, each wrapper's `finish` applies the hook's changes.
+// DGate 1 modules call functions (`ctx.request().headers.get(…)`), whereas DGate 2 modules use plain properties
+// (`ctx.request.headers[…]`). A `facade` supports both: it is a function that returns the DGate 1 API and carries the
+// DGate 2 properties. After the hook has run, each wrapper's `finish` applies the hook's changes.
 import { natives } from "dgate:idl";
 import { applyChanges, cookie, type Plain, parseCookies, toV1Methods, toV2Object } from "dgate:v1/fields";
 import type { Context } from "dgate";

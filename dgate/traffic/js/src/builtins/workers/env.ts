@@ -1,4 +1,6 @@
-// Provides a module's `env` bindings to code that has no handler arguments: `process.env`, the `cloudflare:workers` module, and scripts that expect their bindings as global variables. Routes can override bindings, so the values are looked up on every access.
+// Provides a module's `env` bindings to code that has no handler arguments: `process.env`, the `cloudflare:workers`
+// module, and scripts that expect their bindings as global variables. Routes can override bindings, so the values are
+// looked up on every access.
 import { natives } from "dgate:idl";
 
 export type Env = Record<string, unknown>;

@@ -1,4 +1,7 @@
-//! Implements a rollout's `shadow` step (traffic mirroring). The live version responds to clients, while the new version (the *candidate*) receives copies of GET and HEAD requests, which [`dgate_core::shadow`] creates and limits. Each pair of responses is recorded in the rollout's statistics, and `compare` adds its differences to the [`Diff`].
+//! Implements a rollout's `shadow` step (traffic mirroring). The live version responds to clients,
+//! while the new version (the *candidate*) receives copies of GET and HEAD requests, which
+//! [`dgate_core::shadow`] creates and limits. Each pair of responses is recorded in the rollout's
+//! statistics, and `compare` adds its differences to the [`Diff`].
 
 mod compare;
 pub mod diff;
@@ -110,7 +113,8 @@ impl Split {
     }
 }
 
-/// Routes one mirrored request to the candidate, and records how its response differs from the original.
+/// Routes one mirrored request to the candidate, and records how its response differs from the
+/// original.
 struct MirroredRequest {
     split: Arc<Split>,
     live: Option<Arc<CompiledRoute>>,

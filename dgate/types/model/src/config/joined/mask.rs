@@ -1,8 +1,11 @@
 //! Hides the values of environment variables in the output of `dgate diff --hide-variables`.
 //!
-//! Each value is replaced with its *template*: the unexpanded string from the file, such as `http://${HOST}`.
+//! Each value is replaced with its *template*: the unexpanded string from the file, such as
+//! `http://${HOST}`.
 //!
-//! In diffs, values are located by field instead of by string search, because a variable's previous value is unknown and a short value would match too often. Error messages have no fields, so they are searched.
+//! In diffs, values are located by field instead of by string search, because a variable's previous
+//! value is unknown and a short value would match too often. Error messages have no fields, so they
+//! are searched.
 
 use std::collections::{HashMap, HashSet};
 
@@ -171,7 +174,8 @@ impl Mask {
                 new_value: new,
             });
         }
-        // If a field was not found, the gateway has normalized it to a different path, so fall back to a string search.
+        // If a field was not found, the gateway has normalized it to a different path, so fall back
+        // to a string search.
         let has_moved = old_mask
             .fields
             .iter()
@@ -225,7 +229,8 @@ struct OldValueMask<'a> {
 }
 
 impl OldValueMask<'_> {
-    /// Masks one scalar of the old version. An unchanged value becomes its template, and a changed one is also labeled `(old value)`, so that the diff still shows the change.
+    /// Masks one scalar of the old version. An unchanged value becomes its template, and a changed
+    /// one is also labeled `(old value)`, so that the diff still shows the change.
     fn hide(&self, pointer: &str, value: &mut Json) {
         let current_path = field_path(pointer);
         // An item may have moved in its list, or have changed between `URL` and `{url: URL}`.

@@ -1,4 +1,5 @@
-//! Merges the input files of `dgate apply`, `diff` and `check` into one *bundle*: a map from each resource kind to a list of resources. An *overlay* is a file of patches for those resources.
+//! Merges the input files of `dgate apply`, `diff` and `check` into one *bundle*: a map from each
+//! resource kind to a list of resources. An *overlay* is a file of patches for those resources.
 //!
 //! A [`BundleReader`] reads the overlays first and then the files. It concatenates the resource
 //! lists and applies the overlays before resolving variables and file references, so overridden

@@ -1,6 +1,8 @@
-//! Merges several files into one *bundle*, a map from each resource kind to a list of resources. *Overlays* are files of merge patches for those resources.
+//! Merges several files into one *bundle*, a map from each resource kind to a list of resources.
+//! *Overlays* are files of merge patches for those resources.
 //!
-//! Add the overlays first, then the files, and call `finish`. Resources of the `add_document` kind can be very numerous, so each is patched and compacted as soon as it is parsed.
+//! Add the overlays first, then the files, and call `finish`. Resources of the `add_document` kind
+//! can be very numerous, so each is patched and compacted as soon as it is parsed.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -124,7 +126,8 @@ impl<'e> BundleReader<'e> {
         self.add_bundle(tree);
     }
 
-    /// Parses a file into one tree per YAML document. Items of `documents` are streamed to `sink` instead.
+    /// Parses a file into one tree per YAML document. Items of `documents` are streamed to `sink`
+    /// instead.
     fn parse(&mut self, path: &Path, bytes: &[u8], sink: impl Fn(&mut Self, Node)) -> Vec<Node> {
         let offset = self.joined.source_files.add(path, Some(bytes));
         let export_markers = find_export_markers(path, bytes);

@@ -1,7 +1,9 @@
-//! Substitutes placeholders for missing sensitive fields, so that `dgate check` and `dgate diff` can validate the rest of a resource. A value can be missing in three ways:
+//! Substitutes placeholders for missing sensitive fields, so that `dgate check` and `dgate diff`
+//! can validate the rest of a resource. A value can be missing in three ways:
 //!
 //! - *Absent*: the file does not contain the field, as in an export.
-//! - *Omitted*: the field uses an unset environment variable, as in a CI run without access to secrets.
+//! - *Omitted*: the field uses an unset environment variable, as in a CI run without access to
+//!   secrets.
 //! - *Masked*: a plugin field contains `<hidden>`, as returned by the Admin API.
 
 use std::collections::BTreeSet;
@@ -188,7 +190,9 @@ impl JoinedBundle {
         found
     }
 
-    /// Makes the resource at the pointer `item` valid without its sensitive field. A certificate is replaced with the `stored` one or removed, and a secret that is not stored gets a dummy value.
+    /// Makes the resource at the pointer `item` valid without its sensitive field. A certificate is
+    /// replaced with the `stored` one or removed, and a secret that is not stored gets a dummy
+    /// value.
     fn insert_placeholder(&mut self, field: &SensitiveField, item: &str, stored: Option<&Json>) {
         let Some(map) = self.bundle.at_mut(&format!("{item}{}", field.parent)) else {
             return;

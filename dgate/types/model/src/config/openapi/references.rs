@@ -240,7 +240,8 @@ impl Bundler<'_> {
         }
     }
 
-    /// Queues a target for `x-bundled`, unless it is already there, and returns a local reference to it.
+    /// Queues a target for `x-bundled`, unless it is already there, and returns a local reference
+    /// to it.
     fn embed(&mut self, target: Target, span: Span) -> Result<String, String> {
         if target.file == self.main {
             return Ok(format!("#{}", target.fragment));

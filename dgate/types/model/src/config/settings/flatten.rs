@@ -17,7 +17,8 @@ const MAPS: [&str; 4] = [
     "/telemetry/resource",
 ];
 
-/// Returns one entry per setting, sorted by JSON pointer. Each has a redacted value for display and an unredacted value for comparisons.
+/// Returns one entry per setting, sorted by JSON pointer. Each has a redacted value for display and
+/// an unredacted value for comparisons.
 pub(super) fn flatten(config: &Config, plugins: &Registry) -> Vec<Setting> {
     let origins = &config.origins;
     let defaults = to_json(&Config::default());
@@ -32,7 +33,8 @@ pub(super) fn flatten(config: &Config, plugins: &Registry) -> Vec<Setting> {
     let mut pointers = Vec::new();
     collect_pointers(&redacted, String::new(), &mut pointers);
     for secret in &origins.from_secret_files {
-        // Also redact values from `DGATE_…_FILE` variables. One variable can provide a whole section, or part of one setting.
+        // Also redact values from `DGATE_…_FILE` variables. One variable can provide a whole
+        // section, or part of one setting.
         let mut affected: Vec<_> = pointers
             .iter()
             .filter(|pointer| is_below(pointer, secret))

@@ -106,7 +106,8 @@ impl<'s> Validator<'s> {
         }
     }
 
-    /// Reports a map that matches no branch. The intended branch is identified by its tag field, its only required field, or the number of matching field names.
+    /// Reports a map that matches no branch. The intended branch is identified by its tag field,
+    /// its only required field, or the number of matching field names.
     fn report_map_mismatch(
         &self,
         node: &Node,

@@ -12,7 +12,8 @@ use super::diagnostic::{Diagnostic, Span, join};
 use super::tree::{Key, MAX_DEPTH, Node, Sink, Value, duplicate, is_streamed, too_deep};
 
 /// The maximum amount of data that a document's aliases may copy, counted as string bytes plus
-/// [`NODE_OVERHEAD_BYTES`] per node. It exceeds what real bundles need, while still bounding memory use.
+/// [`NODE_OVERHEAD_BYTES`] per node. It exceeds what real bundles need, while still bounding memory
+/// use.
 const MAX_ALIASED_BYTES: usize = 16 * 1024 * 1024;
 
 /// The maximum ratio of aliased data to input size. It keeps the cost of many small inputs, such as

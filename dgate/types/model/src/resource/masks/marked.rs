@@ -58,7 +58,8 @@ struct FieldCollector<'s> {
 }
 
 impl<'s> FieldCollector<'s> {
-    /// Recursively collects the sensitive values in `value`. `schemas` are all the schemas that apply to it.
+    /// Recursively collects the sensitive values in `value`. `schemas` are all the schemas that
+    /// apply to it.
     fn visit(&mut self, schemas: Vec<&'s Json>, value: &Json, pointer: String, is_required: bool) {
         let schemas = self.with_branches(schemas);
         if schemas.is_empty() || value.is_null() {

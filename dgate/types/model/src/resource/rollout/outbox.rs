@@ -1,4 +1,5 @@
-//! The queue of undelivered webhook notifications for a rollout (canary release). It is stored with the rollout, so it is encrypted at rest and survives restarts and leader changes.
+//! The queue of undelivered webhook notifications for a rollout (canary release). It is stored with
+//! the rollout, so it is encrypted at rest and survives restarts and leader changes.
 
 use super::{Notify, Rollout, Status, Step};
 use crate::resource::rfc3339;

@@ -1,4 +1,5 @@
-//! The steps of a rollout (canary release): `10%`, `shadow` or `hold`. Each step determines how much traffic reaches the new configuration, called the *candidate*.
+//! The steps of a rollout (canary release): `10%`, `shadow` or `hold`. Each step determines how
+//! much traffic reaches the new configuration, called the *candidate*.
 
 use super::Percent;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};

@@ -1,8 +1,12 @@
 //! Incrementally computes the state hash, a fingerprint of the whole configuration.
 //!
-//! Revisions store the hash and nodes of different releases compare it, so its definition is fixed: a single SHA-256 over a JSON array of all resources in key order.
+//! Revisions store the hash and nodes of different releases compare it, so its definition is fixed:
+//! a single SHA-256 over a JSON array of all resources in key order.
 //!
-//! To avoid rehashing everything, resources are grouped into blocks, and the hasher's state is saved as a checkpoint after each block. After a change, hashing resumes from the last checkpoint before the changed key. Blocks also cache their JSON, because gathering it from thousands of allocations takes as long as hashing it.
+//! To avoid rehashing everything, resources are grouped into blocks, and the hasher's state is
+//! saved as a checkpoint after each block. After a change, hashing resumes from the last checkpoint
+//! before the changed key. Blocks also cache their JSON, because gathering it from thousands of
+//! allocations takes as long as hashing it.
 
 use super::{Key, State};
 use data_encoding::HEXLOWER;
@@ -53,8 +57,8 @@ impl Sha256 {
     }
 }
 
-/// The resources from `first_key` up to the start of the next block. The first block also covers all
-/// lower keys.
+/// The resources from `first_key` up to the start of the next block. The first block also covers
+/// all lower keys.
 #[derive(Clone)]
 struct Block {
     first_key: Arc<Key>,

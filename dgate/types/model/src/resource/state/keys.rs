@@ -1,6 +1,8 @@
-//! The master keys that a gateway stores with its resources. They are used to compute keyed digests of sensitive values and to derive signing keys.
+//! The master keys that a gateway stores with its resources. They are used to compute keyed digests
+//! of sensitive values and to derive signing keys.
 //!
-//! A new gateway generates one key. Restoring a backup adds the backup's keys, so that the digests in it can still be verified.
+//! A new gateway generates one key. Restoring a backup adds the backup's keys, so that the digests
+//! in it can still be verified.
 
 use super::{DigestKey, State};
 use crate::resource::Spec;

@@ -1,6 +1,9 @@
-//! Resource ownership. A resource is unowned, owned by the configuration file, or owned by a deployment pipeline that applied it with `--owner`.
+//! Resource ownership. A resource is unowned, owned by the configuration file, or owned by a
+//! deployment pipeline that applied it with `--owner`.
 //!
-//! Documents, secret data and consumer credentials may also be changed at runtime, for example by key rotation. For these values, the state records a digest of what the owner last declared. Reapplying an unchanged declaration then leaves the runtime value in place.
+//! Documents, secret data and consumer credentials may also be changed at runtime, for example by
+//! key rotation. For these values, the state records a digest of what the owner last declared.
+//! Reapplying an unchanged declaration then leaves the runtime value in place.
 
 use super::{FileDigest, State, Stored};
 use crate::resource::{Key, Kind, Spec};

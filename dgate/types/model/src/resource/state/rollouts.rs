@@ -1,4 +1,6 @@
-//! The state's support for rollouts (canary releases): stores them, resolves their webhook secrets, and builds each rollout's *candidate*, which is the configuration with the pending change applied.
+//! The state's support for rollouts (canary releases): stores them, resolves their webhook secrets,
+//! and builds each rollout's *candidate*, which is the configuration with the pending change
+//! applied.
 
 use super::State;
 use crate::input::{Diagnostic, Span};
@@ -87,7 +89,8 @@ impl State {
 }
 
 impl Rollout {
-    /// Returns the [content digests](State::version) of the candidate's resources, even after the rollout has ended.
+    /// Returns the [content digests](State::version) of the candidate's resources, even after the
+    /// rollout has ended.
     pub fn digests(&self, state: &State) -> Vec<String> {
         let current = self.candidate.0.iter().map(|spec| state.version(spec));
         current.chain(self.versions.iter().cloned()).collect()

@@ -1,5 +1,5 @@
-// Data binding for forms. A `Binding` is a getter and setter for one value in the edited resource. A wrapper is the element
-// that wraps a binding's control with its label, help text and errors.
+// Data binding for forms. A `Binding` is a getter and setter for one value in the edited resource. A wrapper is the
+// element that wraps a binding's control with its label, help text and errors.
 //
 // A control writes only its own binding, and only on user input, so all other values are preserved exactly.
 

@@ -1,7 +1,8 @@
 // Tables that compare a rollout's live and candidate versions: errors, latencies, and response differences from the
 // `shadow` step.
 //
-// The candidate is the new configuration. In the `shadow` step it receives copies of requests, and its responses are only compared.
+// The candidate is the new configuration. In the `shadow` step it receives copies of requests, and its responses are
+// only compared.
 
 import { type Child, h } from "../dom.ts";
 import { formatCount, formatMillis, formatPercent } from "../format.ts";

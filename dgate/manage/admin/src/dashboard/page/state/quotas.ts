@@ -5,7 +5,10 @@ import { type Child, h, patchChildren, setChildren } from "../dom.ts";
 import { formatCost, formatCount, formatDuration } from "../format.ts";
 import { badge, errorNotice, panel, table, withInlineCode } from "../ui.ts";
 
-/** One client's balance in one quota. `budget` is where the quota is configured, `by` is how clients are identified, `count` is the unit (requests, tokens or cost), and `burst` is the maximum balance. */
+/**
+ * One client's balance in one quota. `budget` is where the quota is configured, `by` is how clients are identified,
+ * `count` is the unit (requests, tokens or cost), and `burst` is the maximum balance.
+ */
 interface Account {
   namespace: string | null;
   budget: string;

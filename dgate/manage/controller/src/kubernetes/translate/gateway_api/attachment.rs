@@ -1,6 +1,8 @@
 //! Determines which Gateway listeners a route attaches to, and the hostnames it serves on each.
 //!
-//! A route's `parentRefs` name its *parents*: Gateways or ListenerSets. The route attaches to each parent listener that the reference selects, that allows the route's kind and namespace, and that shares a hostname with it.
+//! A route's `parentRefs` name its *parents*: Gateways or ListenerSets. The route attaches to each
+//! parent listener that the reference selects, that allows the route's kind and namespace, and that
+//! shares a hostname with it.
 
 use super::certificates::BackendIdentity;
 use super::class::{ClassOwner, class_owner};
@@ -34,11 +36,14 @@ pub(super) struct Attachments {
     /// The Gateways that have accepted the route.
     pub(super) gateways: BTreeSet<ObjectKey>,
     pub(super) identity: BackendIdentity,
-    /// The DGate domain resources that validate client certificates on these listeners. The route depends on them, so it fails closed if DGate rejects one.
+    /// The DGate domain resources that validate client certificates on these listeners. The route
+    /// depends on them, so it fails closed if DGate rejects one.
     pub(super) mtls_domains: Vec<Arc<Resource>>,
 }
 
-/// Attaches a route to its parents and records in `status` whether each one accepts it. `layout` contains the parents that this controller serves. Returns one group of attachments per backend client certificate.
+/// Attaches a route to its parents and records in `status` whether each one accepts it. `layout`
+/// contains the parents that this controller serves. Returns one group of attachments per backend
+/// client certificate.
 pub(super) fn attach(
     builder: &mut TranslationBuilder<'_>,
     layout: &Layout,
@@ -129,7 +134,8 @@ impl Attachments {
             self.mtls_domains.extend(listener.domain(&parent.key));
         }
         for host in common_hosts(route, spec) {
-            // Skip hosts that belong to a more specific listener. That listener may allow different namespaces, and serving its hosts here would bypass its `allowedRoutes`.
+            // Skip hosts that belong to a more specific listener. That listener may allow different
+            // namespaces, and serving its hosts here would bypass its `allowedRoutes`.
             if !listener
                 .siblings
                 .more_specific_hosts

@@ -47,7 +47,8 @@ fn or_default<'l, T>(list: &'l [T], default: &'l T) -> &'l [T] {
     }
 }
 
-/// Adds the routes for one of a rule's matches. An invalid match is dropped, or responds with 500 if the rule may restrict access.
+/// Adds the routes for one of a rule's matches. An invalid match is dropped, or responds with 500
+/// if the rule may restrict access.
 fn add_match(
     translator: &mut RuleTranslator<'_, '_>,
     attachments: &Attachments,
@@ -90,7 +91,8 @@ fn add_match(
     );
 }
 
-/// Adds a route with this action for each attached host. Redirects need one route per port, because the URL depends on the port.
+/// Adds a route with this action for each attached host. Redirects need one route per port, because
+/// the URL depends on the port.
 fn add_action(
     builder: &mut TranslationBuilder<'_>,
     attachments: &Attachments,

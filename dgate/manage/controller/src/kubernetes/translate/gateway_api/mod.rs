@@ -26,7 +26,8 @@ use super::verdict::{ObjectStatus, RouteStatus};
 use crate::kubernetes::objects::ObjectKind;
 use crate::kubernetes::objects::route::Route;
 
-/// Translates a route. Returns a status even if this controller serves none of its parents, because a stale status entry may need removing.
+/// Translates a route. Returns a status even if this controller serves none of its parents, because
+/// a stale status entry may need removing.
 pub(super) fn translate_route(
     builder: &mut TranslationBuilder<'_>,
     layout: &Layout,

@@ -35,7 +35,8 @@ pub(super) struct RuleTranslator<'d, 's> {
 }
 
 impl RuleTranslator<'_, '_> {
-    /// Records an error for the route's status and returns its message. Each condition keeps its first error.
+    /// Records an error for the route's status and returns its message. Each condition keeps its
+    /// first error.
     pub(super) fn record_error(&mut self, error: ConditionError) -> String {
         let message = error.message.clone();
         if error.reason == ConditionError::UNSUPPORTED {

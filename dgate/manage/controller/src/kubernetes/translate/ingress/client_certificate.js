@@ -1,5 +1,5 @@
-// Rejects requests without an acceptable client certificate, using ingress-nginx's status codes.
-// The gateway has already verified the certificate during the TLS handshake.
+// Refuses requests without an accepted client certificate, with the statuses of ingress-nginx. The gateway has verified the
+// certificate in the handshake.
 export function requestModifier(ctx) {
   const { REQUIRED, SUBJECT, ERROR_PAGE } = ctx.env;
   const certificate = ctx.client.tls?.cert;

@@ -85,7 +85,8 @@ fn aliased_host<'s>(view: &StoreView<'s>, alias: &str) -> Result<&'s str, &'stat
         .ok_or("its Ingress has no host")
 }
 
-/// Returns the host that receives an Ingress's aliases. As in ingress-nginx, this is the first host in alphabetical order.
+/// Returns the host that receives an Ingress's aliases. As in ingress-nginx, this is the first host
+/// in alphabetical order.
 fn first_host(ingress: &Ingress) -> Option<&str> {
     let hosts = ingress.rules.iter().map(|rule| rule.host.as_str());
     hosts.filter(|host| !host.is_empty()).min()

@@ -64,7 +64,8 @@ impl IngressTranslator<'_, '_> {
         self.add_routes(rule, location.path.widened(), Err(cause));
     }
 
-    /// Adds a catch-all redirect for a rule without paths, if the Ingress has a redirect annotation. It receives the requests that no other Ingress on the host matches.
+    /// Adds a catch-all redirect for a rule without paths, if the Ingress has a redirect
+    /// annotation. It receives the requests that no other Ingress on the host matches.
     pub(super) fn add_host_without_paths(&mut self, host: &str) {
         let root = IngressPath::default();
         let location = Location::new(self.ingress, self.class, &root, false);
@@ -140,7 +141,8 @@ impl IngressTranslator<'_, '_> {
         self.class == Class::Nginx && !self.builder.view.settings.omits_hsts
     }
 
-    /// Adds an HTTPS-only copy of a route that also sends HSTS. The original route must not send the header, because it also serves plain HTTP (RFC 6797 §7.2).
+    /// Adds an HTTPS-only copy of a route that also sends HSTS. The original route must not send
+    /// the header, because it also serves plain HTTP (RFC 6797 §7.2).
     pub(super) fn add_hsts_route(&mut self, matcher: &Matcher, handler: &RouteHandler) {
         if self.sends_hsts() {
             let mut https_matcher = matcher.clone();

@@ -1,4 +1,5 @@
-// The `Stream` base class, and the lifecycle shared by all Node streams: construction, errors and destruction. A stream has a state object for its readable side, its writable side, or both, and lifecycle flags are set on each.
+// The `Stream` base class, and the lifecycle shared by all Node streams: construction, errors and destruction. A stream
+// has a state object for its readable side, its writable side, or both, and lifecycle flags are set on each.
 
 import { invalidType } from "dgate:node/errors";
 import { type Emitter, EventEmitter } from "dgate:node/events";

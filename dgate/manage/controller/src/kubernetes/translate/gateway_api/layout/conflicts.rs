@@ -1,6 +1,8 @@
 //! Detects conflicts and overlaps between listeners that share a port.
 //!
-//! A *parent* is a Gateway or a ListenerSet. A `family` argument contains a Gateway followed by its ListenerSets, oldest first. A listener that loses a conflict is *excluded*: it is not served, and its `exclusion` field holds the reason.
+//! A *parent* is a Gateway or a ListenerSet. A `family` argument contains a Gateway followed by its
+//! ListenerSets, oldest first. A listener that loses a conflict is *excluded*: it is not served,
+//! and its `exclusion` field holds the reason.
 
 use super::address::DEDICATED_ADDRESS_HINT;
 use super::parent::{Parent, ResolvedListener, Siblings};

@@ -3,7 +3,9 @@
 //! Listeners compete for ports and hosts, so the layout is computed for all of them together. A
 //! route is translated again only if the result for one of its parents changes.
 //!
-//! A *parent* is an object that routes attach to: a Gateway or a ListenerSet. A *family* is a Gateway followed by its ListenerSets. A Gateway uses either the address shared by the whole installation or a dedicated address with its own Kubernetes Service.
+//! A *parent* is an object that routes attach to: a Gateway or a ListenerSet. A *family* is a
+//! Gateway followed by its ListenerSets. A Gateway uses either the address shared by the whole
+//! installation or a dedicated address with its own Kubernetes Service.
 
 mod address;
 mod conflicts;
@@ -42,7 +44,8 @@ pub(in crate::kubernetes::translate) struct Layout {
 type Sets<'s> = Vec<(&'s ObjectKey, &'s ListenerSet)>;
 
 impl Layout {
-    /// Computes the layout. Gateways are processed from oldest to newest, so the older one wins a conflict.
+    /// Computes the layout. Gateways are processed from oldest to newest, so the older one wins a
+    /// conflict.
     pub(crate) fn new(view: StoreView<'_>) -> Self {
         let mut services = GatewayServices::read(&view);
         let mut sets = sets_by_gateway(&view);
@@ -103,7 +106,8 @@ impl Layout {
         }
     }
 
-    /// Looks up a parent, and records it and the objects it references as dependencies of the current translation.
+    /// Looks up a parent, and records it and the objects it references as dependencies of the
+    /// current translation.
     pub(super) fn parent(&self, view: &StoreView<'_>, key: &ObjectKey) -> Option<&Parent> {
         view.record(&Topic::Listeners(key));
         let parent = self.parents.get(key)?;

@@ -1,6 +1,8 @@
 //! Reads listener assignments from the Services of Gateways with a dedicated address.
 //!
-//! Each port of such a Service targets one of the *spare* DGate listeners reserved by `--gateway-ports`. The *release* Service is the one installed by Helm, and a `family` is a Gateway followed by its ListenerSets.
+//! Each port of such a Service targets one of the *spare* DGate listeners reserved by
+//! `--gateway-ports`. The *release* Service is the one installed by Helm, and a `family` is a
+//! Gateway followed by its ListenerSets.
 //!
 //! The Services' `targetPort` fields are the single source of truth, so all pods serve a Gateway on
 //! the same listeners.
@@ -146,7 +148,8 @@ impl GatewayServices {
         self.desired.push(desired);
     }
 
-    /// Returns the DGate port that the Service assigns to a Gateway listener, or the reason that there is none.
+    /// Returns the DGate port that the Service assigns to a Gateway listener, or the reason that
+    /// there is none.
     fn listener_for(
         &self,
         view: &StoreView<'_>,
