@@ -55,7 +55,7 @@ async fn a_label_or_the_controller_chooses_among_several_networks() {
         .map(|(name, address)| (name.to_owned(), network(address)));
     fixture.run("web", &format!("{HOST}\n{COMPOSE}")).networks = networks.clone().into();
     fixture.expect(&[("/", "503")]).await;
-    fixture.assert_problem("the networks back, shop_front");
+    fixture.assert_problem("networks (back, shop_front)");
 
     fixture.settings.network = Some("front".to_owned());
     fixture.expect(&[("/", "web")]).await;
@@ -240,7 +240,7 @@ async fn oversized_labels_affect_only_their_container() {
     let paths = Vec::from_iter((0..30).map(|at| format!("/{at}"))).join(",");
     for (labels, cause) in [
         (aliases(5), "aliases expand"),
-        (aliases(3), "8 times as large"),
+        (aliases(3), "more than 8 times"),
         (
             format!("dgate.route.tags={}", "x".repeat(300_000)),
             "256 KiB",
