@@ -29,7 +29,7 @@ export const withoutColors = (text: string): string => text.replace(/\x1b\[[\d;?
 
 /** Arranges many short items in columns that form a roughly square block. */
 function groupIntoColumns(entries: string[], numeric: boolean, availableWidth: number, maxColumns: number): string[] {
-  const truncationNotice = /^\.\.\. \d+ truncationNotice item/.test(entries.at(-1) ?? "") ? entries.slice(-1) : [];
+  const truncationNotice = /^\.\.\. \d+ more item/.test(entries.at(-1) ?? "") ? entries.slice(-1) : [];
   // `cellWidth` is the width of the widest item plus its ", " separator. The thresholds below follow Node.
   const widths = entries.slice(0, entries.length - truncationNotice.length).map((entry) => withoutColors(entry).length);
   const totalWidth = widths.reduce((sum, width) => sum + width + 2, 0);

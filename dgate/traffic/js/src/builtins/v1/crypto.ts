@@ -8,7 +8,7 @@ export { randomInt, randomUUID, timingSafeEqual } from "dgate/crypto";
 /** Encodes bytes as hex or base64, where "raw" omits the padding. Any other encoding returns an `ArrayBuffer`. */
 function encode(bytes: Uint8Array, encoding = "") {
   if (encoding === "hex") return hexEncode(bytes);
-  const [isBase64, isUnpadded, isUrlSafe] = /^b(?:ase)?64(isUnpadded)?(isUrlSafe)?$/.exec(encoding) ?? [];
+  const [isBase64, isUnpadded, isUrlSafe] = /^b(?:ase)?64(raw)?(url)?$/.exec(encoding) ?? [];
   if (!isBase64) return new Uint8Array(bytes).buffer;
   const padded = Buffer.from(bytes).toString("base64");
   const text = isUnpadded ? padded.replaceAll("=", "") : padded;
