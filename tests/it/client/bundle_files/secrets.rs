@@ -201,7 +201,7 @@ fn a_private_key_in_the_place_of_its_path_is_not_printed() {
         );
     let message = assert_exit_code(dir.run(&["check", "a.yaml"]), 78).stderr;
     assert!(
-        message.contains("write `key`") && !message.contains("s3cr3t"),
+        message.contains("use `key`") && !message.contains("s3cr3t"),
         "{message}"
     );
 }

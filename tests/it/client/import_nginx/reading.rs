@@ -213,7 +213,7 @@ fn a_word_has_a_limit() {
     let output = TestDir::new()
         .file("site.conf", &text)
         .run(&["import", "site.conf"]);
-    assert!(output.stderr.contains("site.conf:2: a word"), "{output:?}");
+    assert!(output.stderr.contains("site.conf:2: a token"), "{output:?}");
 }
 
 #[test]

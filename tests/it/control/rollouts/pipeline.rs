@@ -383,6 +383,6 @@ async fn following_a_rollout_names_each_setting_without_effect() {
         ("-m two", "message"),
     ] {
         let notes = notes(options);
-        assert!(notes.contains(&format!("keeps its {name}:")), "{notes}");
+        assert!(notes.contains(&format!("keeps its {name}")), "{notes}");
     }
 }

@@ -178,7 +178,7 @@ async fn invalid_assets_are_refused() {
             json!({"run_worker_first": ["!/a"]}),
             "needs a pattern without",
         ),
-        (json!({"binding": "NAME"}), "`env` has `NAME` too"),
+        (json!({"binding": "NAME"}), "`env` already defines `NAME`"),
     ] {
         let module = json!({"source": "", "env": {"NAME": ""}, "assets": assets});
         let refused = gateway.admin("PUT", MODULE, Some(module)).await;
