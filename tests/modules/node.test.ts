@@ -271,7 +271,7 @@ test("url has the legacy functions", () => {
 });
 
 test("util.inspect and util.format give the text of Node", () => {
-  expect(util.inspect(Array(101).fill(0))).toContain("0, 0, 0, 0,\n  ... 1 more item\n]");
+  expect(util.inspect(Array(101).fill(0))).toContain("0, 0, 0, 0, 0,\n  0, 0, 0, 0,\n  ... 1 more item\n]");
   expect(util.inspect({ a: { b: { c: { d: 1 } } }, "e-f": new Map([[1n, new Set([-0])]]) })).toBe(
     "{ a: { b: { c: [Object] } }, 'e-f': Map(1) { 1n => Set(1) { 0 } } }",
   );

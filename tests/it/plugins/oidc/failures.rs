@@ -69,7 +69,11 @@ async fn a_refusal_names_its_remedy_and_offers_the_logout() {
     let mut browser = shop.logged_in().await;
     let logout = "href=\"http://shop.test/oidc/logout\"";
     is_page(&browser.show("/").await, 403, &["xms_edov", logout]);
-    is_page(&browser.show("/staff").await, 403, &["No group", logout]);
+    is_page(
+        &browser.show("/staff").await,
+        403,
+        &["groups are not allowed", logout],
+    );
     assert_eq!(browser.fetch("/staff").await.json()["code"], "forbidden");
 }
 
