@@ -36,7 +36,8 @@ pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Obj
                 }
                 Err(reason) => {
                     let message = format!("env.{name} cannot be used: its secret {reason}");
-                    export(vm, BINDINGS, "missing")?.call((message, Object::new(ctx.clone())?))?
+                    export(vm, BINDINGS, "unsupportedStub")?
+                        .call((message, Object::new(ctx.clone())?))?
                 }
             },
             Binding::Unsupported(kind) => {
