@@ -202,7 +202,7 @@ async fn invalid_texts_are_refused_with_advice() {
         assert_route_rejected(&gateway, route, "upstream_path", says).await;
     }
     let both = json!({"paths": ["/a/**"], "upstream_path": "/b", "strip_path": true});
-    assert_route_rejected(&gateway, both, "strip_path", "exclude each other").await;
+    assert_route_rejected(&gateway, both, "strip_path", "mutually exclusive").await;
     let regex = json!({"paths": ["~^/a"], "strip_path": true});
     assert_route_rejected(&gateway, regex, "strip_path", "use `upstream_path`").await;
 }
