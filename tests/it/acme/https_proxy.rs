@@ -129,7 +129,7 @@ async fn errors_name_the_proxy_and_not_its_password() {
     for (url, expected) in [
         (
             "http://ann:hunter2@ADDR".to_owned(),
-            "407 Proxy Authentication Required: check the user and the password",
+            "407 Proxy Authentication Required: check the user name and password",
         ),
         (
             format!("ann:hunter2@{}", closed.addr()),
