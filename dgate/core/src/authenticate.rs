@@ -47,6 +47,7 @@ pub const X_CREDENTIAL_IDENTIFIER: HeaderName = HeaderName::from_static("x-crede
 
 /// The result of checking the credentials of a request.
 #[derive(Clone, Debug)]
+#[doc(alias = "AuthenticationResult")]
 pub enum Proof {
     /// The request has no credentials of this kind.
     Missing,
@@ -101,6 +102,7 @@ impl Access {
 
     /// Sets a different challenge for invalid credentials, such as `error="invalid_token"` (RFC
     /// 6750 §3).
+    #[doc(alias = "invalid_credentials_challenge")]
     pub fn challenge_when_wrong(mut self, challenge: HeaderValue) -> Self {
         self.invalid_challenge = challenge;
         self

@@ -12,7 +12,7 @@ use crate::custom_headers::{self, ADDED_CREDENTIALS, CUSTOM};
 use crate::entry::Entry;
 use crate::flights::Flights;
 use crate::policy::{IdentityLevel, Policy};
-use crate::review::Review;
+use crate::review::SubrequestTracker;
 use crate::status::Reporter;
 use crate::store::Store;
 use crate::vary::{CacheKey, Seed};
@@ -146,9 +146,9 @@ pub(crate) struct CacheableRequest {
     pub(crate) handler_report: Option<Arc<HandlerReport>>,
     /// Defers caching the next handler's subrequests until that handler has responded. Set together
     /// with `handler_report`.
-    pub(crate) review: Option<Arc<Review>>,
+    pub(crate) review: Option<Arc<SubrequestTracker>>,
     /// For a handler's subrequest, the review that the response must pass before it is stored.
-    pub(crate) caller_review: Option<Arc<Review>>,
+    pub(crate) caller_review: Option<Arc<SubrequestTracker>>,
 }
 
 impl CacheableRequest {

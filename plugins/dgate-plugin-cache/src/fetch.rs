@@ -775,7 +775,7 @@ impl Fetch {
         let Ok(permit) = shared.background.clone().try_acquire_owned() else {
             return;
         };
-        let FlightRole::Leader(flight) = shared.flights.lead_or_follow(self.flight_key) else {
+        let FlightRole::Leader(flight) = shared.flights.start_or_join(self.flight_key) else {
             return;
         };
         self.started = Instant::now();

@@ -116,7 +116,7 @@ impl Flights {
     }
 
     /// Starts a flight for the key, unless one is running.
-    pub(crate) fn lead_or_follow(self: &Arc<Self>, key: CacheKey) -> FlightRole {
+    pub(crate) fn start_or_join(self: &Arc<Self>, key: CacheKey) -> FlightRole {
         let mut running = self.shard_for(key).lock();
         if let Some(waiter) = running.get(&key) {
             return FlightRole::Follower(waiter.clone());

@@ -8,14 +8,14 @@
 //! request. The inner lookup caches all other responses, so the handler still sees every request
 //! for them. If there are several handlers, a lookup precedes each one.
 //!
-//! Each handler invocation has a `Review`, which defers storing the responses to its subrequests
-//! until the handler's own response shows that they are cacheable.
+//! Each handler invocation has a `SubrequestTracker`, which defers storing the responses to its
+//! subrequests until the handler's own response shows that they are cacheable.
 
 use crate::cacheable::{CacheState, CacheableRequest};
 use crate::client_request::ClientRequest;
 use crate::constraints::SubrequestResult;
 use crate::lookup::{self, AdjacentAuthHandlers};
-use crate::review::Review;
+use crate::review::SubrequestTracker;
 use dgate_core::{BoxError, BoxFuture, Exchange, Next, Request, Response};
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(crate) fn serve(
     shared: Arc<CacheState>,
     ctx: Exchange,
     client_request: ClientRequest,
-    caller_review: Option<Arc<Review>>,
+    caller_review: Option<Arc<SubrequestTracker>>,
     req: Request,
     next: Next,
 ) -> BoxFuture<Result<Response, BoxError>> {
@@ -46,7 +46,7 @@ pub(crate) fn serve(
 /// The state needed to insert another cache lookup after the next handler.
 struct Handlers {
     client_request: ClientRequest,
-    caller_review: Option<Arc<Review>>,
+    caller_review: Option<Arc<SubrequestTracker>>,
 }
 
 impl AdjacentAuthHandlers for Handlers {
@@ -60,7 +60,7 @@ impl AdjacentAuthHandlers for Handlers {
         if next.possible_logins() == 0 {
             return;
         }
-        let review = Review::new(cacheable.caller_review.clone());
+        let review = SubrequestTracker::new(cacheable.caller_review.clone());
         cacheable.review = Some(review.clone());
         let shared = cacheable.shared.clone();
         let client_request = self.client_request;

@@ -350,7 +350,7 @@ async fn wait_or_fetch(
             break;
         }
         let mut failure = None;
-        match shared.flights.lead_or_follow(key) {
+        match shared.flights.start_or_join(key) {
             FlightRole::Leader(new_flight) => flight = Some(new_flight),
             FlightRole::Follower(_) if shared.policy.max_wait.is_zero() => break,
             FlightRole::Follower(waiter) => {

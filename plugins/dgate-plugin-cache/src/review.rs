@@ -38,9 +38,9 @@ impl PendingEntry {
 }
 
 /// Tracks the subrequests of one handler invocation.
-pub(crate) struct Review {
+pub(crate) struct SubrequestTracker {
     /// The calling handler's review.
-    outer: Option<Arc<Review>>,
+    outer: Option<Arc<SubrequestTracker>>,
     state: Mutex<ReviewProgress>,
 }
 
@@ -57,7 +57,7 @@ struct ReviewProgress {
     constraints: Option<Arc<HandlerConstraints>>,
 }
 
-impl Review {
+impl SubrequestTracker {
     pub(crate) fn new(outer: Option<Arc<Self>>) -> Arc<Self> {
         Arc::new(Self {
             outer,
@@ -126,7 +126,7 @@ impl Review {
 }
 
 /// A guard for a running handler's review. Nothing is stored if the handler fails or is cancelled.
-pub(crate) struct ReviewGuard(pub(crate) Arc<Review>);
+pub(crate) struct ReviewGuard(pub(crate) Arc<SubrequestTracker>);
 
 impl ReviewGuard {
     /// Ends the review with the handler's response, and stores the pending entries that it allows

@@ -49,7 +49,7 @@ pub(crate) fn additional_claims(mut extra: Claims, claims: &Claims) -> Claims {
 /// Returns the claims to keep from earlier ID tokens, because some providers only include the
 /// profile at login. If the new token includes a profile, any missing claim was revoked, such as
 /// the user's last group.
-pub(crate) fn carried_over(earlier: Claims, new: &Claims) -> Claims {
+pub(crate) fn claims_to_retain(earlier: Claims, new: &Claims) -> Claims {
     let has_profile = |claims: &Claims| {
         ["email", "name", "preferred_username"]
             .iter()

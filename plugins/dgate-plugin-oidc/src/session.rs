@@ -17,7 +17,7 @@ pub(crate) struct SessionData {
     /// The time of the login.
     pub(crate) began: u64,
     pub(crate) id_token: Jwt,
-    /// See [`carried_over`](crate::claims::carried_over).
+    /// See [`claims_to_retain`](crate::claims::claims_to_retain).
     pub(crate) earlier_claims: Claims,
     /// The claims of the userinfo endpoint that the ID token lacks.
     pub(crate) more_claims: Claims,

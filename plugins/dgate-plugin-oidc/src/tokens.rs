@@ -1,7 +1,7 @@
 //! Exchanges an authorization code or refresh token for tokens, and builds the session data from
 //! them.
 
-use crate::claims::{AccessGroups, additional_claims, carried_over, remove_superseded};
+use crate::claims::{AccessGroups, additional_claims, claims_to_retain, remove_superseded};
 use crate::client::Client;
 use crate::config::ForwardToken;
 use crate::failure::Failure;
@@ -106,7 +106,7 @@ pub(crate) async fn refresh(
                     .check_refresh(&claims)
                     .map_err(Failure::Invalid)?;
                 content.earlier_claims.extend(content.id_token.claims());
-                content.earlier_claims = carried_over(content.earlier_claims, &claims);
+                content.earlier_claims = claims_to_retain(content.earlier_claims, &claims);
                 content.id_token =
                     Jwt::parse(text).ok_or(Failure::Invalid("the token is malformed"))?;
                 new_claims = Some(claims);

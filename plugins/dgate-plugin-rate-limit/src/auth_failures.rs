@@ -10,7 +10,7 @@ use crate::Limiter;
 use crate::counter::Counter;
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::LoginWatch;
-use dgate_core::reply::Ending;
+use dgate_core::reply::CallOutcome;
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
 };
@@ -88,7 +88,7 @@ impl Attempt {
         if self.has_passed() {
             return result;
         }
-        let ending = Ending::from_result(&self.ctx, &result);
+        let ending = CallOutcome::from_result(&self.ctx, &result);
         let result = result.map_err(Error::classify);
         // Outages do not count as failures. A service's own 500 response does, because some
         // services return it for wrong credentials.

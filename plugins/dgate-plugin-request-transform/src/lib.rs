@@ -248,7 +248,7 @@ impl Plugin for RequestTransform {
             ctx.set_call_var(PassProxyAuthorization);
         }
         if let Some(source) = self.credential_source {
-            ctx.note_credential_source(source);
+            ctx.record_credential_source(source);
         }
         if self.offers_websocket && !ctx.wants_upgrade() {
             offer_websocket(ctx, &mut head.headers);

@@ -1,7 +1,7 @@
 //! Tests of the search for the secrets of plugins. Each test has a namespace of its own, because
 //! they share the index.
 
-use dgate_core::internal::secrets::{Registration, Scope, SecretUse, forget_unused, hide};
+use dgate_core::internal::secrets::{Registration, Scope, SecretUse, hide, unregister_expired};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -93,13 +93,13 @@ async fn a_replaced_secret_stays_hidden_while_its_plugin_is_in_use() {
     let plugin = Arc::new(());
     register("rotated", secret, secret).retain(&plugin);
     let an_hour_later = async || {
-        forget_unused();
+        unregister_expired();
         tokio::time::advance(Duration::from_secs(3600)).await;
-        forget_unused();
+        unregister_expired();
     };
     an_hour_later().await;
     drop(plugin);
-    forget_unused();
+    unregister_expired();
     assert_eq!(hidden("rotated", secret), "<hidden>");
     an_hour_later().await;
     assert_eq!(hidden("rotated", secret), secret);

@@ -5,7 +5,7 @@ use crate::start::shutdown::drain_server;
 use dgate_model::StartError;
 #[cfg(feature = "tls")]
 use dgate_server::TlsKeys;
-use dgate_server::{Inherited, Listen};
+use dgate_server::{InheritedListeners, Listen};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -28,7 +28,9 @@ impl Server {
     ) -> Result<Self, StartError> {
         let listen = listen.iter().map(|text| Listen::parse(text.as_ref()));
         let listen = listen.collect::<Result<Vec<_>, _>>()?;
-        let server = gateway.0.listen(listen, workers, &mut Inherited::none())?;
+        let server = gateway
+            .0
+            .listen(listen, workers, &mut InheritedListeners::none())?;
         Ok(Self(server))
     }
 

@@ -76,7 +76,7 @@ struct DeferredHooks {
 
 /// Registers a hook to run before each upstream attempt.
 pub(super) fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
-    ctx.note_deferred_hook();
+    ctx.mark_deferred_hook();
     ctx.report_upstream_selector();
     let mut locals = ctx.locals();
     let deferred = locals.get_or_insert_default::<DeferredHooks>();

@@ -18,7 +18,7 @@ use crate::pipeline::next::{self, Handler};
 use crate::pipeline::outline::{End, WarnOnce};
 use crate::pipeline::{Answer, Inner, Pipeline};
 use crate::reply::{
-    Ending, is_early, is_for_error, mark_handled, mark_plugin_reply, restore_error, take_error,
+    CallOutcome, is_early, is_for_error, mark_handled, mark_plugin_reply, restore_error, take_error,
 };
 use http_body::Body as _;
 use std::future::ready;
@@ -414,7 +414,7 @@ async fn handle_error(
     error: BoxError,
 ) -> Result<Response, BoxError> {
     let error = Error::classify(error);
-    let ending = Ending::from_error(ctx, &error);
+    let ending = CallOutcome::from_error(ctx, &error);
     let mut response = hooks.error_handler(ctx, error).await?;
     mark_handled(ctx, &mut response, ending);
     Ok(response)

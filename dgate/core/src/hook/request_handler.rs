@@ -80,7 +80,7 @@ impl Destination for Arc<dyn Hooks> {
 /// Records the handler as a possible source of the response, reported as `responded_by`. A handler
 /// that only relays an error response is not recorded.
 #[inline]
-fn note_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &Response) {
+fn record_handler_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &Response) {
     let source = ctx.response_source();
     if is_for_error(response) {
         source.begin(response.status());
@@ -111,23 +111,23 @@ impl Handler for Arc<dyn Hooks> {
                 Ok(part)
                     if part.status() == StatusCode::PARTIAL_CONTENT && !self.admits_everybody() =>
                 {
-                    note_response(&ctx, self.clone(), &part);
+                    record_handler_response(&ctx, self.clone(), &part);
                     partial::check(&ctx, part, self.name(), "request_handler")
                 }
                 Ok(mut response) => {
                     adopt_response(&ctx, &mut response);
-                    note_response(&ctx, self, &response);
+                    record_handler_response(&ctx, self, &response);
                     Ok(response)
                 }
                 Err(Interrupt::Reply(response)) => {
-                    note_response(&ctx, self, &response);
+                    record_handler_response(&ctx, self, &response);
                     Ok(*response)
                 }
                 // The handler may only be propagating an inner error, so do not attribute the error
                 // to it with `with_plugin`.
                 Err(Interrupt::Fail(error)) => {
                     if !self.is_internal() {
-                        ctx.note_failed_handler(self.name());
+                        ctx.record_failed_handler(self.name());
                     }
                     Err(Error::module(error, self.name(), "request_handler").into())
                 }

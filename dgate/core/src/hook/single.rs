@@ -3,7 +3,7 @@
 
 use super::Hooks;
 use crate::pipeline::compat::ServiceShape;
-use crate::pipeline::compat::opaque::Marker;
+use crate::pipeline::compat::opaque::CloneMarker;
 use crate::pipeline::{Inner, Pipeline};
 use std::sync::{Arc, OnceLock};
 
@@ -15,7 +15,7 @@ pub(super) struct HookedService<S> {
     /// The kind of service that `inner` is. Detected on the first request, because a `Layer`
     /// accepts any type.
     shape: Arc<OnceLock<ServiceShape>>,
-    _marker: Marker,
+    _marker: CloneMarker,
 }
 
 impl<S> HookedService<S> {
@@ -24,7 +24,7 @@ impl<S> HookedService<S> {
             inner,
             hooks,
             shape: Arc::default(),
-            _marker: Marker,
+            _marker: CloneMarker,
         }
     }
 }

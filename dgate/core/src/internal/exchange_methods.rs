@@ -44,7 +44,7 @@ define_exchange_internals! {
 
     // For the router.
     fn consumers_may_use_route(&self, name: &str) -> bool;
-    fn note_pattern(&self, route: &RouteInfo, pattern: &str);
+    fn record_path_pattern(&self, route: &RouteInfo, pattern: &str);
     fn set_original_path(&self, normal: &str, sent: &str, escapes_root: bool);
     fn switch_route(&self, route: Arc<RouteInfo>, params: Params);
 
@@ -62,10 +62,10 @@ define_exchange_internals! {
     fn idle_timeout(&self) -> Option<Option<Duration>>;
     fn locals(&self) -> MutexGuard<'_, Locals>;
     fn log_fields(&self) -> LogFields;
-    fn note_service_choice(&self, choice: Option<ServiceChoice>);
+    fn record_service_choice(&self, choice: Option<ServiceChoice>);
     fn remove_credentials_of_other_calls(&self, headers: &mut HeaderMap);
     fn request_locals(&self) -> MutexGuard<'_, Locals>;
-    fn set_passed_module(&self);
+    fn mark_passed_through_module(&self);
     fn set_path_checked(&self);
     fn trace_console(&self, module: &str, level: &str, text: &str);
     fn unchecked_params(&self) -> &[(String, String)];

@@ -50,11 +50,11 @@ pub mod metrics {
     };
     pub use crate::metrics::exemplars::Exemplar;
     pub use crate::metrics::exported::{EXPORTED_DURATION, set_exports_durations};
-    pub use crate::metrics::family::Family;
+    pub use crate::metrics::family::MetricFamily;
     pub use crate::metrics::fault::Fault;
     pub use crate::metrics::in_flight::EndpointLoad;
     pub use crate::metrics::latencies::Latencies;
-    pub use crate::metrics::recent::{Traffic, TrafficReader};
+    pub use crate::metrics::recent::{TrafficReader, TrafficStats};
     pub use crate::metrics::routes::{exemplars, exported_exemplars, token_usage};
     pub use crate::metrics::tokens::ConsumerUsage;
     pub use crate::metrics::watch::SrvStatus;
@@ -83,8 +83,10 @@ pub mod plugin {
         CredentialLocation, DeclaredCredential, redact_credentials,
     };
     pub use crate::plugin::records::{RecordStore, RecordWatcher};
-    pub use crate::plugin::role::{Dependence, Input, Output, Role};
-    pub use crate::plugin::setup::{AdminHandler, Declarations, Notice, PluginHost, Reference};
+    pub use crate::plugin::role::{FactDependency, Input, Output, Role};
+    pub use crate::plugin::setup::{
+        AdminHandler, Declarations, PluginHost, PluginWarning, Reference,
+    };
 }
 
 /// Error response markers, used by modules and the gateway's layers.
@@ -94,7 +96,7 @@ pub mod reply {
 
 /// The storage of calendar quotas.
 pub mod quota {
-    pub use crate::quota::calendar::{Calendar, CalendarPeriod};
+    pub use crate::quota::calendar::{CalendarPeriod, QuotaClock};
     pub use crate::quota::meter::{Durability, Metering, RemoteAccounts};
     pub use crate::quota::table::AccountTable;
     pub use crate::quota::usage::{
@@ -111,7 +113,7 @@ pub mod upstream {
     pub use crate::upstream::client::{RelayEnd, RelaySummary, SwitchedConnection};
     pub use crate::upstream::config::TlsFields;
     pub use crate::upstream::endpoint::Resolvers;
-    pub use crate::upstream::forward::{AssignedHeader, ClientHeaders, CookieRules, HeaderAuthor};
+    pub use crate::upstream::forward::{AssignedHeader, ClientHeaders, CookieRules, HeaderSetter};
     pub use crate::upstream::hop::drop_alt_svc;
     pub use crate::upstream::srv::SrvRecord;
     pub use crate::upstream::tcp::TcpUpstream;

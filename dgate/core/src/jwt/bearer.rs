@@ -42,6 +42,7 @@ pub fn refused(reason: impl Into<Refused>) -> Error {
 }
 
 /// Like [`refused`], but appends the reason to a custom `WWW-Authenticate` challenge.
+#[doc(alias = "unauthorized_with_challenge")]
 pub fn refused_with(base_challenge: &HeaderValue, reason: impl Into<Refused>) -> Error {
     match reason.into() {
         Refused::Rejected(rejected) => {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 ///
 /// # Errors
 /// The name is not valid in a header.
+#[doc(alias = "identity_from_claims")]
 pub fn proof_of(claims: Claims) -> Result<Proof, Rejected> {
     let issuer = claims.get("iss").and_then(Value::as_str);
     let credential = issuer.and_then(|issuer| HeaderValue::from_str(issuer).ok());

@@ -132,6 +132,7 @@ impl Issuer {
     ///
     /// # Errors
     /// The token is invalid or cannot be verified.
+    #[doc(alias = "refresh_and_verify")]
     pub async fn verify_anew(&self, encoded: &[u8]) -> Result<Claims, Refused> {
         let token = self.parse_and_validate(encoded)?;
         let KeySource::Remote(remote) = &self.keys else {

@@ -31,6 +31,7 @@ const MAX_SIZE: usize = 512 * 1024;
 
 /// Determines when a key set is fetched again.
 #[derive(Clone, Copy, Debug)]
+#[doc(alias = "RefreshPolicy")]
 pub struct Refresh {
     /// The age at which the key set is refreshed in the background. At twice this age, requests
     /// wait for the refresh.

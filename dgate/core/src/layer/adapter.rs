@@ -9,7 +9,7 @@ use crate::error::{Error, catch_panic, panic_to_error};
 use crate::exchange::{Client, Exchange};
 use crate::pipeline::foreign::{self, BodyOverflow, Recipient};
 use crate::pipeline::{Inner, Pipeline};
-use crate::reply::respond;
+use crate::reply::result_to_response;
 use axum_core::response::IntoResponse;
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -75,7 +75,7 @@ impl Service<Request> for Carrying {
         let future = catch_panic(|| self.0.answer(req));
         Box::pin(async move {
             let result = panic_to_error(async { future?.await.map_err(Error::classify) }).await;
-            Ok(respond(&ctx, result.map_err(BoxError::from)))
+            Ok(result_to_response(&ctx, result.map_err(BoxError::from)))
         })
     }
 }

@@ -59,7 +59,7 @@ impl BodyLimitLayer {
 #[doc(hidden)]
 impl BodyLimitLayer {
     /// Creates a route's body limit from its `max_body`, falling back to the gateway's limit.
-    pub fn of_route(max_body: Option<u64>) -> Self {
+    pub fn from_route_limit(max_body: Option<u64>) -> Self {
         let field = Some(match max_body {
             Some(_) => "`max_body` of the route",
             None => "`proxy.limits.max_body`",

@@ -101,7 +101,7 @@ fn timeout_error(deadline: Deadline) -> BoxError {
 /// Servers reset a call at its deadline, and the reset can arrive before the local timer fires.
 fn late_reset_as_timeout(deadline: Deadline, error: BoxError) -> BoxError {
     let is_reset = ErrorKind::of(&*error) == Some(ErrorKind::UpstreamReset);
-    if is_reset && deadline.is_near() {
+    if is_reset && deadline.is_nearly_expired() {
         timeout_error(deadline)
     } else {
         error

@@ -158,7 +158,7 @@ impl ResponseFormat {
             }
             return Ok(response);
         }
-        response.extensions_mut().insert(grpc::Translated);
+        response.extensions_mut().insert(grpc::GrpcWebResponse);
         Ok(response.map(|body| {
             Body::new(FramedBody {
                 body,

@@ -97,7 +97,7 @@ impl<S: Inner> Service<Request> for Timeout<S> {
         // Recording the deadline lets an inner cache serve a stale response before the timeout
         // expires.
         if let Some(ctx) = Exchange::of(&req) {
-            ctx.note_timeout(self.layer.limit);
+            ctx.record_timeout(self.layer.limit);
         }
         let upload = if self.layer.follows_upload {
             Upload::track(req.body_mut())

@@ -329,8 +329,8 @@ impl Error {
     }
 
     /// Names the plugin that rejects the request, for the access log and
-    /// [`Ending`](crate::reply::Ending). The errors of request and response hooks get the name
-    /// automatically, so only a plugin's tower layer needs this.
+    /// [`CallOutcome`](crate::reply::CallOutcome). The errors of request and response hooks get the
+    /// name automatically, so only a plugin's tower layer needs this.
     pub fn with_plugin(mut self, name: &str) -> Self {
         self.0.plugin = Some(name.into());
         self
@@ -474,6 +474,7 @@ impl Error {
     }
 
     /// Formats the chain of underlying causes as a string, for logs and error handlers.
+    #[doc(alias = "error_chain")]
     pub fn cause_text(&self) -> Option<String> {
         let links: Vec<_> = chain(self.source()).map(ToString::to_string).collect();
         (!links.is_empty()).then(|| links.join(": "))

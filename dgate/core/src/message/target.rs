@@ -263,6 +263,7 @@ impl Target {
         }
     }
     /// Whether loopback and link-local addresses are excluded.
+    #[doc(alias = "excludes_local_addresses")]
     pub fn is_elsewhere_only(&self) -> bool {
         self.allowed_addresses == AllowedAddresses::NonLocal
     }

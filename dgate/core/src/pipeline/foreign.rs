@@ -41,9 +41,9 @@ impl<S: Inner> Answer for Cloned<S> {
 
 /// Adapts a service on which `poll_ready` has already succeeded. As tower requires, the first call
 /// uses that instance rather than a clone.
-pub(super) struct Polled<S>(pub(super) Mutex<S>, pub(super) Recipient);
+pub(super) struct ReadyService<S>(pub(super) Mutex<S>, pub(super) Recipient);
 
-impl<S: Inner> Answer for Polled<S> {
+impl<S: Inner> Answer for ReadyService<S> {
     fn answer(&self, req: Request) -> ResponseFuture {
         let service = take_polled(&mut *self.0.lock());
         call(service, self.1, req)

@@ -26,6 +26,7 @@ impl HandlerReport {
     }
 
     /// Returns whether the handler passed the request to the rest of the route.
+    #[doc(alias = "has_called_next")]
     pub fn has_passed_on(&self) -> bool {
         self.has_passed_on.load(Relaxed)
     }

@@ -75,7 +75,7 @@ pub trait Answer: Send + Sync + 'static {
 #[derive(Clone)]
 pub struct Pipeline {
     node: Arc<Node<dyn Answer>>,
-    _marker: opaque::Marker,
+    _marker: opaque::CloneMarker,
 }
 
 struct Node<A: ?Sized> {
@@ -166,7 +166,7 @@ impl Pipeline {
             return pipeline.clone();
         }
         let polled = Mutex::new(foreign::take_polled(service));
-        shape.into_pipeline(foreign::Polled(polled, shape.recipient))
+        shape.into_pipeline(foreign::ReadyService(polled, shape.recipient))
     }
 
     /// Creates a pipeline from an `Answer`, which already returns a boxed future.
@@ -185,7 +185,7 @@ impl Pipeline {
         let node: Arc<Node<A>> = Arc::new(Node { outline, answer });
         Self {
             node,
-            _marker: opaque::Marker,
+            _marker: opaque::CloneMarker,
         }
     }
 
@@ -277,6 +277,7 @@ impl Pipeline {
 
     /// Handles a request whose exchange is passed separately instead of in the request's
     /// extensions.
+    #[doc(alias = "call_with_exchange")]
     pub fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         self.node.answer.answer_in(ctx, req)
     }

@@ -149,7 +149,7 @@ impl Next {
     /// perform authentication.
     #[doc(alias = "route_may_authenticate")]
     pub fn route_may_have_login(&self) -> bool {
-        self.ctx.has_passed_module()
+        self.ctx.has_passed_through_module()
     }
 
     /// Inserts `wrapper` after the first request handler that may perform authentication, to
@@ -182,7 +182,7 @@ impl Next {
     /// Adds to [`HandlerReport::read_headers`] for the handler that received this `Next`.
     // Used by `dgate-js`.
     #[doc(hidden)]
-    pub fn note_read_header(&self, name: &http::HeaderName) {
+    pub fn record_read_header(&self, name: &http::HeaderName) {
         if let Some(handler_report) = self.handler_report() {
             handler_report.add_read_header(name);
         }
@@ -275,9 +275,9 @@ struct PendingHandlers(SmallVec<[Arc<dyn Handler>; 2]>);
 
 /// Defers a handler to the end of the stack.
 pub(crate) fn defer(ctx: &Exchange, handler: &Arc<dyn Handler>) {
-    ctx.note_deferred_hook();
+    ctx.mark_deferred_hook();
     if handler.may_authenticate() {
-        ctx.set_passed_module();
+        ctx.mark_passed_through_module();
     }
     let mut locals = ctx.locals();
     let PendingHandlers(pending) = locals.get_or_insert_default();
@@ -293,7 +293,7 @@ pub(crate) fn defer(ctx: &Exchange, handler: &Arc<dyn Handler>) {
 
 /// Defers a handler so that it runs before all other deferred handlers.
 pub(crate) fn defer_first(ctx: &Exchange, handler: Arc<dyn Handler>) {
-    ctx.note_deferred_hook();
+    ctx.mark_deferred_hook();
     let mut locals = ctx.locals();
     let PendingHandlers(pending) = locals.get_or_insert_default();
     pending.insert(0, handler);
@@ -351,10 +351,10 @@ pub(crate) fn call_in_place(
     req: Request,
 ) -> BoxFuture<Result<Response, BoxError>> {
     if handler.may_authenticate() {
-        ctx.set_passed_module();
+        ctx.mark_passed_through_module();
     }
     // Makes the gateway report a client that disconnects while the handler runs.
-    ctx.note_deferred_hook();
+    ctx.mark_deferred_hook();
     let Some((first, rest)) = first_deferred(&ctx, &inner) else {
         return handler.call(Next::new(ctx, inner), req);
     };

@@ -90,7 +90,7 @@ pub(crate) trait Step<X>: Send + Sync {
 }
 
 /// Adds layers around a step.
-pub(crate) trait Around: Sized {
+pub(crate) trait StepWrapper: Sized {
     /// Wraps this step in `layer`.
     fn inside<L: Layer<Self>>(self, layer: L) -> L::Service {
         layer.layer(self)
@@ -105,7 +105,7 @@ pub(crate) trait Around: Sized {
     }
 }
 
-impl<S> Around for S {}
+impl<S> StepWrapper for S {}
 
 /// A stack with or without its outermost layer.
 pub(crate) enum Optional<A, B> {

@@ -53,6 +53,7 @@ pub struct BudgetTerms {
     pub id: u64,
     /// Where the budget is configured, such as `route/chat` or `zone/models`. If empty, the gateway
     /// displays `namespace` or `global`.
+    #[doc(alias = "location")]
     pub place: String,
     /// The unit that the budget counts: `requests`, `tokens` or `cost`.
     pub count: &'static str,

@@ -172,6 +172,7 @@ pub struct Role {
     pub always_responds: bool,
     /// Whether the plugin always responds with an error, so that skipping later plugins grants no
     /// access.
+    #[doc(alias = "always_rejects")]
     pub always_refuses: bool,
     /// The layers to place around each authentication plugin that this plugin is moved past.
     pub auth_observer: Option<LoginWatch>,
@@ -181,11 +182,13 @@ pub struct Role {
 
 /// A function that predicts how an authentication plugin would treat a credential value. It runs
 /// while the configuration is compiled, so it must be fast.
+#[doc(alias = "CredentialMatcher")]
 pub type Recognizer = Arc<dyn Fn(&Fact, &str, &Consumers) -> Recognition + Send + Sync>;
 
 /// How an authentication plugin would treat a potential credential.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "CredentialMatch")]
 pub enum Recognition {
     /// The plugin does not treat the value as a credential.
     Ignored,
@@ -265,12 +268,12 @@ pub struct Input {
     /// The request data that is read.
     pub fact: Fact,
     /// How the plugin depends on the data.
-    pub dependence: Dependence,
+    pub dependence: FactDependency,
 }
 
 /// How a plugin depends on a fact.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Dependence {
+pub enum FactDependency {
     /// The plugin requires an earlier plugin to provide the data.
     Needs,
     /// The plugin reads the data at its position in the stack, but also works without it.

@@ -8,8 +8,8 @@ use super::budget::BudgetView;
 use super::file::WatchedFile;
 use super::records::{RecordStore, Records};
 use super::role::{
-    AddressRule, Dependence, Effect, Fact, GroupRule, Input, Login, LoginWatch, Output, Recognizer,
-    Role, ServedFolder,
+    AddressRule, Effect, Fact, FactDependency, GroupRule, Input, Login, LoginWatch, Output,
+    Recognizer, Role, ServedFolder,
 };
 use super::secret_key::SecretKey;
 use crate::body::{BoxError, BoxFuture, Response};
@@ -113,7 +113,7 @@ impl Setup {
 
     fn notice(&self, pointer: String, detail: String, parameter: Option<(&str, bool)>) {
         let parameter = parameter.map(|(name, exists)| (name.to_owned(), exists));
-        let notice = Notice {
+        let notice = PluginWarning {
             pointer,
             detail,
             parameter,
@@ -126,7 +126,7 @@ impl Setup {
     /// Like [`Self::warn`], but suppresses the warning if a route or plugin serves this exact path
     /// on the given host.
     pub fn warn_unless_served(&self, pointer: &str, host: &str, path: &str, detail: String) {
-        let notice = Notice {
+        let notice = PluginWarning {
             pointer: pointer.to_owned(),
             detail,
             parameter: None,
@@ -149,7 +149,7 @@ impl Setup {
         fact: Fact,
         detail: impl Into<String>,
     ) {
-        let notice = Notice {
+        let notice = PluginWarning {
             pointer: pointer.into(),
             detail: detail.into(),
             parameter: None,
@@ -428,7 +428,7 @@ impl Setup {
     /// list.
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
-    pub fn note_earlier_entry(&mut self, name: &str) {
+    pub fn record_earlier_entry(&mut self, name: &str) {
         self.link.earlier_names.push(name.to_owned());
     }
 
@@ -516,14 +516,14 @@ impl Setup {
     /// Declares that an earlier plugin must provide `fact`, such as the consumer. `pointer`
     /// identifies the configuration field that creates the dependency, or is empty.
     pub fn needs(&self, pointer: impl Into<String>, fact: Fact) {
-        self.input(pointer.into(), fact, Dependence::Needs);
+        self.input(pointer.into(), fact, FactDependency::Needs);
     }
 
     /// Like [`Self::needs`], but for an optional dependency: the plugin also works without `fact`,
     /// or with the client's value. The gateway reorders the plugin only to run it after an
     /// authentication plugin that provides `fact`.
     pub fn reads(&self, pointer: impl Into<String>, fact: Fact) {
-        self.input(pointer.into(), fact, Dependence::Reads);
+        self.input(pointer.into(), fact, FactDependency::Reads);
     }
 
     /// Declares that the plugin sets `fact`, such as a header, for later plugins to read.
@@ -560,21 +560,21 @@ impl Setup {
     /// Like [`Self::reads`], for a plugin that uses [`shown`](crate::authenticate::shown) to read
     /// credentials even after an authentication plugin has removed them.
     pub fn reads_even_if_hidden(&self, pointer: impl Into<String>, fact: Fact) {
-        self.input(pointer.into(), fact, Dependence::ReadsEvenIfHidden);
+        self.input(pointer.into(), fact, FactDependency::ReadsEvenIfHidden);
     }
 
     /// Like [`Self::reads`], for a plugin that reads the fact after all request modifiers, so that
     /// its position does not matter.
     pub fn reads_later(&self, pointer: impl Into<String>, fact: Fact) {
-        self.input(pointer.into(), fact, Dependence::ReadsLater);
+        self.input(pointer.into(), fact, FactDependency::ReadsLater);
     }
 
     /// Declares that the templates parsed so far are rendered when the request reaches this plugin,
     /// rather than when the response returns.
     pub fn renders_in_place(&self) {
         for input in &mut self.link.declared.lock().role.inputs {
-            if input.dependence == Dependence::ReadsLater {
-                input.dependence = Dependence::Reads;
+            if input.dependence == FactDependency::ReadsLater {
+                input.dependence = FactDependency::Reads;
             }
         }
     }
@@ -612,18 +612,20 @@ impl Setup {
 
     /// Wraps a pair of layers around each authentication plugin that ends up before this plugin
     /// through reordering, for example to count authentication failures.
+    #[doc(alias = "observe_authentication")]
     pub fn watch_logins(&self, watch: LoginWatch) {
         self.link.declared.lock().role.auth_observer = Some(watch);
     }
 
     /// Like [`Self::warn`], but warns only if every route that uses the plugin requires
     /// authentication.
+    #[doc(alias = "warn_if_authentication_required")]
     pub fn warn_behind_login(&self, pointer: impl Into<String>, detail: impl Into<String>) {
         let warning = (pointer.into(), detail.into());
         self.link.declared.lock().role.warning_if_authenticated = Some(warning);
     }
 
-    fn input(&self, pointer: String, fact: Fact, dependence: Dependence) {
+    fn input(&self, pointer: String, fact: Fact, dependence: FactDependency) {
         let input = Input {
             pointer,
             fact,
@@ -669,6 +671,7 @@ impl Setup {
     }
 
     /// Like [`Self::always_responds`], for a plugin whose responses are all errors.
+    #[doc(alias = "always_rejects")]
     pub fn always_refuses(&self) {
         self.always_responds();
         self.link.declared.lock().role.always_refuses = true;
@@ -726,7 +729,7 @@ pub struct Declarations {
     /// The name and the result of [`Setup::ordinal`].
     pub ordinal: Option<(String, usize)>,
     /// The plugin's configuration warnings.
-    pub notices: Vec<Notice>,
+    pub notices: Vec<PluginWarning>,
     /// The errors for new writes, from [`Setup::warn_outdated`].
     pub outdated: Vec<FieldError>,
     /// The layers that this plugin wraps around all plugins.
@@ -744,7 +747,7 @@ pub struct Declarations {
 }
 
 /// A warning about the configuration of a plugin.
-pub struct Notice {
+pub struct PluginWarning {
     /// The JSON pointer of the field.
     pub pointer: String,
     /// The message.

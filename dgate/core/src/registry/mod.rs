@@ -159,11 +159,13 @@ impl Entry {
     }
     /// Returns whether the plugin's request handler relies on the rest of the stack to respond. See
     /// [`Plugin::PASSES_ON`].
+    #[doc(alias = "calls_next")]
     pub fn passes_on(&self) -> bool {
         self.passes_on
     }
     /// Returns whether [only one instance](Plugin::DECIDES_ALONE) of the plugin runs for each
     /// request.
+    #[doc(alias = "is_exclusive")]
     pub fn decides_alone(&self) -> bool {
         self.decides_alone
     }

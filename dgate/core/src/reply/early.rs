@@ -3,14 +3,14 @@
 //! Normally an error propagates as `Err` to the outermost layer, which renders it. Layers such as
 //! CORS, compression and metrics must also process error responses, so they render the error
 //! themselves. The response carries the typed error in its extensions, where the access log, error
-//! handlers and retries can retrieve it. It also carries an `Ending`, which names the component
-//! that failed.
+//! handlers and retries can retrieve it. It also carries a `CallOutcome`, which names the
+//! component that failed.
 //!
 //! The *handler depth* is the number of request handlers that have forwarded the request with
 //! `Next::run`. At depth 0, a response goes to the client. At a greater depth, it goes to a
 //! handler, which may return it or discard it.
 
-use super::{Ending, problem, problem_exposed};
+use super::{CallOutcome, problem, problem_exposed};
 use crate::body::{BoxError, Response};
 use crate::error::Error;
 use crate::exchange::{ErrorSlot, Exchange};
@@ -26,6 +26,7 @@ struct EarlyErrorResponse {
 
 /// Converts an error to a response immediately, and saves the error to be logged when the exchange
 /// ends. If `expose_details` is true, uses [`problem_exposed`].
+#[doc(alias = "error_to_response")]
 pub fn respond_early(ctx: &Exchange, error: BoxError, expose_details: bool) -> Response {
     let error = Error::classify(error);
     let mut response = if expose_details {
@@ -35,7 +36,7 @@ pub fn respond_early(ctx: &Exchange, error: BoxError, expose_details: bool) -> R
     };
     response
         .extensions_mut()
-        .insert(Ending::from_error(ctx, &error));
+        .insert(CallOutcome::from_error(ctx, &error));
     let slot = ErrorSlot::new(error);
     // Inside a request handler, the response may still be discarded, so the error must not be
     // logged yet. `adopt_response` records it if the handler returns this response.
@@ -61,7 +62,7 @@ pub fn expose_module_errors(ctx: &Exchange) {
 }
 
 /// Converts a stack's result to a response, rendering any error as the gateway would.
-pub(crate) fn respond(ctx: &Exchange, result: Result<Response, BoxError>) -> Response {
+pub(crate) fn result_to_response(ctx: &Exchange, result: Result<Response, BoxError>) -> Response {
     let mut response = result.unwrap_or_else(|error| {
         let expose_details = ctx.request_locals().get::<ExposeModuleErrors>().is_some();
         respond_early(ctx, error, expose_details)
@@ -92,7 +93,7 @@ pub fn complete_handled(ctx: &Exchange, callback: ResponseCallback) {
 
 /// Marks a response as produced by an error handler, and runs the registered callbacks. `ending`
 /// describes the original error.
-pub(crate) fn mark_handled(ctx: &Exchange, response: &mut Response, ending: Ending) {
+pub(crate) fn mark_handled(ctx: &Exchange, response: &mut Response, ending: CallOutcome) {
     response.extensions_mut().insert(FromErrorHandler);
     response.extensions_mut().insert(ending);
     run_callbacks(ctx, response);
@@ -138,6 +139,7 @@ pub fn is_for_error(response: &Response) -> bool {
 }
 
 /// Returns whether [`respond_early`] created this response from an error.
+#[doc(alias = "is_converted_error")]
 pub fn is_early(response: &Response) -> bool {
     response.extensions().get::<EarlyErrorResponse>().is_some()
 }
@@ -164,7 +166,7 @@ pub fn remove_error_marks(response: &mut Response) {
     let extensions = response.extensions_mut();
     extensions.remove::<EarlyErrorResponse>();
     extensions.remove::<FromErrorHandler>();
-    extensions.remove::<Ending>();
+    extensions.remove::<CallOutcome>();
 }
 
 /// Takes the typed error from which a response was generated.

@@ -26,7 +26,7 @@ const GATEWAY: &str = "gateway";
 /// ```
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ending {
+pub struct CallOutcome {
     /// The component that responded or failed.
     pub by: EndedBy,
     /// The kind of error, or `None` if the call ended with a response.
@@ -47,8 +47,8 @@ pub enum EndedBy {
     Gateway,
 }
 
-impl Ending {
-    /// Returns the ending of the call that `ctx` belongs to, given its result.
+impl CallOutcome {
+    /// Returns the outcome of the call that `ctx` belongs to, given its result.
     pub fn from_result(ctx: &Exchange, result: &Result<Response, BoxError>) -> Self {
         let response = match result {
             Ok(response) => response,
@@ -134,16 +134,16 @@ pub(crate) fn write_responder(ctx: &Exchange, has_upstream_response: bool, out: 
     }
 }
 
-/// Records that a plugin has produced this response, for its [`Ending`] and for `responded_by` in
-/// logs and traces. Hooks are marked automatically, so only a plugin's tower layer needs this.
+/// Records that a plugin has produced this response, for its [`CallOutcome`] and for `responded_by`
+/// in logs and traces. Hooks are marked automatically, so only a plugin's tower layer needs this.
 #[cold]
 pub fn mark_plugin_reply(mut response: Response, plugin: &str) -> Response {
     let by = EndedBy::Plugin(plugin.into());
     // The hook may have marked its response as the result of an error.
     let error = response
         .extensions()
-        .get::<Ending>()
+        .get::<CallOutcome>()
         .and_then(|ending| ending.error);
-    response.extensions_mut().insert(Ending { by, error });
+    response.extensions_mut().insert(CallOutcome { by, error });
     response
 }

@@ -68,7 +68,10 @@ impl GrpcClient {
 
     /// Wraps the body so that a failure ends it with a gRPC status.
     pub(crate) fn end_with_status(self, response: &mut Response) {
-        let is_translated = response.extensions().get::<grpc::Translated>().is_some();
+        let is_translated = response
+            .extensions()
+            .get::<grpc::GrpcWebResponse>()
+            .is_some();
         let headers = response.headers_mut();
         let variant = match Variant::from_headers(headers) {
             _ if crate::content::is_encoded(headers) => return,

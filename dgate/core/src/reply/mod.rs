@@ -9,12 +9,14 @@ mod ending;
 pub(crate) mod grpc;
 mod on_response;
 
-pub(crate) use early::{adopt_response, mark_handled, respond, restore_error, take_error};
+pub(crate) use early::{
+    adopt_response, mark_handled, restore_error, result_to_response, take_error,
+};
 pub use early::{
     complete_handled, expose_module_errors, is_early, is_for_error, is_relayed_error, respond_early,
 };
 pub(crate) use ending::write_responder;
-pub use ending::{EndedBy, Ending, mark_plugin_reply};
+pub use ending::{CallOutcome, EndedBy, mark_plugin_reply};
 pub use on_response::OnResponseLayer;
 
 use crate::body::{Body, BoxError, Request, Response};

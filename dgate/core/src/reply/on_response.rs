@@ -1,6 +1,6 @@
 //! A layer for plugins that also modify error responses.
 
-use super::early::respond;
+use super::early::result_to_response;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
 use crate::pipeline::{Answer, Pipeline};
@@ -52,7 +52,7 @@ where
         let change = (self.prepare)(&ctx, &req);
         let future = self.inner.answer_in(ctx.clone(), req);
         Box::pin(async move {
-            let response = respond(&ctx, future.await);
+            let response = result_to_response(&ctx, future.await);
             change(ctx, response).await
         })
     }

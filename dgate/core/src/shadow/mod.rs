@@ -2,7 +2,7 @@
 //!
 //! Rollouts send the copy after the original has finished, and compare the two outcomes:
 //!
-//! 1. `Copies::prepare` saves the request head before the route modifies it.
+//! 1. `ShadowSource::prepare` saves the request head before the route modifies it.
 //! 2. `PreparedCopy::after` captures the original response as it streams (`original.rs`).
 //! 3. `PreparedCopy::start` sends the copy in a separate task and reports both outcomes.
 //!
@@ -80,7 +80,7 @@ enum SkipReason {
 pub const SKIPS: [&str; 5] = ["request_body", "stream", "limited", "client_closed", "busy"];
 
 /// The limits and counters for one source of shadow requests.
-pub struct Copies {
+pub struct ShadowSource {
     /// The value of `X-DGate-Shadow`.
     shadow_header: HeaderValue,
     in_flight: Arc<Semaphore>,
@@ -96,7 +96,7 @@ pub struct Owner {
     _owns: watch::Receiver<()>,
 }
 
-impl Copies {
+impl ShadowSource {
     /// Creates the state for shadow requests that send `shadow_header` in `X-DGate-Shadow`. They
     /// run only while an [`Owner`] exists.
     pub fn new(shadow_header: HeaderValue) -> Arc<Self> {
@@ -168,7 +168,7 @@ fn can_be_copied(ctx: &Exchange, req: &Request) -> bool {
             .client()
             .connection
             .as_ref()
-            .is_some_and(Connection::had_state))
+            .is_some_and(Connection::had_connection_state))
 }
 
 /// Copies a request without its body and extensions.
@@ -183,7 +183,7 @@ fn copy_head(req: &Request) -> Request {
 
 /// A shadow request that has not been sent yet.
 pub struct PreparedCopy {
-    copies: Arc<Copies>,
+    copies: Arc<ShadowSource>,
     ctx: Exchange,
     req: Request,
     destination: Box<dyn Destination>,
@@ -237,7 +237,7 @@ impl PreparedCopy {
 
 /// Sends a copy and captures its response, up to the body size limit.
 async fn send(
-    copies: &Copies,
+    copies: &ShadowSource,
     ctx: &Exchange,
     req: Request,
     stack: Result<Pipeline, Error>,
@@ -291,7 +291,7 @@ async fn send(
             };
             body_error
                 .iter()
-                .for_each(|error| outcome.note_body_failure(error.kind()));
+                .for_each(|error| outcome.record_body_failure(error.kind()));
             body_error.or(error)
         }
     };

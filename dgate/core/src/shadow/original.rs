@@ -179,7 +179,7 @@ impl http_body::Body for OriginalBody {
                     outcome.append_body(&copy.copies, data);
                 }
                 Some(Err(cause)) => {
-                    outcome.note_body_failure(
+                    outcome.record_body_failure(
                         ErrorKind::of(cause).unwrap_or(ErrorKind::UpstreamReset),
                     );
                     this.remaining = Some(0);

@@ -1,7 +1,7 @@
 //! Captures a request's response and latency. The original request and its shadow copy are captured
 //! in the same way, so that a rollout can compare them.
 
-use super::Copies;
+use super::ShadowSource;
 use crate::body::Response;
 use crate::content::is_stream;
 use crate::error::{Error, ErrorKind};
@@ -51,7 +51,7 @@ pub struct Outcome {
 impl Outcome {
     /// Captures the response head. For an error, the generated body is captured too.
     pub(super) fn new(
-        copies: &Copies,
+        copies: &ShadowSource,
         ctx: &Exchange,
         is_head: bool,
         result: &Result<Response, Error>,
@@ -102,7 +102,7 @@ impl Outcome {
     }
 
     /// Appends a body chunk, or discards the captured body if a limit is exceeded.
-    pub(super) fn append_body(&mut self, copies: &Copies, data: &[u8]) {
+    pub(super) fn append_body(&mut self, copies: &ShadowSource, data: &[u8]) {
         if self.is_bodiless {
             return;
         }
@@ -131,7 +131,7 @@ impl Outcome {
     }
 
     /// Records that the body has failed.
-    pub(super) fn note_body_failure(&mut self, kind: ErrorKind) {
+    pub(super) fn record_body_failure(&mut self, kind: ErrorKind) {
         self.error = self.error.or(Some(kind));
         self.module_limit |= kind == ErrorKind::ModuleLimit;
         self.discard_body();

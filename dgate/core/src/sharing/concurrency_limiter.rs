@@ -156,6 +156,7 @@ impl Places {
     }
 
     /// Returns whether a request could acquire a slot without waiting.
+    #[doc(alias = "has_capacity")]
     pub fn has_room(&self, limits: AdmissionLimits) -> bool {
         self.0.lock().can_admit(limits)
     }

@@ -20,6 +20,7 @@ type SharedStateSlot = Arc<AssertUnwindSafe<OnceLock<Weak<dyn Any + Send + Sync>
 
 /// Gives a plugin's candidate instance access to the live instance's state during a rollout.
 #[derive(Clone, Default)]
+#[doc(alias = "SharedState")]
 pub struct Handover {
     offered_state: SharedStateSlot,
     live: Option<SharedStateSlot>,

@@ -13,7 +13,7 @@ use super::endpoint::{
     ActiveConfig, CustomPolicy, EndpointStatus, EndpointUrl, Endpoints, EndpointsConfig,
     HealthConfig, LoadBalancerConfig, SystemResolver,
 };
-use super::forward::{CookieRules, ForwardLayer, HostAdvice};
+use super::forward::{CookieRules, ForwardLayer, PreserveHostHint};
 use super::hop::Via;
 use super::protection::Protection;
 use super::request_buffer::RequestBuffer;
@@ -469,7 +469,7 @@ impl UpstreamBuilder {
         }
         let host_advice = match previous {
             Some(previous) => previous.forward.host_advice.clone(),
-            None => Arc::new(HostAdvice::new(self.name.clone())),
+            None => Arc::new(PreserveHostHint::new(self.name.clone())),
         };
         let previous = previous.filter(|previous| self.can_reuse(previous.endpoints.client()));
         let https_proxy = if self.follows_https_proxy {

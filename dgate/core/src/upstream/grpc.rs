@@ -7,7 +7,7 @@
 use crate::body::{Body, BoxError, BoxFuture, Request, Response, observe};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
-use crate::grpc::{FromService, Substitute, Variant};
+use crate::grpc::{FromService, SubstituteResponse, Variant};
 use crate::pipeline::Answer;
 use http_body::Body as _;
 use http_body_util::BodyExt;
@@ -56,9 +56,9 @@ async fn attribute_errors(
 ) -> Result<Response, BoxError> {
     let mut response = future.await?;
     let is_error = response.status().as_u16() >= 400;
-    if is_error && response.extensions().get::<Substitute>().is_none() {
+    if is_error && response.extensions().get::<SubstituteResponse>().is_none() {
         // Mark the error status as the upstream's own, since it is not a gateway fallback
-        // (`Substitute`).
+        // (`SubstituteResponse`).
         response.extensions_mut().insert(FromService);
     }
     // The request body holds the only other reference to the slot, and is dropped when the upload

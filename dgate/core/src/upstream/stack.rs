@@ -28,7 +28,7 @@ use crate::layer::{
     CircuitBreakerLayer, GrpcWebLayer, MaxInflightLayer, PingLayer, RetryLayer, StripPrefixLayer,
     TimeoutLayer,
 };
-use crate::pipeline::step::{Around, Call, Step};
+use crate::pipeline::step::{Call, Step, StepWrapper};
 use crate::pipeline::{Answer, Pipeline};
 use http::Method;
 use std::sync::Arc;

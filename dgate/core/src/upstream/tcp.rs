@@ -12,7 +12,7 @@ use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::layer::{CircuitBreakerLayer, RetryLayer, TimeoutLayer};
-use crate::pipeline::step::{Around, Call, Step};
+use crate::pipeline::step::{Call, Step, StepWrapper};
 use crate::wire::batch::BatchedStream;
 use parking_lot::Mutex;
 use std::sync::Arc;

@@ -97,6 +97,7 @@ impl Watch {
 
     /// Calls [`Self::look`] periodically, and becomes ready when the peer is considered dead.
     /// Registers the waker for the next check.
+    #[doc(alias = "poll_dead_peer")]
     pub fn poll_gone(&mut self, socket: &TcpStream, cx: &mut Context<'_>) -> Poll<io::Error> {
         let interval = self.limit / CHECKS_PER_LIMIT;
         loop {

@@ -92,7 +92,7 @@ use dgate_gateway::Gateway;
 use dgate_model::StartError;
 use dgate_model::config::{AdminConfig, AdminTlsConfig, ConfigError, ListenAddr};
 use dgate_server::acceptor::Listener;
-use dgate_server::{Inherited, Listen};
+use dgate_server::{InheritedListeners, Listen};
 use dgate_telemetry::metrics::Metrics;
 use dgate_telemetry::ring::LogRing;
 use listener::TlsIdentity;
@@ -177,7 +177,7 @@ impl Admin {
     }
 
     /// Takes the inherited listener for the address, or opens one.
-    pub fn bind(&self, inherited: &mut Inherited) -> Result<Listener, StartError> {
+    pub fn bind(&self, inherited: &mut InheritedListeners) -> Result<Listener, StartError> {
         let address = Listen::parse(&self.address)?.address;
         let listener = inherited
             .take(&address)
@@ -211,7 +211,7 @@ impl Admin {
         let tls = certificate(&policy.config, self.source.as_deref())?;
         let listener = match listener {
             Some(listener) => listener,
-            None => self.bind(&mut Inherited::none())?,
+            None => self.bind(&mut InheritedListeners::none())?,
         };
         let address = listener.address().socket_addr();
         // An inherited listener's address may differ from the configured address.

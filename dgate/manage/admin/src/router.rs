@@ -334,7 +334,7 @@ fn early_rejection(
 #[cfg(feature = "cluster")]
 fn missing_state_error(shared: &Shared) -> Option<ApiError> {
     let cluster = shared.status.cluster().filter(|c| !c.has_state())?;
-    let reason = cluster.why_not_ready().unwrap_or_default();
+    let reason = cluster.not_ready_reason().unwrap_or_default();
     let detail = format!("this node has no state yet, so use another node: {reason}");
     Some(ApiError::unavailable("no_quorum", detail))
 }

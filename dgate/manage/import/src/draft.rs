@@ -3,7 +3,7 @@
 
 use crate::layout::YamlWriter;
 use crate::literals::{self, VARIABLE_END, VARIABLE_START};
-use dgate_cli::translate::Notes;
+use dgate_cli::translate::TranslationWarnings;
 use dgate_model::config::{escape_variables, is_name};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -200,7 +200,7 @@ impl Draft {
     }
 
     /// Reports each warning once, in source order.
-    pub(super) fn report(&self, notes: &mut Notes) {
+    pub(super) fn report(&self, notes: &mut TranslationWarnings) {
         let mut warnings = Vec::from_iter(self.warning_positions());
         warnings.sort_by_key(|(_, positions)| positions.first().copied());
         for ((text, may_restrict_access), positions) in warnings {

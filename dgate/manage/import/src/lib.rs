@@ -21,8 +21,8 @@ use dgate_cli::INVALID;
 use dgate_cli::commands::{Failure, print, sanitize};
 use dgate_cli::free_text::FreeText;
 use dgate_cli::print_error;
-use dgate_cli::translate::Notes;
 use dgate_cli::translate::OldVersion;
+use dgate_cli::translate::TranslationWarnings;
 use dgate_model::StartError;
 use dgate_model::config::{self, ConfigError, Node, escape_variables, to_yaml};
 use dgate_model::input::{Diagnostic, DiagnosticKind};
@@ -91,7 +91,7 @@ impl Import {
         self,
         check: impl Fn(&Path, &[u8]) -> Result<Vec<String>, Vec<StartError>>,
     ) -> ExitCode {
-        let mut notes = Notes::default();
+        let mut notes = TranslationWarnings::default();
         let url = self.source.to_str().filter(|text| text.contains("://"));
         let translated = match url {
             Some(_) if self.has_options_for_openapi() => {
@@ -158,7 +158,7 @@ impl Import {
         }
     }
 
-    fn file(&self, notes: &mut Notes) -> Result<String, String> {
+    fn file(&self, notes: &mut TranslationWarnings) -> Result<String, String> {
         let path = &self.source;
         let bytes = config::read_file(path).map_err(|error| error.to_string())?;
         let tree = config::parse_file(path, &bytes).map_err(|error| error.to_string());
@@ -203,7 +203,12 @@ impl Import {
         self.upstream.is_some() || self.validate || self.validate_bodies
     }
 
-    fn old_file(&self, bytes: &[u8], tree: &Node, notes: &mut Notes) -> Result<String, String> {
+    fn old_file(
+        &self,
+        bytes: &[u8],
+        tree: &Node,
+        notes: &mut TranslationWarnings,
+    ) -> Result<String, String> {
         let json = old::with_text_headers(tree, &String::from_utf8_lossy(bytes));
         let translated = match self.from {
             Some(Format::Dgate1) => old::file(&json, Some(OldVersion::One), notes),
@@ -217,7 +222,11 @@ impl Import {
         }
     }
 
-    fn gateway(&self, url: &str, notes: &mut Notes) -> Result<serde_json::Value, Failure> {
+    fn gateway(
+        &self,
+        url: &str,
+        notes: &mut TranslationWarnings,
+    ) -> Result<serde_json::Value, Failure> {
         let auth = self.auth.as_deref();
         let key = self.key.as_deref();
         let mut bundle =

@@ -57,7 +57,7 @@ fn supports_ip_version(listen: SocketAddr, ip: IpAddr) -> bool {
 }
 
 /// Returns whether `address` refers to this node's own listener.
-pub(super) fn is_own(listen: SocketAddr, address: SocketAddr) -> bool {
+pub(super) fn is_own_address(listen: SocketAddr, address: SocketAddr) -> bool {
     let is_local =
         || address.ip().is_loopback() || source_ip_for(address.ip()) == Some(address.ip());
     if address == listen {
@@ -139,7 +139,7 @@ mod tests {
             ("0.0.0.0:9090", "[::1]:9090", false),
             ("[::]:9090", "127.0.0.1:9090", true),
         ] {
-            let found = is_own(listen.parse().unwrap(), address.parse().unwrap());
+            let found = is_own_address(listen.parse().unwrap(), address.parse().unwrap());
             assert_eq!(found, expected, "{address} for {listen}");
         }
     }

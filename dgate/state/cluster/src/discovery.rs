@@ -36,7 +36,7 @@ type Addresses = BTreeMap<String, bool>;
 const HINT_LIFETIME: Duration = Duration::from_secs(15);
 
 /// A probed address and the result of the probe.
-pub(super) struct Contact {
+pub(super) struct ProbedPeer {
     pub(super) address: String,
     pub(super) is_seed: bool,
     pub(super) response: ProbeResult,
@@ -53,7 +53,7 @@ pub(super) enum ProbeResult {
     Failed(CallError),
 }
 
-impl Contact {
+impl ProbedPeer {
     /// The status of a node that belongs to a cluster.
     pub(super) fn status_if_in_cluster(&self) -> Option<&NodeStatus> {
         match &self.response {
@@ -63,9 +63,9 @@ impl Contact {
     }
 
     /// Returns whether the node reports being a leader with a quorum.
-    pub(super) fn leads_majority(&self) -> bool {
+    pub(super) fn is_leader_with_quorum(&self) -> bool {
         self.status_if_in_cluster()
-            .is_some_and(NodeStatus::leads_majority)
+            .is_some_and(NodeStatus::is_leader_with_quorum)
     }
 
     async fn probe(peers: &Peers, address: String, is_seed: bool) -> Self {
@@ -98,7 +98,7 @@ pub(super) async fn probe_nodes(
     config: &ClusterConfig,
     peers: &Peers,
     extra_addresses: BTreeSet<String>,
-) -> Vec<Contact> {
+) -> Vec<ProbedPeer> {
     let (addresses, mut contacts) = resolve(config, peers, extra_addresses).await;
     contacts.extend(probe_all(peers, addresses).await);
     contacts
@@ -110,7 +110,7 @@ async fn resolve(
     config: &ClusterConfig,
     peers: &Peers,
     extra_addresses: BTreeSet<String>,
-) -> (Addresses, Vec<Contact>) {
+) -> (Addresses, Vec<ProbedPeer>) {
     let own_address = &peers.own_member().address;
     let seeds: Vec<_> = config
         .seeds
@@ -126,10 +126,10 @@ async fn resolve(
     for (seed, found) in seeds.into_iter().zip(join_all(found).await) {
         match found {
             Ok(mut found) => {
-                found.retain(|at| !address::is_own(config.listen.get(), *at));
+                found.retain(|at| !address::is_own_address(config.listen.get(), *at));
                 addresses.extend(found.iter().map(|at| (at.to_string(), true)));
             }
-            Err(error) => contacts.push(Contact {
+            Err(error) => contacts.push(ProbedPeer {
                 address: seed.clone(),
                 is_seed: true,
                 response: ProbeResult::Failed(CallError::Unreachable(seed.clone(), error)),
@@ -140,10 +140,10 @@ async fn resolve(
     (addresses, contacts)
 }
 
-async fn probe_all(peers: &Peers, addresses: Addresses) -> Vec<Contact> {
+async fn probe_all(peers: &Peers, addresses: Addresses) -> Vec<ProbedPeer> {
     let mut requests = Vec::new();
     for (address, is_seed) in addresses {
-        requests.push(Contact::probe(peers, address, is_seed));
+        requests.push(ProbedPeer::probe(peers, address, is_seed));
     }
     let mut contacts = join_all(requests).await;
     // A seed may be a load balancer that routes back to this node.
@@ -155,8 +155,8 @@ async fn probe_all(peers: &Peers, addresses: Addresses) -> Vec<Contact> {
 
 /// Returns the address of a leader that a contact reported but that has not been probed. Returns
 /// `None` if a contact is the leader itself.
-fn unprobed_leader(contacts: &[Contact]) -> Option<String> {
-    if contacts.iter().any(Contact::leads_majority) {
+fn unprobed_leader(contacts: &[ProbedPeer]) -> Option<String> {
+    if contacts.iter().any(ProbedPeer::is_leader_with_quorum) {
         return None;
     }
     let mut reported_leaders = contacts
@@ -234,7 +234,7 @@ impl ContactAddresses {
 
 impl Cluster {
     /// Probes all known addresses on a voter, and as few as possible on other nodes.
-    async fn search(&self) -> Vec<Contact> {
+    async fn search(&self) -> Vec<ProbedPeer> {
         let mut always_probed = self.reported_other_cluster_addresses();
         let mut learners = BTreeSet::new();
         for (id, member) in self.members().active() {
@@ -274,7 +274,7 @@ impl Cluster {
             let is_seed = unprobed.remove(&leader).unwrap_or(false);
             contacts.extend(probe_all(&self.peers, [(leader, is_seed)].into()).await);
         }
-        if contacts.iter().any(Contact::leads_majority) {
+        if contacts.iter().any(ProbedPeer::is_leader_with_quorum) {
             return contacts;
         }
         // A node must probe every address before it helps to bootstrap a cluster.
@@ -295,7 +295,7 @@ impl Cluster {
 
     /// Searches for peers, and redirects messages for unreachable members to the addresses at which
     /// they respond.
-    pub(super) async fn discover(&self) -> Vec<Contact> {
+    pub(super) async fn discover(&self) -> Vec<ProbedPeer> {
         let members = self.members();
         let had_state = self.machine.has_state();
         let contacts = self.search().await;
@@ -307,7 +307,7 @@ impl Cluster {
             responsive.push(contact.address.clone());
             // A node without cluster state gets responses from any cluster.
             if had_state {
-                self.learn_from(status);
+                self.update_from_peer(status);
             } else {
                 self.remember_contact_addresses(status);
             }

@@ -61,7 +61,7 @@ impl Disk {
         loop {
             let result = attempt();
             let error = result.as_ref().err().and_then(cause);
-            let Some(error) = error.filter(|error| error.is_refusal()) else {
+            let Some(error) = error.filter(|error| error.is_write_rejection()) else {
                 return result;
             };
             let is_read_only = matches!(error, StoreError::ReadOnly { .. });

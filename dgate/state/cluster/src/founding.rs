@@ -11,7 +11,7 @@
 //! The first log entry already lists all voters, so the cluster accepts no write until a majority
 //! of them stores the state.
 
-use super::discovery::{Contact, ProbeResult};
+use super::discovery::{ProbeResult, ProbedPeer};
 use super::membership::voters;
 use super::peers::Recipient;
 use super::types::{AppliedState, ClusterOrigin, LogPosition, Member, Members, Roster};
@@ -84,7 +84,7 @@ impl Cluster {
     pub(super) async fn advance_founding(
         &self,
         expect: u64,
-        contacts: &[Contact],
+        contacts: &[ProbedPeer],
     ) -> Result<(), String> {
         let discovered = self.build_proposal(expect, contacts);
         self.founding.lock().await.discovered = discovered.clone();
@@ -124,10 +124,10 @@ impl Cluster {
     fn build_proposal(
         &self,
         expect: u64,
-        contacts: &[Contact],
+        contacts: &[ProbedPeer],
     ) -> Result<FoundingProposal, String> {
         let mut nodes = BTreeMap::from([(self.id, self.me.clone())]);
-        for Contact {
+        for ProbedPeer {
             address,
             is_seed,
             response,

@@ -31,7 +31,7 @@ pub(super) struct KnownCommit {
 
 impl KnownCommit {
     /// Updates the newest known commit from the status of a node in this cluster.
-    pub(super) fn learn_from(&self, status: &NodeStatus) {
+    pub(super) fn update_from_peer(&self, status: &NodeStatus) {
         let reported = Commit {
             term: status.applied_term,
             index: status.applied,

@@ -303,7 +303,7 @@ impl RaftLogStorage<Types> for LogStore {
         }
         // The commands are only parsed when the disk is almost full.
         let store = self.ledger.storage().0;
-        let space_check = store.check_room(batch.bytes() as u64, Priority::Low);
+        let space_check = store.check_free_space(batch.bytes() as u64, Priority::Low);
         if space_check.is_err() && entries.iter().all(disk::is_urgent) {
             batch.set_urgent();
         }

@@ -6,7 +6,7 @@
 //! operator and report that they are not ready.
 
 use super::Cluster;
-use super::discovery::{Contact, ProbeResult};
+use super::discovery::{ProbeResult, ProbedPeer};
 use super::types::{ClusterOrigin, CommandAction};
 use super::wire::NodeStatus;
 use openraft::{EntryPayload, RaftLogReader};
@@ -97,7 +97,7 @@ impl Cluster {
     }
 
     /// Checks whether any contact belongs to a cluster that takes precedence.
-    pub(super) async fn compare_clusters(&self, contacts: &[Contact]) {
+    pub(super) async fn compare_clusters(&self, contacts: &[ProbedPeer]) {
         if !self.machine.has_state() {
             return;
         }

@@ -51,9 +51,9 @@ impl Cluster {
     }
 
     /// Returns the reason if this node is not ready for traffic.
-    pub fn why_not_ready(&self) -> Option<String> {
+    pub fn not_ready_reason(&self) -> Option<String> {
         let waiting_reason = if !self.machine.has_state() {
-            match self.membership.founding_blocker() {
+            match self.membership.bootstrap_blocker() {
                 Some(reason) => format!("waiting for the cluster to form: {reason}"),
                 None => "waiting for the state of the cluster".to_owned(),
             }

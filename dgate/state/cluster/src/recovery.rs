@@ -6,7 +6,7 @@
 //! entries were acknowledged. The cluster gets a new ID, so that former members cannot rejoin with
 //! their old data.
 
-use super::discovery::{Contact, ProbeResult, probe_nodes};
+use super::discovery::{ProbeResult, ProbedPeer, probe_nodes};
 use super::disk_reset::DEFECT_KEY;
 use super::log::LogStore;
 use super::machine::StateMachine;
@@ -117,7 +117,7 @@ impl Recovery {
             .map(|(id, node)| (*id, (node.address.clone(), MemberCondition::Unreachable)))
             .collect();
         let contacts = probe_nodes(config, &peers, addresses).await;
-        let running = contacts.iter().filter_map(Contact::status_if_in_cluster);
+        let running = contacts.iter().filter_map(ProbedPeer::status_if_in_cluster);
         let running = running.filter(|node| {
             !node.halted
                 && applied_state
@@ -127,7 +127,7 @@ impl Recovery {
         let running: BTreeSet<u64> = running.map(|node| node.id).chain([id]).collect();
         let has_quorum =
             |voters: &BTreeSet<u64>| 2 * voters.intersection(&running).count() > voters.len();
-        let has_majority = contacts.iter().any(Contact::leads_majority)
+        let has_majority = contacts.iter().any(ProbedPeer::is_leader_with_quorum)
             || running.len() > 1 && applied_state.roster.voter_groups().iter().all(has_quorum);
         // The tail of the local log may be uncommitted. Older releases do not report a term.
         let is_ahead = |node: &NodeStatus| match node.applied_term {

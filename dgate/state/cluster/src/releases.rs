@@ -118,7 +118,7 @@ impl Cluster {
         let state = self.control.state();
         // After a backup from another gateway is restored, the state contains that gateway's keys
         // too.
-        if state.keys().has_others() && !member.commands.contains(Entry::RESTORE) {
+        if state.keys().has_other_keys() && !member.commands.contains(Entry::RESTORE) {
             return Err(format!(
                 "{OlderNode} {id} does not know the keys of a restored backup: upgrade that node first"
             ));

@@ -85,7 +85,7 @@ impl Running {
 
     /// Transfers this node's vote and leadership before shutdown.
     pub async fn hand_over(&self) {
-        self.node.cluster().hand_over_roles().await;
+        self.node.cluster().transfer_roles().await;
     }
 
     /// Whether this stopping node can no longer commit changes.

@@ -40,7 +40,7 @@ fn free_space(folder: &Path) -> io::Result<u64> {
 }
 
 /// Fails with [`StoreError::Full`] if `folder` has fewer than `needed` bytes free.
-pub(super) fn check_room(folder: &Path, needed: u64) -> Result<(), StoreError> {
+pub(super) fn check_free_space(folder: &Path, needed: u64) -> Result<(), StoreError> {
     let path = folder.to_owned();
     match free_space(folder) {
         Ok(free) if free >= needed => Ok(()),

@@ -24,7 +24,7 @@ impl Cluster {
         let applied = self.applied_index().unwrap_or(0);
         let leader_ahead = self
             .statuses
-            .find(|status| status.leads_majority() && status.applied > applied);
+            .find(|status| status.is_leader_with_quorum() && status.applied > applied);
         let is_behind = leader_ahead.is_some() && self.has_state();
         // A full disk does not count as a stall. All nodes store the same data, so their disks tend
         // to fill up together, and marking them as stalled would take them all out of service.

@@ -226,7 +226,7 @@ impl Cluster {
         }
         let lacks_majority = self.lacks_majority();
         let leads = |status: &NodeStatus| {
-            status.leads_majority()
+            status.is_leader_with_quorum()
                 || status.role == "leader" && status.cluster.is_empty() && !lacks_majority
         };
         self.statuses.find(leads).is_some()
@@ -334,7 +334,8 @@ impl Cluster {
         let (working, all) = self.voter_counts();
         metrics::gauge!("dgate_cluster_voters").set(all as f64);
         metrics::gauge!("dgate_cluster_reachable_voters").set(working as f64);
-        metrics::gauge!("dgate_cluster_has_leader").set(u8::from(self.why_read_only().is_none()));
+        metrics::gauge!("dgate_cluster_has_leader")
+            .set(u8::from(self.read_only_reason().is_none()));
         if let Some(expect) = self.config.expect {
             metrics::gauge!("dgate_cluster_expected_voters").set(expect as f64);
         }
@@ -394,15 +395,15 @@ impl Cluster {
             "nodes": nodes.collect::<Vec<_>>(),
             "stopped": stopped,
             "leader": self.working_leader(),
-            "problem": self.why_read_only(),
+            "problem": self.read_only_reason(),
             "warning": self.admin_warning(),
         })
     }
 
     /// Returns the reason if the cluster cannot accept changes, from this node's point of view.
-    pub fn why_read_only(&self) -> Option<String> {
+    pub fn read_only_reason(&self) -> Option<String> {
         if !self.machine.has_state() || !self.membership.is_valid() {
-            return self.why_not_ready();
+            return self.not_ready_reason();
         }
         if let Some(problem) = self.quorum_problem() {
             return Some(problem);

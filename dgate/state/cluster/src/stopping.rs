@@ -23,7 +23,7 @@ impl Cluster {
     }
 
     /// Starts the shutdown.
-    pub(super) async fn hand_over_roles(&self) {
+    pub(super) async fn transfer_roles(&self) {
         self.announce_stop();
         self.unless_stopping_without_quorum(self.give_up_roles())
             .await;

@@ -407,7 +407,7 @@ impl NodeStatus {
 
     /// Returns whether the node is a leader with a quorum. Always `false` for older releases, which
     /// do not report their quorum.
-    pub(super) fn leads_majority(&self) -> bool {
+    pub(super) fn is_leader_with_quorum(&self) -> bool {
         self.role == "leader" && !self.no_majority && !self.cluster.is_empty()
     }
 }

@@ -147,7 +147,7 @@ impl Log for ClusterLog {
     }
 
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection> {
-        if entry.only_documents() {
+        if entry.changes_only_documents() {
             return Ok(());
         }
         let cluster = self.0.cluster();
@@ -384,7 +384,7 @@ impl Cluster {
         else {
             return WriteOutcome::NoQuorum;
         };
-        if entry.only_documents() {
+        if entry.changes_only_documents() {
             return self.write(command).await;
         }
         self.compile_and_write(entry, command).await

@@ -2,10 +2,10 @@
 //! analysis, and its findings never reject a change.
 
 use super::writer::{CompileOutcome, Writer};
-use dgate_ledger::Planned;
+use dgate_ledger::PlannedChange;
 
 /// Adds the warnings for a compiled change.
-pub(super) fn warn(writer: &Writer, planned: &mut Planned, outcome: &CompileOutcome) {
+pub(super) fn warn(writer: &Writer, planned: &mut PlannedChange, outcome: &CompileOutcome) {
     let CompileOutcome::Compiled(snapshot, _) = outcome else {
         return;
     };

@@ -6,7 +6,7 @@
 
 use super::log;
 use super::writer::{CompileOutcome, Writer};
-use dgate_ledger::Planned;
+use dgate_ledger::PlannedChange;
 use dgate_model::problem::Warning;
 use dgate_snapshot::{ExposureFindings, Snapshot};
 
@@ -14,12 +14,12 @@ use dgate_snapshot::{ExposureFindings, Snapshot};
 const MAX_EXPOSURE_WARNINGS: usize = 100;
 
 /// Adds warnings to `planned` for the exposures that the change introduces.
-pub(super) fn warn(writer: &Writer, planned: &mut Planned, outcome: &CompileOutcome) {
+pub(super) fn warn(writer: &Writer, planned: &mut PlannedChange, outcome: &CompileOutcome) {
     // The first snapshot has no predecessor to compare with. Its bypasses are logged at startup.
     if let CompileOutcome::Compiled(snapshot, _) = outcome
         && writer.has_compiled
     {
-        let mut exposures = snapshot.openings_since(&writer.compiled);
+        let mut exposures = snapshot.exposures_since(&writer.compiled);
         // Drop exposures in namespaces that the change's author cannot access, so that they neither
         // count towards the warning limit nor appear in the total.
         exposures.all.retain(|exposure| {
@@ -40,7 +40,7 @@ pub(super) fn warn(writer: &Writer, planned: &mut Planned, outcome: &CompileOutc
 
 /// Logs all authentication bypasses in a compiled configuration. Called at startup.
 pub(super) fn log_auth_bypasses(snapshot: &Snapshot) {
-    log::possible_errors(&capped_warnings(snapshot.side_doors()));
+    log::possible_errors(&capped_warnings(snapshot.auth_bypasses()));
 }
 
 /// Returns warnings for the first findings, a summary of the remaining findings, and the analysis

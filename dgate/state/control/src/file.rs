@@ -134,7 +134,7 @@ impl Control {
         item: Option<&Node>,
     ) -> Result<FileDigest, LedgerError> {
         let mut result = digest(state.keys().current(), key.kind, item);
-        if !state.keys().has_others() {
+        if !state.keys().has_other_keys() {
             return Ok(result);
         }
         let digests_per_key: Vec<_> = state

@@ -23,7 +23,7 @@ impl FileResource {
     pub(super) fn with_stored_credentials(&self, current: &State) -> Spec {
         let mut spec = self.spec.clone();
         if let Some(stored) = current.get(&self.key) {
-            spec.keep_sensitive(&stored.spec);
+            spec.retain_omitted_sensitive(&stored.spec);
         }
         spec
     }

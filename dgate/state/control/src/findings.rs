@@ -51,7 +51,7 @@ impl Control {
             .log()
             .is_some_and(|log| !log.all_members_support(OWNERSHIP_ENTRY_KIND))
         {
-            let mut plugins = entry.change.ops.iter().flat_map(plugins_of);
+            let mut plugins = entry.change.ops.iter().flat_map(declared_plugins);
             entry.options.findings.has_nulls =
                 plugins.any(|usage| has_nulls(usage, &self.registry));
         }
@@ -216,9 +216,9 @@ fn undoes_rotation(state: &State, spec: &Spec, digest: &str) -> bool {
 }
 
 /// The plugins of the resource that an operation writes.
-fn plugins_of(op: &Op) -> &[PluginUse] {
+fn declared_plugins(op: &Op) -> &[PluginUse] {
     match op {
-        Op::Put(spec, _) | Op::Restore(spec) => dgate_ledger::plugins_of(spec),
+        Op::Put(spec, _) | Op::Restore(spec) => dgate_ledger::declared_plugins(spec),
         Op::Write(_) | Op::Delete(_) => &[],
     }
 }

@@ -76,7 +76,7 @@ fn changes_nothing(spec: &Spec, state: &State, options: &Options) -> bool {
     if declared.is_some_and(|digest| stored.ownership().declared(key.kind) == Some(&**digest)) {
         spec.omit_credentials();
     }
-    spec.keep_sensitive(&stored.spec);
+    spec.retain_omitted_sensitive(&stored.spec);
     spec == stored.spec
 }
 

@@ -358,7 +358,7 @@ impl Control {
         inspect: &mut dyn FnMut(&Snapshot),
     ) -> Result<Applied, Rejection> {
         let entry = Entry::now(change, options.clone());
-        if entry.only_documents() {
+        if entry.changes_only_documents() {
             return write_documents(&self.ledger, entry);
         }
         let input_keys = self.keys_if_rollout_active(&entry.change);

@@ -6,7 +6,7 @@ use super::{Applied, Control, Op, Rejection, file_resource, log};
 use dgate_ledger::Entry;
 use dgate_model::config::Diagnostic;
 use dgate_model::problem::Warning;
-use dgate_model::resource::masks::{Filled, fill, has_masks};
+use dgate_model::resource::masks::{UnmaskedResource, fill, has_masks};
 use dgate_model::resource::{Key, Spec, State};
 use dgate_snapshot::PluginSchemas;
 
@@ -63,7 +63,7 @@ impl Control {
         spec: &Spec,
         pointer: &str,
         state: &State,
-    ) -> Result<Option<Filled>, Rejection> {
+    ) -> Result<Option<UnmaskedResource>, Rejection> {
         if !has_masks(spec) {
             return Ok(None);
         }

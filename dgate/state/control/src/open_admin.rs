@@ -5,7 +5,7 @@
 
 use super::writer::{CompileOutcome, Writer, located_rejection};
 use super::{Control, Rejection, file_resource, log};
-use dgate_ledger::{Entry, Planned};
+use dgate_ledger::{Entry, PlannedChange};
 use dgate_model::problem::{Problem, Warning};
 use dgate_model::resource::Spec;
 use dgate_snapshot::AdminRoute;
@@ -43,7 +43,7 @@ impl Control {
     pub(super) fn warn_of_admin_routes(
         &self,
         writer: &Writer,
-        planned: &mut Planned,
+        planned: &mut PlannedChange,
         outcome: &CompileOutcome,
     ) -> Vec<AdminRoute> {
         let mut exposed_routes = Vec::new();
@@ -77,7 +77,7 @@ impl Control {
     pub(super) fn check_admin_routes(
         &self,
         writer: &Writer,
-        planned: &mut Planned,
+        planned: &mut PlannedChange,
         outcome: &CompileOutcome,
     ) -> Result<(), Rejection> {
         let mut exposed_routes = self.warn_of_admin_routes(writer, planned, outcome);

@@ -18,7 +18,10 @@ impl Control {
         let state = self.committed();
         let has_modules = |namespace: &str| {
             let mut rollouts = state.active_rollouts();
-            state.of_kind_in(Kind::Module, namespace).next().is_some()
+            state
+                .of_kind_in_namespace(Kind::Module, namespace)
+                .next()
+                .is_some()
                 || rollouts.any(|rollout| rollout.settings.namespace == namespace)
         };
         let mut keys = entry.change.ops.iter().map(Op::key);

@@ -139,7 +139,7 @@ impl Control {
         let mut writer = self.writer.lock();
         // If this node failed to load a module that other nodes run, it is serving an older
         // revision, possibly with revoked credentials. It therefore retries on every change.
-        writer.compiler.forget_timeouts();
+        writer.compiler.clear_cached_timeouts();
         let planned =
             pieces::assemble(&self.ledger, entry).and_then(|entry| self.ledger.plan(entry));
         let committed = planned.and_then(|mut planned| {

@@ -6,14 +6,14 @@
 //! namespace that is also called `NAME`, or in the default namespace, where `NAME/NAME` can serve
 //! as an alias for them.
 
-use dgate_ledger::Planned;
+use dgate_ledger::PlannedChange;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, State};
 use dgate_model::site::{self, DEFAULT, KINDS, NAME};
 
 /// Adds the warnings to a plan. `deleted` is set if the change consists of a single deletion.
 pub(super) fn warn_if_site_unaffected(
-    planned: &mut Planned,
+    planned: &mut PlannedChange,
     current: &State,
     deleted: Option<&Key>,
 ) {
@@ -41,9 +41,12 @@ pub(super) fn warn_if_site_unaffected(
     // The site is in the default namespace, but an unrelated namespace has its name.
     let key = Key::namespace(NAME);
     let misses_site = next.get(&key).is_some()
-        && site::in_default(next, Kind::Domain).is_some()
+        && site::find_in_default_namespace(next, Kind::Domain).is_some()
         && !site::has_alias(next);
-    let has_domain = next.of_kind_in(Kind::Domain, NAME).next().is_some();
+    let has_domain = next
+        .of_kind_in_namespace(Kind::Domain, NAME)
+        .next()
+        .is_some();
     if misses_site && (site::has_alias(current) || is_in_input(&key) && !has_domain) {
         let detail = format!(
             "this namespace does not contain the site created by `serve --domain`, so its plugins do not protect the site, and `{NAME}/{NAME}` no longer means the site: to change the site, use `{DEFAULT}/{NAME}`"
@@ -52,7 +55,7 @@ pub(super) fn warn_if_site_unaffected(
     }
     // The change deletes the route that serves the site.
     let key = Key::new(Kind::Route, DEFAULT, NAME);
-    if site::in_default(current, Kind::Route).is_some()
+    if site::find_in_default_namespace(current, Kind::Route).is_some()
         && next.get(&key).is_none()
         && next.get(&site_key(Kind::Route)).is_none()
     {

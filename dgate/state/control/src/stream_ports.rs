@@ -2,7 +2,7 @@
 //! nodes may have a matching listener.
 
 use super::{Control, log};
-use dgate_ledger::Planned;
+use dgate_ledger::PlannedChange;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Spec, State, Stream};
 use std::collections::BTreeSet;
@@ -84,7 +84,7 @@ impl Control {
     }
 
     /// Adds the warnings about the streams in the input of a change.
-    pub(super) fn warn_of_stream_ports(&self, planned: &mut Planned) {
+    pub(super) fn warn_of_stream_ports(&self, planned: &mut PlannedChange) {
         let Some(next) = planned.configuration() else {
             return;
         };

@@ -2,7 +2,7 @@
 //! are valid, because other nodes may export traces.
 
 use super::{Control, log};
-use dgate_ledger::Planned;
+use dgate_ledger::PlannedChange;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Spec, State};
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,7 +32,7 @@ impl Control {
     }
 
     /// Adds the warnings about the routes in the input of a change.
-    pub(super) fn warn_of_trace_samples(&self, planned: &mut Planned) {
+    pub(super) fn warn_of_trace_samples(&self, planned: &mut PlannedChange) {
         let Some(next) = planned.configuration() else {
             return;
         };

@@ -3,7 +3,7 @@
 
 use super::rollout;
 use super::stale::Stale;
-use dgate_ledger::{Planned, Rejection, references};
+use dgate_ledger::{PlannedChange, Rejection, references};
 use dgate_model::problem::Problem;
 use dgate_model::resource::PLUGIN_RECORDS;
 use dgate_model::resource::{Key, Kind, State};
@@ -70,7 +70,7 @@ impl Writer {
     /// warnings to the plan.
     pub(super) fn compile(
         &self,
-        planned: &mut Planned,
+        planned: &mut PlannedChange,
         globals: Option<Globals>,
         current: &State,
         deletes: Option<Key>,
@@ -110,7 +110,12 @@ impl Writer {
     }
 
     /// Loads the modules that [`Self::compile`] would load.
-    pub(super) fn preload(&self, planned: &Planned, current: &State, retried: &[Key]) -> Preloaded {
+    pub(super) fn preload(
+        &self,
+        planned: &PlannedChange,
+        current: &State,
+        retried: &[Key],
+    ) -> Preloaded {
         let Some(next) = planned.configuration() else {
             return Preloaded::default();
         };
@@ -124,7 +129,7 @@ impl Writer {
     /// unchanged, or that edits a namespace's plugin without the right to change the namespace.
     pub(super) fn check_module_plugins(
         &self,
-        planned: &Planned,
+        planned: &PlannedChange,
         current: &State,
         outcome: &CompileOutcome,
     ) -> Result<(), Rejection> {
@@ -153,7 +158,7 @@ impl Writer {
     /// through an undo or restore, because the value may exceed a team's permissions.
     pub(super) fn check_outdated_fields(
         &self,
-        planned: &Planned,
+        planned: &PlannedChange,
         outcome: &CompileOutcome,
     ) -> Result<(), Rejection> {
         let CompileOutcome::Compiled(snapshot, _) = outcome else {
@@ -173,7 +178,7 @@ impl Writer {
     /// such as the admin keys.
     pub(super) fn check_local_paths(
         &self,
-        planned: &Planned,
+        planned: &PlannedChange,
         outcome: &CompileOutcome,
     ) -> Result<(), Rejection> {
         let CompileOutcome::Compiled(snapshot, _) = outcome else {
@@ -274,7 +279,7 @@ impl Writer {
 }
 
 /// Converts problems to a rejection that includes their positions in the input.
-pub(super) fn located_rejection(planned: &Planned, mut problems: Vec<Problem>) -> Rejection {
+pub(super) fn located_rejection(planned: &PlannedChange, mut problems: Vec<Problem>) -> Rejection {
     // An owner may be an automated client, which needs to know which resource to omit.
     if planned.has_owner() {
         for problem in &mut problems {
@@ -287,7 +292,7 @@ pub(super) fn located_rejection(planned: &Planned, mut problems: Vec<Problem>) -
 }
 
 /// For a problem in a stored resource, finds its nearest dependency among the input resources.
-fn indirect_cause(planned: &Planned, problem: &Problem) -> Option<Key> {
+fn indirect_cause(planned: &PlannedChange, problem: &Problem) -> Option<Key> {
     let is_in_input = |key: &Key| planned.input_pointers.contains_key(key);
     if is_in_input(&problem.key) || problem.other.as_ref().is_some_and(is_in_input) {
         return None;
@@ -313,7 +318,11 @@ fn indirect_cause(planned: &Planned, problem: &Problem) -> Option<Key> {
 
 /// Returns the rejection for a state that does not compile. If a deletion is the only cause, the
 /// rejection lists the referring resources.
-fn compile_rejection(planned: &Planned, deleted: Option<Key>, problems: Vec<Problem>) -> Rejection {
+fn compile_rejection(
+    planned: &PlannedChange,
+    deleted: Option<Key>,
+    problems: Vec<Problem>,
+) -> Rejection {
     let Some(key) = deleted.filter(|_| !planned.has_owner()) else {
         return located_rejection(planned, problems);
     };
@@ -335,7 +344,7 @@ fn compile_rejection(planned: &Planned, deleted: Option<Key>, problems: Vec<Prob
 }
 
 fn check_before_compiling(
-    planned: &Planned,
+    planned: &PlannedChange,
     current: &State,
     next: &State,
 ) -> Result<(), Rejection> {
@@ -346,7 +355,7 @@ fn check_before_compiling(
 }
 
 fn check_reserved_namespace(
-    planned: &Planned,
+    planned: &PlannedChange,
     current: &State,
     next: &State,
 ) -> Result<(), Rejection> {
@@ -363,7 +372,11 @@ fn check_reserved_namespace(
 /// Rejects a new write of a module that would take too much memory to compile. Stored modules only
 /// get a warning.
 #[cfg(feature = "js")]
-fn check_module_sizes(planned: &Planned, current: &State, next: &State) -> Result<(), Rejection> {
+fn check_module_sizes(
+    planned: &PlannedChange,
+    current: &State,
+    next: &State,
+) -> Result<(), Rejection> {
     let written_keys = planned
         .input_pointers
         .keys()
@@ -389,7 +402,7 @@ fn check_module_sizes(planned: &Planned, current: &State, next: &State) -> Resul
 
 /// Rejects a new write that uses a module without hooks. Stored resources only get a warning.
 fn check_modules_have_hooks(
-    planned: &Planned,
+    planned: &PlannedChange,
     snapshot: &Snapshot,
     new_rollout: Option<u64>,
 ) -> Result<(), Rejection> {
@@ -409,7 +422,7 @@ fn check_modules_have_hooks(
 }
 
 /// Adds the compiler warnings that concern the input's resources.
-fn add_warnings(planned: &mut Planned, snapshot: &Snapshot, new_rollout: Option<u64>) {
+fn add_warnings(planned: &mut PlannedChange, snapshot: &Snapshot, new_rollout: Option<u64>) {
     let is_in_input = |key: &Key| planned.input_pointers.contains_key(key);
     for warning in snapshot.warnings_of(new_rollout) {
         if is_in_input(&warning.key) {

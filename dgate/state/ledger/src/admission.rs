@@ -88,7 +88,7 @@ impl Ledger {
             let freed_space = !remaining.is_zero()
                 && (self.delete_expired(entry.at, remaining) || self.store.reclaim());
             if !freed_space {
-                self.store.report_refusal(&space_error);
+                self.store.report_rejected_write(&space_error);
                 return Err(space_error.into());
             }
         }
@@ -105,7 +105,7 @@ impl Ledger {
             return;
         }
         while let Err(StoreError::Full { .. }) =
-            self.store.check_room(SWEEP_BYTES, Priority::Normal)
+            self.store.check_free_space(SWEEP_BYTES, Priority::Normal)
         {
             let remaining = deadline.saturating_duration_since(Instant::now());
             if remaining.is_zero() || !self.delete_expired(now, remaining) {
@@ -130,7 +130,7 @@ impl Ledger {
         let data: u64 = documents.iter().map(|(_, size)| size).sum();
         // The cluster log stores a second copy.
         let bytes = if is_in_cluster { 2 * data } else { data };
-        let mut space_check = self.store.check_room(bytes, priority);
+        let mut space_check = self.store.check_free_space(bytes, priority);
         // In a cluster even a replacement grows the log, so it is exempt from the quota but not
         // from the disk space check.
         let allows_replacements =
@@ -139,7 +139,7 @@ impl Ledger {
             if !is_in_cluster {
                 return None;
             }
-            space_check = self.store.check_room(bytes, Priority::Normal);
+            space_check = self.store.check_free_space(bytes, Priority::Normal);
         }
         space_check
             .err()

@@ -127,7 +127,7 @@ impl Readers {
         let Some(from) = &reader.next else {
             return Ok(None);
         };
-        let end = layout::end_of(&layout::documents(None, None));
+        let end = layout::prefix_end(&layout::documents(None, None));
         let page = store.page(from, &end).map_err(LedgerError::from)?;
         reader.next = page.next;
         let applied = reader.applied;

@@ -94,7 +94,7 @@ impl ChangeSet {
     }
 
     /// Whether the changeset only writes documents.
-    pub(crate) fn only_documents(&self) -> bool {
+    pub(crate) fn changes_only_documents(&self) -> bool {
         self.ops.iter().all(|op| match op {
             Op::Put(spec, _) => matches!(**spec, Spec::Document(_)),
             Op::Write(_) => true,

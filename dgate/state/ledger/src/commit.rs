@@ -10,7 +10,7 @@ use super::revisions::NewRevision;
 use super::sources::Sources;
 use super::writes::Writes;
 use super::{
-    Applied, Ledger, LedgerError, Planned, Rejection, Revision, Unreadable, layout, to_bytes,
+    Applied, Ledger, LedgerError, PlannedChange, Rejection, Revision, Unreadable, layout, to_bytes,
 };
 use dgate_model::resource::{Key, Kind, State};
 use dgate_store::Batch;
@@ -34,14 +34,14 @@ impl Ledger {
     /// Fails if a document is invalid or the store returns an error.
     // Internal API, used by `dgate-control`.
     #[doc(hidden)]
-    pub fn commit(&self, planned: Planned) -> Result<Applied, Rejection> {
+    pub fn commit(&self, planned: PlannedChange) -> Result<Applied, Rejection> {
         self.commit_with(planned, NoOpPolicy::Skip)
     }
 
     /// Like `commit`, but `on_no_op` decides whether an entry that changes nothing is written.
     pub(super) fn commit_with(
         &self,
-        planned: Planned,
+        planned: PlannedChange,
         on_no_op: NoOpPolicy,
     ) -> Result<Applied, Rejection> {
         let mut inner = self.inner.lock();

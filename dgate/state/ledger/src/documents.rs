@@ -199,10 +199,14 @@ impl Ledger {
     ) -> Result<bool, LedgerError> {
         let prefix = layout::documents(Some(&collection.namespace), Some(&collection.name));
         let mut found = false;
-        self.scan_documents(&prefix, &layout::end_of(&prefix), &mut |_, record, _| {
-            found = record.is_live(now);
-            Ok(!found)
-        })?;
+        self.scan_documents(
+            &prefix,
+            &layout::prefix_end(&prefix),
+            &mut |_, record, _| {
+                found = record.is_live(now);
+                Ok(!found)
+            },
+        )?;
         Ok(found)
     }
 
@@ -221,7 +225,7 @@ impl Ledger {
             next.push(0);
             from = from.max(next);
         }
-        let end = layout::end_of(&prefix);
+        let end = layout::prefix_end(&prefix);
         let now = clock::now();
         let mut page = DocumentPage::default();
         let mut page_bytes = 0;

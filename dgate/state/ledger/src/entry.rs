@@ -261,13 +261,13 @@ impl Entry {
     }
 
     /// Returns whether the entry only changes documents, and so needs no compilation.
-    pub fn only_documents(&self) -> bool {
+    pub fn changes_only_documents(&self) -> bool {
         matches!(
             self.command,
             Command::Change { file: None, .. } | Command::Increment(_)
         ) && !self.options.prune
             && self.options.pruning_owner().is_none()
-            && self.change.only_documents()
+            && self.change.changes_only_documents()
     }
 
     /// Serializes the entry, including sensitive fields but excluding its number and log position.

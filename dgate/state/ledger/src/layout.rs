@@ -101,7 +101,7 @@ pub(super) fn revision(id: u64) -> Vec<u8> {
 
 /// The first key after all revisions.
 pub(super) fn revisions_end() -> Vec<u8> {
-    end_of(REVISIONS.as_bytes())
+    prefix_end(REVISIONS.as_bytes())
 }
 
 /// The key of one change in a revision. The changes of revision `id` end before
@@ -114,7 +114,7 @@ pub(super) fn change(id: u64, at: u32) -> Vec<u8> {
 
 /// The first key after all changes.
 pub(super) fn changes_end() -> Vec<u8> {
-    end_of(CHANGES.as_bytes())
+    prefix_end(CHANGES.as_bytes())
 }
 
 pub(super) fn document(key: &Key) -> Vec<u8> {
@@ -177,7 +177,7 @@ pub(super) fn document_key_from_expiry(text: &[u8]) -> Option<Key> {
 }
 
 /// The first key after all keys with this prefix.
-pub(super) fn end_of(prefix: &[u8]) -> Vec<u8> {
+pub(super) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     if let Some(last) = end.last_mut() {
         // Prefixes end with `/`, `NUL` or UTF-8, so the last byte is never 0xff.

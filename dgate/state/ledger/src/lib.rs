@@ -78,11 +78,11 @@ pub use documents::{DocumentPage, DocumentQuery, MAX_DATA, StoredDocument};
 pub use entry::Entry;
 pub use error::{BackupError, LedgerError, Unreadable};
 pub use file::{DeclarationHistory, FileDeclarations, FormerFile, LastFileChange};
-pub use plan::{Planned, is_in_use, is_reference};
+pub use plan::{PlannedChange, is_in_use, is_reference};
 pub use record::Codec;
 pub use referrers::{references, references_with, secrets};
 pub use rejection::Rejection;
-pub use releases::{ReleaseRequirement, newest_value, plugins_of};
+pub use releases::{ReleaseRequirement, declared_plugins, newest_value};
 pub use revisions::{AddedCredential, AddedCredentials, CredentialRemoval};
 pub use revisions::{Changed, Revision, RevisionPage};
 
@@ -270,7 +270,7 @@ impl Ledger {
         };
         ledger.migrate()?;
         match ledger.reseal() {
-            Err(LedgerError::Store(error)) if error.is_refusal() => {
+            Err(LedgerError::Store(error)) if error.is_write_rejection() => {
                 // Administrators search the log for the success message, so this message must not
                 // contain it.
                 tracing::warn!(target: LOG_TARGET, %error, "the key rotation is incomplete: keep the old key, and restart when the disk is writable");
@@ -506,7 +506,7 @@ impl Ledger {
 
     /// Visits all keys with a prefix.
     fn scan(&self, prefix: &[u8], visit: ScanAll<'_>) -> Result<(), LedgerError> {
-        let end = layout::end_of(prefix);
+        let end = layout::prefix_end(prefix);
         scan(&*self.store, prefix, &end, &mut |key, value| {
             visit(key, value).map(|()| true)
         })
@@ -534,7 +534,7 @@ impl Ledger {
         scan(
             &*self.store,
             prefix,
-            &layout::end_of(prefix),
+            &layout::prefix_end(prefix),
             &mut |_, _| {
                 found = true;
                 Ok(false)
@@ -625,12 +625,12 @@ impl Ledger {
     ///
     /// # Errors
     /// The changeset is invalid.
-    pub fn plan(&self, entry: Entry) -> Result<Planned, Rejection> {
+    pub fn plan(&self, entry: Entry) -> Result<PlannedChange, Rejection> {
         self.plan_on(&self.committed(), entry)
     }
 
     /// Like [`Self::plan`], but for any state.
-    pub fn plan_on(&self, current: &State, entry: Entry) -> Result<Planned, Rejection> {
+    pub fn plan_on(&self, current: &State, entry: Entry) -> Result<PlannedChange, Rejection> {
         let at = entry.at;
         let has_documents = |collection: &Key| self.holds_documents(collection, at);
         let is_urgent = entry.is_urgent();

@@ -3,13 +3,16 @@
 
 use super::command::DeliveryReceipt;
 use super::plan::{self, Deletions, HasDocuments};
-use super::{Entry, Planned, Rejection};
+use super::{Entry, PlannedChange, Rejection};
 use dgate_model::resource::State;
 use dgate_model::resource::rollout::{Outbox, Rollout};
 
 /// Queues an event for each rollout whose state the plan changes. A new rollout's webhook is moved
 /// to its outbox, because the Admin API exposes the settings.
-pub(super) fn queue_events(current: &State, mut planned: Planned) -> Result<Planned, Rejection> {
+pub(super) fn queue_events(
+    current: &State,
+    mut planned: PlannedChange,
+) -> Result<PlannedChange, Rejection> {
     let Some(next) = &mut planned.next_state else {
         return Ok(planned);
     };
@@ -43,7 +46,7 @@ pub(super) fn settle(
     entry: Entry,
     receipt: DeliveryReceipt,
     has_documents: HasDocuments<'_>,
-) -> Result<Planned, Rejection> {
+) -> Result<PlannedChange, Rejection> {
     let id = receipt.rollout;
     let rollout = current.rollouts().get(&id);
     let mut rollout = Rollout::clone(rollout.ok_or(Rejection::NoRollout(id))?);

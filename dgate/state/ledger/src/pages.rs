@@ -51,7 +51,7 @@ impl<'a> Pages<'a> {
     pub(super) fn new(source: &'a dyn Records, prefix: Vec<u8>) -> Self {
         Self {
             source,
-            end: layout::end_of(&prefix),
+            end: layout::prefix_end(&prefix),
             page: Page {
                 records: VecDeque::new(),
                 next: Some(prefix),

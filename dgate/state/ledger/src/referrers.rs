@@ -54,7 +54,7 @@ pub(super) fn referrers_by_key(
 pub(super) fn referrers(state: &State, key: &Key) -> Vec<Key> {
     let all = referring_kinds(key.kind)
         .iter()
-        .flat_map(|kind| state.of_kind_in(*kind, &key.namespace));
+        .flat_map(|kind| state.of_kind_in_namespace(*kind, &key.namespace));
     all.filter(|(_, stored)| refers(&stored.spec, key))
         .map(|(key, _)| key.clone())
         .collect()

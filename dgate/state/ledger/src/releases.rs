@@ -105,7 +105,7 @@ fn new_in_format_4(spec: &Spec) -> Option<String> {
 }
 
 fn new_in_format_3(spec: &Spec) -> Option<&'static str> {
-    if plugins_of(spec).iter().any(lacks_issuer) {
+    if declared_plugins(spec).iter().any(lacks_issuer) {
         return Some("`jwks_uri` without `issuer`");
     }
     match spec {
@@ -197,7 +197,7 @@ fn groups_only_in_hosts(route: &Route) -> Vec<&str> {
 }
 
 /// The plugins that a resource lists.
-pub fn plugins_of(spec: &Spec) -> &[PluginUse] {
+pub fn declared_plugins(spec: &Spec) -> &[PluginUse] {
     spec.plugins()
 }
 

@@ -111,10 +111,14 @@ impl Removal {
     pub(super) fn load(store: Arc<ViewableStore>) -> Result<Self, LedgerError> {
         let mut found = Vec::new();
         let prefix = layout::REMOVALS.as_bytes();
-        store.scan(prefix, Some(&layout::end_of(prefix)), &mut |key, value| {
-            found.push((key[prefix.len()..].to_vec(), <[u8; 8]>::try_from(value)));
-            true
-        })?;
+        store.scan(
+            prefix,
+            Some(&layout::prefix_end(prefix)),
+            &mut |key, value| {
+                found.push((key[prefix.len()..].to_vec(), <[u8; 8]>::try_from(value)));
+                true
+            },
+        )?;
         let mut tombstones = Tombstones::default();
         for (store_key, index) in found {
             let index = index.map_err(|e| Unreadable::new("document tombstone", e))?;
@@ -281,7 +285,7 @@ impl Shared {
         batch_size: &mut RemovalBatch,
     ) -> Result<Option<Vec<u8>>, LedgerError> {
         let end = match tombstoned.last() {
-            Some(0) => layout::end_of(tombstoned),
+            Some(0) => layout::prefix_end(tombstoned),
             _ => [tombstoned, &[0]].concat(),
         };
         let mut next = None;

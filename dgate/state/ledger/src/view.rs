@@ -129,16 +129,20 @@ impl Store for ViewableStore {
         self.store.disk()
     }
 
-    fn check_room(&self, bytes: u64, priority: dgate_store::Priority) -> Result<(), StoreError> {
-        self.store.check_room(bytes, priority)
+    fn check_free_space(
+        &self,
+        bytes: u64,
+        priority: dgate_store::Priority,
+    ) -> Result<(), StoreError> {
+        self.store.check_free_space(bytes, priority)
     }
 
     fn reclaim(&self) -> bool {
         self.store.reclaim()
     }
 
-    fn report_refusal(&self, error: &StoreError) {
-        self.store.report_refusal(error);
+    fn report_rejected_write(&self, error: &StoreError) {
+        self.store.report_rejected_write(error);
     }
 
     fn is_wanted(&self) -> bool {

@@ -113,7 +113,7 @@ pub trait Store: Send + Sync + 'static {
     /// Returns [`StoreError::Full`], [`StoreError::Quota`], or the error of an unwritable disk.
     // Internal API for `dgate-cluster` and `dgate-ledger`.
     #[doc(hidden)]
-    fn check_room(&self, _bytes: u64, _priority: Priority) -> Result<(), StoreError> {
+    fn check_free_space(&self, _bytes: u64, _priority: Priority) -> Result<(), StoreError> {
         Ok(())
     }
 
@@ -124,13 +124,14 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
-    /// Logs and counts a write that the caller rejected because [`check_room`](Store::check_room)
-    /// failed.
+    /// Logs and counts a write that the caller rejected because
+    /// [`check_free_space`](Store::check_free_space) failed.
     // Internal API for `dgate-ledger`.
     #[doc(hidden)]
-    fn report_refusal(&self, _error: &StoreError) {}
+    fn report_rejected_write(&self, _error: &StoreError) {}
 
     /// Returns whether another process is waiting for the storage lock.
+    #[doc(alias = "is_lock_requested")]
     fn is_wanted(&self) -> bool {
         false
     }
@@ -370,7 +371,7 @@ impl StoreError {
     /// read-only.
     // Internal API for `dgate-cluster`, `dgate-gateway`, `dgate-ledger` and `dgate-program`.
     #[doc(hidden)]
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_write_rejection(&self) -> bool {
         matches!(self, Self::Full { .. } | Self::ReadOnly { .. })
     }
 }

@@ -13,7 +13,7 @@ use crate::report_watch::ReportWatch;
 use crate::server::{Connection, Server};
 use crate::{Query, Shared};
 use dgate_core::BoxError;
-use dgate_core::internal::quota::Calendar;
+use dgate_core::internal::quota::QuotaClock;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -53,7 +53,7 @@ pub(crate) fn start(
         last_confirmed: 0,
         last_replied: 0,
         unconfirmed: Vec::new(),
-        calendar: Calendar::default(),
+        calendar: QuotaClock::default(),
         report_watch: ReportWatch::default(),
         disconnected_on_info: false,
         skips_info: false,
@@ -83,7 +83,7 @@ struct Session {
     last_replied: u64,
     /// The updates from a batch that received no reply.
     unconfirmed: Vec<Update>,
-    calendar: Calendar,
+    calendar: QuotaClock,
     report_watch: ReportWatch,
     /// Makes the next connection skip `INFO`, because some proxies disconnect on unsupported
     /// commands.

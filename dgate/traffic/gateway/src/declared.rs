@@ -108,7 +108,7 @@ pub fn apply_file_resources(
         Err(Rejection::Storage(error))
             if is_startup
                 && has_stored
-                && error.is_refusal()
+                && error.is_write_rejection()
                 && control.ledger().storage().0.disk().is_some() =>
         {
             let message = "the resources in the configuration file have changed and cannot be stored, so the stored ones stay in effect: reload when the disk is writable";

@@ -57,7 +57,7 @@ use dgate_model::config::settings::ServerSettings;
 use dgate_server::{ConnInfo, WebSocketHandshake};
 use dgate_snapshot::certificates::ListenerAccess;
 use dgate_snapshot::extractors::add_connect_info;
-use dgate_snapshot::{Current, Resolved, Site, no_route, wrong_method};
+use dgate_snapshot::{Current, Resolved, Site, method_not_allowed_error, no_route};
 use http::HeaderValue;
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -500,12 +500,12 @@ impl DataPlane {
                 if let Some(ratio) = route.info.internals.trace_sample {
                     self.recording.sample_by_route(ctx, req, ratio);
                 }
-                ctx.set_route(site.info_of(&route), params);
+                ctx.set_route(site.route_info_for(&route), params);
                 return Ok(route.pipeline.clone());
             }
             // Respond with 503, because clients and caches treat 404 and 405 as final.
             Ok(_) if self.lacks_routes() => ingress::not_ready(),
-            Ok(Resolved::MethodNotAllowed(methods)) => wrong_method(&methods),
+            Ok(Resolved::MethodNotAllowed(methods)) => method_not_allowed_error(&methods),
             Ok(Resolved::NotFound) => no_route(req),
             Err(error) => error,
         };

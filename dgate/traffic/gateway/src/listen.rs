@@ -11,7 +11,7 @@ use dgate_model::StartError;
 #[cfg(feature = "tls")]
 use dgate_model::tls::{Handshake, Served};
 use dgate_server::{
-    ConnInfo, ConnLimits, Drain, Handler, Host, Inherited, Listen, Server, StreamHandler,
+    ConnInfo, ConnLimits, Drain, Handler, Host, InheritedListeners, Listen, Server, StreamHandler,
     StreamPort, Upload,
 };
 use http::{HeaderMap, StatusCode};
@@ -23,20 +23,20 @@ impl Gateway {
         &self,
         listen: Vec<Listen>,
         workers: usize,
-        inherited: &mut Inherited,
+        inherited: &mut InheritedListeners,
     ) -> Result<Server, StartError> {
-        let server = self.listen_held(listen, workers, inherited)?;
+        let server = self.bind_without_serving(listen, workers, inherited)?;
         server.release();
         Ok(server)
     }
 
     /// Binds the listeners but serves no requests until [`Server::release`]. Clients can already
     /// connect, and wait.
-    pub fn listen_held(
+    pub fn bind_without_serving(
         &self,
         listen: Vec<Listen>,
         workers: usize,
-        inherited: &mut Inherited,
+        inherited: &mut InheritedListeners,
     ) -> Result<Server, StartError> {
         #[cfg(feature = "tls")]
         let first_tls = listen

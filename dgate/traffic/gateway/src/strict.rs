@@ -5,7 +5,7 @@
 
 use super::ingress::request_host;
 use dgate_core::{Error, ErrorKind, Request};
-use dgate_pattern::interpretation::climbs_above_root;
+use dgate_pattern::interpretation::traverses_above_root;
 use dgate_snapshot::Snapshot;
 use http::{HeaderMap, HeaderName, Method, Version, header};
 
@@ -88,7 +88,7 @@ fn check_path(path: &str) -> Result<(), Error> {
             "the path has `%00`, or a `%` without two hex digits: write `%` as `%25`",
         );
     }
-    if climbs_above_root(path) {
+    if traverses_above_root(path) {
         return bad_request("the path leads above the root");
     }
     Ok(())

@@ -27,7 +27,7 @@ thread_local! {
 }
 
 /// Records that the request being polled has been sent to its upstream.
-pub(super) fn note_forwarded() {
+pub(super) fn mark_forwarded() {
     IS_FORWARDED.set(true);
 }
 
@@ -80,7 +80,7 @@ mod tests {
             tokio::time::advance(Duration::from_millis(closed_at)).await;
             let call = poll_fn(|_| {
                 if started_at.elapsed().as_millis() >= forwarded_at {
-                    note_forwarded();
+                    mark_forwarded();
                 }
                 Poll::<()>::Pending
             });

@@ -244,9 +244,9 @@ impl Link for ConnInfo {
         self.state.has_ended()
     }
 
-    fn note_forwarded(&self) {
+    fn mark_forwarded(&self) {
         self.state.set_forwarded();
-        super::client_disconnect::note_forwarded();
+        super::client_disconnect::mark_forwarded();
     }
 
     fn shutdown_guard(&self) -> Option<Box<dyn Send>> {

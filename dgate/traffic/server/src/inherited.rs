@@ -7,13 +7,13 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 
 /// Inherited listeners that are not in use yet.
-pub struct Inherited {
+pub struct InheritedListeners {
     listeners: Vec<(Address, Socket)>,
     /// For HTTP/3.
     udp: Vec<(SocketAddr, UdpSocket)>,
 }
 
-impl Inherited {
+impl InheritedListeners {
     /// Returns an empty set.
     pub fn none() -> Self {
         Self {

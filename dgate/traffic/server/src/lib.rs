@@ -89,7 +89,9 @@ pub use tls::TlsKeys;
 pub use tls::{DefaultCertificate, ResetSecret, Tls, terminate};
 pub use upload::Upload;
 
-use acceptor::{Accepted, Address, Balancer, ConnectionLimiter, Inbox, Listener, SocketFile};
+use acceptor::{
+    Accepted, Address, Balancer, ConnectionInbox, ConnectionLimiter, Listener, SocketFile,
+};
 use dgate_core::internal::batch::{self, BatchedStream};
 use dgate_core::upstream;
 use dgate_model::StartError;
@@ -97,7 +99,7 @@ use dgate_model::config::ListenAddr;
 #[cfg(feature = "tls")]
 use dgate_model::tls::{Handshake, Served};
 use drain::Level;
-pub use inherited::Inherited;
+pub use inherited::InheritedListeners;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -232,7 +234,7 @@ impl Listen {
         &self,
         only_v6: bool,
         workers: usize,
-        inherited: &mut Inherited,
+        inherited: &mut InheritedListeners,
         files: &mut Vec<SocketFile>,
     ) -> io::Result<Vec<Listener>> {
         if let Some(listener) = inherited.take(&self.address) {
@@ -252,7 +254,7 @@ impl Listen {
         &self,
         listeners: &mut Vec<Listener>,
         only_v6: bool,
-        inherited: &mut Inherited,
+        inherited: &mut InheritedListeners,
     ) -> io::Result<http3::Port> {
         const MAX_REBINDS: usize = 16;
         if self.address.socket_addr().port() == 0 {
@@ -276,7 +278,7 @@ impl Server {
         host: &impl Host,
         listen: Vec<Listen>,
         workers: usize,
-        inherited: &mut Inherited,
+        inherited: &mut InheritedListeners,
     ) -> io::Result<Self> {
         let workers = worker_count(workers);
         let drain = Drain::new();
@@ -500,7 +502,7 @@ struct Worker<H> {
     drain: Drain,
     limiter: Arc<ConnectionLimiter>,
     balancer: Arc<Balancer>,
-    inbox: Inbox,
+    inbox: ConnectionInbox,
     monitored_workers: Arc<Workers>,
     #[cfg(feature = "http3")]
     http3: Option<http3::Http3Worker>,

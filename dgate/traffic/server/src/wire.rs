@@ -1,13 +1,13 @@
 //! Wraps a client socket to add byte-level features that hyper and h2 lack.
 //!
-//! A [`Wire`] sits between the HTTP implementation and the TCP or TLS stream. It detects the
-//! protocol, tracks the connection's [`Phase`] for the timeouts in `conn`, writes interim
+//! A [`ConnectionIo`] sits between the HTTP implementation and the TCP or TLS stream. It detects
+//! the protocol, tracks the connection's [`Phase`] for the timeouts in `conn`, writes interim
 //! responses, and intercepts hyper's empty error responses so that they can be replaced. It also
 //! detects client disconnects. `LingeringClose` eventually closes the connection.
 //!
-//! A client that half-closes may have disconnected or may still be waiting. To find out, `Wire`
-//! sends a *probe*: one predictable byte of the response, sent early. A fully closed socket
-//! responds with a TCP reset.
+//! A client that half-closes may have disconnected or may still be waiting. To find out,
+//! `ConnectionIo` sends a *probe*: one predictable byte of the response, sent early. A fully closed
+//! socket responds with a TCP reset.
 //!
 //! This costs a few relaxed loads and stores per request, and no extra system calls or wake-ups. A
 //! single read receives the head and detects the protocol. Those bytes are replayed if hyper or h2
@@ -85,7 +85,7 @@ impl<S: Transport> Transport for tokio_rustls::server::TlsStream<S> {
 /// A stream between HTTP and the socket. After an upgrade, `Upgraded::downcast` returns it inside
 /// hyper-util's `TokioIo`.
 #[derive(Debug)]
-pub(super) struct Wire<S> {
+pub(super) struct ConnectionIo<S> {
     stream: S,
     info: Arc<ConnInfo>,
     /// Input that has been read but not consumed.
@@ -105,7 +105,7 @@ pub(super) struct Wire<S> {
     resets_on_drop: bool,
 }
 
-impl<S> Wire<S> {
+impl<S> ConnectionIo<S> {
     /// Wraps `stream`. The client counts as unreachable if it acknowledges nothing for
     /// `ack_timeout`.
     pub(super) fn new(stream: S, info: Arc<ConnInfo>, ack_timeout: Option<Duration>) -> Self {
@@ -174,7 +174,7 @@ impl<S> Wire<S> {
     }
 }
 
-impl<S: Transport> Wire<S> {
+impl<S: Transport> ConnectionIo<S> {
     /// Reads until the protocol can be detected.
     pub(super) fn poll_protocol(
         &mut self,
@@ -422,7 +422,7 @@ impl<S: Transport> Wire<S> {
     }
 }
 
-impl<S: Transport> AsyncRead for Wire<S> {
+impl<S: Transport> AsyncRead for ConnectionIo<S> {
     #[inline]
     fn poll_read(
         self: Pin<&mut Self>,
@@ -487,7 +487,7 @@ impl<S: Transport> AsyncRead for Wire<S> {
     }
 }
 
-impl<S: Transport> AsyncWrite for Wire<S> {
+impl<S: Transport> AsyncWrite for ConnectionIo<S> {
     #[inline]
     fn poll_write(
         self: Pin<&mut Self>,

@@ -160,7 +160,7 @@ pub struct Route {
 
 /// A [`Route`] with the parts that only the gateway needs.
 pub struct CompiledRoute {
-    /// Route information without the consumers. Requests use [`Site::info_of`].
+    /// Route information without the consumers. Requests use [`Site::route_info_for`].
     pub info: Arc<RouteInfo>,
     /// A cached copy of `info` with the consumers. Present only if a plugin needs them.
     latest: Option<Arc<RouteInfoCache>>,
@@ -260,7 +260,7 @@ impl CompiledRoute {
         let create = || {
             table.has_exported_routes.store(true, Relaxed);
             Arc::new(Route {
-                info: table.info_of(self),
+                info: table.route_info_for(self),
                 pipeline: self.pipeline.clone(),
                 max_body: self.max_body,
             })
@@ -299,7 +299,7 @@ pub enum Resolved {
 }
 
 /// The error for [`Resolved::MethodNotAllowed`].
-pub fn wrong_method(methods: &Methods) -> Error {
+pub fn method_not_allowed_error(methods: &Methods) -> Error {
     let mut methods = methods.clone();
     if methods.contains(&Method::GET) {
         methods.insert(Method::HEAD);
@@ -530,7 +530,7 @@ impl Site {
                 record_raw_parameter(ctx, name, raw_value.unwrap_or(text));
             }
         }
-        ctx.note_pattern(&route.info, found.pattern());
+        ctx.record_path_pattern(&route.info, found.pattern());
         let mut hook_path = route.path_for_hooks(ctx, raw_path, &canonical_path, dots);
         if normalizes && req.uri().query() == Some("") {
             // `replace_path` drops the `?`.
@@ -553,8 +553,8 @@ impl Site {
 
     /// Returns the route information that is exposed to hooks and logs.
     #[inline]
-    pub fn info_of(&self, route: &CompiledRoute) -> Arc<RouteInfo> {
-        self.table.info_of(route)
+    pub fn route_info_for(&self, route: &CompiledRoute) -> Arc<RouteInfo> {
+        self.table.route_info_for(route)
     }
 
     /// Returns the namespace's name.
@@ -627,17 +627,19 @@ impl CompiledRoute {
             {
                 return None;
             }
-            let hook_path = interpretation::with_normal_start(raw_path, self.prefix_segments());
+            let hook_path =
+                interpretation::with_normalized_prefix(raw_path, self.prefix_segments());
             return Some(hook_path.into_owned());
         };
         let segments = self.prefix_segments();
-        let hook_path = interpretation::with_normal_start(canonical_path, segments).into_owned();
-        let raw_path = interpretation::with_normal_start(raw_path, segments);
+        let hook_path =
+            interpretation::with_normalized_prefix(canonical_path, segments).into_owned();
+        let raw_path = interpretation::with_normalized_prefix(raw_path, segments);
         let remainder = match segments {
             0 => Some(&*raw_path),
             _ => self.strip_route_prefix(&raw_path),
         };
-        let escapes_root = remainder.is_none_or(interpretation::climbs_above_root);
+        let escapes_root = remainder.is_none_or(interpretation::traverses_above_root);
         // Forward the unresolved dot segments only if they cannot climb above the prefix that
         // `strip_path` removes. Otherwise the upstream receives the resolved path.
         if dots == DotSegments::Literal && (segments == 0 || !escapes_root) {

@@ -5,7 +5,7 @@ use crate::Snapshot;
 use crate::destination::Endpoint;
 use crate::domain::{DomainPattern, DomainTable};
 use crate::order::Checks;
-use dgate_core::internal::metrics::Family;
+use dgate_core::internal::metrics::MetricFamily;
 use dgate_core::metrics::{Counter, Gauge};
 use dgate_core::networks::Networks;
 use dgate_core::{Setup, Upstream};
@@ -130,7 +130,7 @@ pub struct StreamCounters {
 
 impl StreamCounters {
     pub(crate) fn for_stream(namespace: Arc<str>, name: Arc<str>) -> Arc<Self> {
-        static ALL: Family<StreamCounters> = Family::new();
+        static ALL: MetricFamily<StreamCounters> = MetricFamily::new();
         ALL.get([namespace, name, Arc::default()], |[namespace, name, _]| {
             let setup = Setup::default();
             let namespace_label = ("namespace", &*namespace);

@@ -102,7 +102,7 @@ impl Table {
 
     /// Returns the route information that is exposed to hooks and logs.
     #[inline]
-    pub(super) fn info_of(&self, route: &CompiledRoute) -> Arc<RouteInfo> {
+    pub(super) fn route_info_for(&self, route: &CompiledRoute) -> Arc<RouteInfo> {
         match (&route.latest, &self.consumers) {
             (Some(latest), Some(consumers)) => consumers.attach_to(&route.info, latest),
             _ => route.info.clone(),

@@ -37,14 +37,14 @@ const ALIAS_TAG: &str = "namespace-app";
 pub const KINDS: [Kind; 3] = [Kind::Domain, Kind::Service, Kind::Route];
 
 /// Returns the site's resource of this kind in the `default` namespace.
-pub fn in_default(state: &State, kind: Kind) -> Option<&Spec> {
+pub fn find_in_default_namespace(state: &State, kind: Kind) -> Option<&Spec> {
     let spec = &state.get(&Key::new(kind, DEFAULT, NAME))?.spec;
     spec.tags().iter().any(|tag| tag == TAG).then_some(spec)
 }
 
 /// Whether the site in the namespace `default` serves one of these hosts.
 pub fn serves_any(state: &State, hosts: &[String]) -> bool {
-    let Some(Spec::Domain(domain)) = in_default(state, Kind::Domain) else {
+    let Some(Spec::Domain(domain)) = find_in_default_namespace(state, Kind::Domain) else {
         return false;
     };
     domain
@@ -55,7 +55,10 @@ pub fn serves_any(state: &State, hosts: &[String]) -> bool {
 
 /// Returns whether the `app` namespace is currently an alias for `default`.
 pub fn has_alias(state: &State) -> bool {
-    if !KINDS.iter().any(|&kind| in_default(state, kind).is_some()) {
+    if !KINDS
+        .iter()
+        .any(|&kind| find_in_default_namespace(state, kind).is_some())
+    {
         return false;
     }
     let Some(stored) = state.get(&Key::namespace(NAME)) else {
@@ -104,11 +107,11 @@ fn has_alias_tag(spec: &Spec) -> bool {
 /// other routes may use it.
 pub fn removable(state: &State) -> Vec<Key> {
     let mut kinds = vec![Kind::Domain, Kind::Route];
-    let mut routes = state.of_kind_in(Kind::Route, DEFAULT);
+    let mut routes = state.of_kind_in_namespace(Kind::Route, DEFAULT);
     if routes.all(|(key, _)| key.name == NAME) {
         kinds.push(Kind::Service);
     }
-    kinds.retain(|&kind| in_default(state, kind).is_some());
+    kinds.retain(|&kind| find_in_default_namespace(state, kind).is_some());
     kinds
         .into_iter()
         .map(|kind| Key::new(kind, DEFAULT, NAME))
@@ -209,7 +212,7 @@ pub fn complete_replacement(state: &State, kind: Kind, name: &str, item: &mut No
 /// Adds the alias tag to a merge patch of a site resource, so that an empty `app` namespace remains
 /// an alias.
 pub fn complete_site_patch(state: &State, kind: Kind, patch: &mut Node) {
-    if let Some(stored) = in_default(state, kind)
+    if let Some(stored) = find_in_default_namespace(state, kind)
         && is_undecided(state)
     {
         set_if_missing(patch, "tags", json!(stored.tags()));
@@ -256,7 +259,7 @@ fn record_alias_use(state: &State, item: &mut Node) {
 /// Preserves the fields that a site resource needs in `default` but did not need in a dedicated
 /// namespace: the site tag, and the route's hosts and priority.
 fn keep_site_fields(state: &State, kind: Kind, item: &mut Node) {
-    let Some(stored) = in_default(state, kind) else {
+    let Some(stored) = find_in_default_namespace(state, kind) else {
         return;
     };
     add_tag(item, TAG);
@@ -319,7 +322,7 @@ fn resources_in_app_namespace(bundle: &Node) -> impl Iterator<Item = (Kind, &Nod
 
 /// Returns whether a bundle declares domains in `app`, none of which includes a site host.
 fn has_only_other_hosts(state: &State, bundle: &Node) -> bool {
-    let site_hosts = match in_default(state, Kind::Domain) {
+    let site_hosts = match find_in_default_namespace(state, Kind::Domain) {
         Some(Spec::Domain(domain)) => &*domain.patterns,
         _ => &[],
     };

@@ -1,8 +1,8 @@
 //! Fuzzes request path normalization and upstream URL parsing.
 
 use super::interpretation::{
-    alternatives, climbs_above_root, interpret, is_ambiguous, normalize_keeping_dots,
-    with_normal_start,
+    alternatives, interpret, is_ambiguous, normalize_keeping_dots, traverses_above_root,
+    with_normalized_prefix,
 };
 use super::path::{decode, decode_query, has_dot_segments, is_plain, normalize};
 use dgate_core::Target;
@@ -98,7 +98,7 @@ fn check_normal(path: &str) {
         assert!(normal == path && alternatives(path).count() == 0 && !is_ambiguous(path));
     }
     // A path that stays within the root also stays within an upstream's base path.
-    if !climbs_above_root(path) {
+    if !traverses_above_root(path) {
         assert_eq!(normalize(&format!("/base{path}")), format!("/base{normal}"));
     }
 }
@@ -117,9 +117,9 @@ fn check_interpretations(path: &str) {
     assert_eq!(normalize_keeping_dots(&names), names);
     let count = path.split('/').filter(|name| !name.is_empty()).count();
     for first in [count / 2, count] {
-        let changed = with_normal_start(path, first);
+        let changed = with_normalized_prefix(path, first);
         assert_eq!(normalize_keeping_dots(&changed), names);
-        assert_eq!(with_normal_start(&changed, first), changed);
+        assert_eq!(with_normalized_prefix(&changed, first), changed);
     }
 }
 

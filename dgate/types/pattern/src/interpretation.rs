@@ -98,7 +98,7 @@ pub fn interpret(path: &str, flags: u8) -> Interpretation {
     let dots = text.split('/').any(is_dot_segment);
     Interpretation {
         had_dot_segments: dots,
-        is_unresolvable: dots && (climbs_above_root(&text) || is_ambiguous(&text)),
+        is_unresolvable: dots && (traverses_above_root(&text) || is_ambiguous(&text)),
         path: normalize(&merge_slashes(&text)).into_owned(),
     }
 }
@@ -125,7 +125,7 @@ pub fn is_ambiguous(path: &str) -> bool {
 }
 
 /// Whether dot segments lead above the root.
-pub fn climbs_above_root(path: &str) -> bool {
+pub fn traverses_above_root(path: &str) -> bool {
     let mut depth = 0_usize;
     for segment in path.split('/').filter(|segment| !segment.is_empty()) {
         if !is_dot_segment(segment) {
@@ -162,7 +162,7 @@ pub fn normalize_keeping_dots(path: &str) -> String {
 
 /// Normalizes the first segments of a path, and merges repeated slashes between them. The rest is
 /// unchanged.
-pub fn with_normal_start(path: &str, segments: usize) -> Cow<'_, str> {
+pub fn with_normalized_prefix(path: &str, segments: usize) -> Cow<'_, str> {
     let mut out = String::new();
     let mut remaining = path;
     for _ in 0..segments {
@@ -309,10 +309,10 @@ mod tests {
     #[test]
     fn finds_dot_segments_that_lead_above_the_root() {
         for path in ["/..", "/a/../../b", "/a//%2e%2e/..", "/./.."] {
-            assert!(climbs_above_root(path), "{path}");
+            assert!(traverses_above_root(path), "{path}");
         }
         for path in ["/", "/a/..", "/a/b/../../c", "/a/./b/../.."] {
-            assert!(!climbs_above_root(path), "{path}");
+            assert!(!traverses_above_root(path), "{path}");
         }
     }
 
@@ -337,7 +337,7 @@ mod tests {
             ("//api/", 1, "/api/"),
             ("//x", 0, "//x"),
         ] {
-            assert_eq!(with_normal_start(path, segments), expected, "{path}");
+            assert_eq!(with_normalized_prefix(path, segments), expected, "{path}");
         }
     }
 }

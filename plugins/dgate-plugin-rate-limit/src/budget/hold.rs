@@ -1,5 +1,6 @@
-//! Reserves quota for a request that a later plugin may still reject. A [`Hold`] immediately lowers
-//! the remaining allowance on this node, and is later either charged or released.
+//! Reserves quota for a request that a later plugin may still reject. A [`BudgetReservation`]
+//! immediately lowers the remaining allowance on this node, and is later either charged or
+//! released.
 //!
 //! A *quota* is a limit per calendar `period`, and a *window* is a continuously refilling limit. An
 //! *entry* is one configured `rate-limit` plugin. A request can reach an entry several times if a
@@ -10,7 +11,7 @@ use super::accounts::AccountRef;
 use super::allowance::Allowance;
 use crate::gcra::{SHARDS, Verdict};
 use crate::lease::{Decision, Leases};
-use dgate_core::reply::{EndedBy, Ending};
+use dgate_core::reply::{CallOutcome, EndedBy};
 use dgate_core::{BoxError, BoxFuture, ErrorKind, Exchange, Response};
 use http::StatusCode;
 use parking_lot::{Mutex, MutexGuard};
@@ -96,7 +97,7 @@ impl CountedAccounts {
 }
 
 /// A reservation of one request in an account.
-pub(super) struct Hold {
+pub(super) struct BudgetReservation {
     budget: Arc<Budget>,
     ctx: Exchange,
     account: AccountRef,
@@ -106,7 +107,7 @@ pub(super) struct Hold {
     is_open: bool,
 }
 
-impl Hold {
+impl BudgetReservation {
     /// Checks the limit and places a hold, unless the request is rejected or was already counted.
     pub(super) fn reserve(
         budget: &Arc<Budget>,
@@ -252,7 +253,7 @@ impl Hold {
 }
 
 /// A client that disconnects still pays for work that has started.
-impl Drop for Hold {
+impl Drop for BudgetReservation {
     fn drop(&mut self) {
         if self.is_open {
             let has_started = self.ctx.has_reached_handler() || self.ctx.has_reached_upstream();
@@ -272,7 +273,7 @@ enum Rejection {
 impl Rejection {
     /// `None` if the request was served, even if that failed.
     fn from_outcome(outcome: &Outcome, ctx: &Exchange) -> Option<Self> {
-        let ending = Ending::from_result(ctx, outcome);
+        let ending = CallOutcome::from_result(ctx, outcome);
         let status = outcome.as_ref().ok().map(Response::status);
         if matches!(ending.by, EndedBy::Upstream | EndedBy::Handler)
             || status.is_some_and(|status| status.is_success())

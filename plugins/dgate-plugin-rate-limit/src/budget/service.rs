@@ -1,14 +1,14 @@
 //! The service that checks each request against a [`Budget`] and charges its usage.
 //!
 //! It locates the client's account, reloads it from Redis if necessary, and compares its usage with
-//! the client's limit (the `Allowance`). A request limit then reserves one request (a `Hold`),
-//! which can be released if a later plugin rejects the request. A token or cost limit is charged
-//! only when the response reports its usage.
+//! the client's limit (the `Allowance`). A request limit then reserves one request (a
+//! `BudgetReservation`), which can be released if a later plugin rejects the request. A token or
+//! cost limit is charged only when the response reports its usage.
 
 use super::Budget;
 use super::accounts::AccountRef;
 use super::allowance::Allowance;
-use super::hold::Hold;
+use super::hold::BudgetReservation;
 use super::lookup::AccountLocator;
 use crate::config::{Count, MAX_AMOUNT};
 use crate::gcra::Verdict;
@@ -105,7 +105,7 @@ impl BudgetService {
         if budget.config.count != Count::Requests {
             return self.count_tokens(account, allowance, ctx, req);
         }
-        let (verdict, hold) = Hold::reserve(budget, account, allowance, &ctx);
+        let (verdict, hold) = BudgetReservation::reserve(budget, account, allowance, &ctx);
         let Some(mut hold) = hold else {
             return self.enforce(allowance, verdict, None, ctx, req);
         };
@@ -164,7 +164,7 @@ impl BudgetService {
         &self,
         allowance: Allowance,
         verdict: Verdict,
-        hold: Option<Hold>,
+        hold: Option<BudgetReservation>,
         ctx: Exchange,
         req: Request,
     ) -> ResponseFuture {
@@ -191,7 +191,7 @@ impl BudgetService {
         &self,
         allowance: Allowance,
         verdict: Verdict,
-        hold: Option<Hold>,
+        hold: Option<BudgetReservation>,
         ctx: Exchange,
         req: Request,
     ) -> ResponseFuture {

@@ -53,7 +53,7 @@ impl Store for Watched {
         self.largest.fetch_max(bytes.sum(), Relaxed);
         self.store.write(batch)
     }
-    fn check_room(&self, needed: u64, _: Priority) -> Result<(), StoreError> {
+    fn check_free_space(&self, needed: u64, _: Priority) -> Result<(), StoreError> {
         let free = 100_000;
         if self.nearly_full.load(Relaxed) && needed > free {
             let path = "/data".into();

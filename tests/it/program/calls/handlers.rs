@@ -2,7 +2,7 @@
 
 use super::{ANN, Backend, configured, get};
 use axum::middleware::{Next, from_fn};
-use dgate::reply::Ending;
+use dgate::reply::CallOutcome;
 use dgate::{Body, DGate, Exchange, Request, Response};
 use dgate_tests::process::ReservedPort;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ async fn show_ending(req: Request, next: Next) -> Response {
     let ctx = Exchange::of(&req).unwrap().clone();
     let (head, body) = next.run(req).await.into_parts();
     let result = Ok(Response::from_parts(head.clone(), Body::empty()));
-    let Ending { by, error, .. } = Ending::from_result(&ctx, &result);
+    let CallOutcome { by, error, .. } = CallOutcome::from_result(&ctx, &result);
     let mut response = Response::from_parts(head, body);
     response
         .headers_mut()

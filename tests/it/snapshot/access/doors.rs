@@ -389,7 +389,8 @@ async fn a_stream_leads_around_plugins_and_routes() {
     let told = fixture.set(bundle.clone()).await;
     assert_eq!(summarize(&told), ["side_door db/db around default/admin"]);
     let snapshot = fixture.gateway.gateway().control().snapshot().load_full();
-    let of_team = snapshot.access_of(&Key::new(Kind::Stream, "db", "db"), &|name| name == "db");
+    let of_team =
+        snapshot.access_summary(&Key::new(Kind::Stream, "db", "db"), &|name| name == "db");
     assert_eq!(of_team.unwrap().warnings.len(), 1);
 
     bundle["streams"][0]["clients"] = json!([OFFICE]);

@@ -74,7 +74,7 @@ impl AccessFixture {
     /// Returns the rows of the access report.
     fn table(&self) -> Vec<Value> {
         let snapshot = self.gateway.gateway().control().snapshot().load_full();
-        let item = |key: &Key| json!(snapshot.access_of(key, &|_| true).unwrap());
+        let item = |key: &Key| json!(snapshot.access_summary(key, &|_| true).unwrap());
         snapshot.access_keys().iter().map(item).collect()
     }
 
@@ -83,7 +83,7 @@ impl AccessFixture {
         let mut keys = snapshot.access_keys().into_iter();
         let key = keys.find(|key| key.name == name).unwrap();
         assert!(matches!(key.kind, Kind::Route | Kind::Stream));
-        json!(snapshot.access_of(&key, &|_| true).unwrap())
+        json!(snapshot.access_summary(&key, &|_| true).unwrap())
     }
 
     fn access(&self, name: &str) -> String {

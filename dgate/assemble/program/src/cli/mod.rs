@@ -16,7 +16,7 @@ mod serve;
 mod storage;
 mod tips;
 
-use crate::start::{Builder, in_thread};
+use crate::start::{Builder, run_on_detached_thread};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
 use dgate_cli::{ConfigFile, Program, commands as client, healthcheck, print_error, usage_error};
 use dgate_model::StartError;
@@ -182,7 +182,7 @@ impl Builder {
     /// ```
     pub async fn cli(self) -> ExitCode {
         // Commands block, and some have a runtime of their own.
-        let code = in_thread("dgate-cli", move || run_with(self)).await;
+        let code = run_on_detached_thread("dgate-cli", move || run_with(self)).await;
         code.unwrap_or_else(|error| report_start_error(&error))
     }
 }

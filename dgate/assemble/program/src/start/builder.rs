@@ -1,7 +1,7 @@
 //! The gateway builder, used both by applications that embed DGate and by the `dgate` binary.
 
-use super::in_thread;
 use super::route_match::RouteMatch;
+use super::run_on_detached_thread;
 use super::signals::ShutdownFuture;
 use super::streams::{self, CustomStream};
 use crate::gateway::DGate;
@@ -549,7 +549,7 @@ impl Builder {
             let _entered = runtime.as_ref().map(|runtime| runtime.enter());
             self.build_now()
         };
-        in_thread("dgate-start", build).await?
+        run_on_detached_thread("dgate-start", build).await?
     }
 
     /// Builds the gateway on the current thread: loads the configuration, opens the storage,
@@ -670,8 +670,8 @@ impl Builder {
             && self.listeners.iter().all(is_cleartext);
         compiler.has_stream_listeners = !config.proxy.streams.listen.is_empty();
         compiler.http_ports = self.http_ports(config);
-        compiler.has_program_layers = !self.layers.is_empty();
-        compiler.has_proxy_in_front =
+        compiler.has_application_layers = !self.layers.is_empty();
+        compiler.is_behind_proxy =
             !config.proxy.trusted_proxies.is_empty() || !config.proxy.proxy_protocol.is_empty();
         compiler.has_acme = config
             .proxy

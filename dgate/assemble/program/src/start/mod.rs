@@ -69,7 +69,7 @@ const STACK_SIZE: usize = 8 * 1024 * 1024;
 
 /// Runs blocking work on a detached thread, so that it cannot delay process exit. Panics propagate
 /// to the caller.
-pub(crate) async fn in_thread<T: Send + 'static>(
+pub(crate) async fn run_on_detached_thread<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, StartError> {
@@ -85,7 +85,7 @@ pub(crate) async fn in_thread<T: Send + 'static>(
     }
 }
 
-/// Like [`in_thread`], but blocks the caller.
+/// Like [`run_on_detached_thread`], but blocks the caller.
 #[cfg(feature = "cli")]
 fn in_scoped_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> Result<T, StartError> {
     std::thread::scope(|scope| {

@@ -11,13 +11,15 @@ use super::signals::{Signals, Trigger};
 use super::site::{self, Site};
 use super::status_endpoints::StatusEndpoints;
 use super::watch::Watch;
-use super::{Builder, control_runtime, demo, in_scoped_thread, in_thread, orphans, warnings};
+use super::{
+    Builder, control_runtime, demo, in_scoped_thread, orphans, run_on_detached_thread, warnings,
+};
 use dgate_acme as acme;
 use dgate_gateway::{DeclaredBundle, Gateway, apply_bundle};
 use dgate_model::StartError;
 use dgate_model::config::settings::ServerSettings;
 use dgate_model::config::{Config, Files, Limit, Loaded, Node};
-use dgate_server::Inherited;
+use dgate_server::InheritedListeners;
 use dgate_telemetry::logging;
 use dgate_telemetry::ring::LogRing;
 use std::path::PathBuf;
@@ -149,7 +151,7 @@ impl Builder {
             }
             result.map(drop)
         };
-        in_thread("dgate-run", run).await?
+        run_on_detached_thread("dgate-run", run).await?
     }
 
     /// Makes [`Self::run`] add the example routes from `dgate serve --demo`. Nothing is persisted
@@ -270,7 +272,7 @@ impl Builder {
         {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
-        let mut inherited = Inherited::from_process();
+        let mut inherited = InheritedListeners::from_process();
         let status_endpoints = StatusEndpoints::open_if_free(config, &inherited);
         // Opening the storage may wait for another process. Signals still work in the meantime.
         let gateway = tokio::select! {

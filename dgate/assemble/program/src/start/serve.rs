@@ -8,7 +8,7 @@ use super::signals::Signals;
 use crate::gateway::DGate;
 use dgate_model::StartError;
 use dgate_model::config::{Config, ListenAddr};
-use dgate_server::Inherited;
+use dgate_server::InheritedListeners;
 
 const LOG_TARGET: &str = "dgate::start::serve";
 
@@ -39,7 +39,7 @@ impl Builder {
             None => Signals::without_reload().map_err(StartError::io("signal handler"))?,
         };
         let workers = gateway.settings().workers;
-        let server = gateway.listen(listen, workers, &mut Inherited::none())?;
+        let server = gateway.listen(listen, workers, &mut InheritedListeners::none())?;
         #[cfg(feature = "admin")]
         let status = dgate_admin::Status::for_server(&server);
         #[cfg(feature = "admin")]

@@ -24,7 +24,7 @@ use dgate_gateway::Gateway;
 use dgate_model::StartError;
 use dgate_model::config::Config;
 use dgate_server::acceptor::Listener;
-use dgate_server::{Inherited, Listen, Server};
+use dgate_server::{InheritedListeners, Listen, Server};
 use dgate_telemetry::ring::LogRing;
 use sd_notify::NotifyState;
 use std::path::{Path, PathBuf};
@@ -63,8 +63,8 @@ impl StartPlan {
         mut self,
         gateway: &Gateway,
         start_config: &StartConfig,
-        inherited: &mut Inherited,
-    ) -> Result<Serving, StartError> {
+        inherited: &mut InheritedListeners,
+    ) -> Result<RunningServers, StartError> {
         let StartConfig {
             config,
             base_dir,
@@ -101,7 +101,7 @@ impl StartPlan {
         let cluster = start_cluster(gateway, config, base_dir).await?;
         // Clients can connect from here on, and wait until `server.release()`.
         let inherited_count = inherited.unused().count();
-        let server = gateway.listen_held(listen, config.proxy.workers, inherited)?;
+        let server = gateway.bind_without_serving(listen, config.proxy.workers, inherited)?;
         let used_inherited_count = inherited_count - inherited.unused().count();
         let listener_count = server.bound().len() + server.stream_listeners().count();
         let is_socket_activated = used_inherited_count == listener_count;
@@ -164,7 +164,7 @@ impl StartPlan {
         let reload_socket = ReloadSocket::open();
         warnings::warn_if_no_certificate(config, &gateway.control().state());
         log_listeners(&server, admin.as_ref(), inherited);
-        Ok(Serving {
+        Ok(RunningServers {
             server,
             is_socket_activated,
             status,
@@ -194,7 +194,7 @@ pub(super) struct ReloadSettings {
 }
 
 /// The servers and background tasks of a running gateway.
-pub(super) struct Serving {
+pub(super) struct RunningServers {
     server: Server,
     /// Whether all listeners of the proxy are inherited.
     is_socket_activated: bool,
@@ -213,7 +213,7 @@ pub(super) struct Serving {
     telemetry: Telemetry,
 }
 
-impl Serving {
+impl RunningServers {
     pub(super) fn report(&self, gateway: &Gateway) -> StartReport {
         let streams = self.server.stream_listeners();
         StartReport {
@@ -318,7 +318,11 @@ struct BoundAdmin {
 }
 
 impl BoundAdmin {
-    fn new(admin: Admin, log_ring: LogRing, inherited: &mut Inherited) -> Result<Self, StartError> {
+    fn new(
+        admin: Admin,
+        log_ring: LogRing,
+        inherited: &mut InheritedListeners,
+    ) -> Result<Self, StartError> {
         let admin = admin.with_default_log_ring(log_ring);
         admin.check()?;
         let listener = admin.bind(inherited)?;
@@ -368,7 +372,7 @@ async fn reload_until_stopped(
 }
 
 /// Logs the open addresses, and warns of inherited sockets that nothing serves.
-fn log_listeners(server: &Server, admin: Option<&Running>, inherited: &Inherited) {
+fn log_listeners(server: &Server, admin: Option<&Running>, inherited: &InheritedListeners) {
     for (address, tls) in server.listeners() {
         let scheme = if tls { "https" } else { "http" };
         tracing::info!(target: LOG_TARGET, scheme, %address, "proxy listens");

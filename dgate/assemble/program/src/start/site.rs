@@ -15,7 +15,7 @@ use dgate_control::{Applied, ChangeSet, Control, Options};
 use dgate_model::StartError;
 use dgate_model::config::{ConfigError, Diagnostic, Node, Span};
 use dgate_model::resource::{Key, Kind, Spec, State, read_bundle};
-use dgate_model::site::{AUTHOR, DEFAULT, KINDS, NAME, TAG, in_default, needs_site};
+use dgate_model::site::{AUTHOR, DEFAULT, KINDS, NAME, TAG, find_in_default_namespace, needs_site};
 use dgate_pattern::host::DomainPattern;
 use serde_json::{Value as Json, json};
 use std::io::ErrorKind;
@@ -244,30 +244,32 @@ impl Site {
                 .map(|stored| &stored.spec)
         };
         let upstream = self.upstream.trim_end_matches('/');
-        state.of_kind_in(Kind::Route, DEFAULT).any(|(key, stored)| {
-            let Spec::Route(route) = &stored.spec else {
-                return false;
-            };
-            let Some(Spec::Service(service)) = route
-                .service
-                .as_deref()
-                .and_then(|name| get(Kind::Service, name))
-            else {
-                return false;
-            };
-            // An unrelated route named `app` must not become the site.
-            let has_no_name_conflict = key.name == NAME || get(Kind::Route, NAME).is_none();
-            let is_catch_all =
-                route.hosts.is_empty() && route.paths.iter().any(|path| path == "/**");
-            let is_guarded = !(route.modules.is_empty()
-                && route.plugins.is_empty()
-                && service.plugins.is_empty());
-            let mut urls = service.urls.iter().map(|endpoint| endpoint.url());
-            has_no_name_conflict
-                && is_catch_all
-                && is_guarded
-                && urls.any(|url| url.trim_end_matches('/') == upstream)
-        })
+        state
+            .of_kind_in_namespace(Kind::Route, DEFAULT)
+            .any(|(key, stored)| {
+                let Spec::Route(route) = &stored.spec else {
+                    return false;
+                };
+                let Some(Spec::Service(service)) = route
+                    .service
+                    .as_deref()
+                    .and_then(|name| get(Kind::Service, name))
+                else {
+                    return false;
+                };
+                // An unrelated route named `app` must not become the site.
+                let has_no_name_conflict = key.name == NAME || get(Kind::Route, NAME).is_none();
+                let is_catch_all =
+                    route.hosts.is_empty() && route.paths.iter().any(|path| path == "/**");
+                let is_guarded = !(route.modules.is_empty()
+                    && route.plugins.is_empty()
+                    && service.plugins.is_empty());
+                let mut urls = service.urls.iter().map(|endpoint| endpoint.url());
+                has_no_name_conflict
+                    && is_catch_all
+                    && is_guarded
+                    && urls.any(|url| url.trim_end_matches('/') == upstream)
+            })
     }
 
     /// Whether a domain routes one of the hosts to a namespace other than `default` and the site's
@@ -352,13 +354,12 @@ fn count_bypasses(control: &Control, bundle: &Json) -> Result<usize, StartError>
 }
 
 fn lowest_priority(state: &State, namespace: &str) -> i32 {
-    let priorities =
-        state
-            .of_kind_in(Kind::Route, namespace)
-            .filter_map(|(_, stored)| match &stored.spec {
-                Spec::Route(route) => Some(route.priority),
-                _ => None,
-            });
+    let priorities = state
+        .of_kind_in_namespace(Kind::Route, namespace)
+        .filter_map(|(_, stored)| match &stored.spec {
+            Spec::Route(route) => Some(route.priority),
+            _ => None,
+        });
     priorities.min().unwrap_or(0)
 }
 
@@ -366,7 +367,7 @@ fn lowest_priority(state: &State, namespace: &str) -> i32 {
 fn site_namespace(state: &State, hosts: &[String]) -> &'static str {
     let stored = |kind: Kind, namespace: &str| state.get(&Key::new(kind, namespace, NAME));
     let has_any = |namespace: &str| KINDS.iter().any(|&kind| stored(kind, namespace).is_some());
-    let is_tagged = |kind: Kind| in_default(state, kind).is_some();
+    let is_tagged = |kind: Kind| find_in_default_namespace(state, kind).is_some();
     // Prefer the site in `default`, even if a restored backup has added a second one in `app`.
     if is_tagged(Kind::Domain) {
         return DEFAULT;
@@ -386,7 +387,10 @@ fn site_namespace(state: &State, hosts: &[String]) -> &'static str {
     // domain, so it can only be intended for the site.
     let has_predeclared_namespace = is_new
         && state.get(&Key::namespace(NAME)).is_some()
-        && state.of_kind_in(Kind::Domain, NAME).next().is_none();
+        && state
+            .of_kind_in_namespace(Kind::Domain, NAME)
+            .next()
+            .is_none();
     if has_any(NAME) || is_name_taken || has_predeclared_namespace {
         return NAME;
     }

@@ -9,7 +9,7 @@ use dgate_admin::{Status, StatusListener};
 use dgate_gateway::Gateway;
 use dgate_model::StartError;
 use dgate_model::config::Config;
-use dgate_server::Inherited;
+use dgate_server::InheritedListeners;
 use dgate_server::acceptor::{Address, Listener};
 use dgate_telemetry::ring::LogRing;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ enum SocketState {
 impl StatusEndpoints {
     /// Starts serving immediately if the address is free. Returns `None` if `admin.status_listen`
     /// is not set.
-    pub(super) fn open_if_free(config: &Config, inherited: &Inherited) -> Option<Self> {
+    pub(super) fn open_if_free(config: &Config, inherited: &InheritedListeners) -> Option<Self> {
         let mut endpoints = Self {
             address: Address::Tcp(config.admin.status_listen?.get()),
             listener: StatusListener::default(),
@@ -48,7 +48,10 @@ impl StatusEndpoints {
     }
 
     /// Takes the inherited socket or opens one, unless there is one already.
-    pub(super) fn require_socket(&mut self, inherited: &mut Inherited) -> Result<(), StartError> {
+    pub(super) fn require_socket(
+        &mut self,
+        inherited: &mut InheritedListeners,
+    ) -> Result<(), StartError> {
         if !matches!(self.socket, SocketState::Missing) {
             return Ok(());
         }

@@ -38,11 +38,13 @@ fn on_disk(config: &StorageConfig, base_dir: &Path) -> Result<Ledger, StartError
     let env_key = env_key.map_err(storage_error)?;
     let quota = config.quota.map(u64::from);
     let store = open_or_defer(&path, config.lock_timeout.get(), quota).map_err(|error| {
-        open_error(if error.is_refusal() && !path.join("state").exists() {
-            format!("{error}; with DGATE_STORAGE=none, the state is only in memory")
-        } else {
-            error.to_string()
-        })
+        open_error(
+            if error.is_write_rejection() && !path.join("state").exists() {
+                format!("{error}; with DGATE_STORAGE=none, the state is only in memory")
+            } else {
+                error.to_string()
+            },
+        )
     })?;
     let key_file = config
         .secret_key_file

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 /// A version marker for detecting whether a consumer has changed.
 #[derive(Debug)]
+#[doc(alias = "ConsumerVersion")]
 pub struct ConsumerStamp {
     name: Box<str>,
     /// The consumer's version number, or `None` if the name comes from a token and matches no

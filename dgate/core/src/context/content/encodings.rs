@@ -77,6 +77,7 @@ impl Encodings {
     ///
     /// # Errors
     /// Returns the error if `compress` fails.
+    #[doc(alias = "get_or_compress")]
     pub async fn get_or_make<E>(
         &self,
         index: usize,

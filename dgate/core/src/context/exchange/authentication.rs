@@ -6,7 +6,7 @@
 //! and reports new ones to its ancestors so that outer layers can see them.
 
 use super::append_list::AppendList;
-use super::{Exchange, Identity, MAX_REPORTS};
+use super::{Exchange, Identity, MAX_RECORDED_ENTRIES};
 use http::{HeaderName, HeaderValue};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -199,7 +199,7 @@ impl Exchange {
         };
         for ancestor in self.ancestors() {
             let record = ancestor.authentications();
-            if record.all().count() < MAX_REPORTS {
+            if record.all().count() < MAX_RECORDED_ENTRIES {
                 record.push(authentication.clone(), provenance);
             } else {
                 // The ancestor's record is full, so an outer cache cannot see this authentication.

@@ -47,6 +47,7 @@ pub struct Miss {
 /// The outcome of fetching a response after a cache miss.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "CacheMissOutcome")]
 pub enum MissEnd {
     /// The response is reusable, so a warm cache would have served it.
     Shared,
@@ -110,6 +111,7 @@ impl Exchange {
     /// with the live configuration, for example by deleting another route. Such a request must not
     /// share cached responses with the route's other requests.
     #[inline]
+    #[doc(alias = "rerouting_rollout_id")]
     pub fn diverting_rollout(&self) -> Option<u64> {
         let rollout = self.candidate_id()?;
         if self.route()?.internals.is_candidate {

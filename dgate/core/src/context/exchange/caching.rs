@@ -103,6 +103,7 @@ impl Exchange {
     ///
     /// The plugin must [declare](crate::Setup::overwrites) that it removes the parameter, and must
     /// set a [`CACHE_ROLE`](crate::Plugin::CACHE_ROLE).
+    #[doc(alias = "record_dropped_parameter")]
     pub fn note_dropped_parameter(&self, name: &str) {
         if !self
             .route()
@@ -143,7 +144,7 @@ impl Exchange {
 
     /// Tells a cache where the credential that a plugin adds to this call comes from. A credential
     /// from the request takes precedence, because it may still be present. Locks [`Self::vars`].
-    pub fn note_credential_source(&self, source: CredentialSource) {
+    pub fn record_credential_source(&self, source: CredentialSource) {
         self.set_call_var(source);
         let mut vars = self.vars();
         if vars.get::<CredentialSource>() != Some(&CredentialSource::Request)
@@ -194,14 +195,14 @@ impl Exchange {
         self.0
             .call
             .results
-            .rare
+            .optional
             .cloned()
             .unwrap_or_default()
             .fallbacks
     }
 
     pub(crate) fn count_fallback(&self, count: impl Fn(&mut Fallbacks)) {
-        self.report_rare(|results| count(&mut results.fallbacks));
+        self.report_optional(|results| count(&mut results.fallbacks));
     }
 
     /// Returns the next deadline for receiving the response headers, if a timeout is running.
@@ -218,7 +219,7 @@ impl Exchange {
     }
 
     /// Records a timeout that starts now.
-    pub(crate) fn note_timeout(&self, limit: Duration) {
+    pub(crate) fn record_timeout(&self, limit: Duration) {
         let Some(at) = Instant::now().checked_add(limit) else {
             return;
         };

@@ -10,8 +10,8 @@
 //!   Reported values are not inherited.
 
 use super::authentication::AuthenticationRecord;
+use super::lazy_option::LazyOption;
 use super::original_path::OriginalPath;
-use super::rare::RarelySet;
 use super::route::Routing;
 use super::{ClientRequest, Exchange, Fallbacks, Inner, Locals};
 use crate::body::Request;
@@ -38,7 +38,7 @@ pub(super) struct CallState {
     /// See [`Exchange::set_path_checked`].
     pub(super) is_path_checked: AtomicBool,
     pub(super) authentication: AuthenticationRecord,
-    pub(super) target: RarelySet<Target>,
+    pub(super) target: LazyOption<Target>,
     pub(super) locals: Mutex<Locals>,
     /// The attempt number that new calls start with.
     attempt: AtomicU32,
@@ -62,12 +62,12 @@ pub(super) struct Results {
     pub(super) has_selector: AtomicBool,
     /// The discriminant of the cache result plus 1, or 0 without a result.
     pub(super) cache_result: AtomicU8,
-    pub(super) rare: RarelySet<RareResults>,
+    pub(super) optional: LazyOption<OptionalResults>,
 }
 
 /// Results that most calls never set, stored separately to keep calls small.
 #[derive(Clone, Default)]
-pub(super) struct RareResults {
+pub(super) struct OptionalResults {
     queue_time: Duration,
     pub(super) fallbacks: Fallbacks,
     pub(super) chosen_service: Option<Arc<str>>,
@@ -195,8 +195,8 @@ impl Exchange {
         }
     }
 
-    pub(super) fn report_rare(&self, update: impl Fn(&mut RareResults)) {
-        self.report(|results| results.rare.update(&update));
+    pub(super) fn report_optional(&self, update: impl Fn(&mut OptionalResults)) {
+        self.report(|results| results.optional.update(&update));
     }
 
     pub(crate) fn handler_depth(&self) -> u16 {
@@ -248,11 +248,11 @@ impl Exchange {
 
     /// The time that the call has waited for concurrency limits.
     pub(crate) fn queue_time(&self) -> Duration {
-        let results = self.0.call.results.rare.cloned();
+        let results = self.0.call.results.optional.cloned();
         results.map_or(Duration::ZERO, |results| results.queue_time)
     }
 
     pub(crate) fn add_queue_time(&self, time: Duration) {
-        self.report_rare(|results| results.queue_time += time);
+        self.report_optional(|results| results.queue_time += time);
     }
 }

@@ -37,7 +37,7 @@ impl ServiceChoice {
 impl Exchange {
     /// Records the service that a handler most recently forwarded to. `None` means the route's own
     /// service.
-    pub(crate) fn note_service_choice(&self, choice: Option<ServiceChoice>) {
+    pub(crate) fn record_service_choice(&self, choice: Option<ServiceChoice>) {
         self.request().diagnostics.service_choice.set(choice);
     }
 

@@ -34,7 +34,7 @@ pub trait Link: Send + Sync + 'static {
     /// slow.
     // Used by `dgate-server`.
     #[doc(hidden)]
-    fn note_forwarded(&self) {}
+    fn mark_forwarded(&self) {}
     /// Returns a guard that delays graceful shutdown, even after the connection closes.
     // Used by `dgate-server`.
     #[doc(hidden)]
@@ -57,7 +57,7 @@ pub struct Connection {
     version: Version,
     /// The request's stream ID in HTTP/2 and HTTP/3.
     stream: u32,
-    had_state: bool,
+    had_connection_state: bool,
 }
 
 // A `Link` contains only flags and a queue, which remain valid if a handler panics.
@@ -69,7 +69,7 @@ impl Connection {
     pub fn new<L: Link>(link: &Arc<L>, version: Version) -> Self {
         let weak = Arc::downgrade(link);
         Self {
-            had_state: link.belongings().0.get().is_some(),
+            had_connection_state: link.belongings().0.get().is_some(),
             link: weak,
             version,
             stream: interim::running_stream(),
@@ -82,8 +82,8 @@ impl Connection {
     }
 
     /// Whether per-connection upstream state already existed when the request began.
-    pub(crate) fn had_state(&self) -> bool {
-        self.had_state
+    pub(crate) fn had_connection_state(&self) -> bool {
+        self.had_connection_state
     }
 
     /// Whether the client supports interim responses, which HTTP/1.0 does not (RFC 9110 §15.2).
@@ -102,9 +102,9 @@ impl Connection {
     }
 
     /// Notifies the listener that the current request has been sent upstream.
-    pub(crate) fn note_forwarded(&self) {
+    pub(crate) fn mark_forwarded(&self) {
         if let Some(link) = self.link.upgrade() {
-            link.note_forwarded();
+            link.mark_forwarded();
         }
     }
 

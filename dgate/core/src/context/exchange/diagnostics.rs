@@ -2,7 +2,7 @@
 //! the last upstream attempt and the handler that responded.
 
 use super::completion::CompletionState;
-use super::rare::RarelySet;
+use super::lazy_option::LazyOption;
 use super::usage::Usage;
 use super::{ErrorSlot, Exchange, LogFields, ServiceChoice};
 use crate::body::Upload;
@@ -23,8 +23,8 @@ pub(super) struct Diagnostics {
     response_source: ResponseSource,
     counts_consumer: AtomicBool,
     /// The service of the latest call, if a request handler has selected one.
-    pub(super) service_choice: RarelySet<ServiceChoice>,
-    pub(super) last_error: RarelySet<Arc<ErrorSlot>>,
+    pub(super) service_choice: LazyOption<ServiceChoice>,
+    pub(super) last_error: LazyOption<Arc<ErrorSlot>>,
     extras: OnceLock<Box<Mutex<Extras>>>,
 }
 
@@ -160,7 +160,7 @@ impl Exchange {
 
     /// Clears the service and endpoint, so that the log does not attribute them to a later route.
     pub(super) fn clear_upstream_diagnostics(&self) {
-        self.note_service_choice(None);
+        self.record_service_choice(None);
         *self.last_attempt() = None;
     }
 
@@ -179,7 +179,7 @@ impl Exchange {
     }
 
     #[cold]
-    pub(crate) fn note_failed_handler(&self, name: &str) {
+    pub(crate) fn record_failed_handler(&self, name: &str) {
         self.extras()
             .failed_handler
             .get_or_insert_with(|| name.into());
@@ -216,6 +216,7 @@ impl Exchange {
 
     /// Sets `error.detail` in the access log to explain a denial that does not fail the request.
     /// Only the first call has an effect.
+    #[doc(alias = "record_denial")]
     pub fn note_refusal(&self, detail: String) {
         self.trace_note(|| &detail);
         self.extras().denial_detail.get_or_insert(detail);

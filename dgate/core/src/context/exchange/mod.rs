@@ -22,6 +22,7 @@ mod diagnostics;
 mod error_slot;
 mod id;
 pub(crate) mod interim;
+mod lazy_option;
 mod live_trace;
 pub(crate) mod locals;
 mod log_fields;
@@ -29,7 +30,6 @@ mod observer;
 pub(crate) mod origin;
 mod original_path;
 mod progress;
-mod rare;
 mod recording;
 mod route;
 pub(crate) mod route_internals;
@@ -67,8 +67,8 @@ use crate::metrics::RouteMetrics;
 use call::{CallState, Scope};
 use http::HeaderValue;
 use hyper::upgrade::OnUpgrade;
+use lazy_option::LazyOption;
 use parking_lot::Mutex;
-use rare::RarelySet;
 use route_internals::RouteInternals;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -79,7 +79,7 @@ use tokio::sync::watch;
 /// The maximum number of routes or authentications that a call stores on behalf of its descendants.
 /// The limit bounds memory, because the entries live as long as the call and a handler can start
 /// any number of child calls.
-const MAX_REPORTS: usize = 64;
+const MAX_RECORDED_ENTRIES: usize = 64;
 
 /// The context of one request and its response, passed to hooks as `ctx`. Cloning only increments a
 /// reference count.
@@ -104,7 +104,7 @@ const MAX_REPORTS: usize = 64;
 /// | --- | --- |
 /// | Further requests | [`new_call`](Self::new_call), [`subrequest`](Self::subrequest), [`detach_client`](Self::detach_client), [`has_reached_handler`](Self::has_reached_handler) |
 /// | Service selection | [`chosen_service`](Self::chosen_service), [`choose_no_service`](Self::choose_no_service), [`take_target`](Self::take_target), [`has_fetch_upstream`](Self::has_fetch_upstream) |
-/// | Caches | [`cache_result`](Self::cache_result), [`set_cache_result`](Self::set_cache_result), [`cache_scope`](Self::cache_scope), [`begin_cache_miss`](Self::begin_cache_miss), [`end_cache_miss`](Self::end_cache_miss), [`fallbacks`](Self::fallbacks), [`response_deadline`](Self::response_deadline), [`note_dropped_parameter`](Self::note_dropped_parameter), [`note_credential_source`](Self::note_credential_source), [`consumer_key`](Self::consumer_key), [`identity_key`](Self::identity_key) |
+/// | Caches | [`cache_result`](Self::cache_result), [`set_cache_result`](Self::set_cache_result), [`cache_scope`](Self::cache_scope), [`begin_cache_miss`](Self::begin_cache_miss), [`end_cache_miss`](Self::end_cache_miss), [`fallbacks`](Self::fallbacks), [`response_deadline`](Self::response_deadline), [`note_dropped_parameter`](Self::note_dropped_parameter), [`record_credential_source`](Self::record_credential_source), [`consumer_key`](Self::consumer_key), [`identity_key`](Self::identity_key) |
 /// | Token usage | [`may_use_tokens`](Self::may_use_tokens), [`add_usage_payer`](Self::add_usage_payer), [`add_usage_meter`](Self::add_usage_meter), [`usage_refusal`](Self::usage_refusal), [`report_token_usage`](Self::report_token_usage), [`describe_token_usage`](Self::describe_token_usage), [`mark_tokens_uncounted`](Self::mark_tokens_uncounted), [`take_lost_attempts`](Self::take_lost_attempts) |
 /// | Request IDs | [`generated_id`](Self::generated_id), [`use_generated_id`](Self::use_generated_id), [`id_headers`](Self::id_headers), [`add_id_header`](Self::add_id_header) |
 /// | Rollouts and mirroring | [`is_candidate`](Self::is_candidate), [`candidate_id`](Self::candidate_id), [`diverting_rollout`](Self::diverting_rollout), [`is_shadow`](Self::is_shadow), [`discard_shadow`](Self::discard_shadow) |
@@ -155,8 +155,8 @@ struct ClientRequest {
     revision: AtomicU64,
     /// See [`Exchange::has_deferred_hook`].
     has_deferred_hook: AtomicBool,
-    /// See [`Exchange::set_passed_module`].
-    has_passed_module: AtomicBool,
+    /// See [`Exchange::mark_passed_through_module`].
+    has_passed_through_module: AtomicBool,
     /// See [`Exchange::set_personal`].
     is_personal: AtomicBool,
     max_buffered_body: AtomicU64,
@@ -167,7 +167,7 @@ struct ClientRequest {
     diagnostics: diagnostics::Diagnostics,
     observers: OnceLock<Box<observer::Observers>>,
     shadow: OnceLock<Box<shadow::Shadow>>,
-    upgrade: RarelySet<OnUpgrade>,
+    upgrade: LazyOption<OnUpgrade>,
     /// See [`Exchange::client_left`].
     client_disconnected: OnceLock<watch::Sender<bool>>,
     progress: progress::Progress,
@@ -201,6 +201,7 @@ pub struct RouteInfo {
     /// The name of the service's sticky session cookie, which is not forwarded to endpoints.
     pub sticky_cookie: Option<String>,
     /// Whether plugins should record [`DroppedParameters`] for a cache on this route.
+    #[doc(alias = "records_dropped_parameters")]
     pub notes_dropped_parameters: bool,
     /// Whether the route can forward to a service that sets `require_auth`. If so, a cache must
     /// store responses to [verified](Exchange::is_verified) requests separately from other
@@ -275,7 +276,7 @@ impl Exchange {
                 client,
                 revision: AtomicU64::new(0),
                 has_deferred_hook: AtomicBool::new(false),
-                has_passed_module: AtomicBool::new(false),
+                has_passed_through_module: AtomicBool::new(false),
                 is_personal: AtomicBool::new(false),
                 max_buffered_body: AtomicU64::new(u64::MAX),
                 buffer_limit_is_fixed: AtomicBool::new(false),
@@ -283,7 +284,7 @@ impl Exchange {
                 diagnostics: diagnostics::Diagnostics::new(trace),
                 observers: OnceLock::new(),
                 shadow: OnceLock::new(),
-                upgrade: RarelySet::none(),
+                upgrade: LazyOption::none(),
                 client_disconnected: OnceLock::new(),
                 progress: progress::Progress::default(),
                 vars: Mutex::new(http::Extensions::new()),
@@ -368,6 +369,7 @@ impl Exchange {
     }
     /// Returns a watch channel whose value becomes `true` if the client disconnects before the
     /// response ends.
+    #[doc(alias = "client_disconnected")]
     pub fn client_left(&self) -> watch::Receiver<bool> {
         self.request()
             .client_disconnected
@@ -425,7 +427,7 @@ impl Exchange {
         self.request().has_deferred_hook.load(Relaxed)
     }
     /// Records that a call has a hook for the end of its stack.
-    pub(crate) fn note_deferred_hook(&self) {
+    pub(crate) fn mark_deferred_hook(&self) {
         self.request().has_deferred_hook.store(true, Relaxed);
     }
 }

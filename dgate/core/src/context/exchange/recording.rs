@@ -51,9 +51,9 @@ impl Exchange {
 
     /// Records the matched path pattern in the trace, if any.
     #[inline]
-    pub(crate) fn note_pattern(&self, route: &RouteInfo, pattern: &str) {
+    pub(crate) fn record_path_pattern(&self, route: &RouteInfo, pattern: &str) {
         if let Some(recording) = self.recording() {
-            recording.note_pattern(pattern, route.internals.trace_sample.is_some());
+            recording.record_path_pattern(pattern, route.internals.trace_sample.is_some());
         }
     }
 

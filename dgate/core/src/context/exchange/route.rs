@@ -4,7 +4,7 @@
 //! route to its ancestors, so that outer layers such as the access log can see it.
 
 use super::append_list::AppendList;
-use super::{Exchange, MAX_REPORTS, Params, RouteInfo};
+use super::{Exchange, MAX_RECORDED_ENTRIES, Params, RouteInfo};
 use std::sync::{Arc, OnceLock};
 
 /// The routing state of one call.
@@ -132,7 +132,7 @@ impl Exchange {
     fn report_route(&self, matched: &Arc<RouteMatch>) {
         for ancestor in self.ancestors() {
             let changes = &ancestor.0.call.routing.changes;
-            if changes.iter().count() < MAX_REPORTS {
+            if changes.iter().count() < MAX_RECORDED_ENTRIES {
                 changes.push(RouteChange {
                     matched: matched.clone(),
                     is_reported: true,

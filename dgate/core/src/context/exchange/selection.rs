@@ -65,7 +65,7 @@ impl Exchange {
     /// Returns the name of the service that a plugin [selected](crate::plugin::ServiceRef::choose)
     /// in place of the route's service, if any.
     pub fn chosen_service(&self) -> Option<Arc<str>> {
-        let results = self.0.call.results.rare.cloned();
+        let results = self.0.call.results.optional.cloned();
         let reported = results.and_then(|results| results.chosen_service);
         reported.or_else(|| Some(self.locals().get::<ChosenService>()?.0.clone()))
     }
@@ -77,7 +77,7 @@ impl Exchange {
     }
 
     pub(crate) fn set_chosen_service(&self, name: Arc<str>) {
-        self.report_rare(|results| results.chosen_service = Some(name.clone()));
+        self.report_optional(|results| results.chosen_service = Some(name.clone()));
         self.set_call_var(ChosenService(name));
     }
 }

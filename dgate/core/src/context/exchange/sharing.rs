@@ -37,6 +37,7 @@ impl Exchange {
     ///
     /// This is true if the request has an authenticated consumer, a client certificate or
     /// connection-based authentication, or if [`Self::set_personal`] was called.
+    #[doc(alias = "is_user_specific")]
     pub fn is_personal(&self) -> bool {
         let client = self.client();
         // Check the root call too: once any of a handler's requests has authenticated, the handler
@@ -47,7 +48,7 @@ impl Exchange {
             || client
                 .connection
                 .as_ref()
-                .is_some_and(Connection::had_state)
+                .is_some_and(Connection::had_connection_state)
             || self.request().is_personal.load(Relaxed)
     }
 
@@ -66,7 +67,8 @@ impl Exchange {
     pub fn consumer_key(&self) -> Option<impl Hash> {
         self.verified_consumer()?;
         let connection = self.client().connection.as_ref();
-        if connection.is_some_and(Connection::had_state) || self.request().is_personal.load(Relaxed)
+        if connection.is_some_and(Connection::had_connection_state)
+            || self.request().is_personal.load(Relaxed)
         {
             return None;
         }
@@ -104,12 +106,14 @@ impl Exchange {
     /// Records that the request passed through a module's hook, which may have authenticated it
     /// without telling the gateway.
     #[inline]
-    pub(crate) fn set_passed_module(&self) {
-        self.request().has_passed_module.store(true, Relaxed);
+    pub(crate) fn mark_passed_through_module(&self) {
+        self.request()
+            .has_passed_through_module
+            .store(true, Relaxed);
     }
 
-    pub(crate) fn has_passed_module(&self) -> bool {
-        self.request().has_passed_module.load(Relaxed)
+    pub(crate) fn has_passed_through_module(&self) -> bool {
+        self.request().has_passed_through_module.load(Relaxed)
     }
 
     /// Returns the rollout's ID if a rollout's candidate configuration serves this request.

@@ -25,6 +25,7 @@ pub trait UsageMeter: Send + Sync {
 
 /// A budget that is charged for an exchange's LLM token usage. Implementations must not hold a
 /// reference to the exchange. The `service` arguments name the model provider.
+#[doc(alias = "TokenBudget")]
 pub trait UsagePayer: Send + Sync {
     /// Returns an account ID that distinguishes this budget from the exchange's other budgets.
     fn account(&self) -> u128;
@@ -67,6 +68,7 @@ impl Exchange {
 
     /// Returns an error if any registered token budget is exhausted. Check this before a module
     /// calls an LLM on behalf of a request that would otherwise consume no tokens.
+    #[doc(alias = "budget_error")]
     pub fn usage_refusal(&self, service: Option<&str>) -> Option<Error> {
         let extras = self.existing_extras()?;
         extras
@@ -125,7 +127,7 @@ impl Exchange {
     }
 
     /// Records a retry of an attempt that the upstream may already have processed.
-    pub(crate) fn note_lost_attempt(&self) {
+    pub(crate) fn record_lost_attempt(&self) {
         if let Some(mut extras) = self.existing_extras() {
             extras.usage.lost_attempts += 1;
         }
@@ -133,6 +135,7 @@ impl Exchange {
 
     /// Returns and resets the number of upstream attempts that were retried without receiving a
     /// response.
+    #[doc(alias = "take_retried_attempts")]
     pub fn take_lost_attempts(&self) -> u64 {
         std::mem::take(&mut self.extras().usage.lost_attempts)
     }

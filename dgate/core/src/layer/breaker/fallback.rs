@@ -1,9 +1,9 @@
 //! Serves a fixed response, or forwards to another service, while a circuit is open.
 
 use super::config::FallbackConfig;
-use crate::body::{Body, BoxError, Lender, Request, RequestBody, Response};
+use crate::body::{Body, BoxError, Request, RequestBody, Response, ReusableBody};
 use crate::error::{Error, ErrorKind};
-use crate::grpc::Substitute;
+use crate::grpc::SubstituteResponse;
 use crate::pipeline::Pipeline;
 use crate::pipeline::step::{Call, Step};
 use bytes::Bytes;
@@ -80,7 +80,7 @@ impl<X: Send, S: Step<X>> Step<X> for Fallback<S> {
                         .headers_mut()
                         .insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
                 }
-                response.extensions_mut().insert(Substitute);
+                response.extensions_mut().insert(SubstituteResponse);
                 call.ctx.count_fallback(|counts| counts.fixed += 1);
                 Ok(response)
             }
@@ -112,13 +112,13 @@ fn is_circuit_open(error: &BoxError) -> bool {
 /// remains unread.
 struct RequestCopy {
     head: Parts,
-    body: Option<Lender>,
+    body: Option<ReusableBody>,
 }
 
 impl RequestCopy {
     fn new(call: &mut Call) -> Box<Self> {
         let has_body = !matches!(call.body, RequestBody::Empty);
-        let body = has_body.then(|| Lender::new(call.body.take()));
+        let body = has_body.then(|| ReusableBody::new(call.body.take()));
         if let Some(lender) = &body {
             call.body = RequestBody::new(lender.lend());
         }

@@ -164,7 +164,7 @@ impl PendingCall {
         if !head_outcome.depends_on_body(response) {
             return permit.record(&head_outcome);
         }
-        permit.note_head(&head_outcome);
+        permit.record_response_head(&head_outcome);
         self.classifier
             .follow(call, head_outcome, response, |outcome| {
                 permit.record(&outcome)

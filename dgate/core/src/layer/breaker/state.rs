@@ -12,7 +12,7 @@ use super::window::Window;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::metrics::{self, BreakerMetrics, Names, Seen, Watched};
-use crate::pipeline::outcome::{Blame, Outcome, OutcomeKind, is_unsupported_request};
+use crate::pipeline::outcome::{Outcome, OutcomeKind, ResponsibleParty, is_unsupported_request};
 use crate::units::Statuses;
 use crate::values::backoff::ExponentialBackoff;
 use http::{HeaderValue, StatusCode, header};
@@ -254,24 +254,27 @@ impl Breaker {
 
     /// Classifies an outcome, or returns `None` if it does not reflect the service's health.
     fn classify_outcome(&self, outcome: &Outcome) -> Option<CallResult> {
-        match (outcome.ending, outcome.blame) {
-            (OutcomeKind::Response(status), Blame::Nobody | Blame::Upstream) => {
+        match (outcome.ending, outcome.responsible_party) {
+            (
+                OutcomeKind::Response(status),
+                ResponsibleParty::Nobody | ResponsibleParty::Upstream,
+            ) => {
                 if self.is_failure_status(status) {
                     Some(CallResult::Failed)
                 } else {
                     Some(CallResult::Succeeded)
                 }
             }
-            (OutcomeKind::Response(status), Blame::Request) => self
+            (OutcomeKind::Response(status), ResponsibleParty::Request) => self
                 .lists_exact_status(status)
                 .then_some(CallResult::Failed),
-            (OutcomeKind::NoResponse(kind), Blame::Request) => self
+            (OutcomeKind::NoResponse(kind), ResponsibleParty::Request) => self
                 .lists_exact_status(kind.status())
                 .then_some(CallResult::Failed),
             (OutcomeKind::Abandoned, _) => self
                 .is_slow(outcome.waited)
                 .then_some(CallResult::Abandoned),
-            (_, Blame::Upstream) => Some(CallResult::Failed),
+            (_, ResponsibleParty::Upstream) => Some(CallResult::Failed),
             _ => None,
         }
     }
@@ -484,7 +487,7 @@ impl Permit {
 
     /// Marks a probe as streaming once its response head succeeds. The body may last for hours and
     /// must not keep the circuit half-open.
-    pub(crate) fn note_head(&mut self, outcome: &Outcome) {
+    pub(crate) fn record_response_head(&mut self, outcome: &Outcome) {
         let Some(breaker) = self.breaker.as_deref() else {
             return;
         };

@@ -147,7 +147,7 @@ impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
                 match attempts.retry_delay(&mut result, &call.ctx, &call.body) {
                     Some(delay) => {
                         if result.is_err_and(|error| error.kind().is_unanswered()) {
-                            call.ctx.note_lost_attempt();
+                            call.ctx.record_lost_attempt();
                         }
                         delay
                     }

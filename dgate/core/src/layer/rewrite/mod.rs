@@ -137,6 +137,7 @@ pub fn path_of_client(head: &http::request::Parts) -> Cow<'_, str> {
 
 /// Returns the path that the route's service would receive. The result is empty if `strip_path`
 /// removes the entire path.
+#[doc(alias = "upstream_path")]
 pub fn path_of_upstream<'p>(ctx: &Exchange, path: &'p str) -> &'p str {
     if let Some(NestPrefix(prefix)) = ctx.vars().get::<NestPrefix>() {
         return without_prefix(std::slice::from_ref(prefix), path);

@@ -34,7 +34,7 @@ use crate::grpc::Code;
 use crate::metrics::{HeadTiming, RequestAttributes, RouteMetrics, exports_durations};
 use crate::pipeline::Inner;
 use crate::reply::grpc::GrpcClient;
-use crate::reply::{Ending, is_early, problem, problem_exposed, take_error};
+use crate::reply::{CallOutcome, is_early, problem, problem_exposed, take_error};
 use crate::timeline::{self, IncomingTrace, Link, Tracer};
 use access::{AccessRecord, Outcome, Text};
 use axum_core::response::IntoResponse;
@@ -445,7 +445,7 @@ impl Record {
     /// status because of it.
     #[inline(never)]
     fn record_ending(&mut self, result: &Result<Response, BoxError>) -> Option<ErrorKind> {
-        let ending = Ending::from_result(&self.ctx, result);
+        let ending = CallOutcome::from_result(&self.ctx, result);
         if result.as_ref().is_ok_and(|response| !is_early(response)) {
             self.replaced_error = ending.error;
         }
@@ -548,7 +548,7 @@ impl Record {
     /// Records the cause of a failure in the exchange's span and live trace.
     fn trace_failure(&self, kind: ErrorKind, cause: &(dyn std::error::Error + 'static)) {
         if let Some(timeline) = self.ctx.timeline() {
-            timeline.note_failure(kind, cause);
+            timeline.record_exception(kind, cause);
         }
         if let Some(capture) = self.ctx.capture() {
             capture.set_error(cause);
@@ -587,7 +587,7 @@ impl Record {
             return cancel();
         }
         let closed = ErrorKind::ClientClosed;
-        Ending::from_error(&self.ctx, &Error::new(closed)).record(&self.ctx);
+        CallOutcome::from_error(&self.ctx, &Error::new(closed)).record(&self.ctx);
         self.write_and_cancel(closed.status(), 0, Some(closed), Some(cancel));
     }
 

@@ -7,7 +7,7 @@ use super::{Record, Recorded};
 use crate::body::{BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, chain};
 use crate::exchange::Exchange;
-use crate::reply::Ending;
+use crate::reply::CallOutcome;
 use http::Method;
 
 impl Record {
@@ -30,7 +30,7 @@ impl Record {
             Ok(response) => {
                 let error = response
                     .extensions()
-                    .get::<Ending>()
+                    .get::<CallOutcome>()
                     .and_then(|ending| ending.error);
                 return Ok(self.attach_to_body(response, error).map(Recorded::boxed));
             }

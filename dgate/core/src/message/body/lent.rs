@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// Holds the body while no attempt uses it.
-pub(crate) struct Lender(Arc<Mutex<Option<Body>>>);
+pub(crate) struct ReusableBody(Arc<Mutex<Option<Body>>>);
 
-impl Lender {
+impl ReusableBody {
     pub(crate) fn new(body: Body) -> Self {
         Self(Arc::new(Mutex::new(Some(body))))
     }
@@ -86,7 +86,7 @@ mod tests {
 
     #[tokio::test]
     async fn returns_an_untouched_body() {
-        let lender = Lender::new(Body::from("one two"));
+        let lender = ReusableBody::new(Body::from("one two"));
         drop(lender.lend());
         assert!(lender.is_replayable());
         let body = lender.lend();

@@ -7,7 +7,7 @@ mod replay;
 mod request;
 mod upload;
 
-pub(crate) use lent::Lender;
+pub(crate) use lent::ReusableBody;
 pub(crate) use request::RequestBody;
 pub(crate) use upload::Upload;
 

@@ -2,7 +2,7 @@
 //! for replay.
 
 use super::Body;
-use super::lent::Lender;
+use super::lent::ReusableBody;
 use super::replay::Replay;
 use http_body::Body as _;
 
@@ -13,7 +13,7 @@ pub(crate) enum RequestBody {
     Once(Body),
     Replay(Replay),
     /// Available again only if no attempt has read from it.
-    Lent(Lender),
+    Lent(ReusableBody),
     Consumed,
 }
 
@@ -37,7 +37,7 @@ impl RequestBody {
     /// Makes the body available to retries until an attempt reads from it.
     pub(crate) fn lend(&mut self) {
         if let Self::Once(_) = self {
-            *self = Self::Lent(Lender::new(self.take()));
+            *self = Self::Lent(ReusableBody::new(self.take()));
         }
     }
 

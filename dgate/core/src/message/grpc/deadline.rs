@@ -9,7 +9,8 @@ const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The header allows at most eight digits.
 const MAX_COUNT: u128 = 99_999_999;
-/// The minimum margin for `Deadline::is_near`, because servers' coarse timers can fire early.
+/// The minimum margin for `Deadline::is_nearly_expired`, because servers' coarse timers can fire
+/// early.
 const MIN_MARGIN: Duration = Duration::from_millis(5);
 
 /// A gRPC call's deadline, stored in the request extensions. In the response extensions, it
@@ -29,7 +30,7 @@ impl Deadline {
 
     /// Whether at most a tenth of the timeout remains. Servers abort calls shortly before the
     /// deadline, with a variety of errors.
-    pub(crate) fn is_near(self) -> bool {
+    pub(crate) fn is_nearly_expired(self) -> bool {
         self.remaining() <= MIN_MARGIN.max(self.timeout / 10)
     }
 

@@ -55,6 +55,7 @@ impl Variant {
 
     /// Detects the gRPC variant from a `Content-Type` value, or from the first entry of an `Accept`
     /// value.
+    #[doc(alias = "from_content_type")]
     pub fn of_type(value: &HeaderValue) -> Option<Self> {
         Self::parse(value).map(|(variant, _)| variant)
     }
@@ -124,9 +125,9 @@ pub(crate) struct FromService;
 
 /// Marks a response that a service's layers generated in place of the upstream's response.
 #[derive(Clone, Copy)]
-pub(crate) struct Substitute;
+pub(crate) struct SubstituteResponse;
 
 /// Marks a response that was translated to gRPC-Web. Its HTTP trailers are only for the metrics and
 /// the rollout guard.
 #[derive(Clone, Copy)]
-pub(crate) struct Translated;
+pub(crate) struct GrpcWebResponse;

@@ -41,7 +41,7 @@ impl<A: Answer> Answer for CheckpointTrigger<A> {
             // The armed checkpoint recognizes an intact exchange by this flag. Set it on every
             // request, because requests without a deferred handler may share this stack and would
             // otherwise be rejected.
-            Exchange::ensure(&mut req).note_deferred_hook();
+            Exchange::ensure(&mut req).mark_deferred_hook();
         } else if Exchange::of(&req).is_some_and(awaits_authentication) {
             self.is_armed.store(true, Relaxed);
         }

@@ -45,7 +45,7 @@ impl ServiceShape {
             Nesting::Layers => (Pipeline::of(lost::Tracked(service)), End::InsideService),
             Nesting::End => (Pipeline::of(service).with_handlers(), End::BeforeService),
             Nesting::Opaque => {
-                let opaque = opaque::Opaque(Pipeline::of(service));
+                let opaque = opaque::OpaqueService(Pipeline::of(service));
                 (Pipeline::of(opaque), End::InsideService)
             }
         };

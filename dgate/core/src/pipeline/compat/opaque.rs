@@ -5,7 +5,7 @@
 //! The service is therefore called first. If it responds successfully without any handler having
 //! run, the handlers run afterwards and receive its response from `Next`.
 
-use crate::body::{BoxError, BoxFuture, Lender, Request, Response};
+use crate::body::{BoxError, BoxFuture, Request, Response, ReusableBody};
 use crate::exchange::Exchange;
 use crate::pipeline::next::{first_deferred, handler_run_count};
 use crate::pipeline::{Answer, Pipeline};
@@ -19,9 +19,9 @@ thread_local! {
 
 /// Embedded in every service that calls request handlers. Cloning it sets a thread-local flag,
 /// which reveals it even through type erasure.
-pub(crate) struct Marker;
+pub(crate) struct CloneMarker;
 
-impl Clone for Marker {
+impl Clone for CloneMarker {
     #[inline]
     fn clone(&self) -> Self {
         CLONED.set(true);
@@ -29,7 +29,7 @@ impl Clone for Marker {
     }
 }
 
-/// Detects whether a service contains a [`Marker`] by cloning the service.
+/// Detects whether a service contains a [`CloneMarker`] by cloning the service.
 pub(super) fn holds_marker<S: Clone>(service: &S) -> bool {
     CLONED.set(false);
     drop(service.clone());
@@ -37,9 +37,9 @@ pub(super) fn holds_marker<S: Clone>(service: &S) -> bool {
 }
 
 /// Calls an opaque service, then runs the deferred handlers if the service did not.
-pub(super) struct Opaque(pub(super) Pipeline);
+pub(super) struct OpaqueService(pub(super) Pipeline);
 
-impl Answer for Opaque {
+impl Answer for OpaqueService {
     fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         match Exchange::of(&req).cloned() {
             Some(ctx) => self.answer_in(ctx, req),
@@ -53,7 +53,7 @@ impl Answer for Opaque {
         };
         let service = self.0.clone();
         let (head, body) = req.into_parts();
-        let body = Lender::new(body);
+        let body = ReusableBody::new(body);
         let future = service.answer_in(ctx.clone(), Request::from_parts(head.clone(), body.lend()));
         Box::pin(async move {
             let response = future.await?;

@@ -2,7 +2,7 @@
 //! reports its status in the trailers.
 
 use super::classifier::{OutcomeClassifier, RequestKind, SLOW_CLIENT};
-use super::{Blame, Outcome, OutcomeKind};
+use super::{Outcome, OutcomeKind, ResponsibleParty};
 use crate::body::{Response, observe};
 use crate::content::is_stream;
 use crate::error::{ErrorKind, Origin};
@@ -24,7 +24,7 @@ impl Outcome {
     /// Whether the body of the response may still turn this outcome into a failure.
     #[inline]
     pub(crate) fn depends_on_body(&self, response: &Response) -> bool {
-        self.blame == Blame::Nobody && !response.body().is_end_stream()
+        self.responsible_party == ResponsibleParty::Nobody && !response.body().is_end_stream()
     }
 }
 
@@ -125,7 +125,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
             self.classifier
                 .classify_grpc_failure(self.request, code, self.outcome.waited);
         if self.outcome.is_failure() && self.is_long_lived() {
-            self.outcome.blame = Blame::Unclear;
+            self.outcome.responsible_party = ResponsibleParty::Unclear;
         }
     }
 
@@ -133,10 +133,10 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
     fn record_body_failure(&mut self, kind: ErrorKind) {
         let mut outcome = Outcome {
             ending: OutcomeKind::BrokenResponse(self.head_status),
-            blame: match kind.origin() {
-                Origin::Upstream => Blame::Upstream,
-                Origin::Client => Blame::Client,
-                Origin::Gateway | Origin::Module => Blame::Gateway,
+            responsible_party: match kind.origin() {
+                Origin::Upstream => ResponsibleParty::Upstream,
+                Origin::Client => ResponsibleParty::Client,
+                Origin::Gateway | Origin::Module => ResponsibleParty::Gateway,
             },
             ..self.outcome
         };
@@ -151,7 +151,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
         };
         let has_slow_reader = self.client_read_wait >= SLOW_CLIENT;
         if outcome.is_failure() && (is_expected_end || has_slow_reader) {
-            outcome.blame = Blame::Unclear;
+            outcome.responsible_party = ResponsibleParty::Unclear;
         }
         self.outcome = outcome;
     }
@@ -162,7 +162,11 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
 
     /// Returns whether a gRPC call reached its deadline with only the response headers received.
     fn has_missed_deadline(&self) -> bool {
-        !self.has_data && self.request.deadline.is_some_and(Deadline::is_near)
+        !self.has_data
+            && self
+                .request
+                .deadline
+                .is_some_and(Deadline::is_nearly_expired)
     }
 }
 

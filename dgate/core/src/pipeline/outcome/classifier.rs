@@ -1,7 +1,7 @@
 //! Classifies an upstream attempt's response or error as an [`Outcome`], and decides which party is
 //! responsible for a failure.
 
-use super::{Blame, Outcome, OutcomeKind, is_unsupported_request};
+use super::{Outcome, OutcomeKind, ResponsibleParty, is_unsupported_request};
 use crate::body::{Response, Upload};
 use crate::error::{Error, ErrorKind, Origin};
 use crate::exchange::{AttemptState, Exchange};
@@ -57,13 +57,13 @@ pub(crate) fn effective_status(response: &Response, is_grpc: bool) -> StatusCode
     code_in_head(response, is_grpc).map_or(response.status(), Code::http_status)
 }
 
-fn blame_for(status: StatusCode, is_bad_request: bool) -> Blame {
+fn responsible_party_for(status: StatusCode, is_bad_request: bool) -> ResponsibleParty {
     if is_bad_request {
-        Blame::Request
+        ResponsibleParty::Request
     } else if status.is_server_error() {
-        Blame::Upstream
+        ResponsibleParty::Upstream
     } else {
-        Blame::Nobody
+        ResponsibleParty::Nobody
     }
 }
 
@@ -120,7 +120,7 @@ impl OutcomeClassifier {
         }
         Outcome {
             ending: OutcomeKind::Response(status),
-            blame: Blame::Nobody,
+            responsible_party: ResponsibleParty::Nobody,
             waited,
         }
     }
@@ -136,18 +136,18 @@ impl OutcomeClassifier {
         }
         let mut outcome = Outcome {
             ending: OutcomeKind::NoResponse(error.kind()),
-            blame: Blame::Upstream,
+            responsible_party: ResponsibleParty::Upstream,
             waited: self.waited_until(Instant::now()),
         };
         if error.kind() == ErrorKind::RequestTimeout {
             call.ctx.blame_client();
         }
         if error.origin() == Origin::Client {
-            outcome.blame = Blame::Client;
+            outcome.responsible_party = ResponsibleParty::Client;
         } else if !error.blames_inside() {
-            outcome.blame = Blame::Gateway;
+            outcome.responsible_party = ResponsibleParty::Gateway;
         } else if error.is_rejection() {
-            outcome.blame = Blame::Request;
+            outcome.responsible_party = ResponsibleParty::Request;
         } else if !error.unsent() {
             self.adjust_blame_for_client(call.into(), &mut outcome);
         }
@@ -164,7 +164,7 @@ impl OutcomeClassifier {
         let has_had_time = |limit: Duration| outcome.waited >= limit / 2;
         if ctx.expired_timeout().is_some_and(has_had_time) && !self.upload.is_waiting_for_client() {
             outcome.ending = OutcomeKind::NoResponse(ErrorKind::UpstreamTimeout);
-            outcome.blame = Blame::Upstream;
+            outcome.responsible_party = ResponsibleParty::Upstream;
         }
         outcome
     }
@@ -174,7 +174,7 @@ impl OutcomeClassifier {
     pub(crate) fn abandoned(&self) -> Outcome {
         Outcome {
             ending: OutcomeKind::Abandoned,
-            blame: Blame::Client,
+            responsible_party: ResponsibleParty::Client,
             waited: self.waited_until(Instant::now()),
         }
     }
@@ -184,7 +184,7 @@ impl OutcomeClassifier {
     fn classify_error_status(&self, call: &Call, status: StatusCode, waited: Duration) -> Outcome {
         let mut outcome = Outcome {
             ending: OutcomeKind::Response(status),
-            blame: blame_for(status, is_unsupported_request(status)),
+            responsible_party: responsible_party_for(status, is_unsupported_request(status)),
             waited,
         };
         if outcome.is_failure() || status == StatusCode::REQUEST_TIMEOUT {
@@ -208,13 +208,13 @@ impl OutcomeClassifier {
         let is_bad_request = code == Code::UNIMPLEMENTED || code == Code::INTERNAL;
         let mut outcome = Outcome {
             ending: OutcomeKind::Response(status),
-            blame: blame_for(status, is_bad_request),
+            responsible_party: responsible_party_for(status, is_bad_request),
             waited,
         };
         // Streaming clients normally keep their side open, so an idle client can explain only a
         // timeout.
         let may_be_caused_by_client = code == Code::DEADLINE_EXCEEDED
-            || request.deadline.is_some_and(Deadline::is_near)
+            || request.deadline.is_some_and(Deadline::is_nearly_expired)
             || self.upload.has_failed();
         if status.is_server_error() && may_be_caused_by_client {
             self.adjust_blame_for_client(request, &mut outcome);
@@ -225,12 +225,12 @@ impl OutcomeClassifier {
     /// Stops attributing a failure to the upstream if the client caused it, or may have.
     pub(super) fn adjust_blame_for_client(&self, request: RequestKind, outcome: &mut Outcome) {
         if self.upload.has_failed() || self.is_stalled(request.is_grpc) {
-            outcome.blame = Blame::Client;
-        } else if request.deadline.is_some_and(Deadline::is_near) {
+            outcome.responsible_party = ResponsibleParty::Client;
+        } else if request.deadline.is_some_and(Deadline::is_nearly_expired) {
             outcome.ending = OutcomeKind::Abandoned;
-            outcome.blame = Blame::Client;
+            outcome.responsible_party = ResponsibleParty::Client;
         } else if self.upload.is_waiting_for_client() && self.client_wait() >= SLOW_CLIENT {
-            outcome.blame = Blame::Unclear;
+            outcome.responsible_party = ResponsibleParty::Unclear;
         }
     }
 

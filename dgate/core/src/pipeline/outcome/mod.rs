@@ -18,7 +18,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outcome {
     pub(crate) ending: OutcomeKind,
-    pub(crate) blame: Blame,
+    pub(crate) responsible_party: ResponsibleParty,
     /// The time until the response headers arrived or the attempt ended, excluding time spent
     /// waiting for the client.
     pub(crate) waited: Duration,
@@ -40,7 +40,7 @@ pub(crate) enum OutcomeKind {
 
 /// The party responsible for an attempt's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Blame {
+pub(crate) enum ResponsibleParty {
     /// The upstream worked correctly, even if it rejected the request with a status such as 404.
     Nobody,
     Upstream,
@@ -57,7 +57,7 @@ pub(crate) enum Blame {
 impl Outcome {
     /// Whether the outcome counts as an upstream failure.
     pub(crate) fn is_failure(&self) -> bool {
-        self.blame == Blame::Upstream
+        self.responsible_party == ResponsibleParty::Upstream
     }
 
     /// Whether the upstream has sent a response head.
@@ -69,7 +69,7 @@ impl Outcome {
     }
 }
 
-/// Whether an HTTP status is classified as [`Blame::Request`].
+/// Whether an HTTP status is classified as [`ResponsibleParty::Request`].
 pub(crate) fn is_unsupported_request(status: StatusCode) -> bool {
     status == StatusCode::NOT_IMPLEMENTED || status == StatusCode::HTTP_VERSION_NOT_SUPPORTED
 }

@@ -1,6 +1,6 @@
 //! Upstream metrics for endpoints, circuit breakers and DNS resolution.
 
-use super::family::{Family, labels};
+use super::family::{MetricFamily, labels};
 use super::in_flight::{EndpointLoad, InFlight};
 use super::{CLASSES, CURRENT, Names, Subject, Tally, class_of, recent, tally};
 use http::StatusCode;
@@ -21,9 +21,9 @@ const UNREACHABLE_AFTER: u32 = 3;
 /// Failures older than this no longer mark an endpoint unreachable.
 const MAX_FAILURE_AGE: Duration = Duration::from_secs(300);
 
-static ENDPOINTS: Family<EndpointMetrics> = Family::new();
-static BREAKERS: Family<BreakerMetrics> = Family::new();
-static HOSTS: Family<DnsMetrics> = Family::new();
+static ENDPOINTS: MetricFamily<EndpointMetrics> = MetricFamily::new();
+static BREAKERS: MetricFamily<BreakerMetrics> = MetricFamily::new();
+static HOSTS: MetricFamily<DnsMetrics> = MetricFamily::new();
 
 /// Attempt metrics and reachability state for one endpoint.
 #[derive(Default)]
@@ -118,8 +118,8 @@ impl EndpointMetrics {
 
     /// Records a response head, which shows that the endpoint is reachable.
     #[inline]
-    pub(crate) fn note_response(&self) {
-        self.in_flight.note_response();
+    pub(crate) fn mark_responded(&self) {
+        self.in_flight.mark_responded();
         if !self.is_responding.load(Relaxed) {
             let mut failure_streak = self.failure_streak.lock();
             self.is_responding.store(true, Relaxed);
@@ -132,7 +132,7 @@ impl EndpointMetrics {
     /// fails, it is marked unreachable immediately because its address is probably wrong, unless
     /// `may_be_slow` is set.
     #[cold]
-    pub(crate) fn note_no_response(&self, may_be_slow: bool) {
+    pub(crate) fn record_no_response(&self, may_be_slow: bool) {
         let initial_count = if may_be_slow { 1 } else { UNREACHABLE_AFTER };
         let mut failure_streak = self.failure_streak.lock();
         self.is_responding.store(false, Relaxed);

@@ -11,18 +11,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 /// A registry of weakly referenced metric handles of one type, indexed by labels.
-pub struct Family<T>(Mutex<(BTreeMap<Names, Weak<T>>, Pruning)>);
+pub struct MetricFamily<T>(Mutex<(BTreeMap<Names, Weak<T>>, MapPruner)>);
 
-impl<T> Default for Family<T> {
+impl<T> Default for MetricFamily<T> {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl<T> Family<T> {
+impl<T> MetricFamily<T> {
     /// Creates an empty registry.
     pub const fn new() -> Self {
-        Self(Mutex::new((BTreeMap::new(), Pruning::new())))
+        Self(Mutex::new((BTreeMap::new(), MapPruner::new())))
     }
 
     /// Returns the existing value for these labels, or creates one with `make`.
@@ -44,11 +44,11 @@ impl<T> Family<T> {
 }
 
 /// Removes unused entries from a map, rarely enough that insertion takes amortized constant time.
-pub(super) struct Pruning {
+pub(super) struct MapPruner {
     len_after_pruning: usize,
 }
 
-impl Pruning {
+impl MapPruner {
     /// The minimum growth between prunings, so that small maps are not pruned constantly.
     const SLACK: usize = 256;
 
@@ -84,12 +84,12 @@ mod tests {
 
     #[test]
     fn shares_live_values_and_prunes_unused_ones() {
-        let family = Family::new();
+        let family = MetricFamily::new();
         let names = |n: usize| ["a".into(), n.to_string().into(), "".into()];
         let first = family.get(names(0), |_| 1);
         assert_eq!(*family.get(names(0), |_| 2), 1);
         (1..5000).for_each(|n| drop(family.get(names(n), |_| 3)));
         assert_eq!(family.live_values(), [first]);
-        assert!(family.0.lock().0.len() <= Pruning::SLACK + 1);
+        assert!(family.0.lock().0.len() <= MapPruner::SLACK + 1);
     }
 }

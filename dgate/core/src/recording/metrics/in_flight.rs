@@ -58,7 +58,7 @@ impl InFlight {
     }
 
     #[inline]
-    pub(super) fn note_response(&self) {
+    pub(super) fn mark_responded(&self) {
         if !self.has_responded.load(Relaxed) {
             self.has_responded.store(true, Relaxed);
         }

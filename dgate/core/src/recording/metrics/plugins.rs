@@ -3,7 +3,7 @@
 //! before the recorder is installed.
 
 use super::CURRENT;
-use super::family::Pruning;
+use super::family::MapPruner;
 use super::route_limit::RoutesWithSeries;
 use metrics::{counter, gauge};
 use parking_lot::Mutex;
@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 /// A metric name and its sorted labels.
 type SeriesKey = (String, Vec<(String, String)>);
 /// Metric values, each retained while a plugin holds its handle.
-type Series<T> = Mutex<(BTreeMap<SeriesKey, Arc<T>>, Pruning)>;
+type Series<T> = Mutex<(BTreeMap<SeriesKey, Arc<T>>, MapPruner)>;
 
-static COUNTERS: Series<AtomicU64> = Mutex::new((BTreeMap::new(), Pruning::new()));
-static GAUGES: Series<AtomicI64> = Mutex::new((BTreeMap::new(), Pruning::new()));
+static COUNTERS: Series<AtomicU64> = Mutex::new((BTreeMap::new(), MapPruner::new()));
+static GAUGES: Series<AtomicI64> = Mutex::new((BTreeMap::new(), MapPruner::new()));
 
 /// A plugin's counter metric, created by `Setup::counter`.
 #[derive(Clone, Debug)]

@@ -28,7 +28,7 @@ struct Shard(Mutex<BTreeMap<u64, Box<RouteTraffic>>>);
 struct RouteTraffic {
     names: Names,
     /// `traffic.latency` stays empty until `finish` fills it from `latencies`.
-    traffic: Traffic,
+    traffic: TrafficStats,
     latencies: LatencyCounts,
 }
 
@@ -43,7 +43,7 @@ impl RouteTraffic {
         }
     }
 
-    fn finish(mut self) -> (Names, Traffic) {
+    fn finish(mut self) -> (Names, TrafficStats) {
         self.traffic.latency = self.latencies.into();
         (self.names, self.traffic)
     }
@@ -51,7 +51,7 @@ impl RouteTraffic {
 
 /// Aggregated statistics for a set of requests.
 #[derive(Debug, Default)]
-pub struct Traffic {
+pub struct TrafficStats {
     /// Request counts by the first digit of the status.
     pub classes: [u64; CLASSES.len()],
     /// The number of requests with a [`Fault::Error`].
@@ -62,7 +62,7 @@ pub struct Traffic {
     pub latency: Latencies,
 }
 
-impl Traffic {
+impl TrafficStats {
     /// The number of requests.
     pub fn requests(&self) -> u64 {
         self.classes.iter().sum()
@@ -93,7 +93,7 @@ impl TrafficReader {
 
     /// Drains the statistics recorded since the last call. A route may appear several times, and
     /// unrouted requests have empty names.
-    pub fn requests(&self) -> impl Iterator<Item = (Names, Traffic)> {
+    pub fn requests(&self) -> impl Iterator<Item = (Names, TrafficStats)> {
         let routes = SHARDS
             .iter()
             .map(|shard| std::mem::take(&mut *shard.0.lock()))

@@ -6,7 +6,7 @@
 //! each route.
 
 use super::Names;
-use super::family::Family;
+use super::family::MetricFamily;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Once};
@@ -21,7 +21,7 @@ static MAX_ROUTES: AtomicUsize = AtomicUsize::new(UNLIMITED);
 /// The number of routes that have their own series under the limit.
 static ROUTES_WITH_SERIES: AtomicUsize = AtomicUsize::new(0);
 /// Indexed by namespace and route, so that a rollout candidate shares the live route's assignment.
-static ASSIGNMENTS: Family<SeriesAssignment> = Family::new();
+static ASSIGNMENTS: MetricFamily<SeriesAssignment> = MetricFamily::new();
 
 /// Limits the number of routes that have their own series in this process, as `metrics.max_routes`
 /// does. Further routes are summed under the label `(other)`. Call it before the first request.

@@ -2,7 +2,7 @@
 
 use super::exemplars::{Exemplar, Exemplars};
 use super::exported::{ExportedDurations, RequestAttributes};
-use super::family::{Family, labels};
+use super::family::{MetricFamily, labels};
 use super::recent::{self, ResponseTiming};
 use super::route_limit::{self, OTHER, SeriesAssignment};
 use super::tokens::{ConsumerUsage, RouteTokens, TokenUsage};
@@ -22,7 +22,7 @@ const KINDS: usize = ErrorKind::ALL.len();
 const _: () = assert!(KINDS <= u64::BITS as usize);
 
 /// All routes, indexed by namespace, route name and rollout ID.
-static ROUTES: Family<Route> = Family::new();
+static ROUTES: MetricFamily<Route> = MetricFamily::new();
 
 /// Aggregate token usage for routes beyond `metrics.max_routes`. It outlives deleted routes, so the
 /// total never decreases. Only scrapes take this lock.
@@ -130,6 +130,7 @@ impl RouteMetrics {
 
     /// Creates separate metrics for this route in a rollout's candidate configuration. The series
     /// have an additional `rollout` label.
+    #[doc(alias = "for_rollout")]
     pub fn of_rollout(&self, id: u64) -> Self {
         let [namespace, route, _] = self.0.route.names.clone();
         let names = [namespace, route, id.to_string().into()];

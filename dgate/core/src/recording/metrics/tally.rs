@@ -18,7 +18,7 @@
 //! assert!((0.97..=1.0).contains(&(counts.quantile(0.5).unwrap() / 0.050)));
 //! ```
 
-use super::family::Pruning;
+use super::family::MapPruner;
 use super::latencies::{BUCKETS_PER_DOUBLING, DOUBLINGS, Latencies, bucket};
 use super::{Names, class_of, thread};
 use parking_lot::Mutex;
@@ -50,9 +50,9 @@ pub enum Subject {
 }
 
 type Registry = BTreeMap<(Subject, Names), Arc<Tally>>;
-static REGISTRY: LazyLock<Mutex<(Registry, Pruning)>> = LazyLock::new(|| {
+static REGISTRY: LazyLock<Mutex<(Registry, MapPruner)>> = LazyLock::new(|| {
     since();
-    Mutex::new((Registry::new(), Pruning::new()))
+    Mutex::new((Registry::new(), MapPruner::new()))
 });
 
 /// Returns the process-wide statistics for the named object, creating them on first use.

@@ -3,7 +3,7 @@
 //!
 //! Registered objects are polled when the statistics are read, so this adds no cost to requests.
 
-use super::family::{Pruning, labels};
+use super::family::{MapPruner, labels};
 use super::{CURRENT, GONE, Names};
 use metrics::gauge;
 use parking_lot::Mutex;
@@ -58,7 +58,7 @@ pub trait Watched: Send + Sync {
 }
 
 type Registry = BTreeMap<Names, Vec<Weak<dyn Watched>>>;
-static REGISTRY: Mutex<(Registry, Pruning)> = Mutex::new((BTreeMap::new(), Pruning::new()));
+static REGISTRY: Mutex<(Registry, MapPruner)> = Mutex::new((BTreeMap::new(), MapPruner::new()));
 
 /// Reports an object's state under the given labels (namespace, service, endpoint) until the object
 /// is dropped.

@@ -188,7 +188,7 @@ struct Retained {
 }
 
 /// Unregisters the [retained](Registration::retain) secrets whose grace period has expired.
-pub fn forget_unused() {
+pub fn unregister_expired() {
     RETAINED.lock().retain_mut(|retained| {
         if (retained.is_in_use)() {
             return true;

@@ -56,9 +56,9 @@ impl Recording {
     }
 
     /// Records a matched path pattern. Set `may_revise` if its route has its own sampling ratio.
-    pub(crate) fn note_pattern(&self, pattern: &str, may_revise: bool) {
+    pub(crate) fn record_path_pattern(&self, pattern: &str, may_revise: bool) {
         if let Some(timeline) = &self.current().timeline {
-            timeline.note_pattern(pattern);
+            timeline.record_path_pattern(pattern);
         } else if may_revise {
             self.patterns.lock().push(pattern.into());
         }
@@ -70,7 +70,7 @@ impl Recording {
         if let Some(timeline) = &decision.timeline {
             let patterns = take(&mut *self.patterns.lock());
             for pattern in &patterns {
-                timeline.note_pattern(pattern);
+                timeline.record_path_pattern(pattern);
             }
         }
         let _ = self.route_override.set(decision);

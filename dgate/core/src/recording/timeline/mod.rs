@@ -243,13 +243,17 @@ impl Timeline {
     }
 
     #[cold]
-    pub(crate) fn note_pattern(&self, pattern: &str) {
+    pub(crate) fn record_path_pattern(&self, pattern: &str) {
         self.shared.state.lock().patterns.push(pattern.into());
     }
 
     /// Attaches an exception to the root span. It is exported only if the span ends with an error.
     #[cold]
-    pub(crate) fn note_failure(&self, kind: ErrorKind, error: &(dyn std::error::Error + 'static)) {
+    pub(crate) fn record_exception(
+        &self,
+        kind: ErrorKind,
+        error: &(dyn std::error::Error + 'static),
+    ) {
         if self.shared.sink.is_none() {
             return;
         }

@@ -137,9 +137,9 @@ pub(super) fn clock() -> Duration {
 
 /// A clock that never goes back, so that a finished period stays finished.
 #[derive(Debug, Default)]
-pub struct Calendar(AtomicU64);
+pub struct QuotaClock(AtomicU64);
 
-impl Calendar {
+impl QuotaClock {
     /// Returns the latest time observed so far.
     pub fn now(&self) -> u64 {
         self.advance(clock().as_secs())

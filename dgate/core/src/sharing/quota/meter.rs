@@ -1,6 +1,6 @@
 //! [`Meter`], which counts usage for calendar quotas in the gateway's own table or in Redis.
 
-use super::calendar::{Calendar, CalendarPeriod, Period, clock};
+use super::calendar::{CalendarPeriod, Period, QuotaClock, clock};
 use super::table::AccountTable;
 use super::usage::{
     AccountOwner, Accounts, MAX_ACCOUNTS, PARTITIONS, UsageCharge, UsageRow, consumer_partition,
@@ -70,6 +70,7 @@ impl Meter {
 
     /// Whether the account exists or can be created. Check this before serving a consumer, whose
     /// account is never evicted.
+    #[doc(alias = "has_capacity_for")]
     pub fn has_room_for(&self, key: u128) -> bool {
         self.accounts().pinned() < MAX_ACCOUNTS || self.used(key) > 0.0
     }
@@ -188,7 +189,7 @@ type OpenStorage = Box<dyn Fn(&Arc<Metering>) -> Result<(), BoxError> + Send>;
 #[derive(Default)]
 pub struct Metering {
     /// Decides which periods are current.
-    pub calendar: Calendar,
+    pub calendar: QuotaClock,
     /// The accounts that are not in Redis.
     pub table: AccountTable,
     /// The Redis backend, if `counters` is configured.

@@ -6,7 +6,7 @@ use super::happy_eyeballs::race;
 use super::http1::Http1Connection;
 use super::http2::{self, ConnectionRequirements};
 use super::https_proxy::ProxyRoute;
-use super::pool::Reusable;
+use super::pool::PoolableConnection;
 use super::stage::{OpeningStage, Stage, StageCell};
 use super::tunnel::KEEP_ALIVE;
 use super::{Client, Peer, proxy_header};

@@ -75,7 +75,7 @@ pub fn worker() -> usize {
 }
 
 /// An HTTP/1.1 connection that can be pooled.
-pub(super) trait Reusable: Send + 'static {
+pub(super) trait PoolableConnection: Send + 'static {
     /// Returns whether an idle connection is open and has no unexpected data, according to the
     /// runtime's readiness state. `checks_socket` also makes a system call, because a busy worker
     /// polls for I/O only every few dozen tasks.
@@ -137,7 +137,7 @@ struct Http1Pool<C> {
     waiting: VecDeque<oneshot::Sender<Box<C>>>,
 }
 
-impl<C: Reusable> Pools<C> {
+impl<C: PoolableConnection> Pools<C> {
     pub(super) fn new(limits: ConnectionLimits) -> Arc<Self> {
         static IDS: AtomicU64 = AtomicU64::new(0);
         let id = PoolId {

@@ -7,11 +7,11 @@
 //! processed. None of this counts as a retry.
 
 use super::connection_auth::{self, Owner};
-use super::http2::{self, ConnectionRequirements, Reuse, Sharing};
+use super::http2::{self, ConnectionRequirements, ConnectionSharing, Reuse};
 use super::open::Opened;
 use super::outgoing::OutgoingRequest;
 use super::stage::{OpeningStage, Stage, StageCell, StageReportGuard};
-use super::transfer::{Failure, Refusal, TransferContext, UpstreamReply};
+use super::transfer::{Failure, TransferContext, UnprocessedReason, UpstreamReply};
 use super::{Client, Peer, http1};
 use crate::body::{Body, RequestBody};
 use crate::error::{Error, ErrorKind, chain};
@@ -50,7 +50,7 @@ struct ConnectionConstraints {
     http2: bool,
     is_grpc: bool,
     reuse: Reuse,
-    sharing: Sharing,
+    sharing: ConnectionSharing,
     /// Whether the method and the body allow sending the request again after the upstream may have
     /// seen it.
     can_resend: bool,
@@ -156,9 +156,9 @@ impl Sender<'_> {
             && !source.stays_replayable()
             && self.peer.pools.prefers_dedicated_connections(self.begun);
         let sharing = if http2 {
-            Sharing::for_request(request, body, is_grpc)
+            ConnectionSharing::for_request(request, body, is_grpc)
         } else {
-            Sharing::Exclusive
+            ConnectionSharing::Exclusive
         };
         ConnectionConstraints {
             http2,
@@ -186,7 +186,10 @@ impl Sender<'_> {
         if !constraints.accepts_pooled_http1() {
             return None;
         }
-        let owner = self.transfer.client.filter(|client| client.had_state());
+        let owner = self
+            .transfer
+            .client
+            .filter(|client| client.had_connection_state());
         let h1 = pools.take(owner, (!constraints.can_resend).then_some(self.begun))?;
         Some(Opened::H1(h1))
     }
@@ -261,17 +264,21 @@ impl Sender<'_> {
 
     /// Adjusts the constraints after the upstream declined to process the request. Returns whether
     /// to send it again.
-    fn adapt_to_refusal(&self, constraints: &mut ConnectionConstraints, refusal: Refusal) -> bool {
+    fn adapt_to_refusal(
+        &self,
+        constraints: &mut ConnectionConstraints,
+        refusal: UnprocessedReason,
+    ) -> bool {
         let pools = &self.peer.pools;
         match refusal {
-            Refusal::Http1Required => {
+            UnprocessedReason::Http1Required => {
                 pools.prefer_http1();
                 constraints.http2 = false;
                 constraints.reuse = Reuse::Any;
             }
-            Refusal::StreamRefused if constraints.was_refused => return false,
-            Refusal::StreamRefused => constraints.was_refused = true,
-            Refusal::GoAway => {
+            UnprocessedReason::StreamRefused if constraints.was_refused => return false,
+            UnprocessedReason::StreamRefused => constraints.was_refused = true,
+            UnprocessedReason::GoAway => {
                 if constraints.reuse != Reuse::Any {
                     pools.prefer_dedicated_connections();
                 }
@@ -327,9 +334,9 @@ impl Sender<'_> {
             return false;
         }
         let has_own_connection = || {
-            self.transfer
-                .client
-                .is_some_and(|client| client.had_state() && peer.has_dedicated_connection(client))
+            self.transfer.client.is_some_and(|client| {
+                client.had_connection_state() && peer.has_dedicated_connection(client)
+            })
         };
         let needs_http1 = peer.pools.prefers_http1(self.begun) || has_own_connection();
         !needs_http1 || request.is_grpc()

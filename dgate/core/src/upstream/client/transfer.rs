@@ -51,7 +51,7 @@ impl HeadReceived {
 pub(crate) enum Failure {
     /// The upstream did not process the request. Includes the full request body if it can still be
     /// resent.
-    Refused(Refusal, Option<Body>, Error),
+    Refused(UnprocessedReason, Option<Body>, Error),
     /// The HTTP/2 connection closed after it had served other requests.
     Ended(Error),
     /// Any other failure. The upstream may have processed the request.
@@ -60,7 +60,7 @@ pub(crate) enum Failure {
 
 /// Why a request was not processed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum UnprocessedReason {
     /// The upstream sent `REFUSED_STREAM`.
     StreamRefused,
     /// The upstream is closing the connection.
@@ -102,11 +102,11 @@ impl TransferContext<'_> {
     /// Marks the request as forwarded, so that the listener knows that it was delivered if the
     /// client disconnects. Call this on every poll while a fully sent request awaits its response.
     /// The first call does nothing, which keeps the fast path free of this cost.
-    pub(crate) fn note_awaiting_response(&self, has_waited: &mut bool) {
+    pub(crate) fn mark_awaiting_response(&self, has_waited: &mut bool) {
         if std::mem::replace(has_waited, true)
             && let Some(client) = self.client
         {
-            client.note_forwarded();
+            client.mark_forwarded();
         }
     }
 
@@ -180,7 +180,7 @@ impl IdleTimer {
         self.limit
     }
 
-    pub(crate) fn note_progress(&mut self) {
+    pub(crate) fn record_progress(&mut self) {
         self.waiting_since = None;
     }
 

@@ -3,7 +3,7 @@
 
 use super::Endpoint;
 use super::record::Recorder;
-use super::state::Admission;
+use super::state::AttemptPermit;
 use crate::body::Response;
 use crate::error::Error;
 use crate::exchange::AttemptFailure;
@@ -36,7 +36,7 @@ pub(crate) struct Attempt {
     /// Whether the load balancer, rather than a hook, chose the endpoint.
     pub(super) is_balanced: bool,
     /// The circuit breaker permit and load guard. Boxed because most endpoints need neither.
-    pub(super) admission: Option<Box<Admission>>,
+    pub(super) admission: Option<Box<AttemptPermit>>,
     /// Counts the attempt as in flight until it has a response head or fails.
     pub(super) waiting: Option<WaitingGuard>,
     /// Whether the outcome has yet to be recorded. Always false for shadow requests.
@@ -74,7 +74,7 @@ impl Attempt {
     }
 
     /// Stores the error's cause for `dgate status` if the endpoint is at fault.
-    pub(super) fn note_failure_cause(&self, outcome: &Outcome, error: &Error) {
+    pub(super) fn record_failure_cause(&self, outcome: &Outcome, error: &Error) {
         if let Some(metrics) = &self.endpoint.metrics
             && self.needs_recording
             && outcome.is_failure()
@@ -113,7 +113,7 @@ impl Attempt {
         if is_unanswered && self.has_alternatives {
             self.endpoint
                 .reachability
-                .note_unanswered(self.classifier.begun());
+                .record_missing_response(self.classifier.begun());
         }
         let recorder = Recorder {
             metrics: self.endpoint.metrics.as_deref(),

@@ -11,7 +11,7 @@
 use super::Endpoint;
 use super::health::Health;
 use super::set::EndpointSet;
-use super::state::Admission;
+use super::state::AttemptPermit;
 use crate::body::Response;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
@@ -31,7 +31,7 @@ const MAX_SLOW_START_PICKS: usize = 64;
 pub(super) struct SelectedEndpoint {
     pub(super) endpoint: Arc<Endpoint>,
     /// `None` if the endpoint has no state that records the attempt.
-    pub(super) admission: Option<Box<Admission>>,
+    pub(super) admission: Option<Box<AttemptPermit>>,
 }
 
 /// How suitable an endpoint is for an attempt, from best to worst.
@@ -63,7 +63,7 @@ impl Rank {
 /// Starts an attempt at an endpoint, unless its circuit is open.
 pub(super) fn admit(endpoint: &Arc<Endpoint>, ctx: &Exchange) -> Result<SelectedEndpoint, Error> {
     let admission = match &endpoint.state {
-        Some(state) => Admission::begin(state, ctx).map_err(circuit_open)?,
+        Some(state) => AttemptPermit::begin(state, ctx).map_err(circuit_open)?,
         None => None,
     };
     Ok(SelectedEndpoint {
@@ -151,7 +151,7 @@ impl EndpointSet {
         }
         let endpoint = self.cookie_endpoint(ctx, &[])?;
         if !ctx.is_shadow() {
-            endpoint.reachability.note_attempt();
+            endpoint.reachability.record_attempt_start();
         }
         Some(endpoint)
     }
@@ -215,7 +215,11 @@ impl EndpointSet {
     /// Returns the endpoint to which the client has a dedicated connection, because
     /// connection-based authentication is valid only there.
     fn connected_endpoint(&self, ctx: &Exchange) -> Option<&Arc<Endpoint>> {
-        let client = ctx.client().connection.as_ref().filter(|c| c.had_state())?;
+        let client = ctx
+            .client()
+            .connection
+            .as_ref()
+            .filter(|c| c.had_connection_state())?;
         self.list
             .iter()
             .find(|endpoint| endpoint.peer.has_dedicated_connection(client))
@@ -329,7 +333,7 @@ impl EndpointSet {
                 continue;
             };
             if !is_shadow {
-                choice.endpoint.reachability.note_attempt();
+                choice.endpoint.reachability.record_attempt_start();
             }
             return Ok(choice);
         }

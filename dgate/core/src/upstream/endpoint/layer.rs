@@ -77,7 +77,7 @@ impl BalanceState {
         if call.attempts() > 1 && !attempt.exceeds_unanswered_threshold(&outcome) {
             outcome = attempt.classifier.abandoned();
         }
-        attempt.note_failure_cause(&outcome, error);
+        attempt.record_failure_cause(&outcome, error);
         attempt.end_without_response(&outcome, &endpoints.current().list);
     }
 
@@ -385,13 +385,13 @@ impl BalanceLayer {
             let pause = pause.filter(|time| {
                 !time.is_zero() && self.claim_pause(ctx) && self.may_pause(&attempt.endpoint)
             });
-            attempt.endpoint.note_head(pause);
+            attempt.endpoint.record_response_head(pause);
             if attempt.has_alternatives {
-                attempt.endpoint.reachability.note_response_time(time);
+                attempt.endpoint.reachability.record_response_time(time);
             }
             let outcome = attempt.classifier.response(call, response, time);
             if let Some(admission) = &mut attempt.admission {
-                load = admission.note_head(&outcome);
+                load = admission.record_response_head(&outcome);
             }
             self.record_at_end(call, attempt, outcome, response);
         }
@@ -529,7 +529,7 @@ impl BalanceLayer {
         if self.retry.is_some() && attempt.is_balanced {
             error.set_backup_next(set.is_backup_next(ctx, tried));
         }
-        attempt.note_failure_cause(&outcome, &error);
+        attempt.record_failure_cause(&outcome, &error);
         attempt.end_without_response(&outcome, &set.list);
         let endpoint = &*attempt.endpoint;
         // Errors are logged, and the path of a hook's target may contain a secret.
@@ -606,13 +606,13 @@ fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
 impl Endpoint {
     /// Records that a response head arrived. `pause` is the `Retry-After` delay to honor, if any.
     #[inline]
-    fn note_head(&self, pause: Option<Duration>) {
+    fn record_response_head(&self, pause: Option<Duration>) {
         match pause {
-            Some(pause) => self.reachability.note_busy(pause),
-            None => self.reachability.note_response(),
+            Some(pause) => self.reachability.record_retry_after(pause),
+            None => self.reachability.mark_responded(),
         }
         if let Some(metrics) = &self.metrics {
-            metrics.note_response();
+            metrics.mark_responded();
         }
     }
 }

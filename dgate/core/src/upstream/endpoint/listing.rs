@@ -1,8 +1,9 @@
 //! Keeps an endpoint's health checks and status reporting active while the endpoint is configured.
 //!
 //! Requests in flight keep a removed endpoint in memory, so its `Arc` count cannot show when to
-//! stop them. Instead, each active version of a service holds one `Listing` guard per endpoint. The
-//! guards are counted in `listings`, and checks and reporting stop when that count reaches zero.
+//! stop them. Instead, each active version of a service holds one `EndpointRegistration` guard per
+//! endpoint. The guards are counted in `listings`, and checks and reporting stop when that count
+//! reaches zero.
 
 use super::Endpoint;
 use crate::metrics::{self, Names, Seen, Watched};
@@ -10,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// A guard that registers an endpoint as part of a current service version until dropped.
-pub(super) struct Listing(Arc<Endpoint>);
+pub(super) struct EndpointRegistration(Arc<Endpoint>);
 
-impl Listing {
+impl EndpointRegistration {
     pub(super) fn new(endpoint: &Arc<Endpoint>, names: Option<Names>) -> Arc<Self> {
         let listing = Arc::new(Self(endpoint.clone()));
         for count in listing.listing_counts() {
@@ -38,7 +39,7 @@ impl Listing {
     }
 }
 
-impl Drop for Listing {
+impl Drop for EndpointRegistration {
     fn drop(&mut self) {
         for count in self.listing_counts() {
             count.fetch_sub(1, Relaxed);
@@ -46,7 +47,7 @@ impl Drop for Listing {
     }
 }
 
-impl Watched for Listing {
+impl Watched for EndpointRegistration {
     /// Returns the endpoint's current status, including the reason if it is unhealthy.
     fn seen(&self) -> Seen {
         let Some(state) = &self.0.state else {

@@ -73,7 +73,7 @@ impl Endpoint {
         let for_callback = reachability.clone();
         Ok(Self {
             host: HeaderValue::from_str(target.authority())?,
-            peer: Peer::new(target, limits, move || for_callback.note_connected()),
+            peer: Peer::new(target, limits, move || for_callback.record_connected()),
             metrics,
             state: None,
             reachability,
@@ -93,7 +93,7 @@ impl Endpoint {
         if state
             .health
             .as_ref()
-            .is_some_and(|health| health.take_outage())
+            .is_some_and(|health| health.take_was_unhealthy())
         {
             // The endpoint failed since the last call and may have recovered unobserved, so restart
             // its slow start.

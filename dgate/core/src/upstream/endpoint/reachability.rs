@@ -81,7 +81,7 @@ impl Reachability {
 
     /// Records the start of an attempt. The first attempt after a cooldown is a probe, and extends
     /// the cooldown so that other requests avoid the endpoint until it succeeds.
-    pub(super) fn note_attempt(&self) {
+    pub(super) fn record_attempt_start(&self) {
         let until = self.cooldown_until.load(Relaxed);
         if until != 0 {
             if self.is_unresponsive() {
@@ -97,14 +97,14 @@ impl Reachability {
 
     /// Records a successful connection. An unresponsive endpoint must also respond before it is
     /// restored.
-    pub(super) fn note_connected(&self) {
+    pub(super) fn record_connected(&self) {
         if !self.is_unresponsive() {
             self.mark_reachable();
         }
     }
 
     /// Records a response.
-    pub(super) fn note_response(&self) {
+    pub(super) fn mark_responded(&self) {
         if self.unanswered.load(Relaxed) != 0 {
             self.probes.store(0, Relaxed);
             if self.unanswered.swap(0, Relaxed) >= UNRESPONSIVE_STREAK
@@ -117,7 +117,7 @@ impl Reachability {
     }
 
     /// Records the time of a response.
-    pub(super) fn note_response_time(&self, at: Instant) {
+    pub(super) fn record_response_time(&self, at: Instant) {
         let tick = self.tick(at);
         if self.last_response_tick.load(Relaxed) < tick {
             self.last_response_tick.store(tick, Relaxed);
@@ -132,7 +132,7 @@ impl Reachability {
     /// endpoint has sent no other response since `sent_at`, because clients often cancel several
     /// slow requests together.
     #[cold]
-    pub(super) fn note_unanswered(&self, sent_at: Instant) {
+    pub(super) fn record_missing_response(&self, sent_at: Instant) {
         if self.last_response_tick.load(Relaxed) > self.tick(sent_at) {
             return;
         }
@@ -185,9 +185,9 @@ impl Reachability {
     }
 
     /// Records a response with a `Retry-After` delay of `time`.
-    pub(super) fn note_busy(&self, time: Duration) {
+    pub(super) fn record_retry_after(&self, time: Duration) {
         if self.unanswered.load(Relaxed) != 0 {
-            self.note_response();
+            self.mark_responded();
         }
         if !time.is_zero() {
             self.deprioritize(time.min(MAX_BUSY_TIME));
@@ -209,7 +209,7 @@ impl Reachability {
 
     /// Ends the cooldown early. Called when all endpoints are deprioritized.
     pub(super) fn end_cooldown(&self) {
-        // Store a past time rather than 0 so that `note_response` still logs the recovery.
+        // Store a past time rather than 0 so that `mark_responded` still logs the recovery.
         self.cooldown_until.fetch_min(1, Relaxed);
     }
 
@@ -257,9 +257,9 @@ mod tests {
         assert!(reachability.is_deprioritized());
         advance(COOLDOWN).await;
         assert!(!reachability.is_deprioritized());
-        reachability.note_attempt();
+        reachability.record_attempt_start();
         assert!(reachability.is_deprioritized());
-        reachability.note_response();
+        reachability.mark_responded();
         assert!(!reachability.is_deprioritized());
     }
 
@@ -267,18 +267,19 @@ mod tests {
     async fn probes_an_unresponsive_endpoint_with_exponential_backoff() {
         let reachability = Reachability::new(None);
         for _ in 0..5 {
-            (1..UNRESPONSIVE_STREAK).for_each(|_| reachability.note_unanswered(Instant::now()));
+            (1..UNRESPONSIVE_STREAK)
+                .for_each(|_| reachability.record_missing_response(Instant::now()));
             assert!(!reachability.is_deprioritized());
-            reachability.note_unanswered(Instant::now());
+            reachability.record_missing_response(Instant::now());
             for seconds in [10, 20, 40, 60, 60] {
                 advance(Duration::from_secs(seconds - 1)).await;
                 assert!(reachability.is_deprioritized());
                 advance(Duration::from_secs(1)).await;
                 assert!(!reachability.is_deprioritized());
-                reachability.note_attempt();
-                reachability.note_connected();
+                reachability.record_attempt_start();
+                reachability.record_connected();
             }
-            reachability.note_response();
+            reachability.mark_responded();
         }
     }
 
@@ -287,22 +288,22 @@ mod tests {
         let reachability = Reachability::new(None);
         let sent_at = Instant::now();
         advance(UNANSWERED_THRESHOLD).await;
-        reachability.note_response_time(Instant::now());
-        (0..100).for_each(|_| reachability.note_unanswered(sent_at));
+        reachability.record_response_time(Instant::now());
+        (0..100).for_each(|_| reachability.record_missing_response(sent_at));
         assert!(!reachability.is_deprioritized());
     }
 
     #[tokio::test(start_paused = true)]
     async fn busy_endpoints_return_after_a_while_or_if_all_are_busy() {
         let reachability = Reachability::new(None);
-        reachability.note_busy(Duration::from_secs(3600));
+        reachability.record_retry_after(Duration::from_secs(3600));
         advance(MAX_BUSY_TIME - Duration::from_secs(1)).await;
         assert!(reachability.is_deprioritized());
         advance(Duration::from_secs(1)).await;
         assert!(!reachability.is_deprioritized());
-        reachability.note_busy(Duration::ZERO);
+        reachability.record_retry_after(Duration::ZERO);
         assert!(!reachability.is_deprioritized());
-        reachability.note_busy(Duration::from_secs(5));
+        reachability.record_retry_after(Duration::from_secs(5));
         reachability.end_cooldown();
         assert!(!reachability.is_deprioritized());
     }

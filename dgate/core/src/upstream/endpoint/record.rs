@@ -1,21 +1,22 @@
 //! Records the outcome of one upstream attempt in the endpoint's metrics, circuit breaker and
 //! health state.
 //!
-//! An outcome's `Blame` identifies who caused a failure. An attempt is *inconclusive* if it shows
-//! neither success nor failure of the endpoint, for example because the client disconnected.
+//! An outcome's `ResponsibleParty` identifies who caused a failure. An attempt is *inconclusive* if
+//! it shows neither success nor failure of the endpoint, for example because the client
+//! disconnected.
 
 use super::Endpoint;
-use super::state::Admission;
+use super::state::AttemptPermit;
 use crate::error::ErrorKind;
 use crate::metrics::EndpointMetrics;
-use crate::pipeline::outcome::{Blame, Outcome, OutcomeKind};
+use crate::pipeline::outcome::{Outcome, OutcomeKind, ResponsibleParty};
 use std::sync::Arc;
 
 /// The metrics and endpoint state to update when an attempt ends.
 pub(super) struct Recorder<'a> {
     pub(super) metrics: Option<&'a EndpointMetrics>,
     /// The attempt's handle to the endpoint's circuit breaker and passive health checks.
-    pub(super) admission: Option<Box<Admission>>,
+    pub(super) admission: Option<Box<AttemptPermit>>,
 }
 
 impl Recorder<'_> {
@@ -25,14 +26,16 @@ impl Recorder<'_> {
     pub(super) fn after_response(self, outcome: &Outcome, siblings: &[Arc<Endpoint>]) {
         if let Some(metrics) = self.metrics {
             let waited = outcome.waited;
-            match (outcome.ending, outcome.blame) {
+            match (outcome.ending, outcome.responsible_party) {
                 (
                     OutcomeKind::Response(status),
-                    Blame::Nobody | Blame::Request | Blame::Upstream,
+                    ResponsibleParty::Nobody
+                    | ResponsibleParty::Request
+                    | ResponsibleParty::Upstream,
                 ) => {
                     metrics.record_response(status, waited);
                 }
-                (_, Blame::Upstream) => metrics.record_failure(waited),
+                (_, ResponsibleParty::Upstream) => metrics.record_failure(waited),
                 (OutcomeKind::BrokenResponse(status), _) => metrics.record_response(status, waited),
                 _ => metrics.record_inconclusive(waited),
             }
@@ -56,7 +59,8 @@ impl Recorder<'_> {
             let is_early_disconnect = outcome.ending == OutcomeKind::Abandoned && !is_unanswered;
             if outcome.is_failure() {
                 metrics.record_failure(outcome.waited);
-            } else if outcome.blame != Blame::Gateway && !is_early_disconnect {
+            } else if outcome.responsible_party != ResponsibleParty::Gateway && !is_early_disconnect
+            {
                 metrics.record_inconclusive(outcome.waited);
             }
             if outcome.is_failure() || is_unanswered {
@@ -64,7 +68,7 @@ impl Recorder<'_> {
                     outcome.ending,
                     OutcomeKind::Abandoned | OutcomeKind::NoResponse(ErrorKind::UpstreamTimeout)
                 );
-                metrics.note_no_response(may_be_slow);
+                metrics.record_no_response(may_be_slow);
             }
         }
         if let Some(admission) = self.admission {

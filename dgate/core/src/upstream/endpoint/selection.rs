@@ -85,7 +85,7 @@ impl EndpointSet {
         }
         let choice = admit(&endpoint, &call.ctx).ok()?;
         if !call.ctx.is_shadow() {
-            endpoint.reachability.note_attempt();
+            endpoint.reachability.record_attempt_start();
             if self.has_backups {
                 self.log_failover(&call.ctx, &endpoint);
             }

@@ -5,7 +5,7 @@ use super::Endpoint;
 use super::balance::{Balancer, LoadBalancerConfig};
 use super::failover::FailoverLog;
 use super::health::{HealthConfig, Probe};
-use super::listing::Listing;
+use super::listing::EndpointRegistration;
 use super::lookup_results::LookupResults;
 use super::state::{EndpointRole, EndpointState, StateConfig};
 use super::sticky::StickySessions;
@@ -43,7 +43,7 @@ pub(super) struct EndpointSet {
     pub(super) sticky: Option<StickySessions>,
     /// The initial URLs that have not been resolved yet. Their first IP addresses skip slow start.
     unresolved: HashSet<Target>,
-    listings: Mutex<Vec<Arc<Listing>>>,
+    listings: Mutex<Vec<Arc<EndpointRegistration>>>,
 }
 
 impl EndpointSet {
@@ -51,8 +51,8 @@ impl EndpointSet {
         self.tiers[index] >= BACKUP_TIER
     }
 
-    /// Drops the endpoints' [listings](Listing), which keep health checks and status reporting
-    /// active. Requests in flight can still use the endpoints.
+    /// Drops the endpoints' [registrations](EndpointRegistration), which keep health checks and
+    /// status reporting active. Requests in flight can still use the endpoints.
     pub(super) fn retire(&self) {
         self.listings.lock().clear();
     }
@@ -184,7 +184,7 @@ impl EndpointsConfig {
         let listings = list
             .iter()
             .zip(&labels)
-            .map(|(endpoint, label)| Listing::new(endpoint, self.names(label)));
+            .map(|(endpoint, label)| EndpointRegistration::new(endpoint, self.names(label)));
         Ok(EndpointSet {
             listings: Mutex::new(listings.collect()),
             has_state: list.iter().any(|e| e.state.is_some()),

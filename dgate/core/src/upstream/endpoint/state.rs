@@ -1,6 +1,6 @@
 //! Optional per-endpoint state: circuit breaker, health, load and slow start.
 //!
-//! Each attempt at an endpoint with such state holds an [`Admission`], which acquires a circuit
+//! Each attempt at an endpoint with such state holds an [`AttemptPermit`], which acquires a circuit
 //! breaker permit and later records the outcome.
 
 use super::Endpoint;
@@ -10,7 +10,7 @@ use super::warmup::Warmup;
 use crate::exchange::Exchange;
 use crate::layer::breaker::{Breaker, BreakerConfig, BreakerState, Permit};
 use crate::metrics::{Names, Seen, SrvStatus, Watched};
-use crate::pipeline::outcome::{Blame, Outcome};
+use crate::pipeline::outcome::{Outcome, ResponsibleParty};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ impl EndpointState {
         {
             // Discard any outage recorded before `slow_start` was configured, so that it does not
             // trigger a slow start now.
-            health.take_outage();
+            health.take_was_unhealthy();
         }
         let warmup = config
             .slow_start
@@ -137,13 +137,13 @@ impl Watched for EndpointState {
 }
 
 /// The circuit breaker permit and load guard held by one attempt.
-pub(super) struct Admission {
+pub(super) struct AttemptPermit {
     state: Arc<EndpointState>,
     permit: Option<Permit>,
     load_guard: Option<LoadGuard>,
 }
 
-impl Admission {
+impl AttemptPermit {
     /// Starts an attempt, or fails with the time until the circuit breaker may admit one. Returns
     /// `None` for shadow requests, which are not recorded.
     pub(super) fn begin(
@@ -168,12 +168,12 @@ impl Admission {
     }
 
     /// Records the outcome at the response head. Returns the guard that counts the request as load.
-    pub(super) fn note_head(&mut self, outcome: &Outcome) -> Option<LoadGuard> {
+    pub(super) fn record_response_head(&mut self, outcome: &Outcome) -> Option<LoadGuard> {
         if let Some(permit) = &mut self.permit {
-            permit.note_head(outcome);
+            permit.record_response_head(outcome);
         }
         if let Some(load) = &self.state.load
-            && outcome.blame == Blame::Nobody
+            && outcome.responsible_party == ResponsibleParty::Nobody
         {
             load.record_latency(outcome.waited, false);
         }
@@ -197,7 +197,7 @@ impl Admission {
             load.record_latency(outcome.waited, true);
         }
         if let Some(health) = &self.state.health
-            && health.note_failure(outcome.has_head())
+            && health.record_request_failure(outcome.has_head())
         {
             let states = siblings.iter().filter_map(|e| e.state.as_ref());
             health.eject(states.filter_map(|state| state.health.as_deref()));

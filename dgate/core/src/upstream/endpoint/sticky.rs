@@ -38,6 +38,7 @@ struct ClientDigests(SmallVec<[(Arc<str>, Digests); 1]>);
 
 /// Withholds sticky session cookies from responses, so that the responses can be cached.
 #[derive(Clone, Copy)]
+#[doc(alias = "SuppressStickyCookies")]
 pub struct HoldCookies;
 
 /// The cookies withheld until [`HoldCookies::release`], by name.

@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Suggests `preserve_host`, once per service and symptom.
 #[derive(Debug)]
-pub(crate) struct HostAdvice {
+pub(crate) struct PreserveHostHint {
     /// Namespace and name of the service.
     name: Option<(String, String)>,
     has_reported_origin_mismatch: AtomicBool,
     has_reported_loop: AtomicBool,
 }
 
-impl HostAdvice {
+impl PreserveHostHint {
     pub(crate) fn new(name: Option<(String, String)>) -> Self {
         Self {
             name,

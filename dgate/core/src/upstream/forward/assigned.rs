@@ -16,7 +16,7 @@ use std::sync::Arc;
 const MAX_HEADERS: usize = 32;
 
 /// The module or hook that set a header.
-pub trait HeaderAuthor: Send + Sync {
+pub trait HeaderSetter: Send + Sync {
     /// Receives a warning, which never contains the header's value.
     fn warn(&self, ctx: &Exchange, message: &str);
 }
@@ -26,7 +26,7 @@ pub trait HeaderAuthor: Send + Sync {
 pub struct AssignedHeader {
     name: HeaderName,
     value: HeaderValue,
-    author: Arc<dyn HeaderAuthor>,
+    author: Arc<dyn HeaderSetter>,
 }
 
 impl AssignedHeader {
@@ -44,7 +44,7 @@ impl AssignedHeader {
         ctx: &Exchange,
         name: &HeaderName,
         value: &HeaderValue,
-        author: Arc<dyn HeaderAuthor>,
+        author: Arc<dyn HeaderSetter>,
     ) {
         let assigned = Self {
             name: name.clone(),

@@ -52,7 +52,7 @@ struct ExemptHeader {
 
 impl ClientHeaders {
     /// Records the values of a header as the client's credentials.
-    pub fn note_credentials(ctx: &Exchange, headers: &HeaderMap, name: &HeaderName) {
+    pub fn record_client_credentials(ctx: &Exchange, headers: &HeaderMap, name: &HeaderName) {
         let values = headers.get_all(name).iter();
         let mut locals = ctx.request_locals();
         let overrides = locals.get_or_insert_default::<Self>();
@@ -62,7 +62,12 @@ impl ClientHeaders {
     }
 
     /// Exempts the header's current values from removal in requests to `service`.
-    pub fn note_intended(ctx: &Exchange, service: &str, headers: &HeaderMap, name: &HeaderName) {
+    pub fn exempt_from_removal(
+        ctx: &Exchange,
+        service: &str,
+        headers: &HeaderMap,
+        name: &HeaderName,
+    ) {
         let mut locals = ctx.request_locals();
         let overrides = locals.get_or_insert_default::<Self>();
         for value in headers.get_all(name) {

@@ -9,8 +9,8 @@ mod hidden_client;
 mod location;
 mod request;
 
-pub(super) use advice::HostAdvice;
-pub use assigned::{AssignedHeader, HeaderAuthor};
+pub(super) use advice::PreserveHostHint;
+pub use assigned::{AssignedHeader, HeaderSetter};
 pub use cookies::CookieRules;
 pub use hidden_client::ClientHeaders;
 pub use request::{PassProxyAuthorization, UnaskedUpgrade};
@@ -40,7 +40,7 @@ pub(super) struct ForwardLayer {
     /// Whether a retry needs the original headers. If not, they are moved into the first attempt
     /// rather than copied.
     pub(super) keeps_headers: bool,
-    pub(super) host_advice: Arc<HostAdvice>,
+    pub(super) host_advice: Arc<PreserveHostHint>,
 }
 
 impl ForwardLayer {
@@ -80,7 +80,7 @@ impl ForwardLayer {
         } else if let Some(span_guard) = &attempt.span_guard {
             span_guard.propagate(&mut request.headers);
         }
-        if call.ctx.has_passed_module() || call.ctx.has_deferred_hook() {
+        if call.ctx.has_passed_through_module() || call.ctx.has_deferred_hook() {
             assigned::report_dropped(&call.ctx, &call.head.extensions, &request.headers, self);
         }
         Ok(())

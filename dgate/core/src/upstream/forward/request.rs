@@ -19,6 +19,7 @@ const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-pref
 /// Marks an exchange that sends an `Upgrade` header upstream although the client did not request an
 /// upgrade. A 101 response is then converted to 502.
 #[derive(Clone, Copy, Debug)]
+#[doc(alias = "UnsolicitedUpgrade")]
 pub struct UnaskedUpgrade;
 
 /// Insert this marker into [`Exchange::vars`] to forward the `Proxy-Authorization` header, which is

@@ -21,7 +21,7 @@ pub(crate) fn visible_bypasses<'a>(
     snapshot: &'a Snapshot,
     caller: &'a Caller,
 ) -> impl Iterator<Item = &'a AccessFinding> {
-    snapshot.side_doors().all.iter().filter(|bypass| {
+    snapshot.auth_bypasses().all.iter().filter(|bypass| {
         let other = bypass.other_namespace();
         caller.can_read(&bypass.warning.key)
             && other.is_none_or(|name| caller.can_read_namespace(name))
@@ -31,7 +31,7 @@ pub(crate) fn visible_bypasses<'a>(
 pub(super) fn check(node: &Components, caller: &Caller) -> Option<Condition> {
     let snapshot = node.gateway.control().snapshot().load_full();
     let bypasses: Vec<_> = visible_bypasses(&snapshot, caller).collect();
-    let is_complete = snapshot.side_doors().is_complete;
+    let is_complete = snapshot.auth_bypasses().is_complete;
     let summary = match format_count(
         bypasses.len(),
         "authentication bypass",

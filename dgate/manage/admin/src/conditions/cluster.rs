@@ -8,9 +8,9 @@ pub(super) const CHECKS: &[Check] = &[check_cluster, check_snapshot_space, check
 
 fn check_cluster(node: &Components) -> Option<Condition> {
     let cluster = node.status.cluster()?;
-    let condition = if let Some(cause) = cluster.why_not_ready() {
+    let condition = if let Some(cause) = cluster.not_ready_reason() {
         Condition::error("node_not_ready", "this node is not ready").with_detail(cause)
-    } else if let Some(cause) = cluster.why_read_only() {
+    } else if let Some(cause) = cluster.read_only_reason() {
         Condition::error("cluster_read_only", "the cluster accepts no changes").with_detail(cause)
     } else if let Some(cause) = cluster.warning() {
         Condition::warning("node_degraded", "this node is degraded").with_detail(cause)

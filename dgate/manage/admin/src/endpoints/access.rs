@@ -50,7 +50,7 @@ pub(super) async fn list(call: Call<AccessQuery>) -> ApiResult {
             items.push(text);
         }
         let mut response = raw_page(&items, next, snapshot.revision());
-        if after.is_none() && !snapshot.side_doors().is_complete {
+        if after.is_none() && !snapshot.auth_bypasses().is_complete {
             let warning = HeaderValue::from_static(INCOMPLETE_AUDIT_WARNING);
             response.headers_mut().insert(WARNING_HEADER, warning);
         }
@@ -82,7 +82,8 @@ pub(super) fn visible_item(snapshot: &Snapshot, caller: &Caller, key: &Key) -> O
     if !matches!(key.kind, Kind::Route | Kind::Stream) {
         return None;
     }
-    let mut item = snapshot.access_of(key, &|namespace| caller.can_read_namespace(namespace))?;
+    let mut item =
+        snapshot.access_summary(key, &|namespace| caller.can_read_namespace(namespace))?;
     for check in &mut item.checks {
         if check.origin == "global" && !caller.can_read_all_namespaces() {
             check.allow.clear();

@@ -58,7 +58,11 @@ pub(super) async fn ready(Call { shared, .. }: Call) -> ApiResult {
     let cluster = None;
     #[cfg(feature = "cluster")]
     let (not_ready, warning, cluster) = match shared.status.cluster() {
-        Some(node) => (node.why_not_ready(), node.warning(), Some(node.summary())),
+        Some(node) => (
+            node.not_ready_reason(),
+            node.warning(),
+            Some(node.summary()),
+        ),
         None => (not_ready, warning, cluster),
     };
     let ready = !draining && !awaiting_config && not_ready.is_none();

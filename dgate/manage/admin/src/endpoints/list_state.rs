@@ -68,7 +68,7 @@ pub(super) fn collect(
 
 /// Returns the host patterns routed to a namespace, up to `MAX_NAMESPACE_HOSTS`.
 fn namespace_hosts(state: &State, namespace: &str) -> Vec<String> {
-    let domains = state.of_kind_in(Kind::Domain, namespace);
+    let domains = state.of_kind_in_namespace(Kind::Domain, namespace);
     let patterns = domains.filter_map(|(_, stored)| match &stored.spec {
         Spec::Domain(domain) if !domain.certificate_only => Some(&domain.patterns),
         _ => None,

@@ -174,7 +174,8 @@ pub(super) fn conflicting_site_resources(state: &State, bundle: &Bundle) -> Vec<
         let mut specs = bundle.iter().map(|(spec, _)| spec);
         specs.find(|spec| spec.key() == key)
     };
-    let Some(Spec::Domain(current_domain)) = site::in_default(state, Kind::Domain) else {
+    let Some(Spec::Domain(current_domain)) = site::find_in_default_namespace(state, Kind::Domain)
+    else {
         return Vec::new();
     };
     let Some(Spec::Domain(domain)) = find_in_backup(Key::new(Kind::Domain, site::NAME, site::NAME))

@@ -37,7 +37,7 @@ pub(super) async fn reload(call: Call) -> ApiResult {
         Ok(ReloadOutcome::Applied(pending_restart)) => {
             let after = call.shared.gateway.control().snapshot().load_full();
             let findings =
-                run_blocking(move || Ok::<_, ApiError>(after.openings_since(&before).all)).await?;
+                run_blocking(move || Ok::<_, ApiError>(after.exposures_since(&before).all)).await?;
             let warnings: Vec<_> = findings
                 .into_iter()
                 .map(|finding| finding.warning)

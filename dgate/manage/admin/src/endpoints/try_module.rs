@@ -41,7 +41,7 @@ pub(super) async fn run(call: Call<NoQuery, TryRequest>) -> ApiResult<Tried> {
     };
     // A submitted module contains only asset hashes, so take the contents from the stored module.
     if let Some(stored) = state.get(&key) {
-        spec.keep_sensitive(&stored.spec);
+        spec.retain_omitted_sensitive(&stored.spec);
     }
     let Spec::Module(module) = spec else {
         return Err(not_found_error(&key));

@@ -73,7 +73,7 @@ impl ModeOptions {
 }
 
 fn is_in_modules_of_any_route(state: &State, module: &Module) -> bool {
-    let mut routes = state.of_kind_in(Kind::Route, &module.namespace);
+    let mut routes = state.of_kind_in_namespace(Kind::Route, &module.namespace);
     routes.any(|(_, stored)| match &stored.spec {
         Spec::Route(route) => route.modules.contains(&module.name),
         _ => false,

@@ -135,11 +135,11 @@ impl HostEnvironment for SandboxLog {
         });
     }
 
-    fn began(&self) {
+    fn hook_started(&self) {
         self.active.send_modify(|active| *active += 1);
     }
 
-    fn ended(&self) {
+    fn hook_ended(&self) {
         self.active.send_modify(|active| *active -= 1);
     }
 

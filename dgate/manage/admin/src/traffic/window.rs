@@ -7,7 +7,7 @@
 use dgate_api::messages::{
     HistoryStep, Percentiles, Rates, RecentFigures, RouteFigures, Shortened, WindowFigures,
 };
-use dgate_core::internal::metrics::{Latencies, Traffic};
+use dgate_core::internal::metrics::{Latencies, TrafficStats};
 use dgate_core::metrics::Names;
 use dgate_model::resource::rfc3339;
 use std::cmp::Reverse;
@@ -59,8 +59,8 @@ pub(super) struct Window {
 /// The current step.
 struct Step {
     start: Instant,
-    traffic: Traffic,
-    namespaces: HashMap<Arc<str>, Traffic>,
+    traffic: TrafficStats,
+    namespaces: HashMap<Arc<str>, TrafficStats>,
     upstream_errors: u64,
 }
 
@@ -70,7 +70,7 @@ struct EndedStep {
     stats: HistoryStep,
     length: Duration,
     /// The namespaces that had requests.
-    namespaces: HashMap<Arc<str>, Traffic>,
+    namespaces: HashMap<Arc<str>, TrafficStats>,
 }
 
 /// The ring buffer of per-period statistics for one route or the whole gateway.
@@ -112,11 +112,11 @@ impl Window {
 
     pub(super) fn add(
         &mut self,
-        requests: impl Iterator<Item = (Names, Traffic)>,
+        requests: impl Iterator<Item = (Names, TrafficStats)>,
         upstream_errors: u64,
     ) {
         let period = self.period();
-        let mut sum = Traffic::default();
+        let mut sum = TrafficStats::default();
         for ([namespace, name, _], traffic) in requests {
             sum.add(&traffic);
             if !name.is_empty() {
@@ -290,7 +290,7 @@ impl Step {
     fn at(start: Instant) -> Self {
         Self {
             start,
-            traffic: Traffic::default(),
+            traffic: TrafficStats::default(),
             namespaces: HashMap::new(),
             upstream_errors: 0,
         }
@@ -318,7 +318,7 @@ impl Step {
 
 impl EndedStep {
     fn stats_for_namespaces(&self, namespaces: &BTreeSet<String>) -> HistoryStep {
-        let mut sum = Traffic::default();
+        let mut sum = TrafficStats::default();
         for namespace in namespaces {
             if let Some(traffic) = self.namespaces.get(namespace.as_str()) {
                 sum.add(traffic);
@@ -332,7 +332,7 @@ impl EndedStep {
     }
 }
 
-fn rates(traffic: &Traffic, upstream_errors: u64, length: Duration) -> Rates {
+fn rates(traffic: &TrafficStats, upstream_errors: u64, length: Duration) -> Rates {
     let rate = |count| per_second(count, length);
     let classes = traffic.classes.map(rate);
     Rates {
@@ -348,7 +348,7 @@ fn rates(traffic: &Traffic, upstream_errors: u64, length: Duration) -> Rates {
 }
 
 impl Periods {
-    fn add(&mut self, period: usize, traffic: Traffic) {
+    fn add(&mut self, period: usize, traffic: TrafficStats) {
         self.counts[period].add(Counts {
             requests: traffic.requests(),
             errors: traffic.errors,
@@ -423,8 +423,8 @@ fn percentiles(latencies: &Latencies) -> Percentiles {
 mod tests {
     use super::*;
 
-    fn failures(route: &str, count: u64) -> (Names, Traffic) {
-        let mut traffic = Traffic::default();
+    fn failures(route: &str, count: u64) -> (Names, TrafficStats) {
+        let mut traffic = TrafficStats::default();
         traffic.classes[5] = count;
         traffic.errors = count;
         traffic.latency.record(Duration::from_millis(1));

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::backup::Passphrase;
 use super::backup_settings;
-use super::bundle::{FileArgs, MergedBundle, Purpose};
+use super::bundle::{FileArgs, MergedBundle, ReadPurpose};
 use super::changes;
 use super::failure::{Failure, ignore_closed_output};
 use super::http::{Api, ApiResponse};
@@ -61,7 +61,7 @@ impl BundleFiles {
         program: &Program,
         client: &Client,
         operation: &str,
-        purpose: Purpose,
+        purpose: ReadPurpose,
     ) -> Result<MergedBundle, Failure> {
         let merged = self.sources.read(
             &self.passphrase,
@@ -261,7 +261,7 @@ impl Apply {
         let wait = self.wait.map(wait).transpose()?;
         let merged = self
             .input
-            .read(program, client, OPERATION, Purpose::Apply)?;
+            .read(program, client, OPERATION, ReadPurpose::Apply)?;
         if merged.is_restore() {
             let fail_on_open = false;
             backup_settings::check(&client.connection.open()?, &merged, *dry_run, fail_on_open)?;
@@ -331,7 +331,7 @@ impl Restore {
             program,
             connection,
             operation,
-            Purpose::Restore,
+            ReadPurpose::Restore,
         )?;
         backup_settings::check(
             &connection.open()?,

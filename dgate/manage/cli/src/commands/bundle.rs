@@ -46,7 +46,7 @@ pub(super) struct FileArgs {
 
 /// The operation that the files are read for.
 #[derive(Clone, Copy)]
-pub(super) enum Purpose {
+pub(super) enum ReadPurpose {
     /// A change, or its dry run.
     Apply,
     /// Like `Apply`, but the files must be backups.
@@ -147,7 +147,7 @@ impl FileArgs {
         program: &Program,
         connection: &Connection,
         operation: &str,
-        purpose: Purpose,
+        purpose: ReadPurpose,
     ) -> Result<MergedBundle, Failure> {
         let failed = |error| read_failure(operation, &[error]);
         let overlays = expand_folders(&self.overlays, &[]).map_err(failed)?;
@@ -175,7 +175,7 @@ impl FileArgs {
         for path in &paths {
             match InputFile::read(path) {
                 Ok(InputFile::Bytes(bytes))
-                    if matches!(purpose, Purpose::Restore) && !is_backup(&bytes) =>
+                    if matches!(purpose, ReadPurpose::Restore) && !is_backup(&bytes) =>
                 {
                     let cause = format!("{} is not a backup", name(path));
                     let hint = "specify a file created by `dgate backup`; use `dgate apply -f FILE` for bundles and exports";
@@ -200,8 +200,8 @@ impl FileArgs {
             }
         }
         let (unset, masks_variables) = match purpose {
-            Purpose::Apply | Purpose::Restore => (OnUnsetVariable::Reject, false),
-            Purpose::Diff { hide_variables } => (OnUnsetVariable::Omit, hide_variables),
+            ReadPurpose::Apply | ReadPurpose::Restore => (OnUnsetVariable::Reject, false),
+            ReadPurpose::Diff { hide_variables } => (OnUnsetVariable::Omit, hide_variables),
         };
         let gateway = GatewayLookup::new(program, connection, operation);
         let mut joined = gateway.finish(reader.hiding(masks_variables), unset)?;

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::apply::{BundleFiles, send};
 use super::backup_settings::{self, Protection};
-use super::bundle::{MergedBundle, Purpose};
+use super::bundle::{MergedBundle, ReadPurpose};
 use super::failure::{Failure, ignore_closed_output};
 use super::http::Api;
 use super::output::{Colors, OutputFormat, note, sanitize};
@@ -63,10 +63,12 @@ impl Diff {
         let client = &self.client;
         let hide_variables = self.hide_variables;
         let merged = match &self.config {
-            None => {
-                self.input
-                    .read(program, client, OPERATION, Purpose::Diff { hide_variables })?
-            }
+            None => self.input.read(
+                program,
+                client,
+                OPERATION,
+                ReadPurpose::Diff { hide_variables },
+            )?,
             Some(config) => MergedBundle::for_reload(
                 config,
                 program,

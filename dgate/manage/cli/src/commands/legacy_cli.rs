@@ -19,7 +19,7 @@ use super::received::parse;
 use super::resources::list_hint;
 use super::target::{KindParser, Target};
 use super::{Client, fields, next_steps, write_response};
-use crate::translate::Notes;
+use crate::translate::TranslationWarnings;
 use crate::translate::routes::{is_part, part_name};
 use crate::translate::{OldVersion, old};
 use dgate_api::endpoints::{APPLY, DELETE_RESOURCE, LIST_RESOURCES};
@@ -285,7 +285,7 @@ fn create(
     version: OldVersion,
 ) -> Result<Value, Failure> {
     let operation = format!("create {target}");
-    let mut notes = Notes::default();
+    let mut notes = TranslationWarnings::default();
     // Reject an empty secret, because the gateway would treat it as omitted and keep the stored
     // value.
     if target.kind == Kind::Secret && (values["data"].is_null() || values["data"] == "") {

@@ -151,7 +151,7 @@ impl Logs {
     }
 
     fn rank(&self, api: &Api, mut query: LogQuery, grouping: Grouping) -> Result<(), Failure> {
-        note_unknown_name(api, &query, "logs");
+        warn_if_unknown_name(api, &query, "logs");
         let coverage = fetch_coverage(api, &query);
         if self.since.is_some() {
             warn_of_gaps(&coverage);
@@ -179,7 +179,7 @@ impl Logs {
                 ));
             }
         }
-        note_unknown_name(api, &query, "logs");
+        warn_if_unknown_name(api, &query, "logs");
         if self.since.is_some() {
             warn_of_gaps(&fetch_coverage(api, &query));
         }
@@ -339,14 +339,14 @@ fn named_resources(query: &LogQuery) -> impl Iterator<Item = (&'static str, &str
 
 /// Explains an empty result, distinguishing a misspelled name from a resource with no log lines.
 fn explain_missing_lines(api: &Api, query: &LogQuery) {
-    if named_resources(query).next().is_some() && !note_unknown_name(api, query, "logs") {
+    if named_resources(query).next().is_some() && !warn_if_unknown_name(api, query, "logs") {
         note("logs: no line matches: the gateway keeps only its newest lines");
     }
 }
 
 /// Prints a note and returns `true` if a filter refers to an unknown resource. This is not an
 /// error, because the resource may have been deleted.
-pub(super) fn note_unknown_name(api: &Api, query: &LogQuery, command: &str) -> bool {
+pub(super) fn warn_if_unknown_name(api: &Api, query: &LogQuery, command: &str) -> bool {
     for (kind, name) in named_resources(query) {
         let mut line = LIST_RESOURCES.line_with_path(&[kind]);
         let mut key = name.to_owned();

@@ -8,7 +8,7 @@ mod paths;
 pub(crate) mod routes;
 pub mod table;
 
-pub use notes::Notes;
+pub use notes::TranslationWarnings;
 
 /// The legacy DGate version that the input was written for.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -8,14 +8,14 @@ const ACCESS_WORDS: [&str; 9] = [
 
 /// The warnings collected during one translation.
 #[derive(Default)]
-pub struct Notes {
+pub struct TranslationWarnings {
     access: Vec<String>,
     others: Vec<String>,
     /// The paths of unrecognized fields.
     pub unknown: Vec<String>,
 }
 
-impl Notes {
+impl TranslationWarnings {
     /// Adds a note that affects access control.
     pub fn access(&mut self, location: &str, reason: &str) {
         self.access.push(format!("{location}: {reason}"));

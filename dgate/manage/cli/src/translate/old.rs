@@ -1,7 +1,7 @@
 //! Translates DGate 1 and 2 resources to the current format, for `dgate import` and the legacy
 //! `dgate-cli` command.
 
-use super::notes::Notes;
+use super::notes::TranslationWarnings;
 use super::table::Rule::{Ignored, To, ToEvenIfEmpty, With};
 use super::table::{Table, one_or_many, set_at_path, take, text, translate};
 use super::{OldVersion, routes};
@@ -54,7 +54,7 @@ pub fn resource(
     kind: &str,
     old: &Value,
     version: OldVersion,
-    notes: &mut Notes,
+    notes: &mut TranslationWarnings,
 ) -> Result<Vec<Value>, String> {
     let table = KINDS.iter().find(|(known, _)| *known == kind);
     let (_, table) = table.ok_or_else(|| format!("unknown kind `{kind}`"))?;
@@ -109,7 +109,7 @@ pub fn bundle(
     old: &Value,
     version: OldVersion,
     hosts: &[Value],
-    notes: &mut Notes,
+    notes: &mut TranslationWarnings,
 ) -> Result<Value, String> {
     let mut new = json!({});
     for (kind, _) in KINDS {
@@ -167,7 +167,7 @@ pub fn bundle(
 
 /// Limits a translated bundle to the `hosts` that the old gateway accepted, with a domain or on
 /// each route.
-fn restrict_hosts(new: &mut Value, hosts: &[Value], notes: &mut Notes) {
+fn restrict_hosts(new: &mut Value, hosts: &[Value], notes: &mut TranslationWarnings) {
     let is_in_default_namespace =
         |item: &Value| item["namespace"].is_null() || item["namespace"] == "default";
     if one_or_many(&new["domains"])
@@ -218,7 +218,7 @@ pub fn label(kind: &str, resource: &Value) -> String {
     )
 }
 
-fn finish_service(new: &mut Value, location: &str, notes: &mut Notes) {
+fn finish_service(new: &mut Value, location: &str, notes: &mut TranslationWarnings) {
     match take(new, "_http2") {
         Some(Value::Bool(_)) => {
             let is_cleartext = one_or_many(&new["urls"])

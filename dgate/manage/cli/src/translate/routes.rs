@@ -3,7 +3,7 @@
 //! One legacy route may be split into several routes. The additional routes are called parts.
 
 use super::OldVersion;
-use super::notes::Notes;
+use super::notes::TranslationWarnings;
 use super::paths::{REST_GROUP, canonical_form, from_version_1, from_version_2};
 use super::table::{one_or_many, take, text};
 use dgate_pattern::route::Pattern;
@@ -25,7 +25,7 @@ pub(super) fn split(
     mut new: Value,
     version: OldVersion,
     location: &str,
-    notes: &mut Notes,
+    notes: &mut TranslationWarnings,
 ) -> Vec<Value> {
     if new["service"].is_null() {
         take(&mut new, "strip_path");
@@ -116,7 +116,7 @@ pub(super) fn rename_parts(routes: &mut [Value]) {
 /// Preserves version 2's first-match order by assigning priorities. This is done only in namespaces
 /// with duplicate routes, which would now conflict, or with a regex (`~`) path, which would outrank
 /// earlier routes.
-pub(super) fn keep_order(routes: &mut [Value], notes: &mut Notes) {
+pub(super) fn keep_order(routes: &mut [Value], notes: &mut TranslationWarnings) {
     let mut seen = HashMap::<_, Vec<_>>::new();
     let mut last_priority = BTreeMap::new();
     for route in routes.iter() {

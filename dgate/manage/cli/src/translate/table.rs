@@ -1,7 +1,7 @@
 //! Table-driven field translation. A field without a rule is reported as unknown, so nothing is
 //! dropped silently.
 
-use super::notes::Notes;
+use super::notes::TranslationWarnings;
 use serde_json::{Value, json};
 
 /// How to translate a field. Targets are dotted paths. A target starting with `_` is temporary, and
@@ -26,7 +26,12 @@ pub enum Rule {
 pub type Table = [(&'static str, Rule)];
 
 /// Translates an object. `location` is prefixed to field paths in notes.
-pub fn translate(old: &Value, tables: &[&Table], location: &str, notes: &mut Notes) -> Value {
+pub fn translate(
+    old: &Value,
+    tables: &[&Table],
+    location: &str,
+    notes: &mut TranslationWarnings,
+) -> Value {
     let normalize = |path: &str| path.replace('_', "").to_lowercase();
     let rows = tables.iter().copied().flatten();
     let rows: Vec<_> = rows.map(|(path, rule)| (normalize(path), *rule)).collect();

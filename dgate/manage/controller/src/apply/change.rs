@@ -11,7 +11,7 @@ const MINIMAL_FIELDS: [&str; 5] = ["name", "hosts", "paths", "tags", "plugins"];
 /// The form in which a resource is sent. When the gateway rejects a route, the controller falls
 /// back to the next form.
 #[derive(Clone, Copy, PartialEq, Hash)]
-pub(super) enum Form {
+pub(super) enum ResourceForm {
     /// The resource as it was translated.
     Full,
     /// A route that matches the same requests and responds with 500.
@@ -24,7 +24,7 @@ pub(super) enum Form {
 #[derive(Clone)]
 pub(super) struct Put {
     pub(super) desired: DesiredResource,
-    pub(super) form: Form,
+    pub(super) form: ResourceForm,
 }
 
 impl Put {
@@ -40,9 +40,9 @@ impl Put {
     fn to_json(&self) -> Value {
         let resource = &self.desired.resource;
         let mut fields = match self.form {
-            Form::Full => resource.fields(),
-            Form::FailClosed => resource.closed_fields(),
-            Form::Minimal => {
+            ResourceForm::Full => resource.fields(),
+            ResourceForm::FailClosed => resource.closed_fields(),
+            ResourceForm::Minimal => {
                 let mut fields = resource.closed_fields();
                 fields.retain(|name, _| MINIMAL_FIELDS.contains(&name.as_str()));
                 fields

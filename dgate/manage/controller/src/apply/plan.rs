@@ -6,7 +6,7 @@
 //! rejected route fails closed with status 500 instead, because omitting it would send its requests
 //! to a broader route that may lack authentication.
 
-use super::change::{Change, Form, Item, Put};
+use super::change::{Change, Item, Put, ResourceForm};
 use super::hold::{FrozenSources, StoredResource};
 use crate::resource::{DesiredResource, ResourceKey, fingerprint};
 use ahash::HashMap;
@@ -21,7 +21,7 @@ struct Rejection {
     version: u64,
     reason: String,
     /// The last form that the gateway rejected.
-    form: Form,
+    form: ResourceForm,
 }
 
 /// The desired and stored resources, and the gateway's feedback about them.
@@ -157,11 +157,11 @@ impl Plan {
     fn build_put(&self, desired: &DesiredResource) -> Option<Put> {
         let key = &desired.resource.key;
         let form = match self.rejections.get(key).map(|rejection| rejection.form) {
-            _ if self.problem(key).is_none() => Form::Full,
+            _ if self.problem(key).is_none() => ResourceForm::Full,
             _ if key.kind != Kind::Route => return None,
-            None | Some(Form::Full) => Form::FailClosed,
-            Some(Form::FailClosed) => Form::Minimal,
-            Some(Form::Minimal) => return None,
+            None | Some(ResourceForm::Full) => ResourceForm::FailClosed,
+            Some(ResourceForm::FailClosed) => ResourceForm::Minimal,
+            Some(ResourceForm::Minimal) => return None,
         };
         let desired = desired.clone();
         Some(Put { desired, form })
@@ -240,7 +240,9 @@ impl Plan {
                 return;
             }
         };
-        let first_reason = self.problem(put.key()).filter(|_| put.form != Form::Full);
+        let first_reason = self
+            .problem(put.key())
+            .filter(|_| put.form != ResourceForm::Full);
         let rejection = Rejection {
             version: self.version(&put.desired),
             reason: first_reason.unwrap_or(reason).to_owned(),
@@ -282,7 +284,7 @@ impl Plan {
             return self.problem(dependency);
         }
         let rejection = self.rejections.get(dependency)?;
-        (rejection.form == Form::Minimal).then_some(&rejection.reason)
+        (rejection.form == ResourceForm::Minimal).then_some(&rejection.reason)
     }
 
     pub(super) fn warnings(&self, key: &ResourceKey) -> &[String] {

@@ -1,7 +1,7 @@
 //! The behavior of a route imported from nginx: its fields, plugins and service.
 
 use super::paths::Paths;
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use crate::draft::{ImportWarning, has_blocking_warning};
 use crate::literals::{encode_braces, literal};
 use serde_json::{Map, Value, json};
@@ -136,35 +136,39 @@ impl Action {
             let raw = if is_raw { "raw." } else { "" };
             let raw_parameter = if is_raw { "raw.params." } else { "" };
             match (piece, paths) {
-                (Piece::Text(part), _) => text.push_str(&literal(part)),
-                (Piece::Query, _) if is_raw && !text.ends_with(['?', '&']) => {
+                (TemplatePiece::Text(part), _) => text.push_str(&literal(part)),
+                (TemplatePiece::Query, _) if is_raw && !text.ends_with(['?', '&']) => {
                     text.push_str("{raw.request.query}")
                 }
-                (Piece::Query, _) => text.push_str("{request.query}"),
-                (Piece::Placeholder(name), _) if is_raw => {
+                (TemplatePiece::Query, _) => text.push_str("{request.query}"),
+                (TemplatePiece::Placeholder(name), _) if is_raw => {
                     text.push_str(&format!("{{{}}}", raw_value(name)))
                 }
-                (Piece::Placeholder(name), _) => text.push_str(&format!("{{{name}}}")),
-                (Piece::PathAfter(0), _) => text.push_str(&format!("{{{raw}request.path}}")),
+                (TemplatePiece::Placeholder(name), _) => text.push_str(&format!("{{{name}}}")),
+                (TemplatePiece::PathAfter(0), _) => {
+                    text.push_str(&format!("{{{raw}request.path}}"))
+                }
                 // Non-regex routes use `{rest}` instead, which can drop repeated leading slashes as
                 // nginx does.
-                (Piece::PathAfter(1), Paths::Regex(_)) if text.ends_with('/') => {
+                (TemplatePiece::PathAfter(1), Paths::Regex(_)) if text.ends_with('/') => {
                     text.pop();
                     text.push_str(&format!("{{{raw}request.path}}"));
                 }
-                (Piece::PathAfter(skipped), Paths::Exact(path)) => {
+                (TemplatePiece::PathAfter(skipped), Paths::Exact(path)) => {
                     text.push_str(&literal(path.get(*skipped..)?))
                 }
-                (Piece::PathAfter(skipped), Paths::Prefix(prefix)) => {
+                (TemplatePiece::PathAfter(skipped), Paths::Prefix(prefix)) => {
                     text.push_str(&literal(prefix.get(*skipped..)?));
                     text.push_str(&format!("{{{raw_parameter}rest}}"));
                     self.uses_rest = true;
                 }
-                (Piece::Group(origin, number), Paths::Regex(regex)) if regex.origin() == origin => {
+                (TemplatePiece::Group(origin, number), Paths::Regex(regex))
+                    if regex.origin() == origin =>
+                {
                     text.push_str(&format!("{{{raw_parameter}p{number}}}"));
                     self.used_groups.insert(*number);
                 }
-                (Piece::HostGroup(origin, number), _) => {
+                (TemplatePiece::HostGroup(origin, number), _) => {
                     text.push_str(&format!("{{host{number}}}"));
                     self.used_host_groups.insert((origin.clone(), *number));
                 }
@@ -180,14 +184,22 @@ impl Action {
     pub(super) fn set_path(&mut self, path: &Template, paths: &Paths) -> Option<String> {
         match (path.pieces(), path.for_paths(paths).pieces(), paths) {
             // The path is unchanged. `PathAfter(0)` stands for the entire request path.
-            ([Piece::PathAfter(0)], ..) => return Some(String::new()),
-            (_, [Piece::Text(new)], Paths::Exact(old)) if new == old => return Some(String::new()),
+            ([TemplatePiece::PathAfter(0)], ..) => return Some(String::new()),
+            (_, [TemplatePiece::Text(new)], Paths::Exact(old)) if new == old => {
+                return Some(String::new());
+            }
             // A constant prefix is prepended.
-            ([Piece::Text(base), Piece::PathAfter(0)], ..) if !base.ends_with('/') => {
+            ([TemplatePiece::Text(base), TemplatePiece::PathAfter(0)], ..)
+                if !base.ends_with('/') =>
+            {
                 return Some(base.clone());
             }
             // The location's prefix is kept or replaced, and the rest of the path is preserved.
-            (_, [Piece::Text(start), Piece::PathAfter(_)], Paths::Prefix(prefix)) => {
+            (
+                _,
+                [TemplatePiece::Text(start), TemplatePiece::PathAfter(_)],
+                Paths::Prefix(prefix),
+            ) => {
                 if let Some(base) = start.strip_suffix(prefix.as_str()) {
                     return Some(base.to_owned());
                 }

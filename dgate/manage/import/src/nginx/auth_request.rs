@@ -13,7 +13,7 @@ use super::locations::{LocationEntry, LocationKind};
 use super::scope::Scope;
 use super::symbolic_request::{SymbolicRequest, variable_name, variables_in};
 use super::syntax::{Directive, directives_named};
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use super::upstreams::Target;
 use crate::draft::ImportWarning;
 use crate::headers::is_connection_header;
@@ -375,8 +375,9 @@ fn sign_in_url(
         // explicitly.
         let page = Template::from(format!("{target}?rd=").as_str());
         let is_oauth2_proxy = target.starts_with("/oauth2/");
-        return is_oauth2_proxy
-            .then(|| page.followed_by(&Piece::Placeholder("request.uri".to_owned()).into()));
+        return is_oauth2_proxy.then(|| {
+            page.followed_by(&TemplatePiece::Placeholder("request.uri".to_owned()).into())
+        });
     };
     let url = match redirect.args.as_slice() {
         [status, url] if status.starts_with('3') => url,

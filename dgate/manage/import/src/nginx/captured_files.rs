@@ -11,7 +11,7 @@ use super::pcre_scanner::top_level_chars;
 use super::static_files;
 use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use serde_json::json;
 
 /// A path split into the suffix that the files and the upstream share, and their separate prefixes.
@@ -34,7 +34,7 @@ impl CapturedFiles {
             return None;
         }
         let upstream_prefix = text_before_group(regex.source())?.to_owned();
-        let group = Piece::Group(regex.origin().to_owned(), 1);
+        let group = TemplatePiece::Group(regex.origin().to_owned(), 1);
         let try_files = lookup.block().child("try_files")?;
         let roots = static_files::tried_files(lookup)?
             .iter()
@@ -59,7 +59,11 @@ impl CapturedFiles {
             return None;
         };
         let upstream_path = upstream_path.for_paths(paths);
-        let [Piece::Text(upstream_prefix), Piece::PathAfter(_)] = upstream_path.pieces() else {
+        let [
+            TemplatePiece::Text(upstream_prefix),
+            TemplatePiece::PathAfter(_),
+        ] = upstream_path.pieces()
+        else {
             return None;
         };
         let mut files_action = Action::default();
@@ -67,7 +71,7 @@ impl CapturedFiles {
         files_action.fields.get("strip_path")?;
         Some(Self {
             upstream_prefix: upstream_prefix.strip_suffix('/')?.to_owned(),
-            rest: Template::from("/").followed_by(&Piece::PathAfter(prefix.len()).into()),
+            rest: Template::from("/").followed_by(&TemplatePiece::PathAfter(prefix.len()).into()),
             roots: Vec::new(),
         })
     }
@@ -104,7 +108,7 @@ fn file_root(
     lookup: &SymbolicRequest<'_>,
     try_files: &Directive,
     file: &str,
-    group: &Piece,
+    group: &TemplatePiece,
 ) -> Option<String> {
     let path = lookup.expand(try_files, file).ok()?;
     let (root, path) = static_files::resolve_file_path(lookup, &path).ok()??;

@@ -24,7 +24,7 @@ use super::pcre;
 use super::predicate::Predicate;
 use super::referers;
 use super::symbolic_request::SymbolicRequest;
-use super::template::{Piece, Template, captures_in_paths, captures_in_rewritten_path};
+use super::template::{Template, TemplatePiece, captures_in_paths, captures_in_rewritten_path};
 
 /// A pseudo-variable for `$request_uri` without the query. The space prevents a collision with
 /// nginx variables.
@@ -49,7 +49,7 @@ pub(super) fn split<'a>(
             }
             split_by_port(request, "https", predicate)
         }
-        "is_args" if request.query.pieces() == [Piece::Query] => {
+        "is_args" if request.query.pieces() == [TemplatePiece::Query] => {
             split_by_question_mark(request, predicate)?
         }
         "invalid_referer" => referers::split(request, predicate)?,
@@ -107,9 +107,9 @@ fn split_by_value<'a>(
         return Some(vec![predicate.case(request.clone(), text)]);
     }
     match value.pieces() {
-        [Piece::PathAfter(0)] => split_by_path(request, predicate),
-        [Piece::Query] => split_by_args(request, predicate),
-        [Piece::Placeholder(name)] => match name.as_str() {
+        [TemplatePiece::PathAfter(0)] => split_by_path(request, predicate),
+        [TemplatePiece::Query] => split_by_args(request, predicate),
+        [TemplatePiece::Placeholder(name)] => match name.as_str() {
             "request.host" => split_by_host(request, predicate),
             "request.method" => split_by_method(request, predicate),
             "client.ip" => split_by_client(request, predicate),
@@ -177,8 +177,12 @@ fn split_by_rest_of_uri<'a>(
             _ => parts.push(part),
         }
     }
-    let question_mark = Piece::Text("?".to_owned());
-    let rest = Template::from_iter([Piece::PathAfter(head.len()), question_mark, Piece::Query]);
+    let question_mark = TemplatePiece::Text("?".to_owned());
+    let rest = Template::from_iter([
+        TemplatePiece::PathAfter(head.len()),
+        question_mark,
+        TemplatePiece::Query,
+    ]);
     let case = |paths: Paths| {
         let mut selection = request.selection.clone();
         selection.paths = paths;

@@ -8,7 +8,7 @@
 use super::hosts::Host;
 use super::symbolic_request::{SymbolicRequest, variables_in};
 use super::syntax::{Directive, directives_named};
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use crate::draft::ImportWarning;
 
 /// Limits the hosts discovered on disk, because each one needs separate routes.
@@ -155,10 +155,10 @@ pub(super) fn captured_path(request: &SymbolicRequest<'_>) -> Option<CapturedPat
     let path = with_known_host(request)
         .expand(directive, common_prefix)
         .ok()?;
-    let is_path_piece = |piece: &Piece| {
+    let is_path_piece = |piece: &TemplatePiece| {
         matches!(
             piece,
-            Piece::Text(_) | Piece::PathAfter(_) | Piece::Group(..)
+            TemplatePiece::Text(_) | TemplatePiece::PathAfter(_) | TemplatePiece::Group(..)
         )
     };
     if path.constant().is_some() || !path.pieces().iter().all(is_path_piece) {

@@ -10,7 +10,7 @@ use super::list_patterns::ListKind;
 use super::predicate::Predicate;
 use super::selection::{Selection, WHOLE_QUERY};
 use super::symbolic_request::SymbolicRequest;
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use crate::headers::is_changed_before_routing;
 use crate::regex::escape;
 
@@ -78,7 +78,8 @@ pub(super) fn split_by_placeholder<'a>(
         }
         // After a `rewrite`, nginx reads the new query.
         ("query", name)
-            if request.query.pieces() == [Piece::Query] && !depends_on_encoding(predicate) =>
+            if request.query.pieces() == [TemplatePiece::Query]
+                && !depends_on_encoding(predicate) =>
         {
             split_by_list_item(request, ListKind::Query, name, predicate)
                 .or_else(|| split_by_decoded_parameter(request, name, predicate))
@@ -107,7 +108,7 @@ pub(super) fn split_by_args<'a>(
     let mut cases = split_by_query(request, predicate)?;
     let accepts_any_text =
         matches!(predicate, Predicate::Matches(regex) if matches!(regex.source(), "." | ".+"));
-    if accepts_any_text && request.query.pieces() == [Piece::Query] {
+    if accepts_any_text && request.query.pieces() == [TemplatePiece::Query] {
         let mut without_query = request.clone();
         without_query.query = Template::default();
         cases.push(predicate.case(without_query, ""));

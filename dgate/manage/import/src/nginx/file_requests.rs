@@ -16,7 +16,7 @@ use super::static_files;
 use super::steps::{self, Outcome};
 use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use crate::draft::ImportWarning;
 use crate::regex::escape;
 use std::path::PathBuf;
@@ -180,7 +180,7 @@ pub(super) fn capture_path_after_alias<'a>(
         candidate.covers(paths) && paths.covers(&candidate)
     })?;
     let mut capturing_request = request.clone();
-    let group = Piece::Group(capturing_regex.origin().to_owned(), 1);
+    let group = TemplatePiece::Group(capturing_regex.origin().to_owned(), 1);
     capturing_request.path = Template::from(prefix).followed_by(&group.into());
     capturing_request.selection.paths = Paths::Regex(capturing_regex);
     Some(capturing_request)

@@ -6,7 +6,7 @@
 use super::hosts::Host;
 use super::symbolic_request::{SymbolicRequest, single_variable, variables_in};
 use super::syntax::Directive;
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use crate::draft::ImportWarning;
 use dgate_core::internal::exchange::is_origin_header;
 use serde_json::{Value, json};
@@ -101,11 +101,11 @@ pub(super) fn ignoring_forwarded_headers(
         return template.clone();
     }
     let fixed_or = |value: Option<&str>, placeholder: &str| match value {
-        Some(text) => Piece::Text(text.to_owned()),
-        None => Piece::Placeholder(placeholder.to_owned()),
+        Some(text) => TemplatePiece::Text(text.to_owned()),
+        None => TemplatePiece::Placeholder(placeholder.to_owned()),
     };
-    let direct = |piece: &Piece| {
-        let Piece::Placeholder(name) = piece else {
+    let direct = |piece: &TemplatePiece| {
+        let TemplatePiece::Placeholder(name) = piece else {
             return piece.clone();
         };
         match name.as_str() {

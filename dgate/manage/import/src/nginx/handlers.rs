@@ -5,7 +5,7 @@ use super::action::Action;
 use super::missing_files::add_file_lookup;
 use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use super::{
     access, client_address, error_pages, file_headers, proxy, responses, static_files, units,
 };
@@ -155,7 +155,7 @@ pub(super) fn slash_redirect(request: &SymbolicRequest<'_>) -> Result<Action, Im
         request,
         request.block(),
         301,
-        &url.followed_by(&Piece::Query.into()),
+        &url.followed_by(&TemplatePiece::Query.into()),
     )
 }
 

@@ -5,7 +5,7 @@ use super::auth_variables::with_unset_variables;
 use super::forwarded;
 use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use super::upstreams::Target;
 use serde_json::{Value, json};
 
@@ -27,10 +27,10 @@ pub(super) fn render(
 }
 
 /// Selects raw query placeholders, because nginx does not decode `$arg_name`.
-fn without_decoding(piece: &Piece) -> Piece {
+fn without_decoding(piece: &TemplatePiece) -> TemplatePiece {
     match piece {
-        Piece::Placeholder(name) => {
-            Piece::Placeholder(name.replacen("request.query.", "request.raw_query.", 1))
+        TemplatePiece::Placeholder(name) => {
+            TemplatePiece::Placeholder(name.replacen("request.query.", "request.raw_query.", 1))
         }
         _ => piece.clone(),
     }

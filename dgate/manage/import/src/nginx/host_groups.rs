@@ -7,12 +7,12 @@ use super::hosts::Host;
 use super::pcre;
 use super::symbolic_request::{SymbolicRequest, variables_in};
 use super::syntax::Directive;
-use super::template::{Captures, Piece};
+use super::template::{Captures, TemplatePiece};
 use std::collections::BTreeSet;
 
 pub(super) fn captures(regex: &Expression) -> Captures {
     let groups = (1..regex.group_count())
-        .map(|number| Some(Piece::HostGroup(regex.origin().to_owned(), number).into()));
+        .map(|number| Some(TemplatePiece::HostGroup(regex.origin().to_owned(), number).into()));
     [None].into_iter().chain(groups).collect()
 }
 

@@ -10,7 +10,7 @@ use super::paths::Paths;
 use super::pcre;
 use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 
 /// Returns the request after all `rewrite` iterations, or `None` if the location does not follow
 /// this pattern.
@@ -35,7 +35,7 @@ pub(super) fn remove<'a>(
     let prefix =
         stripped_prefix(regex).filter(|prefix| stripped_prefix(selected_paths) == Some(*prefix))?;
     let repeated_regex = Expression::from_source(&format!("^(?:{prefix})+/(.*)"))?;
-    let rest = Piece::Group(repeated_regex.origin().to_owned(), 1);
+    let rest = TemplatePiece::Group(repeated_regex.origin().to_owned(), 1);
     let mut after = request.clone();
     after.path = Template::from("/").followed_by(&rest.into());
     after.set_captures(&repeated_regex, vec![None, after.path.after(1)]);

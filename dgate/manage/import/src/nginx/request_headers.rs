@@ -8,7 +8,7 @@ use super::forwarded::{self, StandardValue};
 use super::header_values::for_upstream;
 use super::symbolic_request::{SymbolicRequest, single_variable};
 use super::syntax::Directive;
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use super::upstreams::Target;
 use crate::draft::ImportWarning;
 use crate::headers::is_connection_header;
@@ -303,7 +303,7 @@ fn set_query(
     config: &mut Value,
 ) -> Option<()> {
     match query.pieces() {
-        [Piece::Query] => {}
+        [TemplatePiece::Query] => {}
         [] => config["keep"]["query"] = json!([]),
         _ => {
             let query = forwarded::ignoring_forwarded_headers(request, query);

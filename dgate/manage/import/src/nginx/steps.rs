@@ -13,7 +13,7 @@ use super::predicate::Predicate;
 use super::symbolic_request::{SymbolicRequest, variables_in};
 use super::syntax::Directive;
 use super::template::{
-    Piece, Template, captures_in_paths, captures_in_rewritten_path, captures_in_text,
+    Template, TemplatePiece, captures_in_paths, captures_in_rewritten_path, captures_in_text,
 };
 use super::{directives, handlers};
 use crate::draft::ImportWarning;
@@ -128,21 +128,21 @@ fn choose_location_after_rewrite<'a>(
 /// Returns the subset of `current` that is rewritten into `target`. `new_path` must be a literal
 /// followed by the rest of the original path.
 fn paths_rewritten_into(target: &Paths, new_path: &Template, current: &Paths) -> Option<Paths> {
-    let [Piece::Text(start), rest] = new_path.pieces() else {
+    let [TemplatePiece::Text(start), rest] = new_path.pieces() else {
         return None;
     };
     match (rest, current, target) {
-        (Piece::PathAfter(_), Paths::Prefix(prefix), Paths::Exact(path)) => Some(Paths::Exact(
-            format!("{prefix}{}", path.strip_prefix(start)?),
-        )),
-        (Piece::PathAfter(_), Paths::Prefix(prefix), Paths::Prefix(path)) => Some(Paths::Prefix(
-            format!("{prefix}{}", path.strip_prefix(start)?),
-        )),
-        (Piece::PathAfter(_), Paths::Prefix(prefix), Paths::Regex(_)) => {
+        (TemplatePiece::PathAfter(_), Paths::Prefix(prefix), Paths::Exact(path)) => Some(
+            Paths::Exact(format!("{prefix}{}", path.strip_prefix(start)?)),
+        ),
+        (TemplatePiece::PathAfter(_), Paths::Prefix(prefix), Paths::Prefix(path)) => Some(
+            Paths::Prefix(format!("{prefix}{}", path.strip_prefix(start)?)),
+        ),
+        (TemplatePiece::PathAfter(_), Paths::Prefix(prefix), Paths::Regex(_)) => {
             let source = format!("^{}{}", escape(prefix), target.rest_after(start)?);
             Expression::from_source(&source).map(Paths::Regex)
         }
-        (Piece::Group(origin, number), Paths::Regex(regex), _) => {
+        (TemplatePiece::Group(origin, number), Paths::Regex(regex), _) => {
             let head = regex.source().trim_end_matches('$').strip_suffix("(.*)")?;
             let is_last_group = origin == regex.origin() && number + 1 == regex.group_count();
             // Without a fixed boundary, the group could start at a different offset in the narrowed

@@ -9,7 +9,7 @@ use super::scope::Scope;
 use super::selection::Selection;
 use super::servers::Server;
 use super::syntax::Directive;
-use super::template::{Captures, Piece, Template};
+use super::template::{Captures, Template, TemplatePiece};
 use super::variables::{self, AssignedVariables};
 use crate::draft::ImportWarning;
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,7 +130,7 @@ impl<'a> SymbolicRequest<'a> {
             variables: BTreeMap::new(),
             captures,
             path: Template::path(),
-            query: Piece::Query.into(),
+            query: TemplatePiece::Query.into(),
             path_has_query: false,
 
             has_noncanonical_path: false,
@@ -239,11 +239,11 @@ impl<'a> SymbolicRequest<'a> {
             // DGate omits the `?` if the query is empty.
             "is_args" => return Some("?".into()),
             "request_uri" => {
-                let question_mark = Piece::Text("?".to_owned());
+                let question_mark = TemplatePiece::Text("?".to_owned());
                 return Some(Template::from_iter([
-                    Piece::PathAfter(0),
+                    TemplatePiece::PathAfter(0),
                     question_mark,
-                    Piece::Query,
+                    TemplatePiece::Query,
                 ]));
             }
             "server_name" if self.server.first_name().starts_with('$') => return None,

@@ -4,7 +4,7 @@ use super::expression::Expression;
 use super::paths::Paths;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Piece {
+pub(super) enum TemplatePiece {
     Text(String),
     /// The original request path, starting at this byte offset.
     PathAfter(usize),
@@ -20,27 +20,29 @@ pub(super) enum Piece {
 
 /// A symbolic string. Literal pieces are never empty or adjacent.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Template(Vec<Piece>);
+pub(super) struct Template(Vec<TemplatePiece>);
 
 impl From<&str> for Template {
     fn from(text: &str) -> Self {
-        Piece::Text(text.to_owned()).into()
+        TemplatePiece::Text(text.to_owned()).into()
     }
 }
 
-impl From<Piece> for Template {
-    fn from(piece: Piece) -> Self {
+impl From<TemplatePiece> for Template {
+    fn from(piece: TemplatePiece) -> Self {
         Self::from_iter([piece])
     }
 }
 
-impl FromIterator<Piece> for Template {
-    fn from_iter<I: IntoIterator<Item = Piece>>(pieces: I) -> Self {
+impl FromIterator<TemplatePiece> for Template {
+    fn from_iter<I: IntoIterator<Item = TemplatePiece>>(pieces: I) -> Self {
         let mut joined = Vec::new();
         for piece in pieces {
             match (joined.last_mut(), piece) {
-                (_, Piece::Text(text)) if text.is_empty() => {}
-                (Some(Piece::Text(last)), Piece::Text(text)) => last.push_str(&text),
+                (_, TemplatePiece::Text(text)) if text.is_empty() => {}
+                (Some(TemplatePiece::Text(last)), TemplatePiece::Text(text)) => {
+                    last.push_str(&text)
+                }
                 (_, piece) => joined.push(piece),
             }
         }
@@ -50,14 +52,14 @@ impl FromIterator<Piece> for Template {
 
 impl Template {
     pub(super) fn path() -> Self {
-        Piece::PathAfter(0).into()
+        TemplatePiece::PathAfter(0).into()
     }
 
     pub(super) fn placeholder(name: &str) -> Self {
-        Piece::Placeholder(name.to_owned()).into()
+        TemplatePiece::Placeholder(name.to_owned()).into()
     }
 
-    pub(super) fn pieces(&self) -> &[Piece] {
+    pub(super) fn pieces(&self) -> &[TemplatePiece] {
         &self.0
     }
 
@@ -68,7 +70,7 @@ impl Template {
     pub(super) fn constant(&self) -> Option<&str> {
         match self.pieces() {
             [] => Some(""),
-            [Piece::Text(text)] => Some(text),
+            [TemplatePiece::Text(text)] => Some(text),
             _ => None,
         }
     }
@@ -76,15 +78,15 @@ impl Template {
     /// Returns the literal prefix before the first variable.
     pub(super) fn start(&self) -> &str {
         match self.0.first() {
-            Some(Piece::Text(text)) => text,
+            Some(TemplatePiece::Text(text)) => text,
             _ => "",
         }
     }
 
     /// Returns the length in bytes, counting each variable as one byte.
     pub(super) fn size(&self) -> usize {
-        let size = |piece: &Piece| match piece {
-            Piece::Text(text) => text.len(),
+        let size = |piece: &TemplatePiece| match piece {
+            TemplatePiece::Text(text) => text.len(),
             _ => 1,
         };
         self.0.iter().map(size).sum()
@@ -97,8 +99,8 @@ impl Template {
         }
         let (first, rest) = self.0.split_first()?;
         let first = match first {
-            Piece::Text(text) => Piece::Text(text.get(length..)?.to_owned()),
-            Piece::PathAfter(skipped) => Piece::PathAfter(skipped + length),
+            TemplatePiece::Text(text) => TemplatePiece::Text(text.get(length..)?.to_owned()),
+            TemplatePiece::PathAfter(skipped) => TemplatePiece::PathAfter(skipped + length),
             _ => return None,
         };
         Some([first].into_iter().chain(rest.iter().cloned()).collect())
@@ -107,7 +109,7 @@ impl Template {
     /// Splits the template at the first `separator` in a literal piece.
     pub(super) fn split_once(&self, separator: char) -> Option<(Self, Self)> {
         self.0.iter().enumerate().find_map(|(index, piece)| {
-            let Piece::Text(text) = piece else {
+            let TemplatePiece::Text(text) = piece else {
                 return None;
             };
             let (left, right) = text.split_once(separator)?;
@@ -121,14 +123,14 @@ impl Template {
     /// stays symbolic.
     pub(super) fn for_paths(&self, paths: &Paths) -> Self {
         let literal_suffix =
-            |text: &str, skipped: usize| Some(Piece::Text(text.get(skipped..)?.to_owned()));
-        let resolve = |piece: &Piece| match (piece, paths) {
-            (Piece::PathAfter(skipped), Paths::Exact(path)) => {
+            |text: &str, skipped: usize| Some(TemplatePiece::Text(text.get(skipped..)?.to_owned()));
+        let resolve = |piece: &TemplatePiece| match (piece, paths) {
+            (TemplatePiece::PathAfter(skipped), Paths::Exact(path)) => {
                 Some(vec![literal_suffix(path, *skipped)?])
             }
-            (Piece::PathAfter(skipped), Paths::Prefix(prefix)) => Some(vec![
+            (TemplatePiece::PathAfter(skipped), Paths::Prefix(prefix)) => Some(vec![
                 literal_suffix(prefix, *skipped)?,
-                Piece::PathAfter(prefix.len()),
+                TemplatePiece::PathAfter(prefix.len()),
             ]),
             _ => None,
         };
@@ -154,13 +156,14 @@ pub(super) fn captures_in_paths(regex: &Expression, paths: &Paths) -> Captures {
     match paths {
         Paths::Exact(path) => captures_in_text(regex, path),
         Paths::Prefix(prefix) => captures_for_prefix(regex, prefix),
-        Paths::Regex(pattern) if pattern.origin() == regex.origin() => [None]
-            .into_iter()
-            .chain(
-                (1..regex.group_count())
-                    .map(|number| Some(Piece::Group(regex.origin().to_owned(), number).into())),
-            )
-            .collect(),
+        Paths::Regex(pattern) if pattern.origin() == regex.origin() => {
+            [None]
+                .into_iter()
+                .chain((1..regex.group_count()).map(|number| {
+                    Some(TemplatePiece::Group(regex.origin().to_owned(), number).into())
+                }))
+                .collect()
+        }
         Paths::Regex(_) => captures_for_prefix(regex, "/"),
     }
 }
@@ -198,7 +201,7 @@ fn captures_for_prefix(regex: &Expression, prefix: &str) -> Captures {
         }
         let mut pairs = ranges.iter().zip(&samples);
         let is_rest = pairs.all(|(range, sample)| *range == (first.start..sample.len()));
-        is_rest.then(|| Piece::PathAfter(first.start).into())
+        is_rest.then(|| TemplatePiece::PathAfter(first.start).into())
     };
     (0..regex.group_count()).map(capture).collect()
 }
@@ -212,7 +215,7 @@ pub(super) fn captures_in_rewritten_path(regex: &Expression, path: &Template) ->
         return None;
     }
     let in_new_path = |capture: Template| match capture.pieces() {
-        [Piece::PathAfter(skipped)] => path.after(*skipped),
+        [TemplatePiece::PathAfter(skipped)] => path.after(*skipped),
         _ => Some(capture),
     };
     let captures = captures_for_prefix(regex, start).into_iter();

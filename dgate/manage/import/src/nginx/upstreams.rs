@@ -3,7 +3,7 @@
 use super::locations::modifier_and_path;
 use super::symbolic_request::SymbolicRequest;
 use super::syntax::{Directive, directives_named};
-use super::template::{Piece, Template};
+use super::template::{Template, TemplatePiece};
 use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
@@ -152,7 +152,7 @@ impl<'a> Target<'a> {
             .unwrap_or_default();
         let has_variable_host = matches!(
             uri.pieces().first(),
-            Some(Piece::Placeholder(_) | Piece::HostGroup(..))
+            Some(TemplatePiece::Placeholder(_) | TemplatePiece::HostGroup(..))
         );
         if address.is_empty()
             || has_variable_host

@@ -8,7 +8,7 @@ use super::predicate::{Condition, Predicate};
 use super::steps::{self, Outcome};
 use super::symbolic_request::{SymbolicRequest, variables_in};
 use super::syntax::Directive;
-use super::template::Piece;
+use super::template::TemplatePiece;
 use super::{conditions, handlers};
 use crate::draft::ImportWarning;
 
@@ -40,7 +40,7 @@ pub(super) fn split<'a>(
             .push(ImportWarning::note(&block.source_pos, text));
         let path = request.expand(redirect, redirect.arg(1)).ok()?;
         let url = path.followed_by(&"?".into());
-        let url = url.followed_by(&Piece::Query.into());
+        let url = url.followed_by(&TemplatePiece::Query.into());
         let action = handlers::redirect(&request, redirect, status, &url);
         outcomes.push(Outcome::ended(request, action));
     }

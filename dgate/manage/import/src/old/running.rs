@@ -3,8 +3,8 @@
 
 use data_encoding::BASE64;
 use dgate_cli::commands::{Failure, sanitize, tls};
-use dgate_cli::translate::Notes;
 use dgate_cli::translate::OldVersion;
+use dgate_cli::translate::TranslationWarnings;
 use dgate_cli::translate::old::{KINDS, bundle, label};
 use dgate_cli::translate::table::{one_or_many, take, text};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -81,7 +81,7 @@ impl OldGateway {
     }
 
     /// Reads everything, and translates it to a bundle.
-    pub(crate) fn read(&self, notes: &mut Notes) -> Result<Value, Failure> {
+    pub(crate) fn read(&self, notes: &mut TranslationWarnings) -> Result<Value, Failure> {
         let (namespaces, version) = self.list("namespace")?;
         let mut old = json!({"namespaces": namespaces});
         for (kind, _) in KINDS
@@ -125,7 +125,7 @@ impl OldGateway {
         &self,
         collection: &Value,
         version: OldVersion,
-        notes: &mut Notes,
+        notes: &mut TranslationWarnings,
     ) -> Result<Vec<Value>, Failure> {
         let namespace = encoded(&collection["namespace"]);
         let name = encoded(&collection["name"]);

@@ -1,7 +1,7 @@
 //! Translates a DGate 1 or 2 configuration file.
 
-use dgate_cli::translate::Notes;
 use dgate_cli::translate::OldVersion;
+use dgate_cli::translate::TranslationWarnings;
 use dgate_cli::translate::old::{KINDS, bundle, names, unless_false};
 use dgate_cli::translate::table::Rule::{Ignored, To, Unsupported, UnsupportedGuard, With};
 use dgate_cli::translate::table::{Table, one_or_many, set_at_path, take, text, translate};
@@ -62,7 +62,7 @@ const VERSION_2_MARKERS: [&str; 8] = [
 pub(crate) fn file(
     old: &Value,
     old_version: Option<OldVersion>,
-    notes: &mut Notes,
+    notes: &mut TranslationWarnings,
 ) -> Result<Value, String> {
     if !old.is_object() {
         return Err("a configuration must be a map of fields".into());
@@ -115,7 +115,7 @@ pub(crate) fn file(
             json!([{"name": "ip-restriction", "config": {"allow": one_or_many(&allow)}}]),
         );
     }
-    note_transport(&transport, notes);
+    warn_about_transport(&transport, notes);
     if old_version == OldVersion::Two && old_admin["host"].is_null() {
         old_admin["host"] = "0.0.0.0".into();
     }
@@ -124,7 +124,7 @@ pub(crate) fn file(
     if !resources.is_null() && !resources.is_object() {
         return Err("proxy.init_resources must be a map of lists".into());
     }
-    note_unknown_kinds(&resources, notes);
+    warn_about_unknown_kinds(&resources, notes);
     // Version 2 tried routes in database order, which was random with in-memory storage.
     if old_version == OldVersion::Two
         && storage == "file"
@@ -137,12 +137,12 @@ pub(crate) fn file(
     if resources != json!({}) {
         new["resources"] = resources;
     }
-    note_commands(&new, "", notes);
+    warn_about_commands(&new, "", notes);
     Ok(new)
 }
 
 /// Reports the `client_transport` fields, none of which are translated.
-fn note_transport(transport: &Value, notes: &mut Notes) {
+fn warn_about_transport(transport: &Value, notes: &mut TranslationWarnings) {
     for (field, value) in transport
         .as_object()
         .into_iter()
@@ -159,7 +159,7 @@ fn note_transport(transport: &Value, notes: &mut Notes) {
     }
 }
 
-fn note_unknown_kinds(resources: &Value, notes: &mut Notes) {
+fn warn_about_unknown_kinds(resources: &Value, notes: &mut TranslationWarnings) {
     let is_known = |field: &str| {
         field == "skip_validation"
             || KINDS
@@ -176,7 +176,7 @@ fn note_unknown_kinds(resources: &Value, notes: &mut Notes) {
         .extend(unknown.map(|(field, _)| format!("proxy.init_resources.{field}")));
 }
 
-fn detect_version(old: &Value, notes: &mut Notes) -> OldVersion {
+fn detect_version(old: &Value, notes: &mut TranslationWarnings) -> OldVersion {
     // Ignore module source code and documents, which may contain arbitrary strings.
     let lists = &old["proxy"]["init_resources"];
     let modules = one_or_many(&lists["modules"])
@@ -205,7 +205,7 @@ fn translate_admin(
     new: &mut Value,
     old: &Value,
     exists: bool,
-    notes: &mut Notes,
+    notes: &mut TranslationWarnings,
 ) -> Result<(), String> {
     let configured = ["basic", "key", "jwt"]
         .into_iter()
@@ -277,7 +277,11 @@ fn translate_admin(
 }
 
 /// Translates an Admin API user and hashes the password. `number` starts at 1.
-fn translate_user(number: usize, old: &Value, notes: &mut Notes) -> Result<Value, String> {
+fn translate_user(
+    number: usize,
+    old: &Value,
+    notes: &mut TranslationWarnings,
+) -> Result<Value, String> {
     const USER: &Table = &[
         ("username", With("username", |name| text(name).into())),
         ("password", To("_password")),
@@ -300,7 +304,7 @@ fn translate_user(number: usize, old: &Value, notes: &mut Notes) -> Result<Value
 }
 
 /// Moves `redirect_https` to the domains whose patterns it lists.
-fn apply_https_redirects(resources: &mut Value, hosts: &[Value], notes: &mut Notes) {
+fn apply_https_redirects(resources: &mut Value, hosts: &[Value], notes: &mut TranslationWarnings) {
     let mut unmatched = hosts.to_vec();
     for domain in resources
         .get_mut("domains")
@@ -320,7 +324,7 @@ fn apply_https_redirects(resources: &mut Value, hosts: &[Value], notes: &mut Not
 }
 
 /// Reports each `$(command)`, which versions 1 and 2 ran in a shell.
-fn note_commands(new: &Value, at: &str, notes: &mut Notes) {
+fn warn_about_commands(new: &Value, at: &str, notes: &mut TranslationWarnings) {
     match new {
         Value::String(text) if text.contains("$(") => notes.access(
             at.trim_start_matches('.'),
@@ -328,13 +332,13 @@ fn note_commands(new: &Value, at: &str, notes: &mut Notes) {
         ),
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
-                note_commands(item, &format!("{at}[{index}]"), notes);
+                warn_about_commands(item, &format!("{at}[{index}]"), notes);
             }
         }
         Value::Object(fields) => {
             for (name, value) in fields {
                 if name != "source" && name != "documents" {
-                    note_commands(value, &format!("{at}.{name}"), notes);
+                    warn_about_commands(value, &format!("{at}.{name}"), notes);
                 }
             }
         }

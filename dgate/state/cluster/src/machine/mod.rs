@@ -225,7 +225,7 @@ impl StateMachine {
                             Ok(Applied::unchanged(ledger.committed()))
                         }
                         CommandAction::Change(mut entry) => {
-                            if entry.only_documents() {
+                            if entry.changes_only_documents() {
                                 document_entries += 1;
                             }
                             applied_state.changesets += 1;

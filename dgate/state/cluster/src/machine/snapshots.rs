@@ -10,7 +10,7 @@
 
 use super::{StateMachine, as_store_error};
 use crate::snapshot_space::{SnapshotSpace, SnapshotStep};
-use crate::spool::{SnapshotFile, Spool, SpoolWriter, check_room, space_error};
+use crate::spool::{SnapshotFile, Spool, SpoolWriter, check_free_space, space_error};
 use crate::tasks;
 use crate::types::{AppliedState, Types};
 use crate::wire::SnapshotProgress;
@@ -220,7 +220,7 @@ impl StateMachine {
         let mut attempt = || -> Result<(), Rejection> {
             // Each attempt rereads the whole file, so first check for the space that the previous
             // attempt needed.
-            check_room(&self.0.snapshots.folder, needed_space)?;
+            check_free_space(&self.0.snapshots.folder, needed_space)?;
             let mut lines = file
                 .lines()
                 .skip(1)

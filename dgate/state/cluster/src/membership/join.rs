@@ -5,7 +5,7 @@
 //! probes its peers periodically to detect address changes and duplicate clusters.
 
 use crate::Cluster;
-use crate::discovery::{Contact, ProbeResult};
+use crate::discovery::{ProbeResult, ProbedPeer};
 use crate::wire::{MembershipChange, MembershipOutcome};
 use dgate_store::Batch;
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ impl Cluster {
                 last_discovery = Some(Instant::now());
                 self.compare_clusters(&contacts).await;
                 self.log_rejecting_seeds(&contacts, &mut logged_rejections);
-                self.record_discovery(contacts.iter().any(Contact::leads_majority));
+                self.record_discovery(contacts.iter().any(ProbedPeer::is_leader_with_quorum));
                 if !membership.has_joined() && !self.is_stopping() {
                     membership.set_joined(self.try_join(&contacts).await);
                 }
@@ -118,8 +118,8 @@ impl Cluster {
 
     /// Logs the seeds that reject this node, so that the operator sees the misconfiguration even if
     /// the cluster works.
-    fn log_rejecting_seeds(&self, contacts: &[Contact], logged: &mut BTreeSet<String>) {
-        let reason = |contact: &Contact| match &contact.response {
+    fn log_rejecting_seeds(&self, contacts: &[ProbedPeer], logged: &mut BTreeSet<String>) {
+        let reason = |contact: &ProbedPeer| match &contact.response {
             ProbeResult::Foreign(_) => Some(format!(
                 "{} and this node have the data of different clusters",
                 contact.address
@@ -140,7 +140,7 @@ impl Cluster {
     }
 
     /// Performs the next join step. Returns `true` when no further requests are needed.
-    async fn try_join(&self, contacts: &[Contact]) -> bool {
+    async fn try_join(&self, contacts: &[ProbedPeer]) -> bool {
         if self.membership.is_removed() && !self.membership.is_dropped() {
             return true;
         }
@@ -154,7 +154,7 @@ impl Cluster {
             return false;
         }
         self.stop_founding().await;
-        *self.membership.founding_blocker.lock() = None;
+        *self.membership.bootstrap_blocker.lock() = None;
         let needs_promotion = self.needs_promotion();
         let change = MembershipChange::Join {
             id: self.id,
@@ -171,7 +171,7 @@ impl Cluster {
             // The cluster has a quorum, so it is only waiting for an election to finish.
             _ if contacts
                 .iter()
-                .filter_map(Contact::status_if_in_cluster)
+                .filter_map(ProbedPeer::status_if_in_cluster)
                 .any(|status| !status.no_majority) =>
             {
                 None
@@ -211,7 +211,7 @@ impl Cluster {
     }
 
     /// Bootstraps a cluster or waits for one. Called when no known node has cluster state.
-    async fn wait_for_a_cluster(&self, contacts: &[Contact]) {
+    async fn wait_for_a_cluster(&self, contacts: &[ProbedPeer]) {
         let Some(expect) = self.config.expect else {
             *self.membership.join_rejection.lock() =
                 contacts.iter().find_map(|contact| match &contact.response {
@@ -224,7 +224,7 @@ impl Cluster {
         };
         *self.membership.join_rejection.lock() = None;
         let new_reason = self.advance_founding(expect, contacts).await.err();
-        let mut waiting = self.membership.founding_blocker.lock();
+        let mut waiting = self.membership.bootstrap_blocker.lock();
         if new_reason != *waiting
             && let Some(reason) = &new_reason
         {
@@ -236,7 +236,7 @@ impl Cluster {
     /// Sends a membership change to the leader, following redirects from other nodes.
     async fn send_to_leader(
         &self,
-        contacts: &[Contact],
+        contacts: &[ProbedPeer],
         change: &MembershipChange,
     ) -> Option<MembershipOutcome> {
         if self.is_leader() {

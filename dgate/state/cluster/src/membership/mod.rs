@@ -42,7 +42,7 @@ pub(crate) struct Membership {
     reported: Mutex<Option<MembershipStatus>>,
     /// Why the cluster does not accept this node.
     join_rejection: Mutex<Option<String>>,
-    founding_blocker: Mutex<Option<String>>,
+    bootstrap_blocker: Mutex<Option<String>>,
     other_cluster: Mutex<Option<OtherCluster>>,
 }
 
@@ -63,7 +63,7 @@ impl Membership {
             has_joined: AtomicBool::new(false),
             reported: Mutex::default(),
             join_rejection: Mutex::default(),
-            founding_blocker: Mutex::default(),
+            bootstrap_blocker: Mutex::default(),
             other_cluster: Mutex::default(),
         }
     }
@@ -105,7 +105,7 @@ impl Membership {
     }
 
     /// Records this node's membership status as reported by a peer that has cluster state.
-    pub(crate) fn learn_from(&self, status: &NodeStatus) {
+    pub(crate) fn update_from_peer(&self, status: &NodeStatus) {
         let is_retired = status.removed.contains(&self.id);
         let is_member = match status.has_asker {
             Some(is_member) => is_member,
@@ -155,8 +155,8 @@ impl Membership {
     }
 
     /// Why the cluster has not formed yet.
-    pub(crate) fn founding_blocker(&self) -> Option<String> {
-        self.founding_blocker.lock().clone()
+    pub(crate) fn bootstrap_blocker(&self) -> Option<String> {
+        self.bootstrap_blocker.lock().clone()
     }
 
     /// Returns the reason if `is_valid` is false.

@@ -24,16 +24,16 @@ const LOG_TARGET: &str = "dgate::cluster::survey";
 
 impl Cluster {
     /// Updates local state from a peer's status.
-    pub(crate) fn learn_from(&self, status: &NodeStatus) {
+    pub(crate) fn update_from_peer(&self, status: &NodeStatus) {
         self.remember_contact_addresses(status);
         if !status.has_state() {
             return;
         }
         if status.cluster == self.machine.cluster_id() {
-            self.peers.known_commit().learn_from(status);
+            self.peers.known_commit().update_from_peer(status);
         }
         self.statuses.record_commit_index(status.applied);
-        self.membership.learn_from(status);
+        self.membership.update_from_peer(status);
     }
 
     /// Sends a message to all other active members concurrently, and returns each member's ID and
@@ -150,7 +150,7 @@ impl Cluster {
         let started = Instant::now();
         let response = self.peers.status(&to, time_limit).await;
         if let Ok(status) = &response {
-            self.learn_from(status);
+            self.update_from_peer(status);
         }
         let error = match &response {
             Ok(status) => self.unreported_loss(&to, status),

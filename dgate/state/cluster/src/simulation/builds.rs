@@ -1,6 +1,6 @@
 //! Simulates a rolling upgrade that adds a custom plugin to each node.
 
-use super::world::{self, World, until};
+use super::world::{self, SimulatedCluster, until};
 use super::{network, scheduler};
 use dgate_core::Registry;
 use dgate_ledger::{ChangeSet, Entry, Options};
@@ -27,7 +27,7 @@ async fn use_plugin(id: u64) -> Result<(), String> {
         .map_err(|rejection| rejection.to_string())
 }
 
-async fn restart(world: &World, id: u64) {
+async fn restart(world: &SimulatedCluster, id: u64) {
     world.crash(id);
     sleep(Duration::from_secs(10)).await;
     world.start(id);
@@ -38,7 +38,7 @@ async fn restart(world: &World, id: u64) {
 #[test]
 fn a_custom_plugin_is_rejected_until_every_node_supports_it() {
     scheduler::run(0, async {
-        let world = World::new(3).await;
+        let world = SimulatedCluster::new(3).await;
         let mut plugins = Registry::default();
         plugins.add::<RateLimitLayer>();
         let plugins = Arc::new(plugins);

@@ -3,7 +3,7 @@
 
 use super::history::{self, Call, Outcome};
 use super::scheduler::{self, delay, now, random_below};
-use super::world::{self, World, until};
+use super::world::{self, SimulatedCluster, until};
 use super::{Bug, network};
 use crate::Cluster;
 use dgate_control::{ChangeSet, Options, Rejection};
@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 pub(super) struct Clients {
-    world: Rc<World>,
+    world: Rc<SimulatedCluster>,
     bug: Option<Bug>,
     calls: RefCell<Vec<Call>>,
     /// The namespaces whose creation was acknowledged.
@@ -38,7 +38,7 @@ fn document(node: &Cluster) -> (u64, u64) {
 }
 
 impl Clients {
-    pub(super) async fn start(world: Rc<World>, bug: Option<Bug>) -> Rc<Self> {
+    pub(super) async fn start(world: Rc<SimulatedCluster>, bug: Option<Bug>) -> Rc<Self> {
         let clients = Rc::new(Self {
             world,
             bug,

@@ -5,7 +5,7 @@ use super::disk::Disk;
 use super::membership::{for_each_seed, form_cluster, learner, voters, wait_until_settled};
 use super::network;
 use super::scheduler::{self, delay, random_below};
-use super::world::{self, World, until};
+use super::world::{self, SimulatedCluster, until};
 use crate::Cluster;
 use crate::disk_reset::LogDefect;
 use dgate_model::resource::Kind;
@@ -14,8 +14,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-async fn three_nodes() -> (Rc<World>, Rc<Clients>) {
-    let world = World::new(3).await;
+async fn three_nodes() -> (Rc<SimulatedCluster>, Rc<Clients>) {
+    let world = SimulatedCluster::new(3).await;
     let clients = Clients::start(world.clone(), None).await;
     sleep(Duration::from_secs(1)).await;
     (world, clients)
@@ -35,12 +35,12 @@ async fn write(clients: &Clients, id: u64) {
     .await;
 }
 
-fn copies(world: &World, ids: &[u64]) -> Vec<(u64, Disk)> {
+fn copies(world: &SimulatedCluster, ids: &[u64]) -> Vec<(u64, Disk)> {
     ids.iter().map(|id| (*id, world.copy_disk(*id))).collect()
 }
 
 /// Stops the given nodes and resets their disks, so that they lose applied changes.
-async fn reset(world: &World, clients: &Clients, ids: &[u64]) {
+async fn reset(world: &SimulatedCluster, clients: &Clients, ids: &[u64]) {
     let copies = copies(world, ids);
     for id in ids {
         write(clients, *id).await;
@@ -60,7 +60,8 @@ async fn wait_until(id: u64, what: &str, condition: impl Fn(&Cluster) -> bool) {
 
 async fn wait_until_not_ready(id: u64, reason: &str) {
     wait_until(id, reason, |node| {
-        node.why_not_ready().is_some_and(|why| why.contains(reason))
+        node.not_ready_reason()
+            .is_some_and(|why| why.contains(reason))
     })
     .await;
 }
@@ -210,7 +211,10 @@ fn reset_voters_name_a_learner_that_has_newer_changes_and_elect_nobody() {
         world.heal();
         sleep(Duration::from_secs(10)).await;
         assert_eq!(world::leader(), None);
-        let reason = network::node(voters[0]).unwrap().why_read_only().unwrap();
+        let reason = network::node(voters[0])
+            .unwrap()
+            .read_only_reason()
+            .unwrap();
         assert!(reason.contains(&hint), "{reason}");
     });
 }

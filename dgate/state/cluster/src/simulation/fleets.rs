@@ -5,7 +5,7 @@ use super::clients::Clients;
 use super::membership::{for_each_seed, form_cluster, learner, voters, wait_until_settled};
 use super::network;
 use super::scheduler::{self, delay, now, random_below};
-use super::world::{self, World, until, within};
+use super::world::{self, SimulatedCluster, until, within};
 use crate::{AdminAccess, MembershipChange, MembershipError, wire};
 use dgate_model::resource::Kind;
 use futures_util::future::join_all;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 fn is_ready(id: u64) -> bool {
-    network::node(id).is_some_and(|node| node.why_not_ready().is_none())
+    network::node(id).is_some_and(|node| node.not_ready_reason().is_none())
 }
 
 /// Asserts that the cluster status on node `id` lists `count` nodes, all reachable.
@@ -50,8 +50,8 @@ async fn change(id: u64, change: MembershipChange) -> Result<(), MembershipError
 
 /// Starts three voters, and then all learners simultaneously. The seed resolves to all running
 /// nodes.
-async fn start_fleet(size: u64) -> Rc<World> {
-    let world = World::with_shared_config(size);
+async fn start_fleet(size: u64) -> Rc<SimulatedCluster> {
+    let world = SimulatedCluster::with_shared_config(size);
     network::with(|network| network.hides_stopped = true);
     (1..=3).for_each(|id| world.start(id));
     until("the voters", async || (1..=3).all(is_ready)).await;
@@ -267,7 +267,7 @@ fn a_voter_keeps_its_vote_until_a_learner_is_ready() {
 #[test]
 fn a_stopped_learner_has_no_share_of_limits_and_is_ready_again_without_a_leader() {
     for_each_seed(2, || async {
-        let world = World::new(3).await;
+        let world = SimulatedCluster::new(3).await;
         change(1, MembershipChange::Demote { id: 3 }).await.unwrap();
         sleep(Duration::from_secs(1)).await;
         world.stop(3).await;
@@ -326,12 +326,12 @@ fn a_distant_learner_is_in_all_reports_and_gets_no_vote_from_a_restart() {
 #[test]
 fn a_non_voting_node_neither_bootstraps_nor_replaces_a_voter() {
     for_each_seed(1, || async {
-        let world = World::with_shared_config(4);
+        let world = SimulatedCluster::with_shared_config(4);
         world.never_voting.borrow_mut().insert(1);
         network::with(|network| network.hides_stopped = true);
         (1..=3).for_each(|id| world.start(id));
         sleep(Duration::from_secs(3)).await;
-        let reason = network::node(2).unwrap().why_not_ready().unwrap();
+        let reason = network::node(2).unwrap().not_ready_reason().unwrap();
         assert!(reason.contains("2 of 3 expected nodes"), "{reason}");
         world.heal();
         wait_until_settled(&world).await;
@@ -348,7 +348,7 @@ fn a_voter_that_restarts_with_voter_false_loses_its_vote() {
             let world = if has_expect {
                 start_fleet(4).await
             } else {
-                World::new(4).await
+                SimulatedCluster::new(4).await
             };
             world.crash(2);
             world.never_voting.borrow_mut().insert(2);

@@ -2,7 +2,7 @@
 //! simulated nodes.
 
 use super::scheduler::{self, delay, now};
-use super::world::{self, World};
+use super::world::{self, SimulatedCluster};
 use dgate_core::{Body, Exchange, Pipeline, Plugin, Setup};
 use dgate_plugin_rate_limit::RateLimitLayer;
 use futures_util::future::join_all;
@@ -39,7 +39,7 @@ pub(super) async fn flood(ids: &[u64], seconds: u64) -> usize {
 #[test]
 fn a_limit_holds_over_all_nodes_and_through_the_loss_of_the_leader() {
     scheduler::run(1, async {
-        let world = World::new(3).await;
+        let world = SimulatedCluster::new(3).await;
         let passed = flood(&[1, 2, 3], 10).await;
         assert!(
             (190..=200).contains(&passed),

@@ -3,7 +3,7 @@
 
 use super::clients::Clients;
 use super::scheduler::{self, delay, now, random_below};
-use super::world::{self, World, until, within};
+use super::world::{self, SimulatedCluster, until, within};
 use super::{network, seeds};
 use crate::MembershipChange;
 use std::cell::RefCell;
@@ -31,7 +31,7 @@ pub(super) fn voters() -> BTreeSet<u64> {
     voters.map(world::machine_of).collect()
 }
 
-pub(super) fn learner(world: &World) -> u64 {
+pub(super) fn learner(world: &SimulatedCluster) -> u64 {
     world.ids().find(|id| !voters().contains(id)).unwrap()
 }
 
@@ -45,7 +45,7 @@ fn is_settled(require_all_running: bool) -> bool {
         let has_voters = node.machine.read_applied_state(
             |at| matches!(at.roster.voter_groups(), [all] if all.len() == 3 && all.is_subset(&running)),
         );
-        node.why_not_ready().is_none()
+        node.not_ready_reason().is_none()
             && has_voters
             && nodes
                 .iter()
@@ -54,7 +54,7 @@ fn is_settled(require_all_running: bool) -> bool {
     })
 }
 
-pub(super) async fn wait_until_settled(world: &World) {
+pub(super) async fn wait_until_settled(world: &SimulatedCluster) {
     until("one cluster of all nodes", async || {
         world::nodes().len() == world.ids().count() && is_settled(true)
     })
@@ -84,8 +84,8 @@ fn allow_one_cluster() {
     });
 }
 
-pub(super) async fn form_cluster(size: u64) -> (Rc<World>, Rc<Clients>) {
-    let world = World::with_shared_config(size);
+pub(super) async fn form_cluster(size: u64) -> (Rc<SimulatedCluster>, Rc<Clients>) {
+    let world = SimulatedCluster::with_shared_config(size);
     allow_one_cluster();
     world.heal();
     wait_until_settled(&world).await;
@@ -96,7 +96,7 @@ pub(super) async fn form_cluster(size: u64) -> (Rc<World>, Rc<Clients>) {
 fn nodes_with_one_file_form_one_cluster_in_any_order() {
     for_each_seed(50, || async {
         let size = if random_below(4) == 0 { 5 } else { 3 };
-        let world = World::with_shared_config(size);
+        let world = SimulatedCluster::with_shared_config(size);
         allow_one_cluster();
         // With more nodes than `expect`, nodes missing from DNS can cause a split cluster, as the
         // manual warns.
@@ -196,7 +196,7 @@ fn a_learner_takes_the_vote_of_a_node_that_is_dead_for_a_minute() {
 #[test]
 fn a_dead_learner_is_dropped_and_can_return() {
     for_each_seed(1, || async {
-        let world = World::with_shared_config(4);
+        let world = SimulatedCluster::with_shared_config(4);
         world.heal();
         wait_until_settled(&world).await;
         let dead = learner(&world);
@@ -226,7 +226,7 @@ fn a_node_that_returns_after_all_others_have_moved_is_ready_only_when_it_is_curr
         .await;
         let missed = world::nodes()[0].applied_index();
         world.start(late);
-        while network::node(late).is_none_or(|node| node.why_not_ready().is_some()) {
+        while network::node(late).is_none_or(|node| node.not_ready_reason().is_some()) {
             assert!(now() < Duration::from_secs(120), "never ready");
             sleep(Duration::from_millis(5)).await;
         }
@@ -251,7 +251,7 @@ fn a_removed_node_does_not_return_with_its_storage() {
         world.heal();
         for _ in 0..100 {
             delay(100).await;
-            assert!(network::node(removed).is_none_or(|node| node.why_not_ready().is_some()));
+            assert!(network::node(removed).is_none_or(|node| node.not_ready_reason().is_some()));
         }
         assert!(
             network::node(leader)
@@ -302,17 +302,21 @@ fn new_nodes_do_not_bootstrap_while_a_member_survives() {
         sleep(Duration::from_secs(10)).await;
         for node in (1..=3).filter_map(network::node) {
             assert!(
-                !node.has_state() && node.why_not_ready().unwrap().contains("lost its majority")
+                !node.has_state()
+                    && node
+                        .not_ready_reason()
+                        .unwrap()
+                        .contains("lost its majority")
             );
         }
-        assert_eq!(network::node(4).unwrap().why_not_ready(), None);
+        assert_eq!(network::node(4).unwrap().not_ready_reason(), None);
     });
 }
 
 #[test]
 fn nodes_that_all_have_bootstrap_end_in_one_cluster() {
     for_each_seed(10, || async {
-        let world = World::all_bootstrapping(3);
+        let world = SimulatedCluster::all_bootstrapping(3);
         for id in world.ids() {
             world.start(id);
             delay(if random_below(2) == 0 { 5 } else { 500 }).await;

@@ -33,7 +33,7 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
-use world::{World, until};
+use world::{SimulatedCluster, until};
 
 /// A deliberately injected bug that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ fn simulate(seed: u64, bug: Option<Bug>) -> Result<(usize, u64), String> {
     let record_fault =
         move |what: &str| fault_log.borrow_mut().push(format!("{:?}: {what}", now()));
     let schedule = async move {
-        let world = World::new(if random_below(8) == 0 { 5 } else { 3 }).await;
+        let world = SimulatedCluster::new(if random_below(8) == 0 { 5 } else { 3 }).await;
         let clients = Clients::start(world.clone(), bug).await;
         world.ids().for_each(|id| *world.disk(id).bug.lock() = bug);
         for _ in 0..2 {
@@ -128,7 +128,7 @@ fn finds_planted_bugs() {
 fn writes_resume_within_three_seconds_after_the_leader_crashes() {
     for seed in seeds(4) {
         scheduler::run(seed, async move {
-            let world = World::new(3).await;
+            let world = SimulatedCluster::new(3).await;
             let clients = Clients::start(world.clone(), None).await;
             for _ in 0..3 {
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -154,7 +154,7 @@ fn writes_resume_within_three_seconds_after_the_leader_crashes() {
 fn a_leader_is_replaced_after_any_failed_write_or_sync() {
     for operations in 0..6 {
         scheduler::run(operations, async move {
-            let world = World::new(3).await;
+            let world = SimulatedCluster::new(3).await;
             let clients = Clients::start(world.clone(), None).await;
             let leader = world::leader().unwrap();
             *world.disk(leader).fails_after.lock() = Some(operations);
@@ -166,7 +166,7 @@ fn a_leader_is_replaced_after_any_failed_write_or_sync() {
                 clients.put(other, Kind::Namespace, name.clone()).await
             })
             .await;
-            until("not ready", async || failed.why_not_ready().is_some()).await;
+            until("not ready", async || failed.not_ready_reason().is_some()).await;
             world.heal();
             clients.finish().await;
         });
@@ -176,15 +176,15 @@ fn a_leader_is_replaced_after_any_failed_write_or_sync() {
 #[test]
 fn a_node_that_the_leader_cannot_reach_says_so_and_is_not_ready() {
     scheduler::run(0, async {
-        let world = World::with_shared_config(4);
+        let world = SimulatedCluster::with_shared_config(4);
         world.heal();
-        let is_ready = |id| network::node(id).is_some_and(|node| node.why_not_ready().is_none());
+        let is_ready = |id| network::node(id).is_some_and(|node| node.not_ready_reason().is_none());
         until("all nodes", async || world.ids().all(is_ready)).await;
         let clients = Clients::start(world.clone(), None).await;
         // Node 4 still receives responses to its own requests.
-        network::with(|network| network.refuses_inbound = Some(4));
+        network::with(|network| network.rejects_inbound = Some(4));
         until("the reason", async || {
-            let reason = network::node(4).unwrap().why_not_ready();
+            let reason = network::node(4).unwrap().not_ready_reason();
             reason.is_some_and(|reason| reason.contains("the leader cannot reach this node"))
         })
         .await;
@@ -197,7 +197,7 @@ fn a_node_that_the_leader_cannot_reach_says_so_and_is_not_ready() {
 #[test]
 fn a_leader_that_was_just_cut_off_refuses_a_configuration_change() {
     scheduler::run(0, async {
-        let world = World::new(3).await;
+        let world = SimulatedCluster::new(3).await;
         let clients = Clients::start(world.clone(), None).await;
         let leader = world::leader().unwrap();
         network::with(|network| {

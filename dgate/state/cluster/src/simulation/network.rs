@@ -22,7 +22,7 @@ pub(super) struct Network {
     /// Whether DNS lists only running nodes.
     pub(super) hides_stopped: bool,
     /// A node that refuses all inbound connections.
-    pub(super) refuses_inbound: Option<u64>,
+    pub(super) rejects_inbound: Option<u64>,
     /// The name of a message that is never delivered, to simulate a release that does not support
     /// it.
     pub(super) unknown_message: Option<&'static str>,
@@ -104,7 +104,7 @@ pub(crate) async fn exchange(
     within: Duration,
 ) -> Result<(StatusCode, Bytes), CallError> {
     let to = machine_at(address);
-    let to = to.filter(|id| with(|network| network.refuses_inbound != Some(*id)));
+    let to = to.filter(|id| with(|network| network.rejects_inbound != Some(*id)));
     let name = request.uri().path().strip_prefix(wire::PATH_PREFIX);
     let to = to.filter(|_| with(|network| network.unknown_message != name));
     let lost = |error: io::Error| CallError::Lost(address.to_owned(), error);

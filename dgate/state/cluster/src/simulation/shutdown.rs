@@ -5,7 +5,7 @@ use super::history::Outcome;
 use super::membership::{for_each_seed, form_cluster, learner};
 use super::network;
 use super::scheduler::{self, now};
-use super::world::{self, World};
+use super::world::{self, SimulatedCluster};
 use futures_util::future::join3;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 #[test]
 fn a_leader_whose_voters_stop_right_after_its_election_gives_up_a_write() {
     for_each_seed(4, || async {
-        let world = World::new(3).await;
+        let world = SimulatedCluster::new(3).await;
         let clients = Clients::start(world.clone(), None).await;
         world.crash(world::leader().unwrap());
         let last = loop {
@@ -62,7 +62,7 @@ fn the_last_node_waits_for_no_majority_while_it_stops() {
                 };
                 let stopping = node.clone();
                 let stop =
-                    scheduler::spawn_on(last, async move { stopping.hand_over_roles().await });
+                    scheduler::spawn_on(last, async move { stopping.transfer_roles().await });
                 let began = now();
                 let _ = join3(stop, read(), clients.write(last)).await;
                 // A scheduled job or a request may keep retrying after errors.

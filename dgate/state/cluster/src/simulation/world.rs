@@ -29,7 +29,7 @@ enum BootstrapMode {
     Shared,
 }
 
-pub(super) struct World {
+pub(super) struct SimulatedCluster {
     /// The plugin registry that nodes use at their next startup.
     pub(super) plugins: RefCell<Arc<dgate_core::Registry>>,
     size: u64,
@@ -88,13 +88,13 @@ fn describe() -> String {
         format!(
             "{} {:?}",
             node.raft.metrics().borrow().clone(),
-            node.why_not_ready().or(node.problem())
+            node.not_ready_reason().or(node.problem())
         )
     };
     nodes().into_iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-impl World {
+impl SimulatedCluster {
     fn unstarted(size: u64, bootstrap_mode: BootstrapMode) -> Rc<Self> {
         let folder = tempfile::tempdir().unwrap();
         // Derive storage IDs, and therefore node IDs, from the seed.
@@ -236,7 +236,7 @@ impl World {
     /// Shuts a node down gracefully, as SIGTERM does.
     pub(super) async fn stop(&self, id: u64) {
         let node = network::node(id).unwrap();
-        let _ = scheduler::spawn_on(id, async move { node.hand_over_roles().await }).await;
+        let _ = scheduler::spawn_on(id, async move { node.transfer_roles().await }).await;
         self.crash(id);
     }
 
@@ -264,7 +264,7 @@ impl World {
         network::with(|network| {
             network.cut = BTreeSet::new();
             network.loss = 0;
-            network.refuses_inbound = None;
+            network.rejects_inbound = None;
         });
         for id in self.ids() {
             if self.disk(id).fails_after.lock().is_some() {
@@ -386,7 +386,7 @@ impl World {
     }
 }
 
-impl Drop for World {
+impl Drop for SimulatedCluster {
     fn drop(&mut self) {
         drop(network::with(std::mem::take::<Network>));
     }

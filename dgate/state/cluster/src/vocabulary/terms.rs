@@ -77,7 +77,7 @@ impl Vocabulary {
     pub(super) fn used_by(&self, spec: &Spec) -> Vec<&str> {
         let mut used = Vec::new();
         self.collect(spec.key().kind.singular(), &spec.to_json(), &mut used);
-        for plugin in dgate_ledger::plugins_of(spec) {
+        for plugin in dgate_ledger::declared_plugins(spec) {
             if plugin.module().is_some() {
                 used.push(MODULE_PLUGINS);
             }

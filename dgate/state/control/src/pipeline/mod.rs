@@ -212,7 +212,7 @@ impl Attempt<'_> {
             reject_namespace_plugin_change(current, &spec, pointer)?;
             if can_roll_out(&key) {
                 if let Some(stored) = current.get(&key) {
-                    spec.keep_sensitive(&stored.spec);
+                    spec.retain_omitted_sensitive(&stored.spec);
                 }
                 let edit = edits.entry(key.namespace).or_default();
                 edit.puts.push((spec, pointer.clone()));

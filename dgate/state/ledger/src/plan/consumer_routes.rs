@@ -27,7 +27,7 @@ impl Plan<'_> {
             .filter_map(|key| self.removed_restriction_warning(key))
             .collect();
         for namespace in namespaces_with_deletions {
-            let all = self.next.of_kind_in(Kind::Consumer, namespace);
+            let all = self.next.of_kind_in_namespace(Kind::Consumer, namespace);
             consumers.extend(all.map(|(key, _)| key));
         }
         let missing = consumers

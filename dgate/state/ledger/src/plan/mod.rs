@@ -30,7 +30,7 @@ use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// The result of a changeset before it is committed.
-pub struct Planned {
+pub struct PlannedChange {
     /// The entry without its operations.
     pub(super) entry: Entry,
     /// Whether the entry [was urgent](Entry::is_urgent) before its operations were removed.
@@ -60,7 +60,7 @@ pub struct Planned {
     pub rollout: Option<u64>,
 }
 
-impl Planned {
+impl PlannedChange {
     /// See [`Entry::is_new_write`].
     pub fn is_new_write(&self) -> bool {
         self.entry.is_new_write()
@@ -145,10 +145,10 @@ pub(super) fn plan(
     mut entry: Entry,
     deletions: Deletions,
     has_documents: HasDocuments<'_>,
-) -> Result<Planned, Rejection> {
+) -> Result<PlannedChange, Rejection> {
     // A restore can replace the gateway's secret keys, which requires a recompilation. Entries that
     // contain only documents are not compiled, so they must leave the keys unchanged.
-    let may_change_keys = !entry.only_documents();
+    let may_change_keys = !entry.changes_only_documents();
     let ops = std::mem::take(&mut entry.change.ops);
     let is_single_put = matches!(ops.as_slice(), [Op::Put(..)]);
     let now = entry.at;
@@ -239,7 +239,7 @@ pub(super) fn plan(
         || !plan.redeclared.is_empty()
         || plan.next.rollouts().len() != current.rollouts().len()
         || plan.next.keys() != current.keys();
-    Ok(Planned {
+    Ok(PlannedChange {
         is_urgent: false,
         next_state: differs.then_some(plan.next),
         input_pointers: plan.input_pointers,
@@ -256,14 +256,14 @@ pub(super) fn plan(
     })
 }
 
-/// The builder for a [`Planned`] change.
+/// The builder for a [`PlannedChange`].
 struct Plan<'a> {
     current: &'a State,
     options: &'a Options,
     has_documents: HasDocuments<'a>,
     now: OffsetDateTime,
     next: State,
-    // The same fields as in `Planned`.
+    // The same fields as in `PlannedChange`.
     input_pointers: BTreeMap<Key, String>,
     changes: Vec<Change>,
     redeclared: Vec<Key>,
@@ -306,7 +306,7 @@ impl Plan<'_> {
             identity.restore_creation_times(&mut spec);
         }
         if let Some(stored) = self.next.get(&key) {
-            spec.keep_sensitive(&stored.spec);
+            spec.retain_omitted_sensitive(&stored.spec);
         }
         self.put_resource(spec, pointer, ownership)
     }

@@ -13,7 +13,7 @@ pub use super::command::Action;
 use super::command::{Command, RolloutCommand};
 use super::notifications;
 use super::plan::{self, Deletions, DocumentOp, HasDocuments};
-use super::{Change, Entry, Op, Planned, Rejection, to_bytes};
+use super::{Change, Entry, Op, PlannedChange, Rejection, to_bytes};
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::resource::rollout::{
     OnFailure, Rollout, Settings, Specs, Status, supports_rollout,
@@ -30,7 +30,7 @@ pub(super) fn plan(
     current: &State,
     mut entry: Entry,
     has_documents: HasDocuments<'_>,
-) -> Result<Planned, Rejection> {
+) -> Result<PlannedChange, Rejection> {
     let command = match &entry.command {
         Command::Rollout(command) => RolloutCommand::clone(command),
         _ => return supersede::plan(current, entry, has_documents),
@@ -94,7 +94,7 @@ fn start(
     older: Option<(u64, Json)>,
     deletions: Deletions,
     has_documents: HasDocuments<'_>,
-) -> Result<(Planned, Rollout), Rejection> {
+) -> Result<(PlannedChange, Rollout), Rejection> {
     let namespace = settings.namespace.clone();
     let mut active = current.active_rollouts();
     let replaced = match (active.find(|r| r.settings.namespace == namespace), older) {
@@ -161,7 +161,11 @@ fn start(
 
 /// Reports the changes that cannot be rolled out. Unchanged resources are accepted, so that the
 /// same file for a whole namespace works with both `apply` and a rollout.
-fn unsupported_changes(current: &State, planned: &Planned, namespace: &str) -> Vec<Diagnostic> {
+fn unsupported_changes(
+    current: &State,
+    planned: &PlannedChange,
+    namespace: &str,
+) -> Vec<Diagnostic> {
     let next = planned.next_state.as_ref().unwrap_or(current);
     let resources = planned.changes.iter().filter_map(|Change { key, .. }| {
         let pointer = planned

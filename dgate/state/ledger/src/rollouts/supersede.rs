@@ -1,7 +1,7 @@
 //! Ends active rollouts when an ordinary change supersedes them by modifying the same resources.
 
 use crate::plan::{self, Deletions, HasDocuments};
-use crate::{Change, Entry, Planned, Rejection};
+use crate::{Change, Entry, PlannedChange, Rejection};
 use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::{Rollout, Status};
 use dgate_model::resource::{Key, State};
@@ -12,7 +12,7 @@ pub(super) fn plan(
     current: &State,
     entry: Entry,
     has_documents: HasDocuments<'_>,
-) -> Result<Planned, Rejection> {
+) -> Result<PlannedChange, Rejection> {
     let may_complete = entry.completes_rollouts();
     let mut planned = plan::plan(current, entry, Deletions::Checked, has_documents)?;
     let Some(next) = &mut planned.next_state else {

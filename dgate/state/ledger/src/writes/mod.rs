@@ -363,7 +363,7 @@ impl<'a> Writes<'a> {
         let mut deleted = Vec::new();
         let mut live_keys = Vec::new();
         let mut has_more = false;
-        let end = layout::end_of(&prefix);
+        let end = layout::prefix_end(&prefix);
         self.ledger
             .scan_documents(&prefix, &end, &mut |key, record, bytes| {
                 if self.written.documents.contains_key(&key) {

@@ -94,7 +94,13 @@ fn the_clean_mark_of_an_earlier_release_is_ignored() {
     let path = dir.path().join("clean");
     clean::mark(dir.path(), &log, &[0]).unwrap();
     let mark = std::fs::read_to_string(&path).unwrap();
-    assert_eq!(clean::take_mark(dir.path(), &log).unwrap(), Some(vec![0]));
+    assert_eq!(
+        clean::take_clean_shutdown_marker(dir.path(), &log).unwrap(),
+        Some(vec![0])
+    );
     std::fs::write(&path, mark.strip_suffix("0\n").unwrap()).unwrap();
-    assert_eq!(clean::take_mark(dir.path(), &log).unwrap(), None);
+    assert_eq!(
+        clean::take_clean_shutdown_marker(dir.path(), &log).unwrap(),
+        None
+    );
 }

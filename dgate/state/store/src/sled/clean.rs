@@ -29,7 +29,10 @@ pub(super) fn mark(state_dir: &Path, log: &File, live_segments: &[u64]) -> io::R
 }
 
 /// Removes the marker, and returns the positions of the live segments if it matches the log.
-pub(super) fn take_mark(state_dir: &Path, log: &File) -> io::Result<Option<Vec<u64>>> {
+pub(super) fn take_clean_shutdown_marker(
+    state_dir: &Path,
+    log: &File,
+) -> io::Result<Option<Vec<u64>>> {
     let mark = read_whole(&state_dir.join(FILE)).unwrap_or_default();
     if_exists(fs::remove_file(state_dir.join(FILE)))?;
     let mark = String::from_utf8_lossy(&mark);

@@ -43,7 +43,7 @@ pub(super) fn compact(
     let before = size_of_folder(&state_dir);
     // Checks every entry. Reading them also merges the pages that deletions have emptied.
     let open_and_verify = || {
-        open::make_room_to_open(path, space)?;
+        open::release_space_to_open(path, space)?;
         open::open(path, &lock, lock_timeout, space, ReadAll::Always).map(|(inner, _)| inner)
     };
     open_and_verify()?;
@@ -98,7 +98,7 @@ fn make_room(
             reserve::deallocate(log, offset, SEGMENT);
         }
     }
-    space.check_room(path, needed)
+    space.check_free_space(path, needed)
 }
 
 /// Writes and verifies a compacted log, then renames it over the old log. Keeps the old log if the

@@ -46,7 +46,7 @@ pub fn open_or_defer(
     }
     let reader = read(path, &space)?;
     // Writes can fail despite free space, because of a disk quota or exhausted inodes.
-    let is_unexplained = space.check_room(path, MARGIN).is_ok();
+    let is_unexplained = space.check_free_space(path, MARGIN).is_ok();
     Ok(Arc::new(DeferredStore {
         path: path.into(),
         mode: RwLock::new(Mode::Reading(Box::new(reader), lock)),
@@ -150,7 +150,7 @@ impl DeferredStore {
     fn check_disk(&self, max_age: Duration, priority: Priority) -> Result<(), StoreError> {
         // An urgent write skips this check, because it may use the reserved space.
         if priority != Priority::Urgent {
-            self.space.check_room(&self.path, MARGIN)?;
+            self.space.check_free_space(&self.path, MARGIN)?;
         }
         let attempt = self.attempt.lock();
         let Some(attempt) = attempt.as_ref().filter(|last| last.at.elapsed() < max_age) else {
@@ -171,8 +171,9 @@ impl DeferredStore {
         };
         // Another writer may have tried during the wait.
         self.check_disk(RETRY_DELAY, priority)?;
-        open::make_room_to_open(&self.path, &self.space)?;
-        self.space.check_room(&self.path, open::SPACE_TO_OPEN)?;
+        open::release_space_to_open(&self.path, &self.space)?;
+        self.space
+            .check_free_space(&self.path, open::SPACE_TO_OPEN)?;
         let lock_copy = lock.try_clone().map_err(|e| self.read_error(e.into()))?;
         let reason = match SledStore::open_locked(
             &self.path,
@@ -282,9 +283,9 @@ impl Store for DeferredStore {
         })
     }
 
-    fn check_room(&self, bytes: u64, priority: Priority) -> Result<(), StoreError> {
+    fn check_free_space(&self, bytes: u64, priority: Priority) -> Result<(), StoreError> {
         match self.opened()? {
-            Some(store) => store.check_room(bytes, priority),
+            Some(store) => store.check_free_space(bytes, priority),
             None => self.check_disk(RETRY_DELAY, priority),
         }
     }
@@ -293,9 +294,9 @@ impl Store for DeferredStore {
         matches!(self.opened(), Ok(Some(store)) if store.reclaim())
     }
 
-    fn report_refusal(&self, error: &StoreError) {
+    fn report_rejected_write(&self, error: &StoreError) {
         match self.opened() {
-            Ok(Some(store)) => store.report_refusal(error),
+            Ok(Some(store)) => store.report_rejected_write(error),
             _ => self.rejections.count(error),
         }
     }

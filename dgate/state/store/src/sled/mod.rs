@@ -246,9 +246,9 @@ impl SledStore {
         if free >= space::needed(keys, bytes as u64 + log, log) {
             return Ok(());
         }
-        let room = self.room(inner)?;
+        let usage = self.disk_usage(inner)?;
         let priority = batch.priority();
-        let needed = |replaced: u64| room.needed(keys, bytes as u64 + replaced, priority);
+        let needed = |replaced: u64| usage.needed(keys, bytes as u64 + replaced, priority);
         let mut replaced = self.replaced.load(Relaxed);
         space::require_free_bytes(&self.path, free, needed(replaced))?;
         for (key, _) in batch.iter() {
@@ -265,9 +265,9 @@ impl SledStore {
         Ok(())
     }
 
-    fn room(&self, inner: &Inner) -> Result<space::DiskUsage, StoreError> {
+    fn disk_usage(&self, inner: &Inner) -> Result<space::DiskUsage, StoreError> {
         inner
-            .room()
+            .disk_usage()
             .map_err(|error| open::io_error(&self.path, error, &self.space))
     }
 
@@ -516,7 +516,7 @@ impl Store for SledStore {
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         batch.check()?;
-        if self.may_reclaim() && self.check_room(0, Priority::Low).is_err() {
+        if self.may_reclaim() && self.check_free_space(0, Priority::Low).is_err() {
             self.reclaim_segments();
         }
         // Other writers wait from here. Readers wait only while the batch is applied.
@@ -569,24 +569,27 @@ impl Store for SledStore {
 
     fn disk(&self) -> Option<DiskStatus> {
         let failure = self.commit.failed();
-        let room = self.check_room(0, Priority::Low);
+        let space_check = self.check_free_space(0, Priority::Low);
         let used = self
             .unlocked_inner
             .upgrade()
             .map_or(0, |inner| inner.used());
         if failure.is_none() {
-            self.rejections.observe(&self.path, room.as_ref().err());
+            self.rejections
+                .observe(&self.path, space_check.as_ref().err());
         }
         Some(DiskStatus {
             directory: self.path.join("state"),
             size: files::size_of_folder(&self.path.join("state")),
             used,
             free: self.space.free(&self.path),
-            refusal: failure.map(|reason| self.failed(reason)).or(room.err()),
+            refusal: failure
+                .map(|reason| self.failed(reason))
+                .or(space_check.err()),
         })
     }
 
-    fn check_room(&self, bytes: u64, priority: Priority) -> Result<(), StoreError> {
+    fn check_free_space(&self, bytes: u64, priority: Priority) -> Result<(), StoreError> {
         let inner = self.unlocked_inner.upgrade().ok_or(StoreError::Closed)?;
         let free = self.space.usable(&self.path)?;
         let log = inner.length();
@@ -598,22 +601,22 @@ impl Store for SledStore {
         if has_plenty && quota.is_none_or(|quota| log + bytes <= quota) {
             return Ok(());
         }
-        let room = self.room(&inner)?;
+        let usage = self.disk_usage(&inner)?;
         if let Some(quota) = quota
-            && room.used + bytes > quota
+            && usage.used + bytes > quota
         {
             let path = self.path.clone();
-            let used = room.used;
+            let used = usage.used;
             return Err(StoreError::Quota { path, used, quota });
         }
-        space::require_free_bytes(&self.path, free, room.needed(1, bytes, priority))
+        space::require_free_bytes(&self.path, free, usage.needed(1, bytes, priority))
     }
 
     fn reclaim(&self) -> bool {
         self.may_reclaim() && self.reclaim_segments()
     }
 
-    fn report_refusal(&self, error: &StoreError) {
+    fn report_rejected_write(&self, error: &StoreError) {
         self.rejections.count(error);
     }
 

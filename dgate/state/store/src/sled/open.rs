@@ -81,7 +81,7 @@ impl Inner {
         self.db.segments_in_use() * SEGMENT
     }
 
-    pub(super) fn room(&self) -> io::Result<DiskUsage> {
+    pub(super) fn disk_usage(&self) -> io::Result<DiskUsage> {
         let log = self.log.metadata()?;
         let used = self.used();
         Ok(DiskUsage {
@@ -210,7 +210,7 @@ pub(super) fn open(
 ) -> Result<(Inner, u64), StoreError> {
     check_damage_marker(path, space)?;
     created::check_files(path).map_err(|error| io_error(path, error, space))?;
-    space.check_room(path, SPACE_TO_OPEN)?;
+    space.check_free_space(path, SPACE_TO_OPEN)?;
     let state = path.join("state");
     let created = DirBuilder::new().recursive(true).mode(0o750).create(&state);
     created.map_err(|error| io_error(path, error, space))?;
@@ -322,7 +322,7 @@ fn check_before_start(
     log: &File,
     inspection: &Inspection<'_>,
 ) -> Result<Verification, OpenFailure> {
-    let live_segments = clean::take_mark(state, log)?;
+    let live_segments = clean::take_clean_shutdown_marker(state, log)?;
     if live_segments.is_some_and(|segments| inspection.has_intact_segments(&segments)) {
         return Ok(Verification::Clean);
     }
@@ -335,7 +335,7 @@ fn check_before_start(
 
 /// Releases a closed store's reserved space if that is necessary to open it. The caller must hold
 /// the [`lock`].
-pub(super) fn make_room_to_open(path: &Path, space: &SpaceProbe) -> Result<(), StoreError> {
+pub(super) fn release_space_to_open(path: &Path, space: &SpaceProbe) -> Result<(), StoreError> {
     let free = space.usable(path)?;
     let state = path.join("state");
     let reserve = fs::metadata(state.join("db")).map_or(0, |log| reserve::size(&log));

@@ -71,7 +71,8 @@ impl SledStore {
         let segment = segment_start(inner.db.position());
         loop {
             let _write_guard = self.writing.lock();
-            if self.commit.failed().is_some() || self.check_room(0, Priority::Urgent).is_err() {
+            if self.commit.failed().is_some() || self.check_free_space(0, Priority::Urgent).is_err()
+            {
                 return false;
             }
             match catch_panic(|| relocate_pages(inner, segment)) {

@@ -120,7 +120,7 @@ impl SpaceProbe {
     }
 
     /// Fails unless `needed` bytes are available for writing.
-    pub(super) fn check_room(&self, path: &Path, needed: u64) -> Result<(), StoreError> {
+    pub(super) fn check_free_space(&self, path: &Path, needed: u64) -> Result<(), StoreError> {
         require_free_bytes(path, self.usable(path)?, needed)
     }
 }

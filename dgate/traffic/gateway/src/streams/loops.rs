@@ -41,9 +41,9 @@ pub(super) async fn count(client: &TcpStream) -> Option<u8> {
 }
 
 /// Keeps an upstream connection's hop count registered until it is dropped.
-pub(super) struct Hop(AddressPair);
+pub(super) struct HopGuard(AddressPair);
 
-impl Hop {
+impl HopGuard {
     /// Registers the connection. Returns `None` if the upstream is on another machine.
     pub(super) fn enter(upstream: &TcpStream, count: u8) -> Option<Self> {
         let addresses = local_address_pair(upstream)?;
@@ -52,7 +52,7 @@ impl Hop {
     }
 }
 
-impl Drop for Hop {
+impl Drop for HopGuard {
     fn drop(&mut self) {
         hops().remove(&self.0);
     }

@@ -14,7 +14,7 @@ use dgate_server::{ConnInfo, Guard, Incoming};
 use dgate_snapshot::Snapshot;
 use dgate_snapshot::streams::{CloseReason, OpenConnection, Stream};
 use http::Version;
-use loops::Hop;
+use loops::HopGuard;
 use record::Record;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -153,7 +153,7 @@ impl StreamConnection {
             Err(error) => return self.record.fail(&error),
         };
         let mut close_signal = watch.start(self.guard.clone(), upstream.health_lookup());
-        let _hop = Hop::enter(upstream.socket(), hops);
+        let _hop = HopGuard::enter(upstream.socket(), hops);
         let idle_timeout = stream.idle_timeout;
         // A long-lived connection must not keep a replaced service's DNS lookups and health checks
         // running.

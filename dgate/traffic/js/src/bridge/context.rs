@@ -10,7 +10,7 @@ use super::state::HookState;
 use super::{context_info, env, log_fields, next};
 use crate::engine::call::Call;
 use crate::engine::operation::{rejected, throw_dom};
-use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::vm::{Vm, vm};
 use rquickjs::class::Trace;
 use rquickjs::function::{Opt, This};
@@ -282,18 +282,18 @@ impl<'js> Context<'js> {
     fn get<T: IntoJs<'js>>(
         call: &NativeCall<'_, 'js>,
         getter: impl FnOnce(&mut Self, &Ctx<'js>) -> Result<T>,
-    ) -> Result<Returned<'js>> {
+    ) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
-        Returned::new(call.ctx(), getter(&mut this, call.ctx())?)
+        NativeReturn::new(call.ctx(), getter(&mut this, call.ctx())?)
     }
 
     /// Runs a getter that creates a new value on each access.
     fn info<T: IntoJs<'js>>(
         call: &NativeCall<'_, 'js>,
         getter: impl FnOnce(&Ctx<'js>, &Call) -> Result<T>,
-    ) -> Result<Returned<'js>> {
+    ) -> Result<NativeReturn<'js>> {
         let this = call.this::<Self>()?.try_borrow()?;
-        Returned::new(call.ctx(), getter(call.ctx(), this.call())?)
+        NativeReturn::new(call.ctx(), getter(call.ctx(), this.call())?)
     }
 
     /// `url`
@@ -375,12 +375,12 @@ impl<'js> Context<'js> {
     }
 
     /// `request`
-    fn get_request(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn get_request(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
         this.create_request(&*vm(call.ctx())?)?;
         Ok(match this.request_object() {
-            Some(request) => Returned::shared(request),
-            None => Returned::UNDEFINED,
+            Some(request) => NativeReturn::shared(request),
+            None => NativeReturn::UNDEFINED,
         })
     }
 
@@ -400,11 +400,11 @@ impl<'js> Context<'js> {
     }
 
     /// `response`
-    fn get_response(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn get_response(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let this = call.this::<Self>()?.try_borrow()?;
         Ok(match &this.response {
-            Some(response) => Returned::shared(response),
-            None => Returned::UNDEFINED,
+            Some(response) => NativeReturn::shared(response),
+            None => NativeReturn::UNDEFINED,
         })
     }
 

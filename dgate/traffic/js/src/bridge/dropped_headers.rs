@@ -8,13 +8,13 @@ use crate::engine::call::Call;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::vm::Vm;
 use dgate_core::Exchange;
-use dgate_core::internal::upstream::{AssignedHeader, HeaderAuthor};
+use dgate_core::internal::upstream::{AssignedHeader, HeaderSetter};
 use http::StatusCode;
 use http::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE};
 use std::sync::Arc;
 use url::{Position, Url};
 
-impl HeaderAuthor for ModuleInfo {
+impl HeaderSetter for ModuleInfo {
     fn warn(&self, ctx: &Exchange, message: &str) {
         self.warn_once(ctx, message);
     }

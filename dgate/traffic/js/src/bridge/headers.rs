@@ -7,8 +7,8 @@ use super::dropped_headers::may_be_dropped;
 use super::framing::is_framing;
 use super::prototype::Prototype;
 use super::shared_headers::{CowHeaderMap, Framing, SharedHeaders};
-use crate::engine::raw::light::{FirstItems, LightValue};
-use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::light::{FirstItems, OwnedJsValue};
+use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::raw::{self, with_bytes};
 use crate::engine::text::coerced;
 use crate::engine::vm::vm;
@@ -71,7 +71,7 @@ impl Headers {
     // Arguments are converted before the object is borrowed, because their `toString` may use it.
 
     /// `append(name, value)`: adds a value.
-    fn append<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn append<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let [name, value] = call.arguments()?;
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
@@ -83,11 +83,11 @@ impl Headers {
             name,
             value,
         )?;
-        Ok(Returned::UNDEFINED)
+        Ok(NativeReturn::UNDEFINED)
     }
 
     /// `set(name, value)`: replaces all values of a name.
-    fn set<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn set<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let [name, value] = call.arguments()?;
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
@@ -97,39 +97,39 @@ impl Headers {
             .prepare_assignment(call.ctx(), &name)?
             .try_insert(name, value)
         {
-            Ok(_) => Ok(Returned::UNDEFINED),
+            Ok(_) => Ok(NativeReturn::UNDEFINED),
             Err(_) => Err(Exception::throw_range(call.ctx(), "too many headers")),
         }
     }
 
     /// `delete(name)`: removes all values of a name.
-    fn delete<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn delete<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let [name] = call.arguments()?;
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
         this.try_borrow_mut()?.prepare_change(&name).remove(name);
-        Ok(Returned::UNDEFINED)
+        Ok(NativeReturn::UNDEFINED)
     }
 
     /// `get(name)`: the joined values of a name, or null.
-    fn get<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn get<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let [name] = call.arguments()?;
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
         record_header_read(call.ctx(), &name)?;
         match join_values(&this.try_borrow()?.map, &name) {
-            Some(text) => Returned::new(call.ctx(), &*text),
-            None => Returned::new(call.ctx(), Null),
+            Some(text) => NativeReturn::new(call.ctx(), &*text),
+            None => NativeReturn::new(call.ctx(), Null),
         }
     }
 
     /// `has(name)`: whether the name has a value.
-    fn has<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn has<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let [name] = call.arguments()?;
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
         record_header_read(call.ctx(), &name)?;
-        Returned::new(call.ctx(), this.try_borrow()?.map.contains_key(name))
+        NativeReturn::new(call.ctx(), this.try_borrow()?.map.contains_key(name))
     }
 }
 
@@ -200,13 +200,13 @@ fn as_headers<'a, 'js>(value: &'a Value<'js>) -> Result<&'a Class<'js, Headers>>
 }
 
 /// Returns the modification counter of a `Headers` object.
-fn version<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+fn version<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let [headers] = call.arguments()?;
-    Returned::new(call.ctx(), as_headers(&headers)?.try_borrow()?.version)
+    NativeReturn::new(call.ctx(), as_headers(&headers)?.try_borrow()?.version)
 }
 
 /// Returns sorted `[name, value]` pairs, with a separate pair for each `Set-Cookie`.
-fn list<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+fn list<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let ctx = call.ctx();
     let [headers] = call.arguments()?;
     let headers = as_headers(&headers)?.try_borrow()?;
@@ -220,9 +220,9 @@ fn list<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     for name in names {
         let entry = |value: &str| {
             let mut pair = FirstItems::new();
-            pair.push(LightValue::string(ctx, name.as_str())?);
-            pair.push(LightValue::string(ctx, value)?);
-            LightValue::array(ctx, pair)
+            pair.push(OwnedJsValue::string(ctx, name.as_str())?);
+            pair.push(OwnedJsValue::string(ctx, value)?);
+            OwnedJsValue::array(ctx, pair)
         };
         if name == SET_COOKIE {
             for value in headers.map.get_all(name) {
@@ -232,7 +232,7 @@ fn list<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
             entries.push(entry(&value)?);
         }
     }
-    Returned::new(ctx, LightValue::array(ctx, entries)?.into_value())
+    NativeReturn::new(ctx, OwnedJsValue::array(ctx, entries)?.into_value())
 }
 
 /// Returns a header's values without joining them.

@@ -11,8 +11,8 @@ use crate::engine::call::Call;
 use crate::engine::failure::Limit;
 use crate::engine::json::{StepCounter, parse, parse_string, time_limit_error};
 use crate::engine::keys::KeyCache;
-use crate::engine::raw::light::{AtomRef, Kind, LightValue};
-use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::light::{AtomRef, Kind, OwnedJsValue};
+use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::shapes::{KeyList, ShapeCache};
 use crate::engine::text::{coerced, text};
 use crate::engine::vm::vm;
@@ -70,7 +70,7 @@ fn write<'js>(
         shapes: &vm.parser.shapes,
         steps: StepCounter::new(&vm.clock),
     };
-    let is_serializable = writer.value(&LightValue::from_value(value), Member::Root, 0)?;
+    let is_serializable = writer.value(&OwnedJsValue::from_value(value), Member::Root, 0)?;
     Ok(is_serializable.then_some(writer.out))
 }
 
@@ -91,7 +91,7 @@ pub(super) fn install(ctx: &Ctx<'_>) -> Result<()> {
 
 /// Implements `JSON.parse(text, reviver)`. Falls back to QuickJS for revivers, invalid JSON and
 /// non-string arguments.
-fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let ctx = call.ctx();
     let vm = vm(ctx)?;
     let text = call.optional(0);
@@ -100,7 +100,7 @@ fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
         && let Some(text) = text.as_ref().and_then(Value::as_string)
         && let Some(value) = parse_string(ctx, &vm.parser, text)?
     {
-        return Ok(Returned::shared(&value));
+        return Ok(NativeReturn::shared(&value));
     }
     let quickjs_json_parse = vm
         .quickjs_json_parse
@@ -108,7 +108,7 @@ fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
         .clone()
         .ok_or(Error::Unknown)?;
     let arguments = (text, reviver);
-    Returned::new(ctx, quickjs_json_parse.call::<_, Value>(arguments)?)
+    NativeReturn::new(ctx, quickjs_json_parse.call::<_, Value>(arguments)?)
 }
 
 /// The key that is passed to a value's `toJSON` method.
@@ -140,7 +140,7 @@ impl<'js> Writer<'_, 'js> {
     /// Writes a value. Returns false and writes nothing if the value has no JSON form.
     fn value(
         &mut self,
-        value: &LightValue<'_, 'js>,
+        value: &OwnedJsValue<'_, 'js>,
         key: Member<'_, 'js>,
         depth: usize,
     ) -> Result<bool> {
@@ -177,14 +177,14 @@ impl<'js> Writer<'_, 'js> {
     #[inline(never)]
     fn write_to_json_result(
         &mut self,
-        object: &LightValue<'_, 'js>,
-        to_json: &LightValue<'_, 'js>,
+        object: &OwnedJsValue<'_, 'js>,
+        to_json: &OwnedJsValue<'_, 'js>,
         key: Member<'_, 'js>,
         depth: usize,
     ) -> Result<bool> {
         let function = Function::from_value(to_json.to_value())?;
         let result: Value = function.call((This(object.to_value()), self.name(key)?))?;
-        let result = LightValue::from_value(&result);
+        let result = OwnedJsValue::from_value(&result);
         if result.is_object() && !result.is_proxy() {
             self.members(&result, depth)
         } else {
@@ -194,7 +194,7 @@ impl<'js> Writer<'_, 'js> {
 
     /// Writes a primitive, and falls back to QuickJS for anything else.
     #[inline]
-    fn primitive(&mut self, value: &LightValue<'_, 'js>) -> Result<bool> {
+    fn primitive(&mut self, value: &OwnedJsValue<'_, 'js>) -> Result<bool> {
         match value.kind() {
             Kind::Int(int) => self.int(int.into()),
             Kind::Float(float) => self.float(float)?,
@@ -212,7 +212,7 @@ impl<'js> Writer<'_, 'js> {
     }
 
     /// Writes an object or array without calling its `toJSON`.
-    fn members(&mut self, object: &LightValue<'_, 'js>, depth: usize) -> Result<bool> {
+    fn members(&mut self, object: &OwnedJsValue<'_, 'js>, depth: usize) -> Result<bool> {
         if object.is_array() {
             self.array(object, depth)?;
         } else if object.is_function() {
@@ -227,7 +227,7 @@ impl<'js> Writer<'_, 'js> {
         Ok(true)
     }
 
-    fn array(&mut self, array: &LightValue<'_, 'js>, depth: usize) -> Result<()> {
+    fn array(&mut self, array: &OwnedJsValue<'_, 'js>, depth: usize) -> Result<()> {
         self.out.push(b'[');
         for index in 0..array.length()? {
             if index > 0 {
@@ -241,7 +241,7 @@ impl<'js> Writer<'_, 'js> {
         Ok(())
     }
 
-    fn object(&mut self, object: &LightValue<'_, 'js>, depth: usize) -> Result<()> {
+    fn object(&mut self, object: &OwnedJsValue<'_, 'js>, depth: usize) -> Result<()> {
         let keys = object.keys()?;
         self.out.push(b'{');
         let members_start = self.out.len();
@@ -276,7 +276,7 @@ impl<'js> Writer<'_, 'js> {
         Ok(())
     }
 
-    fn string(&mut self, string: &LightValue<'_, 'js>) -> Result<bool> {
+    fn string(&mut self, string: &OwnedJsValue<'_, 'js>) -> Result<bool> {
         let out = &mut self.out;
         let is_valid_utf8 = string.with_bytes(|text| {
             if text.iter().all(|byte| NEEDS_NO_ESCAPE[usize::from(*byte)]) {
@@ -318,7 +318,7 @@ impl<'js> Writer<'_, 'js> {
     }
 
     #[inline(never)]
-    fn write_with_quickjs(&mut self, value: &LightValue<'_, 'js>) -> Result<bool> {
+    fn write_with_quickjs(&mut self, value: &OwnedJsValue<'_, 'js>) -> Result<bool> {
         let Some(json) = self.ctx.json_stringify(value.to_value())? else {
             return Ok(false);
         };
@@ -328,11 +328,13 @@ impl<'js> Writer<'_, 'js> {
 
     fn name(&self, key: Member<'_, 'js>) -> Result<Value<'js>> {
         let name = match key {
-            Member::Root => LightValue::string(self.ctx, ""),
-            Member::Index(index) => LightValue::string(self.ctx, itoa::Buffer::new().format(index)),
+            Member::Root => OwnedJsValue::string(self.ctx, ""),
+            Member::Index(index) => {
+                OwnedJsValue::string(self.ctx, itoa::Buffer::new().format(index))
+            }
             Member::Name(key) => key.to_string(self.ctx),
         };
-        name.map(LightValue::into_value)
+        name.map(OwnedJsValue::into_value)
     }
 
     fn exceeded(&self) -> Error {

@@ -25,14 +25,14 @@ use rquickjs::{Ctx, Exception, Result};
 /// Records which headers that need special handling are present in a request. One pass over the
 /// names is cheaper than separate lookups.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct NotableHeaders {
+pub(crate) struct SpecialHeaderFlags {
     has_accept_encoding: bool,
     has_if_none_match: bool,
     pub(crate) has_if_match: bool,
     pub(crate) has_upgrade: bool,
 }
 
-impl From<&HeaderMap> for NotableHeaders {
+impl From<&HeaderMap> for SpecialHeaderFlags {
     #[inline]
     fn from(headers: &HeaderMap) -> Self {
         let mut notable = Self::default();
@@ -65,7 +65,7 @@ pub(crate) struct Negotiation {
 
 impl Negotiation {
     #[inline]
-    pub(crate) fn new(method: &Method, headers: &HeaderMap, notable: NotableHeaders) -> Self {
+    pub(crate) fn new(method: &Method, headers: &HeaderMap, notable: SpecialHeaderFlags) -> Self {
         let mut negotiation = Self {
             is_get_or_head: matches!(*method, Method::GET | Method::HEAD),
             is_head: method == Method::HEAD,

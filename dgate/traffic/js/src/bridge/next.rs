@@ -243,7 +243,7 @@ pub(super) fn begin<'js>(
         }
         // Read the choice from the request, because an earlier handler may have selected a service.
         let choice = request.extensions().get().cloned();
-        call.exchange().note_service_choice(choice);
+        call.exchange().record_service_choice(choice);
         if !request.method().is_idempotent() {
             let exchange = call.exchange();
             let mut locals = exchange.request_locals();

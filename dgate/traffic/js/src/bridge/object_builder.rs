@@ -1,6 +1,6 @@
 //! Creates the small plain objects that hooks receive in each request.
 
-use crate::engine::raw::light::{LightValue, OwnedAtom};
+use crate::engine::raw::light::{OwnedAtom, OwnedJsValue};
 use crate::engine::shapes::KeyList;
 use crate::engine::vm::vm;
 use rquickjs::{Ctx, IntoJs, Result, Value};
@@ -9,7 +9,7 @@ use rquickjs::{Ctx, IntoJs, Result, Value};
 /// creating the same object faster in later requests.
 pub(super) struct ObjectBuilder<'c, 'js> {
     ctx: &'c Ctx<'js>,
-    object: LightValue<'c, 'js>,
+    object: OwnedJsValue<'c, 'js>,
     keys: KeyList,
 }
 
@@ -17,7 +17,7 @@ impl<'c, 'js> ObjectBuilder<'c, 'js> {
     pub(super) fn new(ctx: &'c Ctx<'js>) -> Result<Self> {
         Ok(Self {
             ctx,
-            object: LightValue::object(ctx)?,
+            object: OwnedJsValue::object(ctx)?,
             keys: KeyList::default(),
         })
     }
@@ -27,7 +27,7 @@ impl<'c, 'js> ObjectBuilder<'c, 'js> {
         let key = OwnedAtom::new(self.ctx, key)?;
         self.keys.push(key.borrowed());
         self.object
-            .define(key.borrowed(), LightValue::from_value(&value))
+            .define(key.borrowed(), OwnedJsValue::from_value(&value))
     }
 
     pub(super) fn finish(self) -> Result<Value<'js>> {

@@ -11,7 +11,7 @@ use super::prototype::Prototype;
 use super::read_to_end::ReadAs;
 use super::shared_headers::SharedHeaders;
 use super::{cf, dropped_headers, message, signal};
-use crate::engine::raw::native::{NativeCall, Returned};
+use crate::engine::raw::native::{NativeCall, NativeReturn};
 use crate::engine::text::coerced;
 use crate::engine::vm::{Vm, vm};
 use dgate_core::Body;
@@ -525,29 +525,29 @@ impl<'js> Request<'js> {
         prototype.getter("headers", Self::get_headers)
     }
 
-    fn get_method(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn get_method(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let this = call.this::<Self>()?.try_borrow()?;
-        Returned::new(call.ctx(), this.method.as_str())
+        NativeReturn::new(call.ctx(), this.method.as_str())
     }
 
-    fn get_url(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn get_url(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let this = call.this::<Self>()?.try_borrow()?;
         if this.client.is_some()
             && let Some(reader) = &*vm(call.ctx())?.current.borrow()
         {
             reader.record_path_read();
         }
-        Returned::new(call.ctx(), this.href())
+        NativeReturn::new(call.ctx(), this.href())
     }
 
-    fn get_body(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn get_body(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
-        Ok(Returned::shared(&this.body.stream(call.ctx())?))
+        Ok(NativeReturn::shared(&this.body.stream(call.ctx())?))
     }
 
-    fn get_headers(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn get_headers(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
-        Ok(Returned::shared(this.headers.object(call.ctx())?))
+        Ok(NativeReturn::shared(this.headers.object(call.ctx())?))
     }
 }
 

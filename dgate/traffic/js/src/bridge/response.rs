@@ -14,7 +14,7 @@ use super::request::invalid_url_message;
 use super::shared_headers::SharedHeaders;
 use super::{dropped_headers, grpc};
 use crate::engine::raw;
-use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::{coerced, text};
 use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
@@ -337,7 +337,7 @@ impl<'js> Response<'js> {
     }
 
     /// `Response.json(data, init)`
-    fn from_json(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn from_json(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         const JSON: HeaderValue = HeaderValue::from_static("application/json");
         let ctx = call.ctx();
         let [data] = call.arguments()?;
@@ -349,18 +349,18 @@ impl<'js> Response<'js> {
         let body = BodyCell::bytes(ctx, Bytes::from(json))?;
         response.set_body(ctx, body, Some(JSON))?;
         let response = instance(&*vm(ctx)?, |glue| &glue.response, response)?;
-        Ok(Returned::shared(&response))
+        Ok(NativeReturn::shared(&response))
     }
 
     /// `text()`, `json()`, `arrayBuffer()` and `bytes()`
-    fn read(call: &NativeCall<'_, 'js>, read_as: ReadAs) -> Result<Returned<'js>> {
+    fn read(call: &NativeCall<'_, 'js>, read_as: ReadAs) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
         let promise = this.body.read(call.ctx(), read_as)?;
-        Ok(Returned::shared(&promise))
+        Ok(NativeReturn::shared(&promise))
     }
 
-    fn get_status(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
-        Returned::new(call.ctx(), call.this::<Self>()?.try_borrow()?.status)
+    fn get_status(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
+        NativeReturn::new(call.ctx(), call.this::<Self>()?.try_borrow()?.status)
     }
 
     /// `status = …`: only for `ctx.response`. `statusText` is read-only for all responses.
@@ -376,8 +376,8 @@ impl<'js> Response<'js> {
         Ok(())
     }
 
-    fn get_status_text(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
-        Returned::new(call.ctx(), call.this::<Self>()?.try_borrow()?.status_text())
+    fn get_status_text(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
+        NativeReturn::new(call.ctx(), call.this::<Self>()?.try_borrow()?.status_text())
     }
 
     fn status_text(&self) -> &str {
@@ -393,19 +393,19 @@ impl<'js> Response<'js> {
         }
     }
 
-    fn get_ok(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn get_ok(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let status = call.this::<Self>()?.try_borrow()?.status;
-        Returned::new(call.ctx(), (200..300).contains(&status))
+        NativeReturn::new(call.ctx(), (200..300).contains(&status))
     }
 
-    fn get_body(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn get_body(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
-        Ok(Returned::shared(&this.body.stream(call.ctx())?))
+        Ok(NativeReturn::shared(&this.body.stream(call.ctx())?))
     }
 
-    fn get_headers(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn get_headers(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
-        Ok(Returned::shared(this.headers.object(call.ctx())?))
+        Ok(NativeReturn::shared(this.headers.object(call.ctx())?))
     }
 }
 

@@ -104,7 +104,7 @@ fn open(cursor: BodyCursor, call: &Call) -> std::result::Result<OpenBody, Error>
     let body = decoded(cursor, call)?;
     let (decoded, wait_kind) = match source {
         BodySource::Service(_) | BodySource::Response => (body, Some(WaitKind::ServiceChunk)),
-        BodySource::Fetched if call.module.limits.is_default_wall => {
+        BodySource::Fetched if call.module.limits.is_default_wall_limit => {
             let body = super::idle::with_read_timeout(call, body);
             (body, Some(WaitKind::FetchedChunk))
         }

@@ -3,7 +3,7 @@
 
 use crate::engine::cache::{Cache, Key};
 use crate::engine::json;
-use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::{Text, coerced};
 use crate::engine::vm::vm;
 use dgate_core::units;
@@ -37,13 +37,13 @@ pub(super) fn writable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
     Ok(call.module.cache.clone())
 }
 
-fn get<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+fn get<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let ctx = call.ctx();
     let [key] = call.arguments()?;
     let key = Key::Value(coerced(ctx, &key)?.into());
     match readable(ctx, API)?.0.get(&key) {
-        Some(value) => Returned::new(ctx, json::parse(ctx, &vm(ctx)?.parser, &value)?),
-        None => Ok(Returned::UNDEFINED),
+        Some(value) => NativeReturn::new(ctx, json::parse(ctx, &vm(ctx)?.parser, &value)?),
+        None => Ok(NativeReturn::UNDEFINED),
     }
 }
 

@@ -19,7 +19,7 @@ use crate::bridge::{dropped_headers, framing, next};
 use crate::engine::call::Call;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::operation::{OperationError, Outcome, rejected};
-use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::exchange::WeakExchange;
@@ -52,7 +52,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 
 /// Implements `fetch(input, init)`. Invalid arguments reject the returned promise instead of
 /// throwing.
-fn fetch<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+fn fetch<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let ctx = call.ctx();
     let vm = vm(ctx)?;
     let input = call.optional(0);
@@ -60,7 +60,7 @@ fn fetch<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let init = call.optional(1);
     let result = Request::construct(ctx, input, init).and_then(|request| begin(ctx, &vm, request));
     let promise = result.or_else(|error| rejected(ctx, error))?;
-    Ok(Returned::shared(&promise))
+    Ok(NativeReturn::shared(&promise))
 }
 
 /// Starts a `fetch`. JavaScript has no access to the request, except to its signal.

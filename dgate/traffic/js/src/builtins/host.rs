@@ -7,9 +7,9 @@ use crate::engine::exception::thrown;
 use crate::engine::host_environment::log_while_loading;
 use crate::engine::metrics::{SENDING_STREAM, WAIT_UNTIL};
 use crate::engine::operation::Outcome;
-use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::Text;
-use crate::engine::vm::{Settled, vm};
+use crate::engine::vm::{SettledPromise, vm};
 use rquickjs::convert::List;
 use rquickjs::function::{Func, Opt};
 use rquickjs::{CaughtError, Class, Ctx, Object, Promise, Result, Value};
@@ -91,15 +91,15 @@ fn cancel<'js>(ctx: Ctx<'js>, operation: f64, reason: Value<'js>) -> Result<()> 
 }
 
 /// Receives the result of a promise that Rust is waiting for.
-fn settle<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+fn settle<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let [id, is_fulfilled, value] = call.arguments()?;
     let settled = if is_fulfilled.get()? {
-        Settled::Fulfilled(value)
+        SettledPromise::Fulfilled(value)
     } else {
-        Settled::Rejected(value)
+        SettledPromise::Rejected(value)
     };
     vm(call.ctx())?.settle(id.get()?, settled);
-    Ok(Returned::UNDEFINED)
+    Ok(NativeReturn::UNDEFINED)
 }
 
 /// Records the end of a `waitUntil` task or an outgoing stream, and logs its error if it failed.

@@ -31,7 +31,7 @@ impl PreparedModule {
     pub(super) fn assets(&self, hooks: HookSet) -> Option<ModuleAssets> {
         Some(ModuleAssets {
             site: self.site.clone()?,
-            hooks_of_code: hooks,
+            javascript_hooks: hooks,
         })
     }
 

@@ -4,7 +4,7 @@
 //! Routes, caches and rollouts compare modules by pointer, so they treat this as a change to the
 //! module itself.
 
-use crate::engine::links::Links;
+use crate::engine::links::ServiceBindings;
 use crate::hooks::{JsModule, ReachableModules};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(super) fn link(
             continue;
         }
         let reachable = Arc::new(ReachableModules(reachable));
-        let links = Links {
+        let links = ServiceBindings {
             callees: Some(reachable.clone()),
             caller: None,
             job_services: None,

@@ -150,7 +150,7 @@ impl Engine {
     }
 
     /// Clears all cached timeouts, so that the affected modules are loaded again.
-    pub fn forget_timeouts(&self) {
+    pub fn clear_cached_timeouts(&self) {
         self.loads.timeouts.lock().clear();
     }
 

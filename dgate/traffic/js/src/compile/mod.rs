@@ -27,7 +27,7 @@ use crate::engine::cache::CacheOwner;
 use crate::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::engine::env::{Env, Secrets};
 use crate::engine::failure::{Failure, Limit};
-use crate::engine::links::Links;
+use crate::engine::links::ServiceBindings;
 use crate::engine::metrics::ModuleMetrics;
 use crate::engine::module_info::{Limits, ModuleInfo, Permissions};
 use crate::engine::services::Services;
@@ -347,7 +347,7 @@ impl Engine {
                 plugin: None,
                 on_error: module.on_error,
                 env: member.env.clone(),
-                links: Links::default(),
+                links: ServiceBindings::default(),
                 mentions_cf,
                 sockets: loaded.sockets[index].sockets().clone(),
                 services: self.services.clone(),
@@ -516,7 +516,7 @@ fn limits(module: &Module) -> Limits {
     Limits {
         cpu: module.limits.cpu(),
         wall: module.limits.wall(),
-        is_default_wall: module.limits.wall.is_none(),
+        is_default_wall_limit: module.limits.wall.is_none(),
         memory: module.limits.memory(),
         fetches: module.limits.fetches(),
     }

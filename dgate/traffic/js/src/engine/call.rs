@@ -12,7 +12,7 @@ use super::hook::Hook;
 use super::metrics::CALLBACK;
 use super::module_info::ModuleInfo;
 use super::operation::StartedOperation;
-use super::waits::{WaitKind, Waits};
+use super::waits::{WaitCounts, WaitKind};
 use dgate_core::exchange::{Client, WeakExchange};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::{Error, ErrorKind, Exchange};
@@ -38,7 +38,7 @@ pub(crate) struct Call {
     /// Whether the hook receives the response or the error, and so cannot stop the request.
     pub(crate) runs_after_upstream: AtomicBool,
     /// CPU time used so far, in nanoseconds.
-    pub(crate) spent_nanos: AtomicU64,
+    pub(crate) cpu_time_nanos: AtomicU64,
     /// Wall-clock duration of the last entry, in nanoseconds.
     pub(crate) last_entry_nanos: AtomicU64,
     /// Whether a stream chunk was sent or received since the last entry began.
@@ -46,7 +46,7 @@ pub(crate) struct Call {
     /// Nanoseconds excluded from `limits.wall`: the time before the limits were last reset, plus
     /// `waits`.
     excluded_wall_nanos: AtomicU64,
-    pub(crate) waits: Waits,
+    pub(crate) waits: WaitCounts,
     fetches: AtomicU32,
     /// The first limit that was exceeded, which ends the invocation and all its operations.
     pub(crate) exceeded: OnceLock<Limit>,
@@ -147,10 +147,10 @@ impl Call {
             runs_after_upstream: AtomicBool::new(false),
             forwarding: Mutex::new(forwarding),
             last_entry_nanos: AtomicU64::new(0),
-            spent_nanos: AtomicU64::new(0),
+            cpu_time_nanos: AtomicU64::new(0),
             streamed: AtomicBool::new(false),
             excluded_wall_nanos: AtomicU64::new(0),
-            waits: Waits::default(),
+            waits: WaitCounts::default(),
             fetches: AtomicU32::new(0),
             exceeded: OnceLock::new(),
             interrupted: OnceLock::new(),
@@ -192,7 +192,7 @@ impl Call {
         if self.is_handler
             && let Some(forwarding) = &*self.forwarding.lock()
         {
-            forwarding.next.note_read_header(name);
+            forwarding.next.record_read_header(name);
         } else if let Some(caller) = self.module.links.calling_hook() {
             caller.callee_reads_header(name);
         }
@@ -225,16 +225,16 @@ impl Call {
 
     /// Returns the remaining CPU time.
     #[inline]
-    pub(crate) fn cpu_left(&self) -> Duration {
-        let spent = Duration::from_nanos(self.spent_nanos.load(Relaxed));
+    pub(crate) fn remaining_cpu_time(&self) -> Duration {
+        let spent = Duration::from_nanos(self.cpu_time_nanos.load(Relaxed));
         self.module.limits.cpu.saturating_sub(spent)
     }
 
     #[inline]
     pub(crate) fn add_cpu_time(&self, spent: Duration) {
         // No atomic add is needed, because only the thread running the engine writes this field.
-        let total = self.spent_nanos.load(Relaxed) + spent.as_nanos() as u64;
-        self.spent_nanos.store(total, Relaxed);
+        let total = self.cpu_time_nanos.load(Relaxed) + spent.as_nanos() as u64;
+        self.cpu_time_nanos.store(total, Relaxed);
     }
 
     /// Records an exceeded limit, which ends the invocation. A `Role::Engine` call only reports it,
@@ -244,7 +244,7 @@ impl Call {
             if self.exceeded.set(limit).is_err() {
                 return;
             }
-            self.request_entry();
+            self.request_reentry();
         }
         if self.role != Role::Hook {
             self.report_failure(CALLBACK, &Failure::Limit(limit));
@@ -256,7 +256,7 @@ impl Call {
     pub(super) fn end_callback(&self, is_ok: bool) -> Duration {
         self.fetches.store(0, Relaxed);
         self.errors.lock().clear();
-        let spent = Duration::from_nanos(self.spent_nanos.swap(0, Relaxed));
+        let spent = Duration::from_nanos(self.cpu_time_nanos.swap(0, Relaxed));
         if !spent.is_zero() && !self.exchange().is_shadow() {
             self.module.metrics.record_callback(is_ok, spent);
         }
@@ -276,7 +276,7 @@ impl Call {
     }
 
     /// Returns a strong reference for the invocation to hold, if the call has only a weak one.
-    pub(crate) fn exchange_to_hold(&self) -> Option<Exchange> {
+    pub(crate) fn upgrade_weak_exchange(&self) -> Option<Exchange> {
         match &self.exchange {
             ExchangeRef::Strong(_) => None,
             ExchangeRef::Weak(exchange) => exchange.upgrade(),
@@ -298,11 +298,11 @@ impl Call {
     pub(crate) fn restart_limits(&self, age: Duration) -> Duration {
         self.excluded_wall_nanos
             .store(age.as_nanos() as u64, Relaxed);
-        Duration::from_nanos(self.spent_nanos.swap(0, Relaxed))
+        Duration::from_nanos(self.cpu_time_nanos.swap(0, Relaxed))
     }
 
     /// Extends the `wall` deadline by `time`.
-    pub(crate) fn extend_wall(&self, time: Duration) {
+    pub(crate) fn extend_wall_deadline(&self, time: Duration) {
         self.excluded_wall_nanos
             .fetch_add(time.as_nanos() as u64, Relaxed);
     }
@@ -466,7 +466,7 @@ impl Call {
     }
 
     /// Makes the invocation enter the engine again.
-    pub(crate) fn request_entry(&self) {
+    pub(crate) fn request_reentry(&self) {
         self.settled.store(true, Relaxed);
         self.waker.wake();
     }
@@ -500,7 +500,7 @@ impl Wait {
     /// Starts a wait. Returns `None` if the module sets `limits.wall` explicitly, because that
     /// includes all waits.
     pub(crate) fn begin(call: &Arc<Call>, wait_kind: WaitKind) -> Option<Self> {
-        if !call.module.limits.is_default_wall {
+        if !call.module.limits.is_default_wall_limit {
             return None;
         }
         call.waits.add(wait_kind);

@@ -109,7 +109,7 @@ impl Clock {
 
     /// Whether the CPU budget is exhausted. Called about every 0.2 ms of JavaScript execution, and
     /// from native loops. Time in which the thread was descheduled does not count.
-    pub(crate) fn is_time_up(&self) -> bool {
+    pub(crate) fn is_cpu_budget_exhausted(&self) -> bool {
         let now = now();
         if now < self.deadline.load(Relaxed) {
             return false;
@@ -139,7 +139,7 @@ impl Clock {
     }
 
     /// Whether the entry has used its time slice and should yield.
-    pub(crate) fn is_slice_over(&self) -> bool {
+    pub(crate) fn is_time_slice_exhausted(&self) -> bool {
         let first_end = self.entered_at.load(Relaxed) + nanos(FIRST_SLICE);
         let later_end = self.resumed_at.load(Relaxed).saturating_add(nanos(SLICE));
         self.allows_pauses() && now() >= first_end.max(later_end)
@@ -203,7 +203,7 @@ impl Clock {
     }
 
     /// Whether the budget may be exhausted. Only the thread running the engine can confirm this,
-    /// with [`Self::is_time_up`].
+    /// with [`Self::is_cpu_budget_exhausted`].
     pub(super) fn is_due(&self) -> bool {
         now() >= self.deadline.load(Relaxed)
     }

@@ -30,10 +30,10 @@ pub trait HostEnvironment: Send + Sync + 'static {
     fn log_fields_changed(&self, _: &Exchange) {}
 
     /// Called when a hook starts. Work passed to `waitUntil` counts as part of the hook.
-    fn began(&self) {}
+    fn hook_started(&self) {}
 
     /// Called when a hook and all its work passed to `waitUntil` have ended.
-    fn ended(&self) {}
+    fn hook_ended(&self) {}
 
     /// Whether to exclude the modules from the process's logs and metrics, because the process also
     /// serves live traffic.

@@ -9,7 +9,7 @@ use super::json_reader::{JsonReader, Token};
 use super::keys::KeyCache;
 use super::pausable::may_continue;
 use super::raw;
-use super::raw::light::{FirstItems, LightValue};
+use super::raw::light::{FirstItems, OwnedJsValue};
 use super::shapes::{KeyList, ShapeCache};
 use super::text::decoded;
 use rquickjs::{Ctx, Error, Exception, JsLifetime, Result, String as JsString, Value};
@@ -155,15 +155,15 @@ struct ValueBuilder<'c, 'js> {
 }
 
 impl<'c, 'js> ValueBuilder<'c, 'js> {
-    fn value(&mut self, depth: usize) -> ParseResult<LightValue<'c, 'js>> {
+    fn value(&mut self, depth: usize) -> ParseResult<OwnedJsValue<'c, 'js>> {
         if !self.steps.step_within_time() {
             return Err(ParseError::TimedOut);
         }
         match self.reader.token().ok_or(ParseError::Invalid)? {
-            Token::Null => Ok(LightValue::null(self.ctx)),
-            Token::Bool(bool) => Ok(LightValue::bool(self.ctx, bool)),
-            Token::Number(number) => Ok(LightValue::number(self.ctx, number)),
-            Token::String(text) => Ok(LightValue::string(self.ctx, &text)?),
+            Token::Null => Ok(OwnedJsValue::null(self.ctx)),
+            Token::Bool(bool) => Ok(OwnedJsValue::bool(self.ctx, bool)),
+            Token::Number(number) => Ok(OwnedJsValue::number(self.ctx, number)),
+            Token::String(text) => Ok(OwnedJsValue::string(self.ctx, &text)?),
             Token::Array | Token::Object if depth >= MAX_DEPTH => Err(ParseError::TooDeep),
             Token::Array => self.array(depth + 1),
             Token::Object => self.object(depth + 1),
@@ -173,16 +173,16 @@ impl<'c, 'js> ValueBuilder<'c, 'js> {
     /// Parses an array. A short array is allocated once. A long one grows on the JavaScript heap,
     /// where the memory limit applies.
     #[inline(never)]
-    fn array(&mut self, depth: usize) -> ParseResult<LightValue<'c, 'js>> {
+    fn array(&mut self, depth: usize) -> ParseResult<OwnedJsValue<'c, 'js>> {
         let mut first = FirstItems::new();
         while first.len() < first.inline_size() {
             if !self.has_item(first.is_empty())? {
-                return Ok(LightValue::array(self.ctx, first)?);
+                return Ok(OwnedJsValue::array(self.ctx, first)?);
             }
             first.push(self.value(depth)?);
         }
         let mut index = first.len() as u32;
-        let array = LightValue::array(self.ctx, first)?;
+        let array = OwnedJsValue::array(self.ctx, first)?;
         while self.has_item(false)? {
             array.define_item(index, self.value(depth)?)?;
             index += 1;
@@ -196,8 +196,8 @@ impl<'c, 'js> ValueBuilder<'c, 'js> {
     }
 
     #[inline(never)]
-    fn object(&mut self, depth: usize) -> ParseResult<LightValue<'c, 'js>> {
-        let object = LightValue::object(self.ctx)?;
+    fn object(&mut self, depth: usize) -> ParseResult<OwnedJsValue<'c, 'js>> {
+        let object = OwnedJsValue::object(self.ctx)?;
         let mut keys = KeyList::default();
         let mut is_first = true;
         while self

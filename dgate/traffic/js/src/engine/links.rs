@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 /// A module's service bindings in one snapshot. Most modules have none.
 #[derive(Clone, Default)]
-pub(crate) struct Links {
+pub(crate) struct ServiceBindings {
     pub(crate) callees: Option<Arc<dyn Callees>>,
     /// Set when the module was called through a service binding.
     pub(crate) caller: Option<Arc<Caller>>,
@@ -33,7 +33,7 @@ pub(crate) trait CallingHook: Send + Sync {
     fn callee_reads_header(&self, name: &HeaderName);
 }
 
-impl Links {
+impl ServiceBindings {
     /// Returns the hook that called this module through a service binding, if any.
     #[inline]
     pub(crate) fn calling_hook(&self) -> Option<Arc<dyn CallingHook>> {

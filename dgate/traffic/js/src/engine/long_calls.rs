@@ -77,7 +77,7 @@ fn run_long(ctx: &Ctx<'_>, estimate: Duration, work: Work) -> Result<()> {
     if on_worker() && !clock.allows_pauses() && estimate > GRACE_PERIOD {
         clock.exhaust_budget();
     }
-    if clock.is_time_up() {
+    if clock.is_cpu_budget_exhausted() {
         return Err(time_limit_error(ctx));
     }
     if fiber::can_pause() && clock.allows_pauses() {
@@ -89,7 +89,7 @@ fn run_long(ctx: &Ctx<'_>, estimate: Duration, work: Work) -> Result<()> {
     } else {
         work();
     }
-    if clock.is_time_up() {
+    if clock.is_cpu_budget_exhausted() {
         return Err(time_limit_error(ctx));
     }
     Ok(())

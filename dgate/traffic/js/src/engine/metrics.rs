@@ -7,7 +7,7 @@ use super::hook::{HOOKS, Hook};
 use super::outages::Outages;
 use dgate_core::condition::Condition;
 use dgate_core::hook::HookSet;
-use dgate_core::internal::metrics::Family;
+use dgate_core::internal::metrics::MetricFamily;
 use dgate_core::metrics::{Names, Subject, Tally, tally};
 use metrics::{Counter, Gauge, Histogram, Label, counter, gauge, histogram};
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ pub(crate) const SENDING_STREAM: &str = "sending a stream";
 /// The `hook` label for code that belongs to no request.
 pub(crate) const CALLBACK: &str = "callback";
 
-static MODULES: Family<ModuleMetrics> = Family::new();
+static MODULES: MetricFamily<ModuleMetrics> = MetricFamily::new();
 
 /// A counter's name and its optional label in addition to `namespace` and `module`.
 type Series = (&'static str, Option<(&'static str, &'static str)>);

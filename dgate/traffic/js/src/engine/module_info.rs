@@ -4,7 +4,7 @@ use super::cache::Cache;
 use super::env::Env;
 use super::failure::{Failure, Limit, Thrown};
 use super::host_environment::LogRecord;
-use super::links::Links;
+use super::links::ServiceBindings;
 use super::metrics::ModuleMetrics;
 use super::plugin_entry::PluginEntry;
 use super::read_secrets::ReadSecrets;
@@ -27,7 +27,7 @@ pub(crate) struct Limits {
     pub(crate) cpu: Duration,
     pub(crate) wall: Duration,
     /// Whether `wall` is the default. Only the default excludes the waits defined in `waits.rs`.
-    pub(crate) is_default_wall: bool,
+    pub(crate) is_default_wall_limit: bool,
     /// In bytes.
     pub(crate) memory: usize,
     pub(crate) fetches: u32,
@@ -113,7 +113,7 @@ pub(crate) struct ModuleInfo {
     pub(crate) plugin: Option<Arc<PluginEntry>>,
     pub(crate) on_error: OnError,
     pub(crate) env: Arc<Env>,
-    pub(crate) links: Links,
+    pub(crate) links: ServiceBindings,
     /// Whether any module in the group accesses a `cf` property. Otherwise `ctx.client.cf` is
     /// omitted to save time.
     pub(crate) mentions_cf: bool,

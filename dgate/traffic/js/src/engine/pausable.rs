@@ -20,10 +20,10 @@ pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Prog
 /// Yields if the time slice is used up, and returns false if the CPU limit is exceeded. Called by
 /// the interrupt handler and by native loops.
 pub(crate) fn may_continue(clock: &Clock) -> bool {
-    if clock.is_time_up() {
+    if clock.is_cpu_budget_exhausted() {
         return false;
     }
-    if fiber::can_pause() && clock.is_slice_over() {
+    if fiber::can_pause() && clock.is_time_slice_exhausted() {
         clock.exclude_cpu_time(|| clock.queue.pause(None));
     }
     true

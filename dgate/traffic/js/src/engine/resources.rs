@@ -73,7 +73,7 @@ pub(crate) struct EngineResources {
     /// The engine-owned calls, each of which has an I/O task.
     calls: Mutex<Vec<Arc<Call>>>,
     /// CPU time used by `calls` since an I/O task last collected it, in nanoseconds.
-    pub(crate) spent_nanos: AtomicU64,
+    pub(crate) cpu_time_nanos: AtomicU64,
 }
 
 impl EngineResources {
@@ -87,7 +87,7 @@ impl EngineResources {
             discards_shadow_requests: AtomicBool::new(false),
             sockets: Mutex::default(),
             calls: Mutex::default(),
-            spent_nanos: AtomicU64::new(0),
+            cpu_time_nanos: AtomicU64::new(0),
         })
     }
 

@@ -8,7 +8,7 @@
 //! benefit.
 
 use super::keys::MAX_KEY_BYTES;
-use super::raw::light::{AtomRef, LightValue};
+use super::raw::light::{AtomRef, OwnedJsValue};
 use rquickjs::{Ctx, JsLifetime, Result, Value};
 use std::cell::RefCell;
 
@@ -66,7 +66,7 @@ impl<'js> ShapeCache<'js> {
         &self,
         ctx: &Ctx<'js>,
         keys: KeyList,
-        object: &LightValue<'_, 'js>,
+        object: &OwnedJsValue<'_, 'js>,
     ) -> Result<()> {
         if !(1..=MAX_KEYS).contains(&keys.count) {
             return Ok(());
@@ -96,19 +96,19 @@ impl<'js> ShapeCache<'js> {
 /// Creates a dummy object for each prefix of the object's keys, including the empty prefix. Stops
 /// at the first overlong key.
 #[cold]
-fn create_dummies<'js>(ctx: &Ctx<'js>, object: &LightValue<'_, 'js>) -> Result<Vec<Value<'js>>> {
+fn create_dummies<'js>(ctx: &Ctx<'js>, object: &OwnedJsValue<'_, 'js>) -> Result<Vec<Value<'js>>> {
     let mut keys = Vec::new();
     let mut dummies = Vec::new();
-    let mut dummy = LightValue::object(ctx)?;
+    let mut dummy = OwnedJsValue::object(ctx)?;
     for next in object.keys()?.iter().take(MAX_KEYS) {
         if next.to_string(ctx)?.with_bytes(<[u8]>::len)? > MAX_KEY_BYTES {
             break;
         }
         keys.push(next.to_owned(ctx));
         dummies.push(dummy.into_value());
-        dummy = LightValue::object(ctx)?;
+        dummy = OwnedJsValue::object(ctx)?;
         for key in &keys {
-            dummy.define(key.borrowed(), LightValue::null(ctx))?;
+            dummy.define(key.borrowed(), OwnedJsValue::null(ctx))?;
         }
     }
     dummies.push(dummy.into_value());

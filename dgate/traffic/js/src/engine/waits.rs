@@ -16,9 +16,9 @@ pub(crate) enum WaitKind {
 
 /// The number of active waits of each kind.
 #[derive(Default)]
-pub(crate) struct Waits([AtomicU16; 3]);
+pub(crate) struct WaitCounts([AtomicU16; 3]);
 
-impl Waits {
+impl WaitCounts {
     pub(super) fn add(&self, kind: WaitKind) {
         self.0[kind as usize].fetch_add(1, Relaxed);
     }

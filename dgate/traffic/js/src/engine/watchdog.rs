@@ -80,7 +80,7 @@ impl WatchedEngine {
         let Some((_, index)) = clock.running() else {
             return self.checks <= CHECKS_PER_REGISTRATION;
         };
-        if clock.is_due() || clock.is_slice_over() {
+        if clock.is_due() || clock.is_time_slice_exhausted() {
             self.interrupt_flag.request();
         }
         let blocked_for = clock.since_pause();

@@ -14,13 +14,13 @@ use std::sync::Arc;
 pub(crate) struct ModuleAssets {
     pub(crate) site: Arc<Site>,
     /// The hooks that the module's code exports.
-    pub(crate) hooks_of_code: HookSet,
+    pub(crate) javascript_hooks: HookSet,
 }
 
 impl ModuleAssets {
     /// Whether the module's code exports a request handler.
     fn has_handler(&self) -> bool {
-        self.hooks_of_code.contains(HookSet::REQUEST_HANDLER)
+        self.javascript_hooks.contains(HookSet::REQUEST_HANDLER)
     }
 }
 
@@ -34,9 +34,9 @@ impl JsModule {
 
     /// Returns the module's [exports](Self::exports), excluding the implicit handler that serves
     /// assets.
-    pub fn hooks_of_code(&self) -> HookSet {
+    pub fn javascript_hooks(&self) -> HookSet {
         match &self.0.assets {
-            Some(assets) => assets.hooks_of_code,
+            Some(assets) => assets.javascript_hooks,
             None => self.exports(),
         }
     }

@@ -6,7 +6,7 @@ use super::arguments::{Arguments, ExtraArgument, incoming};
 use super::results::FinishedHook;
 use crate::bridge::body_buffer::{BodyBackup, BodySource};
 use crate::bridge::json::to_json;
-use crate::bridge::message::{Negotiation, NotableHeaders};
+use crate::bridge::message::{Negotiation, SpecialHeaderFlags};
 use crate::bridge::response::as_response;
 use crate::engine::code::Hook;
 use crate::engine::raw::is_plain;
@@ -16,7 +16,7 @@ use dgate_core::authenticate::{Access, Proof};
 use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::Identity;
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::reply::Ending;
+use dgate_core::reply::CallOutcome;
 use dgate_core::{Error, ErrorKind, Exchange, Flow, Interrupt, Request};
 use http::HeaderValue;
 use rquickjs::Value;
@@ -77,8 +77,8 @@ struct ExternalIdentity {
 impl JsModule {
     /// Sets the consumer of the exchange, or rejects the request.
     pub(super) async fn authenticate(&self, ctx: &Exchange, req: &mut Request) -> Flow<()> {
-        ctx.set_passed_module();
-        let notable = NotableHeaders::from(req.headers());
+        ctx.mark_passed_through_module();
+        let notable = SpecialHeaderFlags::from(req.headers());
         if self.has_hook(Hook::ErrorHandler) {
             self.save_head(ctx, req, notable, true);
         }
@@ -165,7 +165,7 @@ fn mark_outage(module: &JsModule, ctx: &Exchange, mut interrupt: Interrupt) -> I
         let error = Error::new(ErrorKind::AuthUnavailable);
         response
             .extensions_mut()
-            .insert(Ending::from_result(ctx, &Err(error.into())));
+            .insert(CallOutcome::from_result(ctx, &Err(error.into())));
     }
     interrupt
 }

@@ -4,7 +4,7 @@
 //! it logs the same request ID, sees the same consumer, and cannot write during a shadow request.
 
 use super::{Inner, JsModule};
-use crate::engine::links::{Callees, Caller, Links};
+use crate::engine::links::{Callees, Caller, ServiceBindings};
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::rejection::is_rejection;
 use dgate_core::hook::{HookSet, Hooks, Interrupt};
@@ -32,7 +32,7 @@ pub(crate) struct ReachableModules(pub(crate) BTreeMap<String, Arc<JsModule>>);
 
 impl JsModule {
     /// Returns a copy of the module with these service bindings.
-    pub(crate) fn with_links(&self, links: Links) -> Self {
+    pub(crate) fn with_links(&self, links: ServiceBindings) -> Self {
         let mut meta = ModuleInfo::clone(&self.0.meta);
         meta.links = links;
         Self(Arc::new(Inner {
@@ -59,7 +59,7 @@ impl Callees for ReachableModules {
                 "module `{module}` has no request handler: export a default object with `fetch`"
             ));
         }
-        let callee = callee.with_links(Links {
+        let callee = callee.with_links(ServiceBindings {
             callees: Some(self),
             caller: Some(Arc::new(caller)),
             job_services: None,

@@ -53,7 +53,7 @@ pub(super) struct CompletionGuard {
 impl CompletionGuard {
     pub(super) fn new(services: Arc<Services>) -> Self {
         if let Some(host_environment) = &services.host_environment {
-            host_environment.began();
+            host_environment.hook_started();
         }
         Self {
             _task: services.background_tasks.clone(),
@@ -65,7 +65,7 @@ impl CompletionGuard {
 impl Drop for CompletionGuard {
     fn drop(&mut self) {
         if let Some(host_environment) = &self.services.host_environment {
-            host_environment.ended();
+            host_environment.hook_ended();
         }
     }
 }

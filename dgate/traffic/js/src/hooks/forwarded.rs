@@ -7,7 +7,7 @@
 use super::JsModule;
 use super::arguments::incoming;
 use crate::bridge::incoming::Incoming;
-use crate::bridge::message::{Negotiation, NotableHeaders};
+use crate::bridge::message::{Negotiation, SpecialHeaderFlags};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::{Exchange, Request};
 use http_body::Body as _;
@@ -33,7 +33,7 @@ impl JsModule {
         &self,
         ctx: &Exchange,
         req: &Request,
-        notable: NotableHeaders,
+        notable: SpecialHeaderFlags,
         needs_request: bool,
     ) {
         let mut head = ForwardedHead {

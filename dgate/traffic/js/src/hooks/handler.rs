@@ -5,7 +5,7 @@ use super::arguments::{Arguments, ExtraArgument, https};
 use crate::bridge::body_buffer::{BodyBackup, BodyCursor, BodySource};
 use crate::bridge::cf::{CONNECTING_IP, format_ip};
 use crate::bridge::incoming::{Incoming, RequestHead};
-use crate::bridge::message::{Negotiation, NotableHeaders, ReceivedResponses};
+use crate::bridge::message::{Negotiation, ReceivedResponses, SpecialHeaderFlags};
 use crate::bridge::next::PassThrough;
 use crate::bridge::upload::PendingUpload;
 use crate::engine::code::Hook;
@@ -29,7 +29,7 @@ impl JsModule {
         // The backup keeps the data that the hook reads, until the hook has ended.
         let (body, backup) = BodyBackup::split(body, BodySource::HandlerRequest);
         let body_start = body.as_ref().map(BodyCursor::origin);
-        let notable = NotableHeaders::from(&parts.headers);
+        let notable = SpecialHeaderFlags::from(&parts.headers);
         let negotiation = Negotiation::new(&parts.method, &parts.headers, notable);
         let hook = self.0.handler;
         let mut progress = None;

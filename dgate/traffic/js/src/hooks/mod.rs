@@ -17,7 +17,7 @@ mod scheduled;
 use crate::bridge::body_buffer::{BodyBackup, BodyCursor, BodySource};
 use crate::bridge::dropped_headers::watch_request;
 use crate::bridge::headers::replace_map;
-use crate::bridge::message::{Negotiation, NotableHeaders, ReceivedResponses, reframe};
+use crate::bridge::message::{Negotiation, ReceivedResponses, SpecialHeaderFlags, reframe};
 use crate::bridge::response::as_response;
 use crate::bridge::upload::{PendingUpload, delay_reply};
 use crate::bridge::validators::restore_if_match;
@@ -109,7 +109,7 @@ impl JsModule {
         if !self.needs_stored_head() {
             return;
         }
-        let notable = NotableHeaders::from(req.headers());
+        let notable = SpecialHeaderFlags::from(req.headers());
         if notable.has_if_match && self.has_hook(Hook::ResponseModifier) {
             restore_if_match(req.headers_mut());
         }
@@ -135,11 +135,11 @@ impl JsModule {
             self.prepare_forwarding(ctx, req);
             return Either::Left(ready(Ok(())));
         }
-        ctx.set_passed_module();
+        ctx.mark_passed_through_module();
         let backup_headers = self
             .continues_on_error()
             .then(|| Box::new(req.headers().clone()));
-        let notable = NotableHeaders::from(req.headers());
+        let notable = SpecialHeaderFlags::from(req.headers());
         if self.has_hook(Hook::ErrorHandler) {
             // If this hook fails, the module's own error handler runs and sees the original
             // request.

@@ -75,7 +75,7 @@ impl Invocation {
         &mut self,
         entry: fn(&mut Self) -> Result<Option<()>, Failure>,
     ) -> Result<(), Failure> {
-        self.call.request_entry();
+        self.call.request_reentry();
         loop {
             if poll_fn(|cx| self.poll_entries(cx, entry)).await?.is_some() {
                 return Ok(());

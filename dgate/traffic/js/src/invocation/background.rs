@@ -231,16 +231,16 @@ fn forget(engine: &Arc<EngineInstance>, call: &Arc<Call>, operations: &[u64]) {
         .limits
         .cpu
         .saturating_sub(Duration::from_millis(10));
-    call.spent_nanos.store(spent.as_nanos() as u64, Relaxed);
+    call.cpu_time_nanos.store(spent.as_nanos() as u64, Relaxed);
     let _ = engine.enter(call, &mut Vec::new(), |ctx, vm| {
         vm.forget(call.id);
         vm.abandon(call, operations);
-        if !vm.has_orphans() {
+        if !vm.has_orphaned_promises() {
             return Ok(());
         }
         match vm.other_open_call(call.id) {
-            Some(other) => other.request_entry(),
-            None => vm.settle_orphans(ctx)?,
+            Some(other) => other.request_reentry(),
+            None => vm.reject_orphaned_promises(ctx)?,
         }
         Ok(())
     });

@@ -30,11 +30,11 @@ impl FirstEntry {
     pub(crate) fn new(engine: Arc<EngineInstance>, call: Arc<Call>) -> Self {
         engine.occupancy.awaited.fetch_add(1, Relaxed);
         if let Some(host_environment) = &call.module.services.host_environment {
-            host_environment.began();
+            host_environment.hook_started();
         }
         Self {
             engine,
-            _exchange: call.exchange_to_hold(),
+            _exchange: call.upgrade_weak_exchange(),
             call,
             started: Vec::new(),
         }

@@ -301,7 +301,7 @@ impl EngineInstance {
         if self.resources.discards_shadow_requests() && !call.closed.load(Relaxed) {
             return Err(self.discard(vm, call));
         }
-        self.start_clock(call.module.index, call.cpu_left());
+        self.start_clock(call.module.index, call.remaining_cpu_time());
         vm.begin_entry(call);
         let mut result = work(ctx, vm).map_err(|e| self.clock.with_extra_time(|| failure(ctx, e)));
         if let Err(Failure::Thrown(thrown)) = &mut result

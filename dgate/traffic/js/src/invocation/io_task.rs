@@ -93,7 +93,7 @@ impl EngineIoTask {
                 return;
             };
             if let Some((runtime, worker)) = engine.affinity.migration_target(worker) {
-                self.call.request_entry();
+                self.call.request_reentry();
                 return self.spawn(&runtime, worker);
             }
             if self.enter(engine).await.is_err() {
@@ -177,7 +177,7 @@ impl EngineIoTask {
 
     /// Retires the engine if it uses too much CPU time between requests.
     fn count_idle_time(&mut self, is_idle: bool) {
-        let spent = Duration::from_nanos(self.resources.spent_nanos.swap(0, Relaxed));
+        let spent = Duration::from_nanos(self.resources.cpu_time_nanos.swap(0, Relaxed));
         if !is_idle {
             self.spent_idle = Duration::ZERO;
             return;

@@ -27,7 +27,7 @@ use crate::engine::code::Hook;
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::operation::{Outcome, StartedOperation};
 use crate::engine::raw;
-use crate::engine::vm::{Settled, Vm};
+use crate::engine::vm::{SettledPromise, Vm};
 use dgate_core::Exchange;
 use dgate_core::internal::exchange::Background;
 pub(super) use fast_path::FirstEntry;
@@ -135,7 +135,7 @@ impl Invocation {
     ) -> Self {
         Self {
             engine,
-            _exchange: call.exchange_to_hold(),
+            _exchange: call.upgrade_weak_exchange(),
             call,
             shadow_work: None,
             stage,
@@ -237,8 +237,8 @@ impl Invocation {
                     return Ok(None);
                 };
                 let value = match settled {
-                    Settled::Fulfilled(value) => value,
-                    Settled::Rejected(reason) => return Err(ctx.throw(reason)),
+                    SettledPromise::Fulfilled(value) => value,
+                    SettledPromise::Rejected(reason) => return Err(ctx.throw(reason)),
                 };
                 match convert.take() {
                     Some(convert) => convert(ctx, vm, value).map(Some),
@@ -321,8 +321,8 @@ impl Invocation {
             MAX_RESULTS_PER_ENTRY
         };
         engine.enter(call, &mut self.started, |ctx, vm| {
-            if vm.has_orphans() {
-                vm.settle_orphans(ctx)?;
+            if vm.has_orphaned_promises() {
+                vm.reject_orphaned_promises(ctx)?;
                 vm.run_jobs(ctx);
             }
             for _ in 0..batch {
@@ -345,7 +345,7 @@ impl Invocation {
         Self {
             engine: self.engine.clone(),
             call: self.call.clone(),
-            _exchange: self.call.exchange_to_hold(),
+            _exchange: self.call.upgrade_weak_exchange(),
             shadow_work: self.shadow_work.take(),
             stage,
             finished_hook: self.finished_hook,
@@ -399,7 +399,7 @@ fn first_entry(
 fn close(call: &Call) {
     call.close();
     if let Some(host_environment) = &call.module.services.host_environment {
-        host_environment.ended();
+        host_environment.hook_ended();
     }
 }
 

@@ -38,7 +38,8 @@ impl Invocation {
     pub(super) fn resume_wall(&mut self) {
         if let Some(stopped_at) = self.wall_stopped_at.take() {
             let stopped_at = Duration::from_nanos(stopped_at.get());
-            self.call.extend_wall(self.age().saturating_sub(stopped_at));
+            self.call
+                .extend_wall_deadline(self.age().saturating_sub(stopped_at));
         }
     }
 
@@ -51,7 +52,9 @@ impl Invocation {
         let exchange = self.call.exchange();
         // Suspend the clock only if the request is certain to report its end. A shadow request can
         // be dropped without doing so, which would leave the invocation running forever.
-        self.call.module.limits.is_default_wall && exchange.is_tracked() && !exchange.is_shadow()
+        self.call.module.limits.is_default_wall_limit
+            && exchange.is_tracked()
+            && !exchange.is_shadow()
     }
 
     /// Whether the invocation is waiting for I/O that has its own timeout and is still needed.

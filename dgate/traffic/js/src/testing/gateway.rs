@@ -209,11 +209,11 @@ impl HostEnvironment for TestEnvironment {
         *self.log_fields.lock() = fields.map(|(name, value)| (name.into(), value)).collect();
     }
 
-    fn began(&self) {
+    fn hook_started(&self) {
         self.running_hooks.fetch_add(1, Relaxed);
     }
 
-    fn ended(&self) {
+    fn hook_ended(&self) {
         self.running_hooks.fetch_sub(1, Relaxed);
     }
 }

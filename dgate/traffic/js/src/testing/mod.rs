@@ -16,7 +16,7 @@ use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::env::Env;
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::host_environment::LogRecord;
-use crate::engine::links::Links;
+use crate::engine::links::ServiceBindings;
 use crate::engine::module_info::{CustomProperties, Limits, ModuleInfo, Permissions};
 use crate::engine::services::Services;
 use crate::engine::source_maps::SourceMaps;
@@ -311,7 +311,7 @@ impl FileContext {
             limits: Limits {
                 cpu,
                 wall,
-                is_default_wall: false,
+                is_default_wall_limit: false,
                 memory: MEMORY_LIMIT,
                 fetches: u32::MAX,
             },
@@ -319,7 +319,7 @@ impl FileContext {
             plugin: None,
             on_error: OnError::Fail,
             env: self.env.clone(),
-            links: Links::default(),
+            links: ServiceBindings::default(),
             mentions_cf: false,
             sockets: Arc::default(),
             services: self.services.clone(),

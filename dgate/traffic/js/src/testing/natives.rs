@@ -127,7 +127,7 @@ fn fetch<'js>(
         let start = std::time::Instant::now();
         let loaded = gateway.serve(&file_context);
         *file_context.loading_time.lock() += start.elapsed();
-        test_call.extend_wall(start.elapsed());
+        test_call.extend_wall_deadline(start.elapsed());
         match loaded {
             Ok(serve) => {
                 let response = serve(http_request, ip).await;

@@ -67,7 +67,7 @@ struct Transfer {
 }
 
 /// The connections that other workers have transferred to one worker.
-pub(crate) struct Inbox(mpsc::Receiver<Transfer>);
+pub(crate) struct ConnectionInbox(mpsc::Receiver<Transfer>);
 
 /// Counts a connection for its worker until it is dropped.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ pub(super) struct Assignment {
 
 impl Balancer {
     /// Returns the balancer and each worker's inbox.
-    pub(crate) fn new(workers: usize, listeners: usize) -> (Arc<Self>, Vec<Inbox>) {
+    pub(crate) fn new(workers: usize, listeners: usize) -> (Arc<Self>, Vec<ConnectionInbox>) {
         let mut loads = Vec::new();
         let mut inboxes = Vec::new();
         for _ in 0..workers {
@@ -90,7 +90,7 @@ impl Balancer {
                 total: Counter::default(),
                 inbox: sender,
             });
-            inboxes.push(Inbox(receiver));
+            inboxes.push(ConnectionInbox(receiver));
         }
         let balancer = Self {
             workers: loads,
@@ -190,7 +190,7 @@ impl Candidate {
     }
 }
 
-impl Inbox {
+impl ConnectionInbox {
     /// Passes each connection to `serve`, with the index of its listener. Runs until the worker
     /// exits.
     pub(crate) async fn receive(mut self, serve: impl Fn(usize, Accepted)) {

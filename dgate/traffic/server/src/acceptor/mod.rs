@@ -13,7 +13,7 @@ mod idle;
 mod listener;
 mod unix;
 
-pub(super) use balance::{Balancer, Inbox};
+pub(super) use balance::{Balancer, ConnectionInbox};
 pub use bounds::ConnectionLimiter;
 pub(crate) use bounds::Permit;
 #[cfg(feature = "tls")]

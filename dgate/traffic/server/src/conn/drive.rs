@@ -1,6 +1,6 @@
 //! Drives a client connection through its stages: `Direct` (idle, or the HTTP/1.1 fast path),
-//! `Hyper` (all other HTTP/1 requests), `Http2` and `Closing`. `Wire` is the socket wrapper that
-//! each stage passes to the next.
+//! `Hyper` (all other HTTP/1 requests), `Http2` and `Closing`. `ConnectionIo` is the socket wrapper
+//! that each stage passes to the next.
 
 use super::linger::LingeringClose;
 use super::timers::{self, DRAIN_GRACE};
@@ -14,7 +14,7 @@ use crate::refusal;
 use crate::report::Reason;
 use crate::state::Phase;
 use crate::unread_body::LINGER_READ_TIMEOUT;
-use crate::wire::{Transport, Wire};
+use crate::wire::{ConnectionIo, Transport};
 use bytes::Bytes;
 use dgate_core::internal::proxy_protocol::{V1, V2};
 use dgate_core::upstream::HeaderCase;
@@ -216,11 +216,11 @@ where
             // An upstream might interpret a malformed request differently.
             .ignore_invalid_headers(false)
             .allow_multiple_spaces_in_request_line_delimiters(false)
-            // A response must not wait for the next one, and `Wire` acts on each flush.
+            // A response must not wait for the next one, and `ConnectionIo` acts on each flush.
             .pipeline_flush(false)
             .title_case_headers(service.handler.header_case() == HeaderCase::Title)
-            // A half-closed client may still be waiting for the response. `Wire::check_liveness`
-            // detects whether it is.
+            // A half-closed client may still be waiting for the response.
+            // `ConnectionIo::check_liveness` detects whether it is.
             .half_close(true)
             .max_header_size(head)
             .max_buf_size(head.max(MIN_HYPER_BUFFER));
@@ -340,7 +340,7 @@ where
     }
 
     /// Sends `response` and closes. With `linger`, it first discards what the client still sends.
-    pub(super) fn close_with(&mut self, mut wire: Wire<S>, response: Bytes, linger: bool) {
+    pub(super) fn close_with(&mut self, mut wire: ConnectionIo<S>, response: Bytes, linger: bool) {
         wire.set_reset_on_drop(false);
         let now = Instant::now();
         self.inactive_since = Some(now);

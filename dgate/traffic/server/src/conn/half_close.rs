@@ -2,8 +2,8 @@
 //!
 //! Most such clients have disconnected, but some, such as BusyBox wget, still wait for the
 //! response. TCP reveals the difference only when the gateway sends data, because a fully closed
-//! socket responds with a reset. This module schedules when the [`Wire`](crate::wire::Wire) sends
-//! such a probe and checks for the reset.
+//! socket responds with a reset. This module schedules when the
+//! [`ConnectionIo`](crate::wire::ConnectionIo) sends such a probe and checks for the reset.
 
 use crate::client_disconnect::{FORWARD_GRACE, MIN_CHECK_INTERVAL, MIN_REQUEST_AGE};
 use crate::state::{ConnState, Phase};

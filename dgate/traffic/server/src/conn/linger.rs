@@ -5,7 +5,7 @@
 //! that is reset can lose the response.
 
 use crate::unread_body::LINGER_BYTES;
-use crate::wire::{Transport, Wire};
+use crate::wire::{ConnectionIo, Transport};
 use bytes::{Buf, Bytes};
 use dgate_core::internal::alive::Watch;
 use std::mem::{MaybeUninit, replace};
@@ -32,7 +32,7 @@ pub(super) struct LingeringClose<S> {
 
 impl<S: Transport> LingeringClose<S> {
     /// Starts closing. Set `linger` if the client may still be sending an unread request.
-    pub(super) fn new(wire: Wire<S>, unsent: Bytes, linger: bool) -> Self {
+    pub(super) fn new(wire: ConnectionIo<S>, unsent: Bytes, linger: bool) -> Self {
         let (stream, watch) = wire.into_parts();
         Self {
             stream,

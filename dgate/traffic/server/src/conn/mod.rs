@@ -37,7 +37,7 @@ use super::handler::Handler;
 use super::http2::Http2;
 use super::info::{ConnInfo, ConnLimits};
 use super::report::Reason;
-use super::wire::{Transport, Wire};
+use super::wire::{ConnectionIo, Transport};
 use half_close::HalfCloseMonitor;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -69,7 +69,7 @@ where
     let now = Instant::now();
     let tick = timers::first_tick(&limits);
     let _ = info.drain.set(guard.drain());
-    let wire = Wire::new(stream, info.clone(), timers::ack_timeout(&limits));
+    let wire = ConnectionIo::new(stream, info.clone(), timers::ack_timeout(&limits));
     Connection {
         driver: Driver {
             stage: Stage::Direct {
@@ -228,19 +228,19 @@ struct Driver<S, H: Handler> {
     eviction_handle: Option<EvictionHandle>,
 }
 
-type Hyper<S, H> = http1::UpgradeableConnection<TokioIo<Wire<S>>, HandlerService<H>>;
+type Hyper<S, H> = http1::UpgradeableConnection<TokioIo<ConnectionIo<S>>, HandlerService<H>>;
 
 /// The protocol state. The larger variants are boxed, because an idle connection needs only 1% of
 /// their memory.
 enum Stage<S, H: Handler> {
     Direct {
-        wire: Wire<S>,
+        wire: ConnectionIo<S>,
         service: HandlerService<H>,
         /// `None` while the connection is idle.
         exchange: Option<Pin<Box<Direct<H>>>>,
     },
     Hyper(Box<Hyper<S, H>>),
-    Http2(Box<Http2<Wire<S>, H>>),
+    Http2(Box<Http2<ConnectionIo<S>, H>>),
     Closing(Box<LingeringClose<S>>),
     Closed,
 }

@@ -21,7 +21,7 @@ use super::state::ConnState;
 use super::unread_body::MAX_SHORT_BODY;
 use super::upload::Upload;
 use super::upload::feed::{BodyFeed, BodyReceiver};
-use super::wire::{Transport, Wire};
+use super::wire::{ConnectionIo, Transport};
 use dgate_core::body::pin_in_place;
 use dgate_core::upstream::HeaderCase;
 use http::{HeaderMap, Method, StatusCode};
@@ -53,7 +53,7 @@ impl<H: Handler> Direct<H> {
     /// Calls the handler if the buffered input starts with a fast path request. Otherwise, returns
     /// `None` without consuming it.
     pub(super) fn begin<S>(
-        wire: &mut Wire<S>,
+        wire: &mut ConnectionIo<S>,
         service: &HandlerService<H>,
         limits: &ConnLimits,
     ) -> Option<Pin<Box<Self>>> {
@@ -91,7 +91,7 @@ impl<H: Handler> Direct<H> {
     /// The connection or the response body has failed, so nothing more can be sent.
     pub(super) fn poll<S: Transport>(
         mut self: Pin<&mut Self>,
-        wire: &mut Wire<S>,
+        wire: &mut ConnectionIo<S>,
         service: &HandlerService<H>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<bool>> {
@@ -118,7 +118,7 @@ impl<H: Handler> Direct<H> {
     /// Runs the handler and sends its response. Stays ready after that.
     fn poll_response<S: Transport>(
         self: Pin<&mut Self>,
-        wire: &mut Wire<S>,
+        wire: &mut ConnectionIo<S>,
         service: &HandlerService<H>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {

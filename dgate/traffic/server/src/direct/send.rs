@@ -3,7 +3,7 @@
 
 use super::response::{Framing, Head};
 use crate::state::ConnState;
-use crate::wire::{Transport, Wire};
+use crate::wire::{ConnectionIo, Transport};
 use bytes::{Buf, Bytes};
 use dgate_core::internal::batch;
 use http_body::{Body, Frame};
@@ -55,7 +55,7 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
     /// Ready when the whole response is sent.
     pub(super) fn poll<S: Transport>(
         &mut self,
-        wire: &mut Wire<S>,
+        wire: &mut ConnectionIo<S>,
         state: &ConnState,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {

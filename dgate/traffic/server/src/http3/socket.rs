@@ -5,7 +5,7 @@
 //! port once it is free. A gateway sets `SO_REUSEPORT` after binding, which lets the new process
 //! recognize it. If any other process owns the port, startup fails.
 
-use crate::Inherited;
+use crate::InheritedListeners;
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
@@ -46,7 +46,7 @@ impl Port {
     pub(crate) fn claim(
         address: SocketAddr,
         only_v6: bool,
-        inherited: &mut Inherited,
+        inherited: &mut InheritedListeners,
     ) -> io::Result<Self> {
         let inherited_socket = inherited.take_udp(address);
         let is_inherited = inherited_socket.is_some();

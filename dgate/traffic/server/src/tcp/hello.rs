@@ -15,7 +15,7 @@ const INITIAL_BUFFER_SIZE: usize = 2 << 10;
 const MAX_BYTES: usize = 32 << 10;
 
 /// The ClientHello fields that are needed for routing.
-pub(super) struct Hello {
+pub(super) struct ClientHelloFields {
     pub(super) server_name: Option<Box<str>>,
     /// The client's first ALPN protocol.
     pub(super) protocol: Option<Vec<u8>>,
@@ -26,7 +26,7 @@ pub(super) struct Hello {
 ///
 /// # Errors
 /// Fails if the ClientHello is too large or truncated.
-pub(super) async fn peek(stream: &TcpStream) -> Result<Option<Hello>, BoxError> {
+pub(super) async fn peek(stream: &TcpStream) -> Result<Option<ClientHelloFields>, BoxError> {
     let mut acceptor = Acceptor::default();
     let mut bytes = vec![0; INITIAL_BUFFER_SIZE];
     let mut peeked_len = 0;
@@ -47,7 +47,7 @@ pub(super) async fn peek(stream: &TcpStream) -> Result<Option<Hello>, BoxError> 
             };
             let hello = accepted.client_hello();
             let protocol = hello.alpn().and_then(|mut all| all.next());
-            return Ok(Some(Hello {
+            return Ok(Some(ClientHelloFields {
                 server_name: hello.server_name().map(Into::into),
                 protocol: protocol.map(<[u8]>::to_vec),
             }));

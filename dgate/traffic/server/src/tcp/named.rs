@@ -1,6 +1,6 @@
 //! Routes connections to TCP streams by TLS server name (SNI).
 
-use super::hello::{self, Hello};
+use super::hello::{self, ClientHelloFields};
 use super::{Incoming, StreamPort, dispatch, report_unmatched};
 use crate::Host;
 use crate::acceptor::{Accepted, handshake_until};
@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// The result of inspecting a connection's first bytes.
 enum FirstBytes {
-    Tls(Hello),
+    Tls(ClientHelloFields),
     Other,
     /// The client sent nothing within the handshake timeout.
     Silent,
@@ -100,7 +100,7 @@ async fn read_hello(accepted: &Accepted, deadline: Instant) -> FirstBytes {
 
 /// Returns whether this is an ACME TLS-ALPN challenge for a certificate that this gateway has
 /// ordered.
-fn is_acme_challenge(host: &impl Host, hello: &Hello) -> bool {
+fn is_acme_challenge(host: &impl Host, hello: &ClientHelloFields) -> bool {
     match (&hello.server_name, &hello.protocol) {
         (Some(name), Some(protocol)) => host.challenge(name, protocol).is_some(),
         _ => false,

@@ -6,7 +6,7 @@
 
 use crate::state::{BodyProgress, ConnState};
 use crate::unread_body::MAX_SHORT_BODY;
-use crate::wire::{Transport, Wire};
+use crate::wire::{ConnectionIo, Transport};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
@@ -59,7 +59,7 @@ impl BodyFeed {
     /// response again: a reader in the connection's own task is not woken.
     pub(crate) fn poll<S: Transport>(
         &mut self,
-        wire: &mut Wire<S>,
+        wire: &mut ConnectionIo<S>,
         state: &ConnState,
         cx: &mut Context<'_>,
     ) -> Poll<()> {

@@ -46,8 +46,7 @@ impl Snapshot {
     /// nothing new.
     // Public only for `dgate-admin` and `dgate-control`.
     #[doc(hidden)]
-    #[doc(alias = "exposures_since")]
-    pub fn openings_since(&self, old: &Self) -> ExposureFindings {
+    pub fn exposures_since(&self, old: &Self) -> ExposureFindings {
         let changed_hosts = ChangedHost::all(old, self);
         let changes = self.changes_since(old, &changed_hosts);
         let mut findings = Findings::default();
@@ -417,7 +416,7 @@ fn find_moved_request(
     let has_slash_variants = protected.spec.trailing_slash == TrailingSlash::Ignore;
     let with_variants = protected.paths().iter().filter(|_| has_slash_variants);
     let slash_variants: Vec<_> = with_variants
-        .filter_map(Pattern::trailing_slash_twin)
+        .filter_map(Pattern::with_toggled_trailing_slash)
         .collect();
     let probe = public.paths().iter().find_map(|public_path| {
         let mut all = protected.paths().iter().chain(&slash_variants);

@@ -55,8 +55,7 @@ impl Snapshot {
     /// takes time proportional to the number of routes, so do not call this on a worker thread.
     // Public only for `dgate-admin`, `dgate-control` and `dgate-program`.
     #[doc(hidden)]
-    #[doc(alias = "auth_bypasses")]
-    pub fn side_doors(&self) -> &ExposureFindings {
+    pub fn auth_bypasses(&self) -> &ExposureFindings {
         self.bypasses.get_or_init(|| {
             let mut findings = Findings::default();
             for version in self.all_versions() {

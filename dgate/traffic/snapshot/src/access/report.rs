@@ -51,13 +51,13 @@ impl Snapshot {
     }
 
     /// Describes who can use a route or stream. `can_read` returns whether the caller may read a
-    /// namespace. This runs the [bypass search](Self::side_doors) unless its result is cached.
-    pub fn access_of(&self, key: &Key, can_read: &dyn Fn(&str) -> bool) -> Option<AccessItem> {
+    /// namespace. This runs the [bypass search](Self::auth_bypasses) unless its result is cached.
+    pub fn access_summary(&self, key: &Key, can_read: &dyn Fn(&str) -> bool) -> Option<AccessItem> {
         let item = match key.kind {
             Kind::Stream => self.stream_item(key)?,
             _ => self.most_permissive_version(key)?.item(),
         };
-        let all = &self.side_doors().all;
+        let all = &self.auth_bypasses().all;
         let first = all.partition_point(|bypass| bypass.warning.key < *key);
         let resource_bypasses = all[first..]
             .iter()

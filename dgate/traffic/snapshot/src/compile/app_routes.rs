@@ -133,7 +133,7 @@ fn route_info(matching: &Matching) -> RouteInfo {
 fn without_plugins(matching: &Matching, stack: Pipeline) -> Arc<CompiledRoute> {
     let mut info = route_info(matching);
     info.metrics = RouteMetrics::new(info.namespace.clone(), info.name.clone());
-    let pipeline = stack::route(&[], 0, BodyLimitLayer::of_route(None), stack);
+    let pipeline = stack::route(&[], 0, BodyLimitLayer::from_route_limit(None), stack);
     CompiledRoute::new(Arc::new(info), pipeline).with_trailing_slash(matching.trailing_slash)
 }
 
@@ -309,7 +309,7 @@ impl Compilation<'_> {
         let registry = &self.compiler.registry;
         let inputs = &self.artifacts.app;
         let owners = [Key::namespace(NAMESPACE)];
-        let listed = self.artifacts.plugins_of(owners.clone().into_iter());
+        let listed = self.artifacts.plugins_for(owners.clone().into_iter());
         let members = self.members(NAMESPACE, &listed);
         let may_hide_client = inputs
             .referenced
@@ -349,7 +349,7 @@ impl Compilation<'_> {
         }
 
         let exclusive_plugins = order.exclusive_plugins().to_vec();
-        let limit = BodyLimitLayer::of_route(None);
+        let limit = BodyLimitLayer::from_route_limit(None);
         let mut inner = route.stack.clone();
         if inputs.has_module_handler() {
             inner = stack::after_authenticating_handlers(inner);
@@ -365,11 +365,11 @@ impl Compilation<'_> {
             outer.reads = RequestParts::Headers;
         }
         let pipeline = outer.around(with_plugins);
-        let wants_consumers = order.authenticates() || entries().any(|entry| entry.consumers());
+        let needs_consumers = order.authenticates() || entries().any(|entry| entry.consumers());
         let compiled = CompiledRoute {
             order,
             inside_plugins: inner,
-            latest: wants_consumers.then(Arc::default),
+            latest: needs_consumers.then(Arc::default),
             exclusive_plugins,
             ignores_preflights,
             outer,

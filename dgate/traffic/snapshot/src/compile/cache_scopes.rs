@@ -203,7 +203,7 @@ impl Compilation<'_> {
         if let Some(service) = info.service.as_deref() {
             owners.push(Key::new(Kind::Service, namespace, service));
         }
-        let mut plugins = self.artifacts.plugins_of(owners.into_iter());
+        let mut plugins = self.artifacts.plugins_for(owners.into_iter());
         plugins.retain(|plugin| self.cache_role(plugin.plugged) != CacheRole::Outside);
         let references = plugins
             .into_iter()

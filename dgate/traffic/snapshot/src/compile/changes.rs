@@ -65,7 +65,11 @@ impl<'a> Changes<'a> {
                 .map(|(key, ())| key);
             keys.extend(routes.take_while(|key| key.namespace == namespace));
         }
-        let all = |kind, namespace| state.of_kind_in(kind, namespace).map(|(key, _)| key);
+        let all = |kind, namespace| {
+            state
+                .of_kind_in_namespace(kind, namespace)
+                .map(|(key, _)| key)
+        };
         for namespace in &fully_affected {
             for kind in [Kind::Service, Kind::Module, Kind::Route] {
                 keys.extend(all(kind, namespace));

@@ -7,7 +7,7 @@
 //! produces one warning.
 
 use super::super::order::{
-    ChainMember, Checks, PluginProblem, find_plugin_problems, find_supplied_values,
+    ChainMember, Checks, PluginProblem, find_plugin_problems, find_supplied_credentials,
 };
 use super::{Compilation, CompiledRoute, ListedPlugin, Snapshot, Warning, ineffective_plugins};
 use dgate_core::hook::HookSet;
@@ -102,11 +102,11 @@ impl Compilation<'_> {
                 .as_deref()
                 .map(|name| Key::new(Kind::Service, &*key.namespace, name)),
         );
-        let listed = self.artifacts.plugins_of(causes.iter().cloned());
+        let listed = self.artifacts.plugins_for(causes.iter().cloned());
         let members = route.order.arrange(&self.members(&key.namespace, &listed));
-        let mut problems = find_plugin_problems(&members, self.compiler.has_program_layers);
+        let mut problems = find_plugin_problems(&members, self.compiler.has_application_layers);
         if route.info.may_require_auth && !route.info.internals.has_allowlist {
-            problems.extend(find_supplied_values(&members));
+            problems.extend(find_supplied_credentials(&members));
         }
         if let Some(Spec::Route(spec)) = self.state.get(key).map(|stored| &stored.spec) {
             problems.extend(ineffective_plugins::plugin_problems(
@@ -168,7 +168,7 @@ impl Compilation<'_> {
         let consumers = self.artifacts.consumers_or_empty(namespace);
         for reference in &plugin.declared.services {
             let target = Key::new(Kind::Service, namespace, &*reference.name);
-            let target_plugins = self.artifacts.plugins_of([target.clone()].into_iter());
+            let target_plugins = self.artifacts.plugins_for([target.clone()].into_iter());
             let required = Checks::new(&self.members(namespace, &target_plugins));
             let skipped = route.order.checks().first_skipped(&required);
             let Some(check) = skipped.map(|check| &check.name) else {

@@ -51,7 +51,10 @@ impl Compilation<'_> {
             let previous = previous
                 .and_then(|previous| previous.all.clone())
                 .unwrap_or_default();
-            let has_consumers = state.of_kind_in(Kind::Consumer, namespace).next().is_some();
+            let has_consumers = state
+                .of_kind_in_namespace(Kind::Consumer, namespace)
+                .next()
+                .is_some();
             let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).collect();
             let added = keys
                 .iter()
@@ -68,7 +71,7 @@ impl Compilation<'_> {
         }
         // Report consumers whose namespace does not exist.
         for namespace in self.changes.namespaces() {
-            if let Some((first, _)) = state.of_kind_in(Kind::Consumer, namespace).next() {
+            if let Some((first, _)) = state.of_kind_in_namespace(Kind::Consumer, namespace).next() {
                 self.namespace_of(first);
             }
         }
@@ -82,7 +85,7 @@ impl Compilation<'_> {
     /// Reports each duplicate credential on the consumer whose name sorts last, regardless of which
     /// one changed. Returns an empty index.
     fn report_duplicates(&mut self, namespace: &str) -> Consumers {
-        let all = self.state.of_kind_in(Kind::Consumer, namespace);
+        let all = self.state.of_kind_in_namespace(Kind::Consumer, namespace);
         let all = Consumers::new(
             all.filter_map(|(_, stored)| build_consumer(stored))
                 .collect(),

@@ -59,7 +59,7 @@ impl Compilation<'_> {
         let Some(modules) = self.artifacts.modules.get(namespace) else {
             return false;
         };
-        let stored = self.state.of_kind_in(Kind::Module, namespace);
+        let stored = self.state.of_kind_in_namespace(Kind::Module, namespace);
         let mut compiled = stored.filter_map(|(key, _)| modules.compiled.get(&key.name));
         modules.may_choose_services && compiled.any(|module| module.is_scheduled())
     }
@@ -119,7 +119,7 @@ impl CallableServices {
         let FoundService { choice, stack } = self.find(name)?;
         let enter = on_request(move |ctx, req| {
             ctx.set_route(info.clone(), Vec::new());
-            ctx.note_service_choice(Some(choice.clone()));
+            ctx.record_service_choice(Some(choice.clone()));
             req.extensions_mut().insert(choice.clone());
         });
         // Save the job's original headers, because `require_auth` checks that a credential came

@@ -48,7 +48,7 @@ impl Compilation<'_> {
 }
 
 fn lacks_https(compiler: &Compiler) -> bool {
-    compiler.lacks_tls && !compiler.has_proxy_in_front
+    compiler.lacks_tls && !compiler.is_behind_proxy
 }
 
 fn check_resource(compiler: &Compiler, spec: &Spec, warnings: &mut Vec<String>) {

@@ -105,7 +105,7 @@ impl Matching {
         self.paths
             .iter()
             .filter(has_variant)
-            .filter_map(Pattern::trailing_slash_twin)
+            .filter_map(Pattern::with_toggled_trailing_slash)
     }
 }
 

@@ -138,7 +138,7 @@ pub struct Compiler {
     /// Whether a trusted proxy may serve HTTPS instead.
     // Public only for `dgate-program`.
     #[doc(hidden)]
-    pub has_proxy_in_front: bool,
+    pub is_behind_proxy: bool,
     /// Whether `proxy.tls.acme` was configured at startup without `on_demand`, which would support
     /// any pattern.
     // Public only for `dgate-program`.
@@ -147,7 +147,7 @@ pub struct Compiler {
     /// Whether the application has layers around the router, which may authenticate requests.
     // Public only for `dgate-program`.
     #[doc(hidden)]
-    pub has_program_layers: bool,
+    pub has_application_layers: bool,
 }
 
 /// The outputs of a compilation, stored with their inputs so that the next compilation can reuse
@@ -219,9 +219,9 @@ impl Compiler {
             lacks_tls: false,
             has_stream_listeners: false,
             http_ports: None,
-            has_proxy_in_front: false,
+            is_behind_proxy: false,
             has_acme: false,
-            has_program_layers: false,
+            has_application_layers: false,
         }
     }
 
@@ -470,7 +470,7 @@ impl<'a> Compilation<'a> {
                 .map(|_| OnceLock::new())
                 .collect(),
             streams: self.streams(&domains),
-            has_app_layers: self.compiler.has_program_layers,
+            has_app_layers: self.compiler.has_application_layers,
             domains,
             ..Snapshot::default()
         })

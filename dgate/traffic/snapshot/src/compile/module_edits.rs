@@ -127,7 +127,7 @@ fn owner_of_unchanged_entry(before: &State, after: &State, module: &Key) -> Opti
 fn entries<'a>(state: &'a State, module: &'a Key) -> Vec<(&'a Key, &'a serde_json::Value)> {
     let mut found = Vec::new();
     for kind in [Kind::Namespace, Kind::Service, Kind::Route] {
-        for (owner, stored) in state.of_kind_in(kind, &module.namespace) {
+        for (owner, stored) in state.of_kind_in_namespace(kind, &module.namespace) {
             let plugins = stored.spec.plugins().iter();
             let module_entries =
                 plugins.filter(|usage| usage.module() == Some(module.name.as_str()));

@@ -143,10 +143,13 @@ impl Compilation<'_> {
             let detail = format!("it does not authenticate requests, because {reason}");
             setup.warn("", detail);
         }
-        let mut settings =
-            ConfigSummary::for_module(&config, !secret_fields.is_empty(), module.hooks_of_code());
+        let mut settings = ConfigSummary::for_module(
+            &config,
+            !secret_fields.is_empty(),
+            module.javascript_hooks(),
+        );
         if module
-            .hooks_of_code()
+            .javascript_hooks()
             .contains(dgate_core::HookSet::REQUEST_MODIFIER)
         {
             settings.modifier_reads_consumer = reads_consumer;

@@ -76,12 +76,12 @@ impl super::Artifacts {
     }
 
     /// Returns the hooks that run the module's JavaScript, which excludes serving static assets.
-    pub(super) fn hooks_of_code(&self, namespace: &str, name: &str) -> HookSet {
+    pub(super) fn javascript_hooks(&self, namespace: &str, name: &str) -> HookSet {
         #[cfg(feature = "js")]
         if let Some(modules) = self.modules.get(namespace)
             && let Some(module) = modules.compiled.get(name)
         {
-            return module.hooks_of_code();
+            return module.javascript_hooks();
         }
         self.exported_hooks(namespace, name)
     }
@@ -340,7 +340,7 @@ impl Compilation<'_> {
         {
             return None;
         }
-        let modules = self.state.of_kind_in(Kind::Module, namespace);
+        let modules = self.state.of_kind_in_namespace(Kind::Module, namespace);
         let hint = match nearest(name, modules.map(|(key, _)| key.name.as_str())) {
             Some(near) => format!(", did you mean `{near}`?"),
             None => String::new(),

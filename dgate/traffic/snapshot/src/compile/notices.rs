@@ -54,7 +54,7 @@ impl Compilation<'_> {
                 Some(Spec::Route(route)) => {
                     let has_domain = || {
                         state
-                            .of_kind_in(Kind::Domain, &key.namespace)
+                            .of_kind_in_namespace(Kind::Domain, &key.namespace)
                             .next()
                             .is_some()
                     };
@@ -103,7 +103,7 @@ impl Compilation<'_> {
             }
             owners.push(owner.clone());
         }
-        let listed = self.artifacts.plugins_of(owners.into_iter());
+        let listed = self.artifacts.plugins_for(owners.into_iter());
         self.members(owner.map_or("default", |key| &key.namespace), &listed)
     }
 

@@ -207,7 +207,7 @@ impl Snapshot {
     /// Keeps redacting this snapshot's plugin secrets from logs after the snapshot is replaced,
     /// because requests may still be in flight.
     pub fn retain_secrets(&self) {
-        secrets::forget_unused();
+        secrets::unregister_expired();
         let versions = self.candidate_artifacts.values().chain([&self.artifacts]);
         for (_, plugin) in versions.flat_map(|version| version.plugins.needing_checks()) {
             if let Some(secrets) = &plugin.secrets {
@@ -262,7 +262,11 @@ impl Snapshot {
     ) -> Box<dyn Iterator<Item = &'a Key> + 'a> {
         let state = &self.artifacts.state;
         match namespace {
-            Some(namespace) => Box::new(state.of_kind_in(kind, namespace).map(|(key, _)| key)),
+            Some(namespace) => Box::new(
+                state
+                    .of_kind_in_namespace(kind, namespace)
+                    .map(|(key, _)| key),
+            ),
             None => Box::new(state.of_kind(kind).map(|(key, _)| key)),
         }
     }
@@ -309,7 +313,7 @@ impl<'a> ListedPlugin<'a> {
 
 impl super::Artifacts {
     /// Returns the global plugins, followed by the plugins of each owner.
-    pub(crate) fn plugins_of(&self, owners: impl Iterator<Item = Key>) -> Vec<ListedPlugin<'_>> {
+    pub(crate) fn plugins_for(&self, owners: impl Iterator<Item = Key>) -> Vec<ListedPlugin<'_>> {
         let mut all = Vec::new();
         for owner in [None].into_iter().chain(owners.map(Some)) {
             let plugins = (0..).map_while(|index| self.plugins.get(&(owner.clone(), index)));
@@ -374,7 +378,7 @@ impl Compilation<'_> {
                 self.failed.insert(slot);
             } else if let Some(artifact) = artifact {
                 if let Some((name, _)) = &artifact.declared.ordinal {
-                    setup.to_mut().note_earlier_entry(name);
+                    setup.to_mut().record_earlier_entry(name);
                 }
                 instances.push(artifact.plugged.clone());
                 if declared.document().is_some() {
@@ -389,7 +393,7 @@ impl Compilation<'_> {
     /// Collects the outer layers that the global plugins and the owners' plugins declare.
     pub(super) fn outer_layers(&self, owners: impl IntoIterator<Item = Key>) -> OuterLayers {
         let mut outer = OuterLayers::default();
-        for plugin in self.artifacts.plugins_of(owners.into_iter()) {
+        for plugin in self.artifacts.plugins_for(owners.into_iter()) {
             outer.add(plugin.declared);
         }
         outer

@@ -47,8 +47,8 @@ impl Compiler {
     }
 
     /// Lets the next compilation retry modules that recently timed out.
-    pub fn forget_timeouts(&self) {
-        self.engine.forget_timeouts();
+    pub fn clear_cached_timeouts(&self) {
+        self.engine.clear_cached_timeouts();
     }
 }
 
@@ -87,5 +87,5 @@ impl Compiler {
     /// Does nothing without the `js` feature.
     // Public only for `dgate-control`.
     #[doc(hidden)]
-    pub fn forget_timeouts(&self) {}
+    pub fn clear_cached_timeouts(&self) {}
 }

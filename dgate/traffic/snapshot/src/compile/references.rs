@@ -28,7 +28,7 @@ pub(super) struct NamespaceServices {
     /// The services that these services' plugins reference.
     pub(super) referenced: ReferencedServices,
     /// Whether any of these services' plugins needs the consumers.
-    pub(super) wants_consumers: bool,
+    pub(super) needs_consumers: bool,
 }
 
 /// The compiled parts of one selectable service, compared by pointer to detect changes.
@@ -106,11 +106,11 @@ impl Compilation<'_> {
                 _ => Arc::new(self.choosable_service(&key, spec, &sources)),
             };
             is_unchanged &= is_same;
-            all.wants_consumers |= compiled.order.authenticates();
+            all.needs_consumers |= compiled.order.authenticates();
             for plugin in (0..).map_while(|at| self.artifacts.plugins.get(&(Some(key.clone()), at)))
             {
                 let entry = self.compiler.registry.get(&plugin.usage.name);
-                all.wants_consumers |= entry.is_some_and(|entry| entry.consumers());
+                all.needs_consumers |= entry.is_some_and(|entry| entry.consumers());
                 for reference in &plugin.declared.services {
                     let found = services.get(reference.name.as_str()).cloned();
                     all.referenced
@@ -134,7 +134,7 @@ impl Compilation<'_> {
         sources: &ServiceSources,
     ) -> ChoosableService {
         static NEXT_VERSION: AtomicU64 = AtomicU64::new(0);
-        let listed = self.artifacts.plugins_of([key.clone()].into_iter());
+        let listed = self.artifacts.plugins_for([key.clone()].into_iter());
         let members = self.members(&key.namespace, &listed);
         let plugins = sources.plugins.clone();
         let mut order = PluginOrder::new(&self.compiler.registry, &[&spec.plugins], plugins, &[]);
@@ -187,7 +187,7 @@ impl Compilation<'_> {
             owners.insert(0, Key::namespace(&at.namespace));
             owners.push(at.clone());
         }
-        let mut plugins = self.artifacts.plugins_of(owners.into_iter());
+        let mut plugins = self.artifacts.plugins_for(owners.into_iter());
         // Global plugins apply to a service only through a route.
         plugins.retain(|plugin| is_route || plugin.owner.is_some());
         let members = self.members(&at.namespace, &plugins);
@@ -243,8 +243,9 @@ impl Compilation<'_> {
                         .iter()
                         .map(|(name, _)| name)
                         .filter(has_missing);
-                    let routes = namespaces
-                        .flat_map(|namespace| self.state.of_kind_in(Kind::Route, namespace));
+                    let routes = namespaces.flat_map(|namespace| {
+                        self.state.of_kind_in_namespace(Kind::Route, namespace)
+                    });
                     found.extend(
                         routes.flat_map(|(route, _)| self.missing_references(route, None, plugin)),
                     );

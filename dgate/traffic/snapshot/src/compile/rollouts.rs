@@ -191,7 +191,7 @@ impl Artifacts {
     /// The modules of a namespace that are not among `changed`, each followed by its secrets.
     fn other_modules(&self, namespace: &str, changed: &HashSet<Key>) -> Vec<Arc<Stored>> {
         let mut found = Vec::new();
-        let modules = self.state.of_kind_in(Kind::Module, namespace);
+        let modules = self.state.of_kind_in_namespace(Kind::Module, namespace);
         for (_, module) in modules.filter(|(key, _)| !changed.contains(key)) {
             found.push(module.clone());
             for name in secrets::names_in_resource(module) {

@@ -417,13 +417,13 @@ impl Compilation<'_> {
     }
 
     /// Whether the plugins of a route need the consumers.
-    fn wants_consumers(&self, inputs: &RouteInputs) -> bool {
+    fn needs_consumers(&self, inputs: &RouteInputs) -> bool {
         let registry = &self.compiler.registry;
         let global = &self.compiler.globals.plugins;
         let wants = |usage: &PluginUse| registry.get(&usage.name).is_some_and(|p| p.consumers());
         let choosable = inputs.namespace_services.as_ref();
         inputs.plugins().chain(global).any(wants)
-            || choosable.is_some_and(|all| all.wants_consumers)
+            || choosable.is_some_and(|all| all.needs_consumers)
     }
 
     /// Checks the consumers that plugins refer to by name. For plugins outside the route, the
@@ -443,7 +443,7 @@ impl Compilation<'_> {
             let Some(name) = &plugged.consumer else {
                 continue;
             };
-            if self.wants_consumers(inputs) && self.has_consumer(&key.namespace, name) {
+            if self.needs_consumers(inputs) && self.has_consumer(&key.namespace, name) {
                 continue;
             }
             let pointer = match at.checked_sub(inherited_count) {
@@ -545,7 +545,7 @@ impl Compilation<'_> {
         let mut active_plugins = Vec::new();
         if listed_count > 0 {
             let owners = inputs.plugin_owners().map(|owner| owner.spec.key());
-            let listed = self.artifacts.plugins_of(owners);
+            let listed = self.artifacts.plugins_for(owners);
             let members = self.members(&key.namespace, &listed);
             order.repair(&members);
             if may_require_auth {
@@ -559,7 +559,7 @@ impl Compilation<'_> {
             }
             active_plugins = order.arrange(&members);
         }
-        order.check_modules(|name| self.artifacts.hooks_of_code(&key.namespace, name));
+        order.check_modules(|name| self.artifacts.javascript_hooks(&key.namespace, name));
         let destinations = self.destinations(spec, &active_plugins, &inputs.modules);
         let ignores_preflights = active_plugins
             .iter()
@@ -607,7 +607,7 @@ impl Compilation<'_> {
             upstream,
         );
         let exclusive_plugins = order.exclusive_plugins().to_vec();
-        let limit = BodyLimitLayer::of_route(info.max_body);
+        let limit = BodyLimitLayer::from_route_limit(info.max_body);
         let with_plugins = stack::route(
             &order.steps(),
             exclusive_plugins.len(),
@@ -622,14 +622,14 @@ impl Compilation<'_> {
         outer.ping = ping_layer(spec, &reachable);
         let pipeline = outer.around(with_plugins);
 
-        let wants_consumers = order.authenticates() || self.wants_consumers(inputs);
+        let needs_consumers = order.authenticates() || self.needs_consumers(inputs);
         let route = CompiledRoute {
             order,
             inside_plugins,
             host_groups,
             is_behind_require_auth: route_index::is_behind_require_auth(spec, &destinations),
             destinations,
-            latest: wants_consumers.then(Arc::default),
+            latest: needs_consumers.then(Arc::default),
             max_body: info.max_body,
             exclusive_plugins,
             ignores_preflights,
@@ -682,7 +682,7 @@ impl Compilation<'_> {
     /// Whether a plugin that usually passes requests on is configured to respond on this route.
     fn has_responding_plugin(&self, route: &Key) -> bool {
         let owners = [Key::namespace(route.namespace.as_str()), route.clone()];
-        let plugins = self.artifacts.plugins_of(owners.into_iter());
+        let plugins = self.artifacts.plugins_for(owners.into_iter());
         let mut behaviors = plugins
             .iter()
             .flat_map(|plugin| &plugin.declared.role.behaviors);

@@ -96,7 +96,7 @@ impl Compilation<'_> {
             .get(&key.namespace)?
             .get(&*spec.service)?;
         let owners = [Key::namespace(&key.namespace)];
-        let plugins = self.artifacts.plugins_of(owners.into_iter());
+        let plugins = self.artifacts.plugins_for(owners.into_iter());
         Some(Arc::new(Stream {
             spec: spec.clone(),
             endpoints: service.endpoints.clone(),

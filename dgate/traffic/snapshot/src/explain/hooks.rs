@@ -41,7 +41,7 @@ impl<'a> StackExplainer<'a> {
         let listed = if info.is_some_and(|info| artifacts.bypasses_plugins(info)) {
             Vec::new()
         } else {
-            artifacts.plugins_of(owners.into_iter().flatten())
+            artifacts.plugins_for(owners.into_iter().flatten())
         };
         Self {
             artifacts,

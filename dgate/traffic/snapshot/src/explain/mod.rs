@@ -13,7 +13,7 @@ mod similar;
 pub(super) use rollout::Simulated;
 
 use super::compile::MatchedDomain;
-use super::{CompiledRoute, Resolved, Site, Snapshot, no_route, wrong_method};
+use super::{CompiledRoute, Resolved, Site, Snapshot, method_not_allowed_error, no_route};
 use competing_routes::CompetingRoutes;
 use dgate_api::explanation::{ExplainedDomain, Explanation, Outcome};
 use dgate_api::messages::OrderedPlugin;
@@ -118,7 +118,7 @@ impl Snapshot {
                         explained_route.access = self.route_access_level(&key).map(str::to_owned);
                     }
                 }
-                context.ctx.set_route(site.info_of(&route), params);
+                context.ctx.set_route(site.route_info_for(&route), params);
                 let stack = StackExplainer::new(
                     artifacts,
                     context.registry,
@@ -127,7 +127,7 @@ impl Snapshot {
                 );
                 return self.explain_stack(site, &route, &stack, context, &req, report);
             }
-            Ok((Resolved::MethodNotAllowed(methods), _)) => wrong_method(&methods),
+            Ok((Resolved::MethodNotAllowed(methods), _)) => method_not_allowed_error(&methods),
             Ok((Resolved::NotFound, _)) => no_route(&req),
             Err(error) => error,
         };

@@ -19,7 +19,7 @@ pub(crate) fn track_client_credentials(member: &ChainMember<'_>) -> Option<Login
     let header_names: Vec<_> = auth.credentials.iter().filter_map(header_name).collect();
     let before = on_request(move |ctx, req| {
         for name in &header_names {
-            ClientHeaders::note_credentials(ctx, req.headers(), name);
+            ClientHeaders::record_client_credentials(ctx, req.headers(), name);
         }
     });
     let after = on_request(|_, _| {});
@@ -58,7 +58,7 @@ pub(crate) fn track_upstream_headers(
     let service = service.to_owned();
     let after = on_request(move |ctx, req| {
         for name in &header_names {
-            ClientHeaders::note_intended(ctx, &service, req.headers(), name);
+            ClientHeaders::exempt_from_removal(ctx, &service, req.headers(), name);
         }
     });
     Some(LoginWatch::new(before, after))

@@ -8,7 +8,7 @@
 use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
-use dgate_core::internal::plugin::{Declarations, Dependence, Input, Output, Role};
+use dgate_core::internal::plugin::{Declarations, FactDependency, Input, Output, Role};
 use dgate_core::plugin::{Behavior, Effect, Fact, Login, Plugged};
 use dgate_model::config::PluginUse;
 use dgate_model::resource::Kind;
@@ -133,7 +133,7 @@ impl<'a> ChainMember<'a> {
             .iter()
             .any(|output| output.fact == Fact::Consumer);
         let reads_consumer = role.inputs.iter().any(|input| {
-            input.fact == Fact::Consumer && input.dependence != Dependence::ReadsLater
+            input.fact == Fact::Consumer && input.dependence != FactDependency::ReadsLater
         });
         // A plugin that needs the consumer index without reading the current consumer is assumed to
         // authenticate.
@@ -192,15 +192,16 @@ impl<'a> ChainMember<'a> {
 
     /// Returns whether the plugin requires authentication or, like `acl`, authorizes the consumer.
     pub(super) fn controls_access(&self) -> bool {
-        let needs_consumer =
-            |input: &Input| input.dependence == Dependence::Needs && input.fact == Fact::Consumer;
+        let needs_consumer = |input: &Input| {
+            input.dependence == FactDependency::Needs && input.fact == Fact::Consumer
+        };
         self.requires_credential() || self.role.inputs.iter().any(needs_consumer)
     }
 
     /// Returns the inputs that the plugin reads before it calls the next plugin.
     pub(super) fn inputs(&self) -> impl Iterator<Item = &'a Input> + use<'a> {
         let all = self.role.inputs.iter();
-        all.filter(|input| input.dependence != Dependence::ReadsLater)
+        all.filter(|input| input.dependence != FactDependency::ReadsLater)
     }
 
     /// Returns the combined effect of the plugin's outputs on `fact`.

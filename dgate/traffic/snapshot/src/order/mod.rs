@@ -26,7 +26,7 @@ pub(crate) use hidden_client::{track_client_credentials, track_upstream_headers}
 pub(crate) use late_headers::watch_limited_headers;
 pub(crate) use member::{ChainMember, ConfigSummary, ListPosition};
 pub(crate) use plugin_problems::{PluginProblem, find_plugin_problems};
-pub(crate) use supplied_credentials::find_supplied_values;
+pub(crate) use supplied_credentials::find_supplied_credentials;
 
 use constants::{ConstantCredential, constants_for};
 use dgate_core::consumer::Consumers;

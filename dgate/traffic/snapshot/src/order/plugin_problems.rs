@@ -9,7 +9,7 @@
 use super::member::{ChainMember, ListPosition};
 use super::repair::misplacement;
 use dgate_core::hook::HookSet;
-use dgate_core::internal::plugin::{Dependence, Input};
+use dgate_core::internal::plugin::{FactDependency, Input};
 use dgate_core::plugin::{Behavior, Effect, Fact};
 use dgate_model::resource::Kind;
 
@@ -208,7 +208,7 @@ fn check_stripped_credential(
         .rfind(|other| other.hides(fact) || other.effect_on(fact).is_some())?;
     if !last.hides(fact)
         || !last.requires_credential()
-        || input.dependence == Dependence::ReadsEvenIfHidden
+        || input.dependence == FactDependency::ReadsEvenIfHidden
     {
         return None;
     }
@@ -234,7 +234,7 @@ fn check_missing_input(
     if active_plugins.iter().any(|other| other.sets(&input.fact)) {
         return None;
     }
-    let is_needed = input.dependence == Dependence::Needs;
+    let is_needed = input.dependence == FactDependency::Needs;
     let missing = if input.fact.is_about_consumer() {
         "the consumer, but no plugin identifies one: add a plugin such as `key-auth` or `jwt`"
     } else if is_needed {

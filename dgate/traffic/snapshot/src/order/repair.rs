@@ -15,7 +15,7 @@
 use super::credential_effect::{CredentialEffect, credential_effect};
 use super::member::{ChainMember, ListPosition};
 use dgate_core::authenticate::{X_CONSUMER_GROUPS, X_CONSUMER_USERNAME, X_CREDENTIAL_IDENTIFIER};
-use dgate_core::internal::plugin::{Dependence, Input};
+use dgate_core::internal::plugin::{FactDependency, Input};
 use dgate_core::plugin::{Effect, Fact, Login};
 use dgate_model::resource::Kind;
 
@@ -215,7 +215,7 @@ fn find_later_provider(
         // An optional input justifies a move only if authentication produces it. For any other
         // value, the plugin may be meant to read the client's original.
         let is_only_source = member.auth.is_some() && !member.has_credential(fact);
-        if member.sets(fact) && (is_only_source || input.dependence == Dependence::Needs) {
+        if member.sets(fact) && (is_only_source || input.dependence == FactDependency::Needs) {
             provider = Some(at);
             // After optional authentication, a later plugin may still identify the consumer.
             if !is_optional_auth(member) {

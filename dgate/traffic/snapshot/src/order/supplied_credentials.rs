@@ -113,7 +113,7 @@ fn is_non_credential_header(header: &str) -> bool {
 
 /// Finds the plugins that may make `require_auth` reject valid clients, because they set a value
 /// before an authentication plugin whose credential is unknown.
-pub(crate) fn find_supplied_values(members: &[ChainMember<'_>]) -> Vec<PluginProblem> {
+pub(crate) fn find_supplied_credentials(members: &[ChainMember<'_>]) -> Vec<PluginProblem> {
     let verifies_every_request = |member: &ChainMember<'_>| {
         let rule = member.role.address_rule.as_ref();
         member.requires_credential() && !has_unknown_credential(member)

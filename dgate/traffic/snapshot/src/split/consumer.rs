@@ -111,7 +111,7 @@ fn build_forked_route(
     let shared_count = live.order.plugins_through_authentication().len();
     let branch = |route: &Arc<CompiledRoute>| {
         let steps = route.order.steps();
-        let limit = BodyLimitLayer::of_route(route.max_body);
+        let limit = BodyLimitLayer::from_route_limit(route.max_body);
         let remaining_stack = stack::route(
             &steps[shared_count..],
             0,
@@ -130,7 +130,7 @@ fn build_forked_route(
     // Until the version is known, the larger limit applies.
     let body_limit = |route: &CompiledRoute| route.max_body.or(max_body).unwrap_or(u64::MAX);
     let larger_limit = body_limit(live).max(body_limit(candidate));
-    let limit = BodyLimitLayer::of_route(live.max_body).raised_to(larger_limit);
+    let limit = BodyLimitLayer::from_route_limit(live.max_body).raised_to(larger_limit);
     // The live version's outer layers handle authentication errors, which occur before a version is
     // selected.
     let mut outer = live.outer.clone();
@@ -166,7 +166,7 @@ impl Answer for Fork {
             let assignment = split.choose(&ctx, &req);
             if assignment.version == Version::Candidate {
                 branch = &self.candidate;
-                ctx.switch_route(split.candidate.info_of(&branch.route), params);
+                ctx.switch_route(split.candidate.route_info_for(&branch.route), params);
             }
             let live = Some(&self.live.route);
             let candidate = Some(&self.candidate.route);

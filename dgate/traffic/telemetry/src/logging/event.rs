@@ -43,7 +43,7 @@ where
         }
         record.add_event(event);
         let mut line = Vec::with_capacity(512);
-        if self.style.is_brief {
+        if self.style.is_compact {
             if self.module_failures.is_repeated_by(&record) {
                 return Ok(());
             }

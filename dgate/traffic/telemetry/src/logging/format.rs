@@ -41,7 +41,7 @@ impl AccessFormatter {
             && record.added().len() == 0;
         match self.style.format {
             LogFormat::Combined => combined::write(out, time, record),
-            _ if self.style.is_brief => {
+            _ if self.style.is_compact => {
                 brief::write(self.style, out, Record::from_access(time, record), None);
             }
             LogFormat::Json if use_fast_path => {

@@ -18,7 +18,7 @@ pub(super) struct Style {
     pub(super) terminal: bool,
     pub(super) color: bool,
     /// Whether to use the compact `dgate dev` format.
-    pub(super) is_brief: bool,
+    pub(super) is_compact: bool,
 }
 
 impl Style {
@@ -28,7 +28,7 @@ impl Style {
             format,
             terminal: false,
             color: false,
-            is_brief: false,
+            is_compact: false,
         }
     }
 

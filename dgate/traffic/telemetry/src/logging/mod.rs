@@ -85,12 +85,12 @@ fn start(
         return Ok((Guard(queue.clone()), ring.clone()));
     }
     let is_text = matches!(config.format, LogFormat::Text | LogFormat::Combined);
-    let is_brief = is_text && source_lines.is_some();
+    let is_compact = is_text && source_lines.is_some();
     let terminal = std::io::stderr().is_terminal();
     let style = Style {
         format: config.format,
-        terminal: terminal || is_brief,
-        is_brief,
+        terminal: terminal || is_compact,
+        is_compact,
         color: terminal && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty()),
     };
     let ring = LogRing::default();

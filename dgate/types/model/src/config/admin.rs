@@ -2,7 +2,7 @@
 //!
 //! Secrets are [`SecretText`]s, which appear neither in `{:?}` nor in a serialized configuration.
 
-use super::grants::{AdminGrant, AdminRole, HOST, HOST_EXPECTED, Rights, with_rights};
+use super::grants::{AdminGrant, AdminRole, GrantedPermissions, HOST, HOST_EXPECTED, with_rights};
 use super::{Diagnostic, Limit, ListenAddr, Node, Size, Value, join};
 use crate::input::{NAME, address};
 use ipnet::IpNet;
@@ -110,7 +110,7 @@ pub enum AdminAuth {
 #[doc(hidden)]
 impl AdminAuth {
     /// Returns the permissions of each user, key or grant, in declaration order.
-    pub fn rights(&self) -> Vec<Rights<'_>> {
+    pub fn rights(&self) -> Vec<GrantedPermissions<'_>> {
         match self {
             Self::None => Vec::new(),
             Self::Basic { users } => users.iter().map(AdminUser::rights).collect(),

@@ -27,8 +27,8 @@ pub enum AdminRole {
 }
 
 /// Declares a struct with additional `role`, `namespaces` and `hosts` fields, and a method that
-/// returns them as [`Rights`]. A flattened struct would not work, because the fields are public API
-/// and serde does not support `flatten` with `deny_unknown_fields`.
+/// returns them as [`GrantedPermissions`]. A flattened struct would not work, because the fields
+/// are public API and serde does not support `flatten` with `deny_unknown_fields`.
 ///
 /// The types and constants that these fields use must be in scope at the call site.
 macro_rules! with_rights {
@@ -52,8 +52,8 @@ macro_rules! with_rights {
         }
 
         impl $name {
-            pub(super) fn rights(&self) -> Rights<'_> {
-                Rights {
+            pub(super) fn rights(&self) -> GrantedPermissions<'_> {
+                GrantedPermissions {
                     role: self.role,
                     namespaces: self.namespaces.as_deref(),
                     hosts: &self.hosts,
@@ -94,13 +94,13 @@ impl AdminGrant {
 }
 
 /// The permissions of a user, key or grant.
-pub struct Rights<'a> {
+pub struct GrantedPermissions<'a> {
     pub(crate) role: Option<AdminRole>,
     pub namespaces: Option<&'a [String]>,
     pub hosts: &'a [String],
 }
 
-impl Rights<'_> {
+impl GrantedPermissions<'_> {
     /// Returns the configured role or its default.
     pub fn role(&self) -> AdminRole {
         self.role.unwrap_or(match self.namespaces {

@@ -96,6 +96,7 @@ pub struct Diagnostic {
 
 /// An error located within a string value, such as a module's source code.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "NestedError")]
 pub struct Within {
     /// The error's position relative to the start of the string.
     pub span: Span,

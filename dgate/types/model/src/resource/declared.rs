@@ -120,7 +120,7 @@ impl Declared {
 
 impl Spec {
     /// Records the declared form from `input`, the JSON that the resource was deserialized from.
-    pub(super) fn remember_declared(&mut self, input: Json) {
+    pub(super) fn record_declared_form(&mut self, input: Json) {
         if let Json::Object(serialized) = self.serialized() {
             let declared = Declared::new(input, &serialized, sensitive_pointer(self.key().kind));
             if let Some(slot) = self.declared_mut() {

@@ -392,7 +392,7 @@ impl Spec {
             assets.drop_unused_contents();
         }
         if kind != Kind::Document {
-            spec.remember_declared(node.to_json());
+            spec.record_declared_form(node.to_json());
         }
         Ok((spec, errors))
     }

@@ -53,7 +53,7 @@ impl Spec {
 
     /// Copies the stored sensitive field or asset contents if the new version omits them, because
     /// clients cannot read these values to send them back.
-    pub fn keep_sensitive(&mut self, stored: &Self) {
+    pub fn retain_omitted_sensitive(&mut self, stored: &Self) {
         match (self, stored) {
             (Self::Secret(new), Self::Secret(old)) if new.data.is_none() => {
                 new.data.clone_from(&old.data);

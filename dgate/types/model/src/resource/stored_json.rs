@@ -21,7 +21,7 @@ impl Spec {
         let Some(mut spec) = without_schema(kind, &json) else {
             return Self::stored(kind, &Node::from_json(&json));
         };
-        spec.remember_declared(json);
+        spec.record_declared_form(json);
         Ok(spec)
     }
 }

@@ -291,7 +291,7 @@ impl Pattern {
     }
 
     /// Returns the pattern with its trailing slash added or removed. For `/app/**`, this is `/app`.
-    pub fn trailing_slash_twin(&self) -> Option<Self> {
+    pub fn with_toggled_trailing_slash(&self) -> Option<Self> {
         let mut segments = self.segments.clone();
         let slash = Segment::Static(String::new());
         match self.rest {

@@ -54,6 +54,6 @@ pub(in crate::cli) fn audit(
     let keys = snapshot.access_keys();
     let items = keys
         .iter()
-        .filter_map(|key| snapshot.access_of(key, &|_| true));
+        .filter_map(|key| snapshot.access_summary(key, &|_| true));
     Ok(items.map(|item| json!(item)).collect())
 }

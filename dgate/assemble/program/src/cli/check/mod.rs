@@ -10,7 +10,7 @@ use dgate_cli::commands::ReportFormat;
 use dgate_gateway::Gateway;
 use dgate_model::StartError;
 use dgate_model::config::joined::{
-    BundleReader, expand_folders, has_bundle, has_resources, has_settings, key_of,
+    BundleReader, expand_folders, has_bundle, has_resources, has_settings, resource_key,
 };
 use dgate_model::config::{
     self, AdminAuth, AdminConfig, Diagnostic, Environment, Node, Span, Value,
@@ -419,7 +419,7 @@ fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec
 /// `file`.
 fn auth_bypasses(gateway: &Gateway, file: &Node) -> Vec<Diagnostic> {
     let snapshot = gateway.control().snapshot().load_full();
-    let audit = snapshot.side_doors();
+    let audit = snapshot.auth_bypasses();
     let pointers = pointers(file);
     let mut diagnostics = Vec::new();
     let bypasses = audit
@@ -454,7 +454,7 @@ fn pointers(file: &Node) -> HashMap<Key, String> {
             continue;
         };
         for (index, item) in items.iter().enumerate() {
-            if let Some(key) = key_of(kind, item, None) {
+            if let Some(key) = resource_key(kind, item, None) {
                 pointers.insert(key, format!("{list}/{index}"));
             }
         }

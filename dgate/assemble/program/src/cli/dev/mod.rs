@@ -24,7 +24,7 @@ use dgate_js::Engine;
 use dgate_model::StartError;
 use dgate_model::config::{ConfigError, Limit, ListenAddr, Loaded};
 use dgate_model::resource::{Key, Kind, Spec, State};
-use dgate_server::{Inherited, Server};
+use dgate_server::{InheritedListeners, Server};
 use dgate_telemetry::logging::{self, SourceExcerpt, SourceLines};
 use dgate_telemetry::ring::LogRing;
 use folder::Folder;
@@ -203,7 +203,7 @@ impl Dev {
         };
         let gateway = builder.build_now()?;
         gateway.control().run_schedules();
-        let mut inherited = Inherited::from_process();
+        let mut inherited = InheritedListeners::from_process();
         let listen = listeners(
             &config,
             &loaded.base_dir,
@@ -211,7 +211,7 @@ impl Dev {
             &gateway.control().state(),
         )?;
         // Bind the listeners, but queue connections until `server.release()`.
-        let server = gateway.listen_held(listen, config.proxy.workers, &mut inherited)?;
+        let server = gateway.bind_without_serving(listen, config.proxy.workers, &mut inherited)?;
         let status = Status::for_server(&server);
         let admin = match config.admin.listen {
             Limit::Of(address) => {

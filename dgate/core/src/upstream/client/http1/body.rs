@@ -149,7 +149,7 @@ impl http_body::Body for StreamedBody {
             };
             let data = self.decode_read(h1, has_more);
             if !data.is_empty() {
-                self.idle.note_progress();
+                self.idle.record_progress();
                 return Poll::Ready(Some(Ok(Frame::data(data))));
             }
         }

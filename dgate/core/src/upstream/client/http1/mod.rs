@@ -15,7 +15,7 @@ use super::connect::Stream;
 use super::connection_auth::{Owner, is_connection_auth_challenge};
 use super::early_response::{self, HeldResponseEnd, PendingUpload};
 use super::outgoing::OutgoingRequest;
-use super::pool::{self, Reusable};
+use super::pool::{self, PoolableConnection};
 use super::transfer::{Failure, HeadReceived, TransferContext, UpstreamReply};
 use crate::body::{Body, BoxError};
 use crate::buffer::{self, ReadSize};
@@ -148,7 +148,7 @@ impl Http1Connection {
     }
 }
 
-impl Reusable for Http1Connection {
+impl PoolableConnection for Http1Connection {
     fn is_usable(&mut self, checks_socket: bool) -> bool {
         self.stream.has_nothing_to_read() && !(checks_socket && self.stream.is_closed())
     }
@@ -240,7 +240,7 @@ pub(super) fn send<'a>(
                     Poll::Ready(false) => break,
                     Poll::Pending => {
                         if h1.writer.is_none() {
-                            transfer.note_awaiting_response(&mut has_waited);
+                            transfer.mark_awaiting_response(&mut has_waited);
                         }
                         return Poll::Pending;
                     }

@@ -34,7 +34,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::Instant;
 
-pub(super) use sharing::Sharing;
+pub(super) use sharing::ConnectionSharing;
 pub(super) use stream::send;
 
 /// The receive window per stream, which bounds buffering for a slow client. Enough for 20 MB/s at a
@@ -107,7 +107,7 @@ enum Opened {
 #[derive(Clone, Copy)]
 pub(super) struct ConnectionRequirements {
     pub(super) reuse: Reuse,
-    pub(super) sharing: Sharing,
+    pub(super) sharing: ConnectionSharing,
 }
 
 /// Whether a request may reuse an existing connection.
@@ -151,7 +151,7 @@ impl Connections {
     }
 
     /// Takes a slot on an open connection.
-    pub(super) fn slot(&self, sharing: Sharing) -> Option<Slot> {
+    pub(super) fn slot(&self, sharing: ConnectionSharing) -> Option<Slot> {
         let mut state = self.0.lock();
         let mut index = 0;
         while let Some(pooled) = state.open.get_mut(index) {
@@ -191,8 +191,9 @@ impl Connections {
             {
                 return Ok(Negotiated::Http2(slot));
             }
-            let dedicated =
-                reuse == Reuse::Dedicated || sharing == Sharing::Exclusive || self.0.lock().http1;
+            let dedicated = reuse == Reuse::Dedicated
+                || sharing == ConnectionSharing::Exclusive
+                || self.0.lock().http1;
             let opened = if dedicated {
                 // Boxed to keep this future small when the branch is not taken.
                 Box::pin(self.clone().establish(limit, connect())).await
@@ -427,13 +428,13 @@ impl Connection {
             || matches!(self.send.poll_ready(&mut cx), Poll::Ready(Err(_)))
     }
 
-    fn slot(&self, sharing: Sharing) -> Option<Slot> {
+    fn slot(&self, sharing: ConnectionSharing) -> Option<Slot> {
         self.usage
             .streams
             .fetch_update(Relaxed, Relaxed, |streams| match sharing {
                 _ if streams == ALL_STREAMS || streams >= self.max_streams() => None,
-                Sharing::Shared => Some(streams + 1),
-                Sharing::Exclusive => (streams == 0).then_some(ALL_STREAMS),
+                ConnectionSharing::Shared => Some(streams + 1),
+                ConnectionSharing::Exclusive => (streams == 0).then_some(ALL_STREAMS),
             })
             .ok()?;
         Some(Slot {
@@ -447,7 +448,7 @@ impl Connection {
 /// A reservation for one stream on a connection, released on drop.
 pub(super) struct Slot {
     connection: Connection,
-    sharing: Sharing,
+    sharing: ConnectionSharing,
     /// Set from the start of the request to the end of its response.
     is_unfinished: bool,
 }
@@ -459,13 +460,14 @@ impl Drop for Slot {
             let unfinished = usage.unfinished.fetch_add(1, Relaxed) + 1;
             // An exclusive request is one that may make the upstream close the connection. If it
             // failed, retire the connection so that no other request is caught in that close.
-            if unfinished >= MAX_UNFINISHED_STREAMS || self.sharing == Sharing::Exclusive {
+            if unfinished >= MAX_UNFINISHED_STREAMS || self.sharing == ConnectionSharing::Exclusive
+            {
                 usage.is_retired.store(true, Relaxed);
             }
         }
         match self.sharing {
-            Sharing::Shared => _ = usage.streams.fetch_sub(1, Relaxed),
-            Sharing::Exclusive => usage.streams.store(0, Relaxed),
+            ConnectionSharing::Shared => _ = usage.streams.fetch_sub(1, Relaxed),
+            ConnectionSharing::Exclusive => usage.streams.store(0, Relaxed),
         }
     }
 }

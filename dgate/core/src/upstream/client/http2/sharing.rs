@@ -24,13 +24,13 @@ const LONGEST_CODE_BYTES: usize = 4;
 
 /// How a request uses its connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::upstream::client) enum Sharing {
+pub(in crate::upstream::client) enum ConnectionSharing {
     Shared,
     /// No other request uses the connection at the same time, as with HTTP/1.1.
     Exclusive,
 }
 
-impl Sharing {
+impl ConnectionSharing {
     pub(in crate::upstream::client) fn for_request(
         head: &OutgoingRequest,
         body: &Body,

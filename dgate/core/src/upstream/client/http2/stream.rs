@@ -6,7 +6,7 @@
 //! the task [finishes the upload](early_response).
 
 use super::replay::ReplayBuffer;
-use super::sharing::{Sharing, header_list_size};
+use super::sharing::{ConnectionSharing, header_list_size};
 use super::{ConnectionUsage, Slot};
 use crate::body::{Body, BoxError, Request};
 use crate::error::{Error, ErrorKind};
@@ -14,7 +14,7 @@ use crate::upstream::client::early_response::{
     self, HeldResponseEnd, PendingUpload, ResponseEndGuard,
 };
 use crate::upstream::client::transfer::{
-    BodyError, Failure, HeadReceived, IdleTimer, Refusal, TransferContext, UpstreamReply,
+    BodyError, Failure, HeadReceived, IdleTimer, TransferContext, UnprocessedReason, UpstreamReply,
     request_body_error,
 };
 use bytes::Bytes;
@@ -50,7 +50,7 @@ pub(in crate::upstream::client) async fn send(
         Ok(opened) => opened,
         // The connection has ended since the slot was taken.
         Err(error) => {
-            let refusal = refusal(&error).unwrap_or(Refusal::GoAway);
+            let refusal = refusal(&error).unwrap_or(UnprocessedReason::GoAway);
             return Err(Failure::Refused(refusal, Some(body), unsent_error(error)));
         }
     };
@@ -83,7 +83,7 @@ pub(in crate::upstream::client) async fn send(
         match upload.poll(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             Poll::Ready(Ok(())) => {
-                transfer.note_awaiting_response(&mut has_waited);
+                transfer.mark_awaiting_response(&mut has_waited);
                 Poll::Pending
             }
             Poll::Pending => Poll::Pending,
@@ -164,7 +164,7 @@ fn classify_stream_error(mut error: h2::Error, mut slot: Slot, upload: Upload) -
             error = connection_error;
         }
     }
-    if is_rejection && !error.is_reset() && slot.sharing == Sharing::Exclusive {
+    if is_rejection && !error.is_reset() && slot.sharing == ConnectionSharing::Exclusive {
         // This request was alone on the connection, so it must have caused the close. Do not retry
         // it, because it would close the next connection too.
         let cause = format!(
@@ -184,13 +184,13 @@ fn classify_stream_error(mut error: h2::Error, mut slot: Slot, upload: Upload) -
 
 /// The reason why the upstream did not process a request at all ([RFC 9113
 /// §8.7](https://www.rfc-editor.org/rfc/rfc9113#section-8.7)). `None` if it may have processed it.
-fn refusal(error: &h2::Error) -> Option<Refusal> {
+fn refusal(error: &h2::Error) -> Option<UnprocessedReason> {
     match error.reason() {
         _ if !error.is_remote() => None,
-        Some(Reason::HTTP_1_1_REQUIRED) => Some(Refusal::Http1Required),
+        Some(Reason::HTTP_1_1_REQUIRED) => Some(UnprocessedReason::Http1Required),
         // The request came after the last one that the upstream accepted.
-        _ if error.is_go_away() => Some(Refusal::GoAway),
-        Some(Reason::REFUSED_STREAM) => Some(Refusal::StreamRefused),
+        _ if error.is_go_away() => Some(UnprocessedReason::GoAway),
+        Some(Reason::REFUSED_STREAM) => Some(UnprocessedReason::StreamRefused),
         _ => None,
     }
 }
@@ -431,7 +431,7 @@ impl http_body::Body for ResponseBody {
             }
             Poll::Ready(next) => next,
         };
-        self.idle.note_progress();
+        self.idle.record_progress();
         let ended = self.stream.is_end_stream() || !matches!(next, Some(Ok(_)));
         let is_complete = (ended || self.length == Some(0)) && !matches!(next, Some(Err(_)));
         if is_complete && let Some((_, slot)) = &mut self.resources {

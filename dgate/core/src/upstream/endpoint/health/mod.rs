@@ -51,7 +51,8 @@ pub(super) struct Health {
     /// Whether passing active checks end an ejection early. False if requests received error
     /// responses while the checks were passing.
     checks_end_ejection: AtomicBool,
-    /// Set when the endpoint becomes unhealthy or is ejected, and cleared by [`Self::take_outage`].
+    /// Set when the endpoint becomes unhealthy or is ejected, and cleared by
+    /// [`Self::take_was_unhealthy`].
     had_outage: AtomicBool,
     probe: Probe,
     /// The number of current service versions that list the endpoint. Active checks are suspended
@@ -188,7 +189,7 @@ impl Health {
 
     /// Returns whether the endpoint became unhealthy or was ejected since the last call, even if it
     /// has recovered.
-    pub(super) fn take_outage(&self) -> bool {
+    pub(super) fn take_was_unhealthy(&self) -> bool {
         self.had_outage.load(Relaxed) && self.had_outage.swap(false, Relaxed)
     }
 
@@ -224,7 +225,7 @@ impl Health {
 
     /// Records a failed request, with or without a response. Returns true if [`Self::eject`] should
     /// be called.
-    pub(super) fn note_failure(&self, has_response: bool) -> bool {
+    pub(super) fn record_request_failure(&self, has_response: bool) -> bool {
         let Some(passive) = &self.config.passive else {
             return false;
         };

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::settings::Settings;
 use super::watch;
 use crate::commands::backup::Passphrase;
-use crate::commands::bundle::{FileArgs, MergedBundle, Purpose};
+use crate::commands::bundle::{FileArgs, MergedBundle, ReadPurpose};
 use crate::commands::failure::{Failure, ignore_closed_output};
 use crate::commands::http::{Api, ApiResponse};
 use crate::commands::output::{Output, OutputFormat, format_record, print};
@@ -48,7 +48,7 @@ impl Start {
             program,
             connection,
             operation,
-            Purpose::Apply,
+            ReadPurpose::Apply,
         )?;
         let api = connection.open()?;
         let settings = self.settings.to_json(self.options.message.as_deref())?;

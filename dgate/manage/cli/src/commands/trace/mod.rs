@@ -6,7 +6,7 @@ use super::Client;
 use super::events::{Events, exit_on_interrupt_or_closed_stdout};
 use super::failure::Failure;
 use super::http::Api;
-use super::logs::{RequestFilters, note_unknown_name};
+use super::logs::{RequestFilters, warn_if_unknown_name};
 use super::output::{Colors, OutputFormat, format_record, note, print};
 use super::table::optional;
 use dgate_api::endpoints::TRACE;
@@ -65,7 +65,7 @@ impl Trace {
             "Waiting for {} request{plural} (Ctrl-C to stop)",
             self.count
         );
-        note_unknown_name(&api, &query, "trace");
+        warn_if_unknown_name(&api, &query, "trace");
         let mut is_first = true;
         while let Some(json) = stream.next_record()? {
             print(&self.format(json, is_first))?;

@@ -172,7 +172,7 @@ impl<'a> Comparison<'a> {
     /// With few clients, the rank test cannot reach significance. It then suffices that every
     /// candidate client scores worse than every live client, provided that the regression is severe
     /// or the same clients did better in an earlier step.
-    pub(super) fn clients_confirm(
+    pub(super) fn is_confirmed_by_clients(
         &self,
         subject: &ComparedRoutes<'_>,
         ranking: &Ranking,

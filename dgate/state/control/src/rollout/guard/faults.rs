@@ -408,7 +408,7 @@ impl TestResults {
         comparison: &Comparison<'_>,
     ) -> Option<Confidence> {
         let is_significant = self.requests.evidence() > comparison.required_evidence();
-        if is_significant && self.clients_confirm(subject, comparison) {
+        if is_significant && self.is_confirmed_by_clients(subject, comparison) {
             return Some(Confidence::Certain);
         }
         if is_significant && self.clients_suggest(subject) || self.is_new_total_failure(subject) {
@@ -419,10 +419,14 @@ impl TestResults {
     }
 
     /// Returns whether the client-level results are strong enough for a verdict.
-    fn clients_confirm(&self, subject: &ComparedRoutes<'_>, comparison: &Comparison<'_>) -> bool {
+    fn is_confirmed_by_clients(
+        &self,
+        subject: &ComparedRoutes<'_>,
+        comparison: &Comparison<'_>,
+    ) -> bool {
         let Self { requests, clients } = self;
         let is_severe = requests.nearly_always_fails() && !clients.failed_before;
-        if comparison.clients_confirm(subject, &clients.ranking, is_severe) {
+        if comparison.is_confirmed_by_clients(subject, &clients.ranking, is_severe) {
             return true;
         }
         if requests.has_no_live_version && clients.affected >= MIN_AFFECTED_CLIENTS {

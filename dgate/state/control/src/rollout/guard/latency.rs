@@ -109,7 +109,7 @@ impl WarmUps {
             if (hangs || step.has_enough_requests(started_requests))
                 && step.elapsed >= warm_up.until + step.warm_up / 2
                 && tolerance.evidence(&warm.live.latency, &warm.candidate.latency) > CERTAIN
-                && (tolerance.clients_confirm(comparison, &warm, hangs)
+                && (tolerance.is_confirmed_by_clients(comparison, &warm, hangs)
                     || hangs && comparison.has_few_clients())
             {
                 return LatencyVerdict::TooSlow(tolerance.reason(&warm));
@@ -180,7 +180,7 @@ impl LatencyTolerance {
     }
 
     /// Returns whether ranking the clients by mean or maximum latency confirms the regression.
-    fn clients_confirm(
+    fn is_confirmed_by_clients(
         self,
         comparison: &Comparison<'_>,
         subject: &ComparedRoutes<'_>,
@@ -196,7 +196,7 @@ impl LatencyTolerance {
             );
             // Bonferroni correction for testing two measures.
             ranking.evidence -= LN_2;
-            comparison.clients_confirm(subject, &ranking, hangs)
+            comparison.is_confirmed_by_clients(subject, &ranking, hangs)
         })
     }
 

@@ -149,7 +149,7 @@ fn install_node<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 /// Throws if the CPU limit is exceeded. The engine itself only checks every few thousand calls, and
 /// a single operation can take seconds.
 fn check_cpu_limit(ctx: &Ctx<'_>) -> Result<()> {
-    if vm(ctx).is_ok_and(|vm| vm.clock.is_time_up()) {
+    if vm(ctx).is_ok_and(|vm| vm.clock.is_cpu_budget_exhausted()) {
         Err(time_limit_error(ctx))
     } else {
         Ok(())

@@ -137,7 +137,7 @@ impl ZlibCodec {
     /// Runs one step and returns `{read, output, isComplete}`. Throws a `TypeError` for invalid
     /// data.
     fn step<'js>(&mut self, ctx: Ctx<'js>, action: Text, input: Value<'js>) -> Result<Object<'js>> {
-        if vm(&ctx)?.clock.is_time_up() {
+        if vm(&ctx)?.clock.is_cpu_budget_exhausted() {
             return Err(time_limit_error(&ctx));
         }
         let Some((direction, _)) = &mut self.state else {

@@ -59,7 +59,7 @@ pub(crate) struct Codec {
 impl Codec {
     /// Runs one step and returns `{read, output, ended}`. `last` marks the end of the input.
     fn step<'js>(&mut self, ctx: Ctx<'js>, input: Value<'js>, last: bool) -> Result<Object<'js>> {
-        if vm(&ctx)?.clock.is_time_up() {
+        if vm(&ctx)?.clock.is_cpu_budget_exhausted() {
             return Err(time_limit_error(&ctx));
         }
         let Some((state, _)) = &mut self.state else {

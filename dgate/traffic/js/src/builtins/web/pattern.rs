@@ -102,7 +102,7 @@ fn run_catching_panics<T: Serialize>(
     estimate: Duration,
     run: impl FnOnce() -> std::result::Result<T, Error> + UnwindSafe + Send + 'static,
 ) -> Result<String> {
-    if vm(ctx)?.clock.is_time_up() {
+    if vm(ctx)?.clock.is_cpu_budget_exhausted() {
         return Err(time_limit_error(ctx));
     }
     let json = long_calls::run(ctx, estimate, move || match catch_unwind(run) {

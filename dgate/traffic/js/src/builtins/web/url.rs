@@ -6,8 +6,8 @@
 
 use crate::engine::json::{StepCounter, time_limit_error};
 use crate::engine::long_calls::{self, estimate_for_text};
-use crate::engine::raw::light::{FirstItems, LightValue};
-use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::light::{FirstItems, OwnedJsValue};
+use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::{Text, coerced};
 use crate::engine::vm::vm;
 use rquickjs::{Array, Ctx, Function, Object, Result, Value, function::Opt};
@@ -73,9 +73,9 @@ fn href_with_offsets<'js>(ctx: &Ctx<'js>, url: &Url) -> Result<Value<'js>> {
         end(Position::AfterQuery),
     ];
     let mut record = FirstItems::with_capacity(offsets.len() + 1);
-    record.push(LightValue::string(ctx, url.as_str())?);
-    record.extend(offsets.map(|offset| LightValue::number(ctx, offset as f64)));
-    Ok(LightValue::array(ctx, record)?.into_value())
+    record.push(OwnedJsValue::string(ctx, url.as_str())?);
+    record.extend(offsets.map(|offset| OwnedJsValue::number(ctx, offset as f64)));
+    Ok(OwnedJsValue::array(ctx, record)?.into_value())
 }
 
 /// Applies a component setter to a URL. Returns `None` if the specification says to ignore the
@@ -110,11 +110,11 @@ fn with_part(href: &str, part: u8, value: &str) -> Option<Url> {
 }
 
 /// Decodes `application/x-www-form-urlencoded` to a list of alternating names and values.
-fn query_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+fn query_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let ctx = call.ctx();
     let [text] = call.arguments()?;
     let text = coerced(ctx, &text)?;
-    let list = LightValue::array(ctx, FirstItems::new())?;
+    let list = OwnedJsValue::array(ctx, FirstItems::new())?;
     let vm = vm(ctx).ok();
     let steps = vm.as_ref().map(|vm| StepCounter::new(&vm.clock));
     for (index, (name, value)) in (0..).zip(form_urlencoded::parse(text.as_bytes())) {
@@ -124,10 +124,10 @@ fn query_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
         {
             return Err(time_limit_error(ctx));
         }
-        list.define_item(2 * index, LightValue::string(ctx, &name)?)?;
-        list.define_item(2 * index + 1, LightValue::string(ctx, &value)?)?;
+        list.define_item(2 * index, OwnedJsValue::string(ctx, &name)?)?;
+        list.define_item(2 * index + 1, OwnedJsValue::string(ctx, &value)?)?;
     }
-    Returned::new(ctx, list.into_value())
+    NativeReturn::new(ctx, list.into_value())
 }
 
 /// The inverse of [`query_parse`].

@@ -2,7 +2,7 @@
 //! parsing.
 //!
 //! Every rquickjs [`Value`] holds a counted reference to its context and queries its type on each
-//! conversion, which takes a third of such a loop's time. A [`LightValue`] borrows the context
+//! conversion, which takes a third of such a loop's time. An [`OwnedJsValue`] borrows the context
 //! instead.
 
 use rquickjs::atom::PredefinedAtom;
@@ -17,10 +17,10 @@ use std::mem::ManuallyDrop;
 const DATA_PROPERTY: c_int = (qjs::JS_PROP_C_W_E | qjs::JS_PROP_THROW) as c_int;
 
 /// The initial elements of a new array.
-pub(crate) type FirstItems<'c, 'js> = SmallVec<[LightValue<'c, 'js>; 8]>;
+pub(crate) type FirstItems<'c, 'js> = SmallVec<[OwnedJsValue<'c, 'js>; 8]>;
 
 /// An owned reference to a JavaScript value.
-pub(crate) struct LightValue<'c, 'js> {
+pub(crate) struct OwnedJsValue<'c, 'js> {
     ctx: &'c Ctx<'js>,
     raw: qjs::JSValue,
 }
@@ -37,7 +37,7 @@ pub(crate) enum Kind {
     Other,
 }
 
-impl<'c, 'js> LightValue<'c, 'js> {
+impl<'c, 'js> OwnedJsValue<'c, 'js> {
     pub(crate) fn null(ctx: &'c Ctx<'js>) -> Self {
         let raw = qjs::JS_NULL;
         Self { ctx, raw }
@@ -256,7 +256,7 @@ impl<'c, 'js> LightValue<'c, 'js> {
     }
 }
 
-impl Drop for LightValue<'_, '_> {
+impl Drop for OwnedJsValue<'_, '_> {
     #[inline]
     fn drop(&mut self) {
         // SAFETY: `self` owns this reference and is not used again.
@@ -264,7 +264,7 @@ impl Drop for LightValue<'_, '_> {
     }
 }
 
-/// The result of [`LightValue::keys`].
+/// The result of [`OwnedJsValue::keys`].
 pub(crate) struct OwnKeys<'c, 'js> {
     ctx: &'c Ctx<'js>,
     table: *mut qjs::JSPropertyEnum,
@@ -311,9 +311,9 @@ impl<'js> AtomRef<'_, 'js> {
         self.raw
     }
 
-    pub(crate) fn to_string<'c>(self, ctx: &'c Ctx<'js>) -> Result<LightValue<'c, 'js>> {
+    pub(crate) fn to_string<'c>(self, ctx: &'c Ctx<'js>) -> Result<OwnedJsValue<'c, 'js>> {
         // SAFETY: the atom is alive, and the result is ours.
-        unsafe { LightValue::from_result(ctx, qjs::JS_AtomToString(pointer(ctx), self.raw)) }
+        unsafe { OwnedJsValue::from_result(ctx, qjs::JS_AtomToString(pointer(ctx), self.raw)) }
     }
 
     #[inline]
@@ -346,7 +346,7 @@ impl<'js> OwnedAtom<'js> {
             } else {
                 // `JS_NewAtomLen` compares the bytes with known keys in Latin-1, and would find
                 // `Ã¤` for `ä`.
-                let string = LightValue::string(ctx, text)?;
+                let string = OwnedJsValue::string(ctx, text)?;
                 qjs::JS_ValueToAtom(pointer(ctx), string.raw)
             }
         };
@@ -397,12 +397,12 @@ mod tests {
         let context = Context::full(&runtime).unwrap();
         context.with(|ctx| {
             let mut items = FirstItems::new();
-            items.push(LightValue::object(&ctx).unwrap());
-            items.push(LightValue::number(&ctx, 1.5));
-            let array = LightValue::array(&ctx, items).unwrap();
-            let text = LightValue::string(&ctx, "ä").unwrap();
+            items.push(OwnedJsValue::object(&ctx).unwrap());
+            items.push(OwnedJsValue::number(&ctx, 1.5));
+            let array = OwnedJsValue::array(&ctx, items).unwrap();
+            let text = OwnedJsValue::string(&ctx, "ä").unwrap();
             array.define_item(2, text).unwrap();
-            let object = LightValue::object(&ctx).unwrap();
+            let object = OwnedJsValue::object(&ctx).unwrap();
             let key = OwnedAtom::new(&ctx, "__proto__").unwrap();
             object.define(key.borrowed(), array).unwrap();
 

@@ -101,7 +101,7 @@ fn copy_view_bytes(object: &rquickjs::Object<'_>) -> Option<Vec<u8>> {
 
 /// Passes a string's bytes to `read` without copying. They are UTF-8, except for lone surrogates.
 pub(crate) fn with_bytes<T>(string: &JsString<'_>, read: impl FnOnce(&[u8]) -> T) -> Result<T> {
-    light::LightValue::from_value(string).with_bytes(read)
+    light::OwnedJsValue::from_value(string).with_bytes(read)
 }
 
 /// Casts a value to an object. This is faster than [`Value::as_object`], which first distinguishes

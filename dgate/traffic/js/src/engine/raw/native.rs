@@ -16,7 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::ptr::NonNull;
 
 /// A function that JavaScript can call.
-pub(crate) type Native<'js> = fn(&NativeCall<'_, 'js>) -> Result<Returned<'js>>;
+pub(crate) type Native<'js> = fn(&NativeCall<'_, 'js>) -> Result<NativeReturn<'js>>;
 
 /// The context, `this` and the arguments of a call from JavaScript.
 pub(crate) struct NativeCall<'a, 'js> {
@@ -95,9 +95,9 @@ unsafe fn owned(ctx: Ctx<'_>, value: qjs::JSValue) -> Value<'_> {
 /// The return value of a [`Native`]. It owns a reference that only QuickJS frees, so it must be
 /// returned immediately.
 #[must_use]
-pub(crate) struct Returned<'js>(qjs::JSValue, PhantomData<Ctx<'js>>);
+pub(crate) struct NativeReturn<'js>(qjs::JSValue, PhantomData<Ctx<'js>>);
 
-impl<'js> Returned<'js> {
+impl<'js> NativeReturn<'js> {
     pub(crate) const UNDEFINED: Self = Self(qjs::JS_UNDEFINED, PhantomData);
 
     /// Creates a new reference to a value that the caller keeps.
@@ -253,12 +253,12 @@ mod tests {
     use super::*;
     use rquickjs::{Context, Runtime};
 
-    fn second<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn second<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let [_, second] = call.arguments()?;
-        Ok(Returned::shared(&second))
+        Ok(NativeReturn::shared(&second))
     }
 
-    fn broken<'js>(_: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    fn broken<'js>(_: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         panic!("on purpose")
     }
 

@@ -7,7 +7,7 @@
 //! Debug builds run both matchers and abort if they disagree.
 
 use super::{Memory, MemoryCharge};
-use crate::engine::regexp::{Charge, Exceeded, Header, Host, Matcher, Unit};
+use crate::engine::regexp::{Charge, ExceededLimit, Header, Host, Matcher, Unit};
 use rquickjs::{Ctx, Error, JsLifetime, Result, qjs};
 use std::cell::RefCell;
 use std::ffi::c_int;
@@ -131,8 +131,8 @@ impl RegexpCall {
             match result {
                 Ok(true) => {}
                 Ok(false) => return Some(NO_MATCH),
-                Err(Exceeded::Memory) => return Some(OUT_OF_MEMORY),
-                Err(Exceeded::Time) => return Some(OUT_OF_TIME),
+                Err(ExceededLimit::Memory) => return Some(OUT_OF_MEMORY),
+                Err(ExceededLimit::Time) => return Some(OUT_OF_TIME),
             }
             let matcher = data.matcher.borrow();
             for slot in 0..header.group_slots() {
@@ -167,7 +167,7 @@ impl MatcherData {
         bytecode: &[u8],
         text: &[U],
         start: usize,
-    ) -> Option<std::result::Result<bool, Exceeded>> {
+    ) -> Option<std::result::Result<bool, ExceededLimit>> {
         let memory = &self.memory;
         let mut matcher = self.matcher.try_borrow_mut().ok()?;
         matcher.find(bytecode, text, start, &EngineHost { ctx, memory })
@@ -194,7 +194,7 @@ impl Host for EngineHost<'_, '_> {
         lre_canonicalize(character, is_unicode).cast_unsigned()
     }
 
-    fn is_time_up(&self) -> bool {
+    fn is_cpu_budget_exhausted(&self) -> bool {
         // SAFETY: the context is alive and locked by this thread. The function calls the interrupt
         // handler.
         unsafe { lre_check_timeout(self.ctx.as_raw().as_ptr()) != 0 }

@@ -12,7 +12,7 @@ pub(crate) trait Host {
     fn fold_case(&self, character: u32, is_unicode: bool) -> u32;
 
     /// Whether the CPU limit is exceeded. This call may yield to other engines on the same thread.
-    fn is_time_up(&self) -> bool;
+    fn is_cpu_budget_exhausted(&self) -> bool;
 
     /// Reserves memory that a match requires. Returns `None` if the module exceeds its limit.
     fn charge(&self, bytes: usize) -> Option<Charge>;
@@ -24,7 +24,7 @@ pub(crate) trait Host {
 
 /// The limit that aborted a match.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Exceeded {
+pub(crate) enum ExceededLimit {
     Time,
     Memory,
 }

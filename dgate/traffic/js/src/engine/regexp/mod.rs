@@ -32,7 +32,7 @@ mod tests;
 mod text;
 
 pub(crate) use bytecode::Header;
-pub(crate) use host::{Charge, Exceeded, Host};
+pub(crate) use host::{Charge, ExceededLimit, Host};
 pub(crate) use text::Unit;
 
 use cache::Cache;
@@ -60,7 +60,7 @@ impl Matcher {
         text: &[U],
         start: usize,
         host: &dyn Host,
-    ) -> Option<Result<bool, Exceeded>> {
+    ) -> Option<Result<bool, ExceededLimit>> {
         let header = Header(*bytecode.first_chunk()?);
         let rest = text.len().checked_sub(start)?;
         let positions = if header.is_sticky() { 1 } else { rest };

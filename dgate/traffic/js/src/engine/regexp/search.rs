@@ -2,7 +2,7 @@
 //! order as QuickJS, but skips any that the next input character rules out.
 
 use super::class::{Case, Class};
-use super::host::{Exceeded, Host};
+use super::host::{ExceededLimit, Host};
 use super::program::Program;
 use super::stack::{Frame, Stack, UNSET};
 use super::step::{Index, Loop, Repeat, Step};
@@ -37,7 +37,7 @@ impl MatchState {
 }
 
 /// The state after a step, or `None` if the step did not match.
-type Outcome = Result<Option<MatchState>, Exceeded>;
+type Outcome = Result<Option<MatchState>, ExceededLimit>;
 
 /// Consecutive characters from one class.
 struct Run {
@@ -53,7 +53,7 @@ pub(super) fn search<U: Unit>(
     start: usize,
     stack: &mut Stack,
     host: &dyn Host,
-) -> Result<bool, Exceeded> {
+) -> Result<bool, ExceededLimit> {
     stack.reset(program.header.all_slots());
     let mut search = Search {
         program,
@@ -80,7 +80,7 @@ struct Search<'a, U> {
 }
 
 impl<U: Unit> Search<'_, U> {
-    fn try_positions(&mut self, mut position: usize) -> Result<bool, Exceeded> {
+    fn try_positions(&mut self, mut position: usize) -> Result<bool, ExceededLimit> {
         if self.text.is_inside_pair(position) {
             position -= 1;
         }
@@ -102,7 +102,7 @@ impl<U: Unit> Search<'_, U> {
     }
 
     /// Finds the first offset at or after `position` where the next two symbols can start a match.
-    fn next_start(&mut self, mut position: usize) -> Result<Option<usize>, Exceeded> {
+    fn next_start(&mut self, mut position: usize) -> Result<Option<usize>, ExceededLimit> {
         let text = self.text;
         let prefix = &self.program.later_start;
         while position <= text.units.len() {
@@ -124,7 +124,7 @@ impl<U: Unit> Search<'_, U> {
     }
 
     /// Runs the program from one start position. A failed match leaves the stack unchanged.
-    fn matches_at(&mut self, mut state: MatchState) -> Result<bool, Exceeded> {
+    fn matches_at(&mut self, mut state: MatchState) -> Result<bool, ExceededLimit> {
         loop {
             self.record_work(1)?;
             let position = state.position;
@@ -290,7 +290,7 @@ impl<U: Unit> Search<'_, U> {
 
     /// Consumes up to `max` consecutive characters from `class`.
     #[inline(always)]
-    fn scan(&mut self, class: &Class, start: usize, max: u32) -> Result<Run, Exceeded> {
+    fn scan(&mut self, class: &Class, start: usize, max: u32) -> Result<Run, ExceededLimit> {
         let text = self.text;
         let mut run = Run {
             count: 0,
@@ -459,7 +459,7 @@ impl<U: Unit> Search<'_, U> {
         Ok(Some(state.next_at(position)))
     }
 
-    fn clear(&mut self, first: Index, last: Index) -> Result<(), Exceeded> {
+    fn clear(&mut self, first: Index, last: Index) -> Result<(), ExceededLimit> {
         for slot in first..last + 1 {
             if self.stack.slots[slot as usize] != UNSET {
                 self.stack.set(slot, UNSET, self.host)?;
@@ -481,12 +481,12 @@ impl<U: Unit> Search<'_, U> {
 
     /// Records work and periodically checks the CPU limit, which may yield.
     #[inline(always)]
-    fn record_work(&mut self, work: usize) -> Result<(), Exceeded> {
+    fn record_work(&mut self, work: usize) -> Result<(), ExceededLimit> {
         self.work += work;
         if self.work >= WORK_BETWEEN_CHECKS {
             self.work = 0;
-            if self.host.is_time_up() {
-                return Err(Exceeded::Time);
+            if self.host.is_cpu_budget_exhausted() {
+                return Err(ExceededLimit::Time);
             }
         }
         Ok(())

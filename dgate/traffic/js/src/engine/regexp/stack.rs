@@ -1,6 +1,6 @@
 //! The regular expression matcher's working memory: capture slots and the backtracking stack.
 
-use super::host::{Charge, Exceeded, Host};
+use super::host::{Charge, ExceededLimit, Host};
 use super::step::Index;
 
 /// The value of a slot that has not been set.
@@ -67,7 +67,7 @@ impl Stack {
     }
 
     #[inline(always)]
-    pub(super) fn push(&mut self, frame: Frame, host: &dyn Host) -> Result<(), Exceeded> {
+    pub(super) fn push(&mut self, frame: Frame, host: &dyn Host) -> Result<(), ExceededLimit> {
         if self.frames.len() == self.frames.capacity() {
             self.grow(host)?;
         }
@@ -82,7 +82,12 @@ impl Stack {
 
     /// Sets a slot and saves its previous value for backtracking.
     #[inline(always)]
-    pub(super) fn set(&mut self, slot: Index, value: u32, host: &dyn Host) -> Result<(), Exceeded> {
+    pub(super) fn set(
+        &mut self,
+        slot: Index,
+        value: u32,
+        host: &dyn Host,
+    ) -> Result<(), ExceededLimit> {
         let value = std::mem::replace(&mut self.slots[slot as usize], value);
         // Consecutive writes to the same slot, such as a loop counter, need only one frame.
         if matches!(self.frames.last(), Some(&Frame::Restore { slot: last, .. }) if last == slot) {
@@ -112,14 +117,14 @@ impl Stack {
     }
 
     #[cold]
-    fn grow(&mut self, host: &dyn Host) -> Result<(), Exceeded> {
+    fn grow(&mut self, host: &dyn Host) -> Result<(), ExceededLimit> {
         let additional = RETAINED_FRAMES.max(self.frames.len() / 2);
         if !self.frames.is_empty() {
             let charge = host.charge(additional * size_of::<Frame>());
-            self.charges.push(charge.ok_or(Exceeded::Memory)?);
+            self.charges.push(charge.ok_or(ExceededLimit::Memory)?);
         }
         self.frames
             .try_reserve_exact(additional)
-            .map_err(|_| Exceeded::Memory)
+            .map_err(|_| ExceededLimit::Memory)
     }
 }

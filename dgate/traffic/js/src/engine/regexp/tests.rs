@@ -3,7 +3,7 @@
 
 use super::program::Program;
 use super::search::search;
-use super::{Charge, Exceeded, Host, Matcher, Unit};
+use super::{Charge, ExceededLimit, Host, Matcher, Unit};
 use crate::engine::raw::regexp::reference::{Compiled, fold_case};
 use fastrand::Rng;
 use rquickjs::{Context, Ctx, Runtime};
@@ -50,7 +50,7 @@ impl Host for Limits {
         fold_case(character, is_unicode)
     }
 
-    fn is_time_up(&self) -> bool {
+    fn is_cpu_budget_exhausted(&self) -> bool {
         self.checks_left.set(self.checks_left.get() - 1);
         self.checks_left.get() == 0
     }
@@ -297,7 +297,7 @@ fn every_kind_of_long_work_checks_the_cpu_limit() {
                 0,
                 &Limits::new(5, usize::MAX),
             );
-            assert_eq!(result, Some(Err(Exceeded::Time)), "{source}");
+            assert_eq!(result, Some(Err(ExceededLimit::Time)), "{source}");
         }
     });
 }
@@ -307,7 +307,8 @@ fn the_stack_is_charged_during_a_match() {
     let text = [b'a'; LONG];
     in_engine(|ctx| {
         let compiled = Compiled::new(ctx, "^(a|.)*$", "").unwrap();
-        for (max_bytes, expected) in [(100_000, Err(Exceeded::Memory)), (2_000_000, Ok(true))] {
+        for (max_bytes, expected) in [(100_000, Err(ExceededLimit::Memory)), (2_000_000, Ok(true))]
+        {
             let limits = Limits::new(u32::MAX, max_bytes);
             let mut matcher = Matcher::new(usize::MAX);
             assert_eq!(

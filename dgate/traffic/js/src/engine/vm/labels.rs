@@ -26,7 +26,7 @@ use super::owners::Owner;
 use super::{Rejection, Vm, vm};
 use crate::engine::operation::Resolvers;
 use crate::engine::raw;
-use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::raw::promises::{self, PromiseObserver, address};
 use rquickjs::class::{ClassKind, JsCell, JsClass, Readable, Trace};
 use rquickjs::function::{Constructor, Func, Params};
@@ -438,13 +438,15 @@ fn rejection_reason<'js>(promise: &Promise<'js>) -> Value<'js> {
 }
 
 /// The getter of `Promise.prototype.constructor`.
-fn promise_class<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+fn promise_class<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let vm = vm(call.ctx())?;
     let promise = call.this_value();
     vm.label_reaction(promise)?;
     vm.labels.last_constructor_read.set(address(promise));
     let class = vm.labels.promise_class.borrow();
-    Ok(class.as_ref().map_or(Returned::UNDEFINED, Returned::shared))
+    Ok(class
+        .as_ref()
+        .map_or(NativeReturn::UNDEFINED, NativeReturn::shared))
 }
 
 fn set_promise_class<'js>(ctx: Ctx<'js>, class: Value<'js>) -> Result<()> {
@@ -457,15 +459,15 @@ fn label_all(ctx: Ctx<'_>) -> Result<()> {
 }
 
 /// Queues the job `run(callback)`.
-fn queue_job<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+fn queue_job<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let [run, callback] = call.arguments()?;
     vm(call.ctx())?.label_job(call.ctx())?;
     promises::enqueue(&run, &callback)?;
-    Ok(Returned::UNDEFINED)
+    Ok(NativeReturn::UNDEFINED)
 }
 
 /// Like [`queue_job`], for `process.nextTick`.
-fn queue_tick<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+fn queue_tick<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let vm = vm(call.ctx())?;
     if !vm.labels.is_in_job.get() {
         return queue_job(call);
@@ -477,7 +479,7 @@ fn queue_tick<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
         run,
         callback,
     });
-    Ok(Returned::UNDEFINED)
+    Ok(NativeReturn::UNDEFINED)
 }
 
 struct Observer;

@@ -83,7 +83,7 @@ pub(crate) struct Rejection<'js> {
 
 /// The result of an awaited hook.
 #[derive(JsLifetime)]
-pub(crate) enum Settled<'js> {
+pub(crate) enum SettledPromise<'js> {
     Fulfilled(Value<'js>),
     Rejected(Value<'js>),
 }
@@ -92,7 +92,7 @@ pub(crate) enum Settled<'js> {
 #[derive(JsLifetime)]
 struct RegisteredCall<'js> {
     call: Weak<Call>,
-    settled: Option<Settled<'js>>,
+    settled: Option<SettledPromise<'js>>,
 }
 
 /// The `ctx` objects of running hooks, by invocation ID. The newest is stored inline, because most
@@ -454,8 +454,8 @@ impl<'js> Vm<'js> {
     }
 
     /// Removes an ended invocation's operations. Timer promises are dropped.
-    /// [`Self::settle_orphans`] rejects the other promises, because module globals may still
-    /// reference them.
+    /// [`Self::reject_orphaned_promises`] rejects the other promises, because module globals may
+    /// still reference them.
     pub(crate) fn abandon(&self, call: &Call, operations: &[u64]) {
         let mut pending = self.pending.borrow_mut();
         let abandoned = operations.iter().filter_map(|id| pending.remove(id));
@@ -484,7 +484,7 @@ impl<'js> Vm<'js> {
             .get(&call.id)
             .map(|entry| &entry.settled)
         {
-            Some(Some(Settled::Fulfilled(result))) => result.clone(),
+            Some(Some(SettledPromise::Fulfilled(result))) => result.clone(),
             _ => return Ok(()),
         };
         let discard = self.glue()?.discard.clone();
@@ -501,13 +501,13 @@ impl<'js> Vm<'js> {
             .all(|operation| operation.timer)
     }
 
-    /// Whether [`Self::settle_orphans`] has anything to do.
-    pub(crate) fn has_orphans(&self) -> bool {
+    /// Whether [`Self::reject_orphaned_promises`] has anything to do.
+    pub(crate) fn has_orphaned_promises(&self) -> bool {
         !self.orphans.borrow().is_empty()
     }
 
     /// Rejects the remaining promises of ended invocations.
-    pub(crate) fn settle_orphans(&self, ctx: &Ctx<'js>) -> Result<()> {
+    pub(crate) fn reject_orphaned_promises(&self, ctx: &Ctx<'js>) -> Result<()> {
         for Orphan { pending, reason } in self.orphans.take() {
             let error = dom_exception(ctx, "AbortError", &reason)?;
             self.label_rejection(&pending.promise, pending.owner, &error)?;
@@ -545,7 +545,7 @@ impl<'js> Vm<'js> {
     pub(crate) fn wake_all(&self) {
         let calls = self.calls.borrow();
         for call in calls.values().filter_map(|entry| entry.call.upgrade()) {
-            call.request_entry();
+            call.request_reentry();
         }
     }
 
@@ -591,7 +591,7 @@ impl<'js> Vm<'js> {
 
     /// Takes the hook's result if its promise has settled, and unregisters the invocation unless it
     /// has background work.
-    pub(crate) fn take_settled(&self, call: &Call) -> Option<Settled<'js>> {
+    pub(crate) fn take_settled(&self, call: &Call) -> Option<SettledPromise<'js>> {
         let mut calls = self.calls.borrow_mut();
         let settled = calls.get_mut(&call.id)?.settled.take()?;
         if call.background.load(Relaxed) == 0 {
@@ -610,7 +610,7 @@ impl<'js> Vm<'js> {
 
     /// Stores the result of a watched promise. It may belong to an invocation other than the
     /// current one.
-    pub(crate) fn settle(&self, id: u64, settled: Settled<'js>) {
+    pub(crate) fn settle(&self, id: u64, settled: SettledPromise<'js>) {
         let mut calls = self.calls.borrow_mut();
         let Some(entry) = calls.get_mut(&id) else {
             return;

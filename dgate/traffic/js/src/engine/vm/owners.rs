@@ -189,7 +189,7 @@ impl<'js> Vm<'js> {
             // Wake the call's task, so that it notices the effects of this code.
             previous.waker.wake();
         }
-        let mut budget = next.cpu_left();
+        let mut budget = next.remaining_cpu_time();
         if initiator.closed.load(Relaxed) {
             // This entry may be running in a destructor, so it must not yield.
             budget = budget.min(GRACE_PERIOD);
@@ -306,7 +306,7 @@ impl<'js> Vm<'js> {
         calls.retain(|call| call.role == Role::Engine);
         for call in &*calls {
             let spent = call.end_callback(is_ok).as_nanos() as u64;
-            self.resources.spent_nanos.fetch_add(spent, Relaxed);
+            self.resources.cpu_time_nanos.fetch_add(spent, Relaxed);
         }
         EntrySummary {
             spent: owners.spent_before.take(),

@@ -8,9 +8,9 @@ pub mod diff;
 mod names;
 
 use super::{CompiledRoute, Resolved, Split, route_id};
-use crate::{no_route, wrong_method};
+use crate::{method_not_allowed_error, no_route};
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::shadow::{Copies, Destination, Outcome, Owner, PreparedCopy};
+use dgate_core::shadow::{Destination, Outcome, Owner, PreparedCopy, ShadowSource};
 use dgate_core::{BoxFuture, Error, Exchange, Pipeline, Request};
 use dgate_model::resource::rollout::Step;
 use diff::Diff;
@@ -26,7 +26,7 @@ const MAX_ENDED_ROLLOUTS: usize = 10;
 /// A rollout's mirroring state and diff on this node, kept across all of its steps.
 pub(super) struct Shadow {
     /// Creates the mirrored requests and limits their number.
-    copies: Arc<Copies>,
+    copies: Arc<ShadowSource>,
     diff: Mutex<Diff>,
     /// Allows one large comparison at a time, because each is CPU- and memory-intensive.
     permits: Semaphore,
@@ -35,7 +35,7 @@ pub(super) struct Shadow {
 impl Shadow {
     pub(super) fn new(rollout: u64) -> Arc<Self> {
         Arc::new(Self {
-            copies: Copies::new(rollout.into()),
+            copies: ShadowSource::new(rollout.into()),
             diff: Mutex::default(),
             permits: Semaphore::new(1),
         })
@@ -129,10 +129,10 @@ impl Destination for MirroredRequest {
         let error = match site.resolve(ctx, req) {
             Ok(Resolved::Route(route, params)) => {
                 self.params = params.iter().map(|(_, value)| value.clone()).collect();
-                ctx.set_route(site.info_of(&route), params);
+                ctx.set_route(site.route_info_for(&route), params);
                 return Ok(route.pipeline.clone());
             }
-            Ok(Resolved::MethodNotAllowed(methods)) => wrong_method(&methods),
+            Ok(Resolved::MethodNotAllowed(methods)) => method_not_allowed_error(&methods),
             Ok(Resolved::NotFound) => no_route(req),
             Err(error) => error,
         };

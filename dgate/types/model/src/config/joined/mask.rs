@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 
 use super::super::environment::{Environment, SubstitutionReport, VariableUse};
 use super::super::load::ConfigError;
-use super::{JoinedBundle, key_of, kind_from_plural, split_resource_pointer};
+use super::{JoinedBundle, kind_from_plural, resource_key, split_resource_pointer};
 use crate::input::{Node, join, steps};
 use crate::resource::Kind;
 
@@ -40,7 +40,7 @@ impl Mask {
             let (item, field) = split_resource_pointer(&usage.pointer);
             let (tree, pointer) = joined.containing_tree(item);
             let kind = item.split('/').nth(1).and_then(kind_from_plural);
-            if let Some(key) = kind.and_then(|kind| key_of(kind, tree.at(pointer)?, None)) {
+            if let Some(key) = kind.and_then(|kind| resource_key(kind, tree.at(pointer)?, None)) {
                 let fields = mask.fields.entry((key.kind, key.path())).or_default();
                 fields.push((field.to_owned(), usage.template.clone()));
             }

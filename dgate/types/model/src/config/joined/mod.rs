@@ -225,7 +225,7 @@ fn kind_from_plural(list: &str) -> Option<Kind> {
 
 /// Returns the key of an unvalidated resource. If `env` is given, variables in its names are
 /// expanded.
-pub fn key_of(kind: Kind, item: &Node, env: Option<&Environment>) -> Option<Key> {
+pub fn resource_key(kind: Kind, item: &Node, env: Option<&Environment>) -> Option<Key> {
     let text = |field: &str| {
         let text = item.get(field)?.as_str()?;
         if let Some(env) = env

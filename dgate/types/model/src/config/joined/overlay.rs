@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::super::environment::Environment;
 use super::super::files::FIELDS;
-use super::key_of;
+use super::resource_key;
 use crate::input::validate::nearest;
 use crate::input::{Diagnostic, Node, Value};
 use crate::resource::{Key, Kind};
@@ -28,7 +28,7 @@ impl Patches {
         patch: Node,
         env: &Environment,
     ) -> Result<(), Diagnostic> {
-        let Some(key) = key_of(kind, &patch, Some(env)) else {
+        let Some(key) = resource_key(kind, &patch, Some(env)) else {
             let needed = match kind {
                 Kind::Document => "`collection` and `id`",
                 _ => "`name`",
@@ -51,7 +51,7 @@ impl Patches {
         if self.0.is_empty() {
             return warnings;
         }
-        let Some(key) = key_of(kind, item, Some(env)) else {
+        let Some(key) = resource_key(kind, item, Some(env)) else {
             return warnings;
         };
         for patch in self.0.remove(&key).unwrap_or_default() {

@@ -17,7 +17,7 @@ use super::overlay::Patches;
 use super::packed::PackedDocument;
 use super::single_resource::{into_bundle, is_get_output};
 use super::source_files::offset_lines;
-use super::{JoinedBundle, Mask, key_of, kind_from_plural, resources_of_kind};
+use super::{JoinedBundle, Mask, kind_from_plural, resource_key, resources_of_kind};
 use crate::input::{Diagnostic, Key, Node, Span, Value, is_extension, parse_all};
 use crate::resource::{self, Kind, read_bundle};
 
@@ -209,7 +209,7 @@ impl<'e> BundleReader<'e> {
             // more than its name. Keep that declaration. Real duplicates stay in the list, so that
             // validation reports them.
             for item in items {
-                let Some(key) = key_of(Kind::Namespace, &item, Some(self.env)) else {
+                let Some(key) = resource_key(Kind::Namespace, &item, Some(self.env)) else {
                     joined_items.push(item);
                     continue;
                 };
@@ -288,7 +288,7 @@ impl<'e> BundleReader<'e> {
             let keys = |kind| {
                 let joined_items = resources_of_kind(&joined.bundle, kind).iter();
                 joined_items
-                    .filter_map(|item| key_of(kind, item, None))
+                    .filter_map(|item| resource_key(kind, item, None))
                     .collect()
             };
             errors.extend(self.patches.unused(keys));

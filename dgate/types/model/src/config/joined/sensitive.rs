@@ -12,7 +12,7 @@ use dgate_core::Registry;
 use serde_json::Value as Json;
 
 use super::super::load::is_below;
-use super::{JoinedBundle, key_of, resources_of_kind, split_resource_pointer};
+use super::{JoinedBundle, resource_key, resources_of_kind, split_resource_pointer};
 use crate::input::{Diagnostic, Node, Value};
 use crate::resource::masks::{self, MASK};
 use crate::resource::{Key, Kind};
@@ -183,7 +183,7 @@ impl JoinedBundle {
                 let has = |name: &str| map.get(name).is_some_and(|node| node.value != Value::Null);
                 if !has(field.names[0]) && field.certificate_field.is_none_or(has) {
                     let pointer = format!("/{}/{at}", field.kind.plural());
-                    found.push((field, pointer, key_of(field.kind, item, None)));
+                    found.push((field, pointer, resource_key(field.kind, item, None)));
                 }
             }
         }

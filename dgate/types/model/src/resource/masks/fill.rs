@@ -8,7 +8,7 @@ use crate::resource::Spec;
 use serde_json::Value as Json;
 
 /// A resource whose masked fields have been restored.
-pub struct Filled {
+pub struct UnmaskedResource {
     pub spec: Spec,
     /// A diagnostic for each masked field that has no stored value.
     pub missing: Vec<Diagnostic>,
@@ -36,7 +36,7 @@ pub fn fill(
     spec: &Spec,
     stored: Option<&Spec>,
     schemas: &dyn Schemas,
-) -> Result<Filled, Vec<Diagnostic>> {
+) -> Result<UnmaskedResource, Vec<Diagnostic>> {
     let new = spec.to_replicated_json();
     let stored = stored.map(Spec::to_json).unwrap_or_default();
     // The client only saw the masked resource, so list items are matched against that form.
@@ -80,7 +80,7 @@ pub fn fill(
     // Deserializing again also refreshes the declared form, so an unchanged resource equals the
     // stored one.
     let spec = Spec::stored(spec.key().kind, &Node::from_json(&filled))?;
-    Ok(Filled { spec, missing })
+    Ok(UnmaskedResource { spec, missing })
 }
 
 /// Describes the field at `/plugins/INDEX/config/FIELD` for an error message.

@@ -11,7 +11,7 @@ mod fill;
 mod marked;
 mod pairing;
 
-pub use fill::{Filled, fill, has_masks};
+pub use fill::{UnmaskedResource, fill, has_masks};
 pub use marked::{MarkedField, all_fields, marked_fields};
 
 use crate::input::PluginUse;

@@ -77,7 +77,7 @@ impl KeyRing {
     }
 
     /// Returns whether the ring contains keys other than the current one.
-    pub fn has_others(&self) -> bool {
+    pub fn has_other_keys(&self) -> bool {
         !self.others.is_empty()
     }
 

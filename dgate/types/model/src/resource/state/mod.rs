@@ -190,7 +190,7 @@ impl State {
     }
 
     /// The resources of a kind in one namespace, in key order.
-    pub fn of_kind_in(
+    pub fn of_kind_in_namespace(
         &self,
         kind: Kind,
         namespace: &str,

@@ -52,7 +52,7 @@ impl State {
         // Also check for referring streams, because a service without URLs has no scheme.
         let uses_service =
             |spec: &Spec| matches!(spec, Spec::Stream(stream) if stream.service == key.name);
-        let mut streams = self.of_kind_in(Kind::Stream, &key.namespace);
+        let mut streams = self.of_kind_in_namespace(Kind::Stream, &key.namespace);
         is_tcp || streams.any(|(_, stored)| uses_service(&stored.spec))
     }
 

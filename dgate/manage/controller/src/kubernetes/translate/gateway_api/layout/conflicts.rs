@@ -5,7 +5,7 @@
 //! and its `exclusion` field holds the reason.
 
 use super::address::DEDICATED_ADDRESS_HINT;
-use super::parent::{Parent, ResolvedListener, Siblings};
+use super::parent::{Parent, ResolvedListener, SiblingListeners};
 use crate::kubernetes::objects::gateway::Listener;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::translate::ingress::is_served;
@@ -170,8 +170,8 @@ pub(super) fn compute_siblings(family: &mut [Parent]) {
     }
 }
 
-fn find_siblings(listener: &ResolvedListener, family: &[Parent]) -> Siblings {
-    let mut siblings = Siblings::default();
+fn find_siblings(listener: &ResolvedListener, family: &[Parent]) -> SiblingListeners {
+    let mut siblings = SiblingListeners::default();
     if listener.exclusion.is_some() {
         return siblings;
     }

@@ -25,7 +25,7 @@ use crate::kubernetes::translate::translation::MtlsHosts;
 use crate::kubernetes::translate::verdict::ConditionError;
 use crate::kubernetes::translate::view::{Dependencies, StoreView};
 use address::Placement;
-use parent::{Siblings, listener_kinds};
+use parent::{SiblingListeners, listener_kinds};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
@@ -264,7 +264,7 @@ impl FamilyReader<'_> {
             exclusion,
             client_validation: MtlsSettings::read(self.view, self.key, self.gateway, listener),
             port,
-            siblings: Siblings::default(),
+            siblings: SiblingListeners::default(),
         }
     }
 }

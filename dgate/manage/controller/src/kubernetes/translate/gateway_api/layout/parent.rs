@@ -44,12 +44,12 @@ pub(crate) struct ResolvedListener {
     pub(crate) client_validation: Option<MtlsSettings>,
     /// The assigned DGate listener port.
     pub(crate) port: Result<u16, ConditionError>,
-    pub(crate) siblings: Siblings,
+    pub(crate) siblings: SiblingListeners,
 }
 
 /// The other listeners on the same port of a Gateway and its ListenerSets.
 #[derive(Default, PartialEq)]
-pub(crate) struct Siblings {
+pub(crate) struct SiblingListeners {
     pub(crate) exist: bool,
     /// The more specific hostnames that take precedence over this listener.
     pub(crate) more_specific_hosts: Vec<String>,

@@ -5,9 +5,9 @@ use std::sync::OnceLock;
 
 /// An optional value that threads share. Until it is first set, it takes two words, and a read
 /// takes no lock.
-pub(super) struct RarelySet<T>(OnceLock<Box<Mutex<Option<T>>>>);
+pub(super) struct LazyOption<T>(OnceLock<Box<Mutex<Option<T>>>>);
 
-impl<T> RarelySet<T> {
+impl<T> LazyOption<T> {
     pub(super) const fn none() -> Self {
         Self(OnceLock::new())
     }
@@ -46,13 +46,13 @@ impl<T> RarelySet<T> {
     }
 }
 
-impl<T> Default for RarelySet<T> {
+impl<T> Default for LazyOption<T> {
     fn default() -> Self {
         Self::none()
     }
 }
 
-impl<T: Clone> Clone for RarelySet<T> {
+impl<T: Clone> Clone for LazyOption<T> {
     fn clone(&self) -> Self {
         let copy = Self::none();
         copy.set(self.cloned());
