@@ -174,7 +174,7 @@ fn read_directive(words: &[String]) -> Result<Vec<HeaderChange>, String> {
                     .to_owned(),
             );
         }
-        [name, ..] => return Err(format!("its `{name}` directive is not supported")),
+        [name, ..] => return Err(format!("its `{name}` is not a plain change of a header")),
     };
     Ok(vec![change])
 }
