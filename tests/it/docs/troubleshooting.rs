@@ -50,6 +50,19 @@ fn the_quoted_log_messages_exist() {
     assert!(messages.is_empty(), "nothing logs {messages:?}");
 }
 
+/// Users search their logs for these messages, which other pages of the manual quote.
+#[test]
+fn released_log_messages_keep_their_wording() {
+    let sources = sources(&docs().join("../dgate"));
+    for message in [
+        "too many invocations wait for a thread",
+        "too many slow operations wait for a thread",
+        "is not a plain change of a header",
+    ] {
+        assert!(sources.contains(message), "nothing logs `{message}`");
+    }
+}
+
 /// The text below a heading of the second level.
 fn section(heading: &str) -> String {
     let page = fs::read_to_string(docs().join("troubleshooting.md")).unwrap();

@@ -82,7 +82,7 @@ fn run_long(ctx: &Ctx<'_>, estimate: Duration, work: Work) -> Result<()> {
     }
     if fiber::can_pause() && clock.allows_pauses() {
         let spent = run_on_thread(&clock, work).ok_or_else(|| {
-            let message = "too many slow operations are waiting for a thread: try again later";
+            let message = "too many slow operations wait for a thread: try again later";
             Exception::throw_message(ctx, message)
         })?;
         clock.add_cpu_time(spent);

@@ -108,7 +108,7 @@ impl Threads {
                 }
             });
         });
-        let full = || Failure::Internal("too many invocations are waiting for a thread".to_owned());
+        let full = || Failure::Internal("too many invocations wait for a thread".to_owned());
         thread.load.queued.fetch_add(1, Relaxed);
         if thread.jobs.try_send(job).is_err() {
             thread.load.queued.fetch_sub(1, Relaxed);
