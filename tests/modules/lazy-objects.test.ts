@@ -92,3 +92,20 @@ test("the cache returns exactly what JSON.parse would", async () => {
   }
   expect(await cache.get("absent")).toBeUndefined();
 });
+
+test("a query parameter has the same value before and after the query is parsed", () => {
+  const queries = ["a=1&a=2", "a", "=1&&a=", "a+b=c+d&%61=%zz", "%ff=%ff&\ud83d=1", "a==%3D;b", `a=${"x".repeat(300)}`];
+  for (const query of queries) {
+    const parsed = new URLSearchParams(query);
+    expect(parsed.size).toBeGreaterThan(0);
+    for (const name of ["a", "", "a b", "a+b", "A", "\ufffd", "\ud83d", "b"]) {
+      expect(new URLSearchParams(query).get(name)).toBe(parsed.get(name));
+    }
+  }
+  const url = new URL("http://a.test/?a=1");
+  expect(url.searchParams.get("a")).toBe("1");
+  url.search = "a=2";
+  expect(url.searchParams.get("a")).toBe("2");
+  url.searchParams.set("a", "3");
+  expect(url.searchParams.get("a")).toBe("3");
+});

@@ -118,9 +118,11 @@ impl Exchange {
     /// cache lookup, and again before storing the response, because it covers inner layers only
     /// after they have run.
     pub fn has_fetch_upstream(&self) -> bool {
-        if self.has_reported_selector() || self.has_target() {
-            return true;
-        }
+        self.has_reported_selector() || self.has_target() || self.has_attempt_hooks()
+    }
+
+    /// Whether `fetch_upstream` hooks run before each of this call's attempts.
+    pub(crate) fn has_attempt_hooks(&self) -> bool {
         let locals = self.locals();
         locals
             .get::<DeferredHooks>()

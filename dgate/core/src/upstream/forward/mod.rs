@@ -53,8 +53,8 @@ impl ForwardLayer {
     /// host.
     fn prepare(&self, call: &mut Call, attempt: &mut Attempt) -> Result<(), Error> {
         let path = request::path(call, &attempt.endpoint.peer.target, self)?;
-        let needs_original_headers =
-            call.may_be_retried && (self.keeps_headers || call.ctx.has_deferred_hook());
+        let needs_original_headers = call.may_be_retried
+            && (self.keeps_headers || call.ctx.has_deferred_hook() && call.ctx.has_attempt_hooks());
         let request = match &mut attempt.request {
             Some(earlier) if !needs_original_headers => {
                 earlier.path = path;

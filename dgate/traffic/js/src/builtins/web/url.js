@@ -4,11 +4,13 @@
 import native from "dgate:native";
 import { define, isObject, requireArguments, tag, usv } from "dgate:idl";
 
-const { urlParse, urlSet, queryParse, queryText } = native;
+const { urlParse, urlSet, queryParse, queryGet, queryText } = native;
 // The result of urlParse and urlSet: the href, followed by the positions of its parts.
 const HREF = 0, SCHEME_END = 1, USER_START = 2, USER_END = 3, PASSWORD_START = 4, PASSWORD_END = 5;
 const HOST_START = 6, HOST_END = 7, PORT_START = 8, PORT_END = 9, PATH_START = 10, PATH_END = 11, QUERY_END = 12;
 const PROTOCOL = 0, USERNAME = 1, PASSWORD = 2, HOST = 3, HOSTNAME = 4, PORT = 5, PATHNAME = 6, SEARCH = 7, HASH = 8;
+// Up to this length, searching a query string for each `get` costs less than parsing it into a list.
+const MAX_SEARCHED_QUERY = 256;
 
 let linkParams, relinkParams;
 // Creates `URLSearchParams` from a query string that has no leading question mark.
@@ -117,6 +119,8 @@ export class URLSearchParams {
     this.#changed();
   }
   get(name) {
+    const isSearched = this.#list === null && this.#text.length <= MAX_SEARCHED_QUERY;
+    if (isSearched && typeof name === "string") return queryGet(this.#text, name);
     const list = this.#items();
     if (name === undefined) requireArguments(arguments, 1, "get");
     name = usv(name);

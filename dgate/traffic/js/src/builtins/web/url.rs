@@ -10,15 +10,16 @@ use crate::engine::raw::light::{FirstItems, OwnedJsValue};
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::{Text, coerced};
 use crate::engine::vm::vm;
-use rquickjs::{Array, Ctx, Function, Object, Result, Value, function::Opt};
+use rquickjs::{Array, Ctx, Function, Null, Object, Result, Value, function::Opt};
 use std::time::Duration;
 use url::{Position, Url, form_urlencoded, quirks};
 
-/// Installs `urlParse`, `urlSet`, `queryParse` and `queryText` on `native`.
+/// Installs the functions that `url.js` imports on `native`.
 pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("urlParse", Function::new(ctx.clone(), parse)?)?;
     native.set("urlSet", Function::new(ctx.clone(), set)?)?;
     native.set("queryParse", native::function(ctx, 1, query_parse)?)?;
+    native.set("queryGet", native::function(ctx, 2, query_get)?)?;
     native.set("queryText", Function::new(ctx.clone(), query_text)?)
 }
 
@@ -128,6 +129,19 @@ fn query_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         list.define_item(2 * index + 1, OwnedJsValue::string(ctx, &value)?)?;
     }
     NativeReturn::new(ctx, list.into_value())
+}
+
+/// Returns the first value of a parameter, or null. The query must be short, because the search
+/// does not check the CPU limit.
+fn query_get<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
+    let ctx = call.ctx();
+    let [query, wanted] = call.arguments()?;
+    let query = coerced(ctx, &query)?;
+    let wanted = coerced(ctx, &wanted)?;
+    match form_urlencoded::parse(query.as_bytes()).find(|(name, _)| *name == *wanted) {
+        Some((_, value)) => NativeReturn::new(ctx, &*value),
+        None => NativeReturn::new(ctx, Null),
+    }
 }
 
 /// The inverse of [`query_parse`].
