@@ -1,7 +1,7 @@
 //! Parses a JSON request body and validates it against the configured schema.
 
 use dgate_core::content::JsonBody;
-use dgate_core::json_schema::{RecursionGuard, can_explain};
+use dgate_core::json_schema::{GuardedValidator, can_explain};
 use dgate_core::{Error, ErrorKind};
 use jsonschema::{ValidationError, Validator};
 use serde_json::Value;
@@ -14,8 +14,7 @@ const MAX_MESSAGE: usize = 200;
 /// A JSON Schema, ready for use.
 #[derive(Debug)]
 pub(crate) struct CompiledSchema {
-    pub(crate) validator: Validator,
-    pub(crate) guard: RecursionGuard,
+    pub(crate) validator: GuardedValidator,
     pub(crate) source: Value,
 }
 
@@ -28,29 +27,35 @@ pub(crate) fn check(
 ) -> Result<(), Error> {
     let value = body.parse()?;
     schema
-        .guard
-        .run(&value, || validate(schema, &value, report_multiple))
+        .validator
+        .run(&value, |validator| {
+            validate(validator, &schema.source, &value, report_multiple)
+        })
         .ok_or_else(|| {
             Error::new(ErrorKind::InvalidBody)
                 .with_detail("the body is nested too deeply to be validated")
         })?
 }
 
-fn validate(schema: &CompiledSchema, value: &Value, report_multiple: bool) -> Result<(), Error> {
-    if schema.validator.is_valid(value) {
+fn validate(
+    validator: &Validator,
+    schema: &Value,
+    value: &Value,
+    report_multiple: bool,
+) -> Result<(), Error> {
+    if validator.is_valid(value) {
         return Ok(());
     }
-    let errors: Vec<_> = if !can_explain(&schema.source, value) {
+    let errors: Vec<_> = if !can_explain(schema, value) {
         vec!["the body does not match the schema".to_owned()]
     } else if report_multiple {
-        schema
-            .validator
+        validator
             .iter_errors(value)
             .take(MAX_ERRORS)
             .map(message)
             .collect()
     } else {
-        let first = schema.validator.validate(value).err();
+        let first = validator.validate(value).err();
         first.into_iter().map(message).collect()
     };
     Err(Error::new(ErrorKind::InvalidBody).with_detail(errors.join("; ")))

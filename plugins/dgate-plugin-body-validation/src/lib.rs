@@ -16,10 +16,10 @@
 mod check;
 
 use dgate_core::content::{JsonBody, MediaTypes, media_type};
+use dgate_core::json_schema::{GuardedValidator, unchecked_formats};
 use dgate_core::plugin::{CacheRole, Fact};
 use dgate_core::{
-    BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Plugin, Request, Setup, json_schema,
-    plugin,
+    BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Plugin, Request, Setup, plugin,
 };
 use http::{HeaderMap, Method, header};
 use http_body::Body as _;
@@ -77,19 +77,18 @@ impl Plugin for BodyValidation {
 
     fn new(config: BodyValidationConfig, setup: &Setup) -> Result<Self, BoxError> {
         warn_about_ineffective_settings(&config, setup);
-        for name in json_schema::unchecked_formats(&config.body_schema) {
+        for name in unchecked_formats(&config.body_schema) {
             let detail = format!("the format `{name}` is not checked: use `pattern` or a range");
             setup.warn("/body_schema", detail);
         }
         setup.reads("", Fact::Body);
         setup.reads("", Fact::header(header::CONTENT_TYPE));
-        let validator = json_schema::compile(&config.body_schema, true).map_err(|error| {
+        let validator = GuardedValidator::new(&config.body_schema, true).map_err(|error| {
             FieldError::new("/body_schema", format!("not a valid JSON Schema: {error}"))
         })?;
         Ok(Self {
             schema: Arc::new(check::CompiledSchema {
                 validator,
-                guard: json_schema::RecursionGuard::new(&config.body_schema),
                 source: config.body_schema,
             }),
             types: MediaTypes::parse(&config.content_types).map_err(|(index, detail)| {

@@ -212,6 +212,7 @@ impl BodyRules {
 impl MediaTypeRule {
     fn check(&self, schemas: &Schemas, body: &Bytes) -> Result<(), Error> {
         let result = match &self.format {
+            Format::Json(schema) if schemas.accepts_json(schema, body) => Ok(()),
             Format::Json(schema) => {
                 let value = JsonBody::new(&HeaderMap::new(), body.clone()).parse();
                 schemas.check(schema, value.map_err(with_body_violation)?)

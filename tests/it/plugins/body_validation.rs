@@ -2,6 +2,7 @@
 
 use super::{Site, header_driven_upstream};
 use crate::tables::{assert_diagnostics, assert_responses, send};
+use dgate_core::json_schema::GuardedValidator;
 use dgate_tests::client::send_raw;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
@@ -156,7 +157,6 @@ async fn a_deep_error_in_a_recursive_schema_is_not_explained() {
 
 #[tokio::test]
 async fn long_reference_chains_do_not_overflow_the_stack() {
-    // Anchors cannot be followed in advance, so the length of their chain is estimated.
     for prefix in ["#/$defs/", "#"] {
         let reference = |index: usize| format!("{prefix}link{index}");
         let mut schema = json!({"$ref": reference(0)});
@@ -177,5 +177,102 @@ async fn long_reference_chains_do_not_overflow_the_stack() {
             [nested(100, ""), 422],
         ]))
         .await;
+    }
+}
+
+fn definition(index: usize) -> Value {
+    json!({"$ref": format!("#/$defs/{index:05}")})
+}
+
+fn definitions(count: usize, create: impl Fn(usize) -> Value) -> Value {
+    (0..count)
+        .map(|index| (format!("{index:05}"), create(index)))
+        .collect()
+}
+
+/// Compiles, uses and drops a validator on a thread with a small stack. Returns `None` if the value
+/// is too deep.
+fn verdict(schema: &Value, value: &Value) -> Option<bool> {
+    let validate = || {
+        let validator = GuardedValidator::new(schema, true).unwrap();
+        validator.run(value, |validator| validator.is_valid(value))
+    };
+    std::thread::scope(|scope| {
+        let builder = std::thread::Builder::new().stack_size(256 << 10);
+        let thread = builder.spawn_scoped(scope, validate).unwrap();
+        thread.join().unwrap()
+    })
+}
+
+fn nested_arrays(depth: usize) -> Value {
+    (1..depth).fold(json!([]), |inner, _| json!([inner]))
+}
+
+#[test]
+fn dropping_a_long_chain_does_not_overflow_the_stack() {
+    // Each definition refers to one that is already compiled, so the last one owns all others.
+    let chain = definitions(5000, |index| match index {
+        0 => json!({"type": "array"}),
+        _ => json!({"items": definition(index - 1)}),
+    });
+    let schema = json!({"$defs": chain, "properties": definitions(5000, definition)});
+    assert_eq!(verdict(&schema, &json!({"00001": [1]})), Some(false));
+}
+
+#[test]
+fn circular_references_do_not_overflow_the_stack() {
+    for keyword in ["allOf", "anyOf", "oneOf"] {
+        let schema = json!({keyword: [{"$ref": "#"}]});
+        assert_eq!(verdict(&schema, &json!(1)), Some(true), "{keyword}");
+    }
+    assert!(verdict(&json!({"not": {"$ref": "#"}}), &json!(1)).is_some());
+
+    // The last definition leads back to each of the others, so the validator repeats the chain.
+    let cycle = |length: usize| {
+        let chain = definitions(length + 1, |index| {
+            if index < length {
+                return definition(index + 1);
+            }
+            json!({"allOf": Value::from_iter((0..length).map(definition))})
+        });
+        json!({"$defs": chain, "allOf": [definition(0)]})
+    };
+    assert_eq!(verdict(&cycle(4), &json!(1)), Some(true));
+    assert_eq!(verdict(&cycle(2000), &json!(1)), None);
+}
+
+#[test]
+fn anchors_and_ids_do_not_limit_the_depth_of_values() {
+    for (keyword, prefix, reference_keyword) in [
+        ("$anchor", "#", "$ref"),
+        ("$dynamicAnchor", "#", "$dynamicRef"),
+        ("$id", "", "$ref"),
+    ] {
+        let reference = |index| json!({reference_keyword: format!("{prefix}part{index}")});
+        let parts = definitions(
+            1500,
+            |index| json!({keyword: format!("part{index}"), "type": "array", "items": reference(index)}),
+        );
+        let schema = json!({"$id": "https://a.test/root", "$defs": parts, "allOf": [reference(0)]});
+        let value = nested_arrays(120);
+        assert_eq!(verdict(&schema, &value), Some(true), "{keyword}");
+    }
+}
+
+#[test]
+fn chains_through_ids_and_dynamic_anchors_are_measured() {
+    for (keyword, prefix, reference_keyword) in
+        [("$dynamicAnchor", "#", "$dynamicRef"), ("$id", "", "$ref")]
+    {
+        let reference = |index| json!({reference_keyword: format!("{prefix}part{index}")});
+        let parts = definitions(
+            600,
+            |index| json!({keyword: format!("part{index}"), "allOf": [reference(index + 1)]}),
+        );
+        let mut schema =
+            json!({"$id": "https://a.test/root", "$defs": parts, "allOf": [reference(0)]});
+        schema["$defs"]["last"] = json!({keyword: "part600", "type": "array"});
+        assert_eq!(verdict(&schema, &nested_arrays(2)), Some(true), "{keyword}");
+        assert_eq!(verdict(&schema, &nested_arrays(120)), None, "{keyword}");
     }
 }

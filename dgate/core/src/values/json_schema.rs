@@ -1,3 +1,3 @@
 //! Compiles user-supplied JSON Schemas for collections and request bodies.
 
-pub use dgate_schema::{RecursionGuard, can_explain, compile, unchecked_formats};
+pub use dgate_schema::{GuardedValidator, can_explain, compile, unchecked_formats};

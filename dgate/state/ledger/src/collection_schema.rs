@@ -1,8 +1,7 @@
 //! Validates documents against their collection's JSON Schema.
 
-use dgate_core::json_schema::{RecursionGuard, can_explain};
+use dgate_core::json_schema::{GuardedValidator, can_explain};
 use dgate_model::resource::{Collection, Document, Key, Stored};
-use jsonschema::Validator;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -11,8 +10,7 @@ pub(crate) type SchemaCache = HashMap<Key, (Arc<Stored>, Option<Arc<CollectionSc
 
 /// A collection's compiled schema.
 pub(crate) struct CollectionSchema {
-    validator: Validator,
-    guard: RecursionGuard,
+    validator: GuardedValidator,
 }
 
 /// A part of a document that does not match the schema.
@@ -25,9 +23,8 @@ impl CollectionSchema {
     /// Returns `None` if the collection has no schema.
     pub(crate) fn compile(collection: &Collection) -> Option<Self> {
         Some(Self {
-            guard: RecursionGuard::new(collection.schema.as_ref()?),
             // The schema was validated when the collection was written.
-            validator: collection.validator().unwrap_or_default()?,
+            validator: GuardedValidator::new(collection.schema.as_ref()?, false).ok()?,
         })
     }
 
@@ -45,15 +42,15 @@ impl CollectionSchema {
                 detail: format!("{problem} the schema of collection `{name}`"),
             }]
         };
-        let violations = self.guard.run(data, || {
-            if self.validator.is_valid(data) {
+        let violations = self.validator.run(data, |validator| {
+            if validator.is_valid(data) {
                 return Vec::new();
             }
             let schema = collection.schema.as_ref();
             if !schema.is_some_and(|schema| can_explain(schema, data)) {
                 return whole_document("does not match");
             }
-            self.validator
+            validator
                 .iter_errors(data)
                 .map(|error| Violation {
                     pointer: format!("/data{}", error.instance_path().as_str()),

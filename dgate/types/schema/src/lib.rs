@@ -5,28 +5,32 @@
 //! compiler is generic: a size-optimized crate shares that code with the library, whereas a
 //! speed-optimized crate such as `dgate-core` would get a second copy.
 
-mod recursion;
+mod guard;
+mod height;
+mod stack;
 
-pub use recursion::RecursionGuard;
+pub use guard::GuardedValidator;
 
 use jsonschema::error::ValidationErrorKind;
+use jsonschema::json::Json;
 use jsonschema::{Draft, PatternOptions, Validator};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Compiles a JSON Schema. External references are not supported. If `formats` is true, the
-/// `format` keyword is enforced regardless of the schema's draft. Run the validator inside a
-/// [`RecursionGuard`], unless the schema's depth is limited in another way.
+/// `format` keyword is enforced regardless of the schema's draft. A long chain of references can
+/// overflow the stack when the validator is used or dropped, so prefer [`GuardedValidator`].
 ///
 /// # Errors
 /// Returns a message with the error's location if the schema is invalid.
 pub fn compile(schema: &Value, formats: bool) -> Result<Validator, String> {
-    recursion::with_compiler_stack(schema, || build(schema, formats))
+    let stack_bytes = guard::compiler_stack_bytes(schema);
+    stack::with_stack(stack_bytes, || build(schema, formats))
 }
 
-fn build(schema: &Value, formats: bool) -> Result<Validator, String> {
+fn build<F: Json>(schema: &Value, formats: bool) -> Result<Validator<F>, String> {
     // This engine takes linear time for every pattern. It rejects look-around and back references.
-    let options = jsonschema::options().with_pattern_options(PatternOptions::regex());
+    let options = jsonschema::options_for::<F>().with_pattern_options(PatternOptions::regex());
     let options = if formats {
         options.should_validate_formats(true)
     } else {
@@ -104,7 +108,7 @@ pub fn can_explain(schema: &Value, value: &Value) -> bool {
             depth > 0 && *remaining > 0 && is_within_limits(child, depth - 1, remaining)
         })
     }
-    let may_recurse = uses_keyword(schema, &recursion::REFERENCE_KEYWORDS);
+    let may_recurse = uses_keyword(schema, &height::REFERENCE_KEYWORDS);
     let depth = if may_recurse {
         MAX_RECURSIVE_DEPTH
     } else {

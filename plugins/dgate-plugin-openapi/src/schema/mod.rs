@@ -5,9 +5,10 @@
 //! `translate` converts OpenAPI's dialects to JSON Schema 2020-12, and marks the schemas from which
 //! it omits a constraint. `relax` then ensures that no omission causes a rejection.
 
+mod chains;
 mod discriminator;
+mod instance;
 mod keywords;
-mod nesting;
 mod patterns;
 mod relax;
 mod translate;
@@ -16,9 +17,11 @@ pub(crate) use translate::SchemaCompiler;
 
 use crate::document::{entries, items, join};
 use crate::violation::MAX_VIOLATIONS;
+use dgate_core::json_schema::GuardedValidator;
+use instance::{BorrowedJson, Instance};
+use jsonschema::ValidationError;
 use jsonschema::error::ValidationErrorKind;
-use jsonschema::{ValidationError, Validator};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 /// Marks a translated schema that accepts more than its source does.
 const INEXACT: &str = "x-inexact";
@@ -30,19 +33,16 @@ const MAX_LISTED_VALUES: usize = 2000;
 /// The maximum nesting depth at which errors are located. With a recursive schema, the cost can
 /// double at each level.
 const MAX_EXPLAINED_DEPTH: usize = 10;
-/// The JSON parser rejects deeper values.
-const MAX_PARSED_DEPTH: usize = 128;
 
 /// The name of a schema among the validator's top-level properties.
 #[derive(Clone)]
 pub(crate) struct SchemaId(String);
 
 pub(crate) struct Schemas {
-    validator: Validator,
-    max_value_depth: usize,
+    validator: GuardedValidator<BorrowedJson>,
 }
 
-/// A value that has failed validation.
+/// A value that has failed validation, wrapped with its schema ID.
 pub(crate) struct InvalidValue(Value);
 
 pub(crate) struct SchemaError {
@@ -52,47 +52,43 @@ pub(crate) struct SchemaError {
 
 impl Schemas {
     pub(crate) fn check(&self, schema: &SchemaId, value: Value) -> Result<(), InvalidValue> {
-        let mut wrapper = Map::new();
-        wrapper.insert(schema.0.clone(), value);
-        let wrapper = Value::Object(wrapper);
-        if !self.is_too_deep(&wrapper) && self.validator.is_valid(&wrapper) {
-            Ok(())
-        } else {
-            Err(InvalidValue(wrapper))
+        if self.is_valid(schema, Instance::from(&value)) {
+            return Ok(());
         }
+        Err(InvalidValue(Value::from_iter([(schema.0.clone(), value)])))
     }
 
-    fn is_too_deep(&self, value: &Value) -> bool {
-        self.max_value_depth < MAX_PARSED_DEPTH
-            && count_values(value, self.max_value_depth).is_none()
+    /// The fast path for JSON text. If it returns `false`, parse the text and call [`Self::check`],
+    /// which decides.
+    pub(crate) fn accepts_json(&self, schema: &SchemaId, json: &[u8]) -> bool {
+        Instance::parse(json).is_some_and(|instance| self.is_valid(schema, instance))
+    }
+
+    fn is_valid(&self, schema: &SchemaId, instance: Instance<'_>) -> bool {
+        let wrapper = instance.wrap(&schema.0);
+        self.validator
+            .run(&wrapper, |validator| validator.is_valid(&wrapper))
+            .unwrap_or(false)
     }
 
     /// Describes why a value is invalid. Always returns at least one error.
     pub(crate) fn explain(&self, InvalidValue(value): &InvalidValue) -> Vec<SchemaError> {
         let mut errors = Vec::new();
-        // Locating an error takes more stack than detecting it.
-        let depth = MAX_EXPLAINED_DEPTH.min(self.max_value_depth / 4);
-        match count_values(value, depth) {
-            Some(..=MAX_LISTED_VALUES) => {
-                errors.extend(
-                    self.validator
-                        .iter_errors(value)
-                        .take(MAX_VIOLATIONS)
-                        .map(describe),
-                );
-            }
-            Some(_) => errors.extend(self.validator.validate(value).err().map(describe)),
-            None => {}
+        if let Some(count) = count_values(value, MAX_EXPLAINED_DEPTH) {
+            let wrapper = Instance::from(value);
+            self.validator.run(&wrapper, |validator| {
+                if count <= MAX_LISTED_VALUES {
+                    let listed = validator.iter_errors(&wrapper).take(MAX_VIOLATIONS);
+                    errors.extend(listed.map(describe));
+                } else {
+                    errors.extend(validator.validate(&wrapper).err().map(describe));
+                }
+            });
         }
         if errors.is_empty() {
-            let message = if self.is_too_deep(value) {
-                "value is nested too deeply to be validated"
-            } else {
-                "value does not match the schema"
-            };
             errors.push(SchemaError {
                 pointer: String::new(),
-                message: message.to_owned(),
+                message: "value does not match the schema".to_owned(),
             });
         }
         errors

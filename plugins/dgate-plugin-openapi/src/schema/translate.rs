@@ -6,9 +6,9 @@
 
 use super::keywords::{has_impossible_enum, holds_list, holds_map, holds_schema, is_supported};
 use super::{DEFINITIONS, INEXACT, SchemaId, Schemas, add_constraint};
-use super::{discriminator, nesting, patterns, relax};
+use super::{chains, discriminator, patterns, relax};
 use crate::document::{Document, NodeId, entries, items, node_id};
-use dgate_core::json_schema;
+use dgate_core::json_schema::{self, GuardedValidator};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeSet, HashMap};
 
@@ -73,8 +73,7 @@ impl<'a> SchemaCompiler<'a> {
                 ));
             }
         }
-        let limits = nesting::limit_nesting(&mut definitions);
-        for index in limits.unlinked_definitions {
+        for index in chains::cut_chains(&mut definitions) {
             self.document.warn(
                 self.sources[index].0,
                 "a reference to it is circular or nested too deeply",
@@ -87,10 +86,7 @@ impl<'a> SchemaCompiler<'a> {
             .map(|(index, schema)| (index.to_string(), schema))
             .collect();
         root["properties"] = self.entry_points.into();
-        Ok(Translation {
-            root,
-            max_value_depth: limits.max_value_depth,
-        })
+        Ok(Translation { root })
     }
 
     /// Returns the index of a schema's definition, queuing it for translation if it is new.
@@ -385,14 +381,12 @@ fn or_null(schema: Value) -> Value {
 /// All request schemas as one JSON Schema.
 pub(crate) struct Translation {
     root: Value,
-    max_value_depth: usize,
 }
 
 impl Translation {
     pub(crate) fn compile(self) -> Result<Schemas, String> {
         Ok(Schemas {
-            validator: json_schema::compile(&self.root, true)?,
-            max_value_depth: self.max_value_depth,
+            validator: GuardedValidator::for_representation(&self.root, true)?,
         })
     }
 }

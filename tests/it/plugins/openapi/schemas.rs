@@ -124,8 +124,44 @@ async fn long_chains_of_references_do_not_overflow_the_stack() {
         components,
         json!([
             [named("Long0"), [1], []],
-            [named("Short0"), [nested(14)], [[1], nested(120)]]
+            [named("Short0"), [nested(14), nested(120)], [[1]]]
         ]),
     )
     .await;
+}
+
+#[tokio::test]
+async fn keywords_compare_values_as_json() {
+    let wide = |last: Value| {
+        let mut object = Value::from_iter((0..40).map(|at| (format!("k{at}"), at)));
+        object["last"] = last;
+        object
+    };
+    check(json!({}), json!([
+        [{"enum": [{"a": [1, null], "b": true}, "x\n", 2]}, [{"a": [1.0, null], "b": true}, "x\n", 2.0], [{"a": [1, null]}, {"a": [1], "b": true}, "x", 3]],
+        [{"uniqueItems": true}, [[{"a": 1}, {"a": 2}], ["1", 1]], [[{"a": 1}, {"a": 1.0}], ["a", "a"]]],
+        [{"minLength": 2, "maxLength": 3}, ["ab", "🦀🦀🦀"], ["🦀", "abcd"]],
+        [{"propertyNames": {"maxLength": 2}}, [{"a\"": 1}], [{"abc": 1}]],
+        [{"required": ["k7", "last"], "properties": {"last": {"type": "string"}}}, [wide(json!("a"))], [wide(json!(1)), {"k7": 1}]],
+        [{"not": {"required": ["last"]}}, [{"k7": 1}], [wide(json!(1))]],
+    ])).await;
+}
+
+#[tokio::test]
+async fn ambiguous_json_is_rejected_even_if_the_schema_accepts_everything() {
+    let site = site(json!({"document": document(json!({"/": post(json!({}))}))}));
+    let members: String = (0..40).map(|at| format!("\"k{at}\": 1, ")).collect();
+    let nested = |depth| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
+    let rows = [
+        (format!("{{{members}\"k40\": 1}}"), 200),
+        (format!("{{{members}\"k7\": 1}}"), 400),
+        (r#"[{"a": 1, "b": 1, "\u0061": 1}]"#.to_owned(), 400),
+        (r#"{"$serde_json::private::RawValue": "1"}"#.to_owned(), 400),
+        ("{} {}".to_owned(), 400),
+        ("\u{feff}{}".to_owned(), 200),
+        (nested(127), 200),
+        (nested(129), 400),
+    ];
+    let requests = rows.map(|(body, status)| json!([format!("POST /\n{JSON}\n\n{body}"), status]));
+    site.assert_responses(Value::from_iter(requests)).await;
 }

@@ -1,55 +1,40 @@
-//! Bounds the validator's recursion, so that no document can overflow the stack.
+//! Removes circular and overly long chains of schemas that apply to the same value, through `$ref`,
+//! `allOf` and similar keywords.
 //!
-//! A schema's *height* is the longest chain of schemas that it applies to the same value, through
-//! `$ref`, `allOf` and the like. The validator can descend that far at each level of a value.
+//! Such a chain is a defect of the document, so it must not cause a valid request to be rejected.
+//! That could otherwise happen to any operation, because all operations share one validator, and
+//! `GuardedValidator` limits the depth of values by the longest chain.
 
 use super::keywords::{holds_list, holds_map, holds_schema};
 use super::{DEFINITIONS, INEXACT};
 use serde_json::{Value, json};
 
+/// The maximum number of schemas in a chain.
 const MAX_HEIGHT: usize = 128;
-/// The maximum product of schema height and value depth.
-const MAX_RECURSION: usize = 2048;
 
-pub(super) struct NestingLimits {
-    /// The definitions to which a reference was removed, because it is circular or too deep.
-    pub(super) unlinked_definitions: Vec<usize>,
-    /// The number of levels that a value may have.
-    pub(super) max_value_depth: usize,
-}
-
-/// Replaces circular and overly deep references with a schema that accepts everything, and computes
-/// how deeply values may nest.
-pub(super) fn limit_nesting(definitions: &mut [Value]) -> NestingLimits {
+/// Replaces the references that close a cycle or exceed the limit with a schema that accepts
+/// everything. Returns the indexes of their targets.
+pub(super) fn cut_chains(definitions: &mut [Value]) -> Vec<usize> {
     let count = definitions.len();
-    let mut calculator = HeightCalculator {
+    let mut cutter = ChainCutter {
         definitions,
         heights: vec![None; count],
         unlinked_definitions: Vec::new(),
     };
     for index in 0..count {
-        calculator.definition_height(index, 0);
+        cutter.definition_height(index, 0);
     }
-    let mut max_height = 1;
-    for index in 0..count {
-        let mut schema = calculator.definitions[index].take();
-        max_height = max_height.max(calculator.max_height_within(&mut schema));
-        calculator.definitions[index] = schema;
-    }
-    NestingLimits {
-        unlinked_definitions: calculator.unlinked_definitions,
-        max_value_depth: MAX_RECURSION / max_height,
-    }
+    cutter.unlinked_definitions
 }
 
-struct HeightCalculator<'a> {
+struct ChainCutter<'a> {
     /// A definition is null while it is being measured.
     definitions: &'a mut [Value],
     heights: Vec<Option<usize>>,
     unlinked_definitions: Vec<usize>,
 }
 
-impl HeightCalculator<'_> {
+impl ChainCutter<'_> {
     /// Returns a definition's height, or `None` if it is circular or would exceed the limit at
     /// `depth`.
     fn definition_height(&mut self, index: usize, depth: usize) -> Option<usize> {
@@ -73,19 +58,10 @@ impl HeightCalculator<'_> {
                 0
             });
         }
-        for child in subschemas(schema, applies_to_same_value) {
+        for child in same_value_subschemas(schema) {
             child_height = child_height.max(self.height(child, depth + 1));
         }
         child_height + 1
-    }
-
-    /// Returns the greatest height among a schema and all its subschemas.
-    fn max_height_within(&mut self, schema: &mut Value) -> usize {
-        let schema_height = self.height(schema, 0);
-        let children = subschemas(schema, |_| true).into_iter();
-        children
-            .map(|child| self.max_height_within(child))
-            .fold(schema_height, usize::max)
     }
 }
 
@@ -96,10 +72,10 @@ fn applies_to_same_value(keyword: &str) -> bool {
     )
 }
 
-fn subschemas(schema: &mut Value, keyword_filter: fn(&str) -> bool) -> Vec<&mut Value> {
+fn same_value_subschemas(schema: &mut Value) -> Vec<&mut Value> {
     let mut found = Vec::new();
     let fields = schema.as_object_mut().into_iter().flatten();
-    for (keyword, value) in fields.filter(|(keyword, _)| keyword_filter(keyword)) {
+    for (keyword, value) in fields.filter(|(keyword, _)| applies_to_same_value(keyword)) {
         if holds_schema(keyword) {
             found.push(value);
         } else if holds_list(keyword) {

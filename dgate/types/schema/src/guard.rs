@@ -1,0 +1,120 @@
+//! Prevents stack overflows in `jsonschema`, which recurses without a limit when it compiles a
+//! schema, validates a value, and drops a validator.
+//!
+//! Recursion is measured in *steps*, one for each nested subschema. The validator can descend by
+//! the schema's `height` at each nesting level of a value. Compiling and dropping can pass through
+//! every subschema. All three run on a `stack` that is large enough for these steps.
+
+use crate::height::height;
+use crate::stack::{REUSED_STACK_BYTES, with_stack};
+use crate::{build, children};
+use jsonschema::Validator;
+use jsonschema::json::{Array, Json, Node, Object, SerdeJson};
+use serde_json::Value;
+use std::fmt;
+
+/// The stack reserved for applying one subschema. It is sufficient for unoptimized builds.
+const STACK_PER_STEP: usize = 8 << 10;
+/// The compiler's stack frames are larger than the validator's.
+const STACK_PER_COMPILED_SCHEMA: usize = 4 * STACK_PER_STEP;
+/// Limits the stack of a validation to 1 GiB of address space.
+const MAX_STEPS: usize = 128 << 10;
+/// The JSON parser rejects deeper values.
+const MAX_PARSED_DEPTH: usize = 128;
+/// Up to this height, every parsed value fits the reused stack, so its depth is not measured.
+const MAX_ORDINARY_HEIGHT: usize = REUSED_STACK_BYTES / STACK_PER_STEP / MAX_PARSED_DEPTH;
+
+/// A compiled JSON Schema that cannot overflow the stack, however its references are chained.
+pub struct GuardedValidator<F: Json = SerdeJson> {
+    /// `None` only while the validator is dropped.
+    validator: Option<Validator<F>>,
+    height: usize,
+    compiler_stack_bytes: usize,
+}
+
+impl GuardedValidator {
+    /// Compiles a JSON Schema with the rules of [`compile`](crate::compile).
+    ///
+    /// # Errors
+    /// Returns a message with the error's location if the schema is invalid.
+    // Otherwise, each calling crate could get its own copy of the generic compiler.
+    #[inline(never)]
+    pub fn new(schema: &Value, formats: bool) -> Result<Self, String> {
+        Self::for_representation(schema, formats)
+    }
+}
+
+impl<F: Json> GuardedValidator<F> {
+    /// Like [`GuardedValidator::new`], for values that are not a `serde_json::Value`.
+    ///
+    /// # Errors
+    /// Returns a message with the error's location if the schema is invalid.
+    pub fn for_representation(schema: &Value, formats: bool) -> Result<Self, String> {
+        let compiler_stack_bytes = compiler_stack_bytes(schema);
+        with_stack(compiler_stack_bytes, || {
+            Ok(Self {
+                validator: Some(build(schema, formats)?),
+                height: height(schema),
+                compiler_stack_bytes,
+            })
+        })
+    }
+
+    /// Calls `validate`, which applies the validator to `value`. The value must not be nested
+    /// deeper than `serde_json` can parse.
+    ///
+    /// Returns `None` without calling `validate` if the validator could recurse more than 131,072
+    /// levels deep. That decision depends only on the schema and the value.
+    pub fn run<T>(
+        &self,
+        value: F::Node<'_>,
+        validate: impl FnOnce(&Validator<F>) -> T,
+    ) -> Option<T> {
+        let validator = self.validator.as_ref()?;
+        let depth = if self.height <= MAX_ORDINARY_HEIGHT {
+            MAX_PARSED_DEPTH
+        } else {
+            depth::<F>(value)
+        };
+        let steps = self.height.saturating_mul(depth);
+        if steps > MAX_STEPS {
+            return None;
+        }
+        Some(with_stack(steps * STACK_PER_STEP, || validate(validator)))
+    }
+}
+
+impl<F: Json> Drop for GuardedValidator<F> {
+    fn drop(&mut self) {
+        with_stack(self.compiler_stack_bytes, || self.validator = None);
+    }
+}
+
+// The validator is omitted because formatting it recurses too.
+impl<F: Json> fmt::Debug for GuardedValidator<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GuardedValidator")
+            .field("height", &self.height)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Returns the stack size for compiling a schema or dropping its validator.
+pub(crate) fn compiler_stack_bytes(schema: &Value) -> usize {
+    count_objects(schema).saturating_mul(STACK_PER_COMPILED_SCHEMA)
+}
+
+pub(crate) fn count_objects(value: &Value) -> usize {
+    usize::from(value.is_object()) + children(value).map(count_objects).sum::<usize>()
+}
+
+fn depth<F: Json>(value: F::Node<'_>) -> usize {
+    let deepest_child = if let Some(object) = value.as_object() {
+        object.members().map(|(_, child)| depth::<F>(child)).max()
+    } else if let Some(array) = value.as_array() {
+        array.elements().map(depth::<F>).max()
+    } else {
+        None
+    };
+    1 + deepest_child.unwrap_or(0)
+}
