@@ -30,6 +30,9 @@ type Methods = BTreeMap<String, BTreeMap<String, usize>>;
 /// Selects the operation whose query parameters all appear in the request, or else the first one.
 /// Some documents distinguish operations by a fixed query, as in `/responses?beta=true`.
 fn select_by_query(variants: &BTreeMap<String, usize>, request_query: &str) -> Option<usize> {
+    if variants.len() == 1 {
+        return variants.values().next().copied();
+    }
     let matching = variants.iter().rfind(|(fixed, _)| {
         query::parameters(fixed).all(|pair| {
             query::first_value(request_query, &pair.name()).as_deref()

@@ -7,7 +7,11 @@ use std::collections::HashMap;
 
 const MAX_SEGMENTS: usize = 64;
 
-fn decode(text: &str) -> Cow<'_, str> {
+/// Decodes percent-encoding. Invalid UTF-8 becomes U+FFFD.
+pub(crate) fn decode(text: &str) -> Cow<'_, str> {
+    if !text.as_bytes().contains(&b'%') {
+        return text.into();
+    }
     percent_decode_str(text).decode_utf8_lossy()
 }
 
@@ -15,7 +19,7 @@ fn decode(text: &str) -> Cow<'_, str> {
 pub(crate) fn strip_base<'p>(mut path: &'p str, base: &str) -> Option<&'p str> {
     for expected in base.split('/').filter(|segment| !segment.is_empty()) {
         let (segment, rest) = first_segment(path)?;
-        if decode(segment) != decode(expected) {
+        if segment != expected && decode(segment) != decode(expected) {
             return None;
         }
         path = rest;

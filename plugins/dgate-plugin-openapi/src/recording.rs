@@ -25,6 +25,8 @@ struct Recorder {
     /// Receives the data of `copy` when the body is complete.
     complete_body: Option<Bytes>,
     remaining_limit: u64,
+    /// A body that arrived in one frame and has not been forwarded yet. It needs no copy.
+    only_frame: Option<Bytes>,
     /// The data that has been read, but not yet forwarded. As a list of tiny frames, it could take
     /// a hundred times the memory.
     queued_data: BytesMut,
@@ -50,6 +52,7 @@ impl Recording {
             },
             complete_body: None,
             remaining_limit: limit,
+            only_frame: None,
             queued_data: BytesMut::new(),
             final_frames: VecDeque::new(),
             readers: Vec::new(),
@@ -81,7 +84,7 @@ impl Recorder {
     }
 
     fn is_drained(&self) -> bool {
-        self.queued_data.is_empty() && self.final_frames.is_empty()
+        self.only_frame.is_none() && self.queued_data.is_empty() && self.final_frames.is_empty()
     }
 
     fn poll_source(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -94,7 +97,7 @@ impl Recorder {
         self.has_ended = !matches!(next, Some(Ok(_))) || self.source.is_end_stream();
         match next {
             Some(Ok(frame)) => match frame.into_data() {
-                Ok(data) => self.record(&data),
+                Ok(data) => self.record(data),
                 Err(trailers) => self.final_frames.push_back(Ok(trailers)),
             },
             Some(Err(error)) => {
@@ -107,14 +110,20 @@ impl Recorder {
         Poll::Ready(())
     }
 
-    fn record(&mut self, data: &Bytes) {
+    fn record(&mut self, data: Bytes) {
         let size = data.len() as u64;
-        self.queued_data.extend_from_slice(data);
+        let is_first = self.copy.as_ref().is_ok_and(BytesMut::is_empty);
+        if is_first && self.has_ended && (1..=self.remaining_limit).contains(&size) {
+            self.complete_body = Some(data.clone());
+            self.only_frame = Some(data);
+            return;
+        }
+        self.queued_data.extend_from_slice(&data);
         if size > self.remaining_limit {
             self.copy = Err(ErrorKind::BodyTooLarge);
         } else if let Ok(copy) = &mut self.copy {
             self.remaining_limit -= size;
-            copy.extend_from_slice(data);
+            copy.extend_from_slice(&data);
         }
     }
 }
@@ -133,6 +142,9 @@ impl http_body::Body for RecordedBody {
         while recorder.is_drained() && !recorder.has_ended {
             ready!(recorder.poll_source(cx));
         }
+        if let Some(data) = recorder.only_frame.take() {
+            return Poll::Ready(Some(Ok(Frame::data(data))));
+        }
         if recorder.queued_data.is_empty() {
             return Poll::Ready(recorder.final_frames.pop_front());
         }
@@ -147,10 +159,12 @@ impl http_body::Body for RecordedBody {
 
     fn size_hint(&self) -> SizeHint {
         let recorder = self.0.lock();
+        let queued = recorder
+            .only_frame
+            .as_ref()
+            .map_or(recorder.queued_data.len(), Bytes::len);
         match recorder.source.size_hint().exact() {
-            Some(unread) => {
-                SizeHint::with_exact(unread.saturating_add(recorder.queued_data.len() as u64))
-            }
+            Some(unread) => SizeHint::with_exact(unread.saturating_add(queued as u64)),
             None => SizeHint::default(),
         }
     }

@@ -5,12 +5,12 @@
 //! allows. For example, `ids=1,2` becomes `[1, 2]` if the schema expects an array of integers.
 
 use super::shape::{Shape, Types};
+use crate::paths;
 use crate::schema::{InvalidValue, SchemaId, Schemas};
 use bytes::Bytes;
 use dgate_core::content::JsonBody;
 use dgate_core::{Error, query};
 use http::HeaderMap;
-use percent_encoding::percent_decode_str;
 use serde_json::{Map, Number, Value};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ impl Escaping {
     pub(super) fn decode(self, raw: &str) -> Cow<'_, str> {
         match self {
             Self::Form => query::decode(raw),
-            Self::Percent => percent_decode_str(raw).decode_utf8_lossy(),
+            Self::Percent => paths::decode(raw),
             Self::None => raw.trim().into(),
         }
     }
