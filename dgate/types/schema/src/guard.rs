@@ -7,7 +7,7 @@
 
 use crate::height::height;
 use crate::stack::{REUSED_STACK_BYTES, with_stack};
-use crate::{build, children};
+use crate::{build, count_objects};
 use jsonschema::Validator;
 use jsonschema::json::{Array, Json, Node, Object, SerdeJson};
 use serde_json::Value;
@@ -102,10 +102,6 @@ impl<F: Json> fmt::Debug for GuardedValidator<F> {
 /// Returns the stack size for compiling a schema or dropping its validator.
 pub(crate) fn compiler_stack_bytes(schema: &Value) -> usize {
     count_objects(schema).saturating_mul(STACK_PER_COMPILED_SCHEMA)
-}
-
-pub(crate) fn count_objects(value: &Value) -> usize {
-    usize::from(value.is_object()) + children(value).map(count_objects).sum::<usize>()
 }
 
 fn depth<F: Json>(value: F::Node<'_>) -> usize {

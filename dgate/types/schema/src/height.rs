@@ -2,8 +2,7 @@
 //! through `$ref`, `allOf` and similar keywords. For example, `{"allOf": [{"not": {}}]}` has a
 //! height of 3. `guard` derives the validator's stack size from the height.
 
-use crate::children;
-use crate::guard::count_objects;
+use crate::{children, count_objects};
 use jsonschema::{Draft, ReferencingError, Registry, uri};
 use serde_json::Value;
 use std::collections::{HashMap, HashSet};

@@ -118,6 +118,10 @@ pub fn can_explain(schema: &Value, value: &Value) -> bool {
         || is_within_limits(value, depth, &mut { MAX_VALUES })
 }
 
+fn count_objects(value: &Value) -> usize {
+    usize::from(value.is_object()) + children(value).map(count_objects).sum::<usize>()
+}
+
 /// Returns an object's values or an array's items.
 fn children(value: &Value) -> impl Iterator<Item = &Value> {
     let fields = value
