@@ -11,10 +11,51 @@ const MAX_NAME_BYTES: usize = 64;
 const MAX_TEXT_BYTES: usize = 1024;
 
 /// The built-in log field names, with `.` replaced by `_` as in the output of `dgate logs`.
-const RESERVED: &str = "attempt bytes cache client consumer endpoint error error_detail error_kind exchange_id fields \
-    grpc_status host kind latency_ms level message method module namespace path peer protocol referer request_bytes revision rollout \
-    route service severity span_id status target time timestamp timing tokens_cached tokens_estimated tokens_input \
-    tokens_output trace_id upstream_ms user_agent";
+const RESERVED: [&str; 43] = [
+    "attempt",
+    "bytes",
+    "cache",
+    "client",
+    "consumer",
+    "endpoint",
+    "error",
+    "error_detail",
+    "error_kind",
+    "exchange_id",
+    "fields",
+    "grpc_status",
+    "host",
+    "kind",
+    "latency_ms",
+    "level",
+    "message",
+    "method",
+    "module",
+    "namespace",
+    "path",
+    "peer",
+    "protocol",
+    "referer",
+    "request_bytes",
+    "revision",
+    "rollout",
+    "route",
+    "service",
+    "severity",
+    "span_id",
+    "status",
+    "target",
+    "time",
+    "timestamp",
+    "timing",
+    "tokens_cached",
+    "tokens_estimated",
+    "tokens_input",
+    "tokens_output",
+    "trace_id",
+    "upstream_ms",
+    "user_agent",
+];
 
 /// Field names and their values, which are strings, numbers or booleans.
 pub(crate) type LogFields = Vec<(Box<str>, Value)>;
@@ -103,10 +144,7 @@ fn check_name(name: &str) -> Result<(), LogFieldError> {
     if !is_identifier || name.len() > MAX_NAME_BYTES {
         return Err(LogFieldError::InvalidName);
     }
-    if RESERVED
-        .split_ascii_whitespace()
-        .any(|reserved| reserved == name)
-    {
+    if RESERVED.contains(&name) {
         return Err(LogFieldError::Reserved);
     }
     Ok(())
