@@ -4,7 +4,7 @@
 //! waits for the complete body and `check` validates it against the schema.
 
 use crate::document::{Document, entries};
-use crate::media::{essence, has_form_charset, includes, is_json};
+use crate::media::{essence, has_form_charset, has_parameters_of, includes, is_json, parameters};
 use crate::parameters::{Form, ShapeCache};
 use crate::recording::Recording;
 use crate::schema::{SchemaCompiler, SchemaId, Schemas};
@@ -31,7 +31,18 @@ enum Format {
 struct MediaTypeRule {
     /// A media type, possibly with a wildcard, such as `image/*`.
     media_range: String,
+    /// The entry's key, which may have parameters, as in `application/json; version=2`.
+    declared: String,
     format: Format,
+}
+
+/// The entry of the `content` map that a request's `Content-Type` selects.
+#[derive(Clone, Copy)]
+pub(crate) struct MediaTypeChoice {
+    index: usize,
+    /// Whether the request has all of the entry's parameters. If no entry matches in this way, the
+    /// body may satisfy any entry with the same range.
+    is_exact: bool,
 }
 
 /// The bodies that an operation accepts.
@@ -48,8 +59,8 @@ pub(crate) enum BodyCheck {
     Undeclared(Recording),
     /// The headers specify an unsupported encoding or charset.
     Unreadable(Box<HeaderMap>),
-    /// The recorded body and the media type index to pass to [`BodyRules::check`].
-    Content(Recording, usize),
+    /// The recorded body and the media type to pass to [`BodyRules::check`].
+    Content(Recording, MediaTypeChoice),
 }
 
 /// Whether the request appears to have a body. In HTTP/3, even a bodyless request's stream may
@@ -88,6 +99,7 @@ impl BodyRules {
             };
             media_types.push(MediaTypeRule {
                 media_range,
+                declared: name.to_owned(),
                 format,
             });
         }
@@ -103,6 +115,7 @@ impl BodyRules {
             (
                 content.media_range.contains('*'),
                 Reverse(content.media_range.len()),
+                Reverse(parameters(&content.declared).count()),
             )
         });
         Some(Self {
@@ -123,23 +136,20 @@ impl BodyRules {
             return Some(BodyCheck::Missing);
         }
         let value = media_type(headers);
-        let request_type = match &value {
-            Some(value) => std::str::from_utf8(value.as_bytes()).ok().map(essence),
+        let content_type = match &value {
+            Some(value) => std::str::from_utf8(value.as_bytes()).ok(),
             None if headers.contains_key(header::CONTENT_TYPE) => None,
             None => Some("application/octet-stream"),
         };
-        let is_declared = |content: &MediaTypeRule| {
-            request_type.is_some_and(|request_type| includes(&content.media_range, request_type))
-        };
-        let Some(index) = self.media_types.iter().position(is_declared) else {
+        let Some(choice) = content_type.and_then(|content_type| self.choose(content_type)) else {
             return Some(BodyCheck::Undeclared(Recording::start(
                 ctx,
                 req.body_mut(),
                 0,
             )));
         };
-        let is_readable = match self.media_types[index].format {
-            Format::Json(_) if request_type.is_some_and(is_json) => {
+        let is_readable = match self.media_types[choice.index].format {
+            Format::Json(_) if content_type.is_some_and(is_json) => {
                 JsonBody::check_request_headers(headers).is_ok()
             }
             Format::Form(..) => !is_encoded(headers) && has_form_charset(headers),
@@ -150,11 +160,32 @@ impl BodyRules {
             return Some(BodyCheck::Unreadable(Box::new(headers.clone())));
         }
         let recording = Recording::start(ctx, req.body_mut(), ctx.max_buffered_body());
-        Some(BodyCheck::Content(recording, index))
+        Some(BodyCheck::Content(recording, choice))
+    }
+
+    /// Selects the most specific range, and within that range the entry with the most parameters
+    /// that the request also has.
+    fn choose(&self, content_type: &str) -> Option<MediaTypeChoice> {
+        let request_type = essence(content_type);
+        let first = self
+            .media_types
+            .iter()
+            .position(|rule| includes(&rule.media_range, request_type))?;
+        let range = &self.media_types[first].media_range;
+        let exact = self.media_types.iter().position(|rule| {
+            rule.media_range == *range && has_parameters_of(content_type, &rule.declared)
+        });
+        Some(MediaTypeChoice {
+            index: exact.unwrap_or(first),
+            is_exact: exact.is_some(),
+        })
     }
 
     /// Waits for the body. Returns the arguments for [`Self::check`], unless there is no body.
-    pub(crate) async fn receive(&self, check: &BodyCheck) -> Result<Option<(usize, Bytes)>, Error> {
+    pub(crate) async fn receive(
+        &self,
+        check: &BodyCheck,
+    ) -> Result<Option<(MediaTypeChoice, Bytes)>, Error> {
         match check {
             BodyCheck::Missing => {}
             BodyCheck::Undeclared(recording) => {
@@ -167,12 +198,12 @@ impl BodyRules {
                 JsonBody::check_request_headers(headers)?;
                 return Err(self.unsupported_type());
             }
-            BodyCheck::Content(recording, index) => {
+            BodyCheck::Content(recording, choice) => {
                 let bytes = recording.finish().await?;
                 // An empty body is a form without fields, so validate it if a body is required.
-                let is_form = matches!(self.media_types[*index].format, Format::Form(..));
+                let is_form = matches!(self.media_types[choice.index].format, Format::Form(..));
                 if !bytes.is_empty() || is_form && self.is_required {
-                    return Ok(Some((*index, bytes)));
+                    return Ok(Some((*choice, bytes)));
                 }
             }
         }
@@ -194,12 +225,19 @@ impl BodyRules {
         ))
     }
 
-    /// Validates a body. Media types that differ only in parameters, such as `version`, are treated
-    /// as alternatives.
-    pub(crate) fn check(&self, schemas: &Schemas, index: usize, body: &Bytes) -> Result<(), Error> {
-        let first = &self.media_types[index];
+    /// Validates a body.
+    pub(crate) fn check(
+        &self,
+        schemas: &Schemas,
+        choice: MediaTypeChoice,
+        body: &Bytes,
+    ) -> Result<(), Error> {
+        let first = &self.media_types[choice.index];
         let result = first.check(schemas, body);
-        let mut others = self.media_types[index + 1..]
+        if choice.is_exact {
+            return result;
+        }
+        let mut others = self.media_types[choice.index + 1..]
             .iter()
             .filter(|other| other.media_range == first.media_range);
         if result.is_err() && others.any(|other| other.check(schemas, body).is_ok()) {

@@ -10,6 +10,25 @@ pub(crate) fn essence(media_type: &str) -> &str {
     media_type.split(';').next().unwrap_or_default().trim()
 }
 
+/// The names and values of a media type's parameters, except `charset`, which selects no schema.
+pub(crate) fn parameters(media_type: &str) -> impl Iterator<Item = (&str, &str)> {
+    media_type
+        .split(';')
+        .skip(1)
+        .filter_map(|parameter| parameter.split_once('='))
+        .map(|(name, value)| (name.trim(), value.trim().trim_matches('"')))
+        .filter(|(name, _)| !name.eq_ignore_ascii_case("charset"))
+}
+
+/// Whether `media_type` includes all parameters of `declared`, ignoring case.
+pub(crate) fn has_parameters_of(media_type: &str, declared: &str) -> bool {
+    parameters(declared).all(|(name, value)| {
+        parameters(media_type).any(|(other_name, other_value)| {
+            name.eq_ignore_ascii_case(other_name) && value.eq_ignore_ascii_case(other_value)
+        })
+    })
+}
+
 pub(crate) fn is_json(media_type: &str) -> bool {
     let suffix = essence(media_type).rsplit(['/', '+']).next();
     suffix.is_some_and(|suffix| suffix.eq_ignore_ascii_case("json"))

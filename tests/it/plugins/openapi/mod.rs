@@ -113,6 +113,40 @@ async fn each_of_several_instances_checks_its_own_operations() {
 }
 
 #[tokio::test]
+async fn media_type_parameters_select_the_schema() {
+    let requires = |name| json!({"schema": {"required": [name]}});
+    let operation = |content| json!({"post": {"requestBody": {"content": content}}});
+    let paths = json!({
+        "/versions": operation(json!({
+            "application/json; v=1": requires("a"),
+            "application/json; v=2; charset=utf-8": requires("b"),
+        })),
+        "/default": operation(json!({
+            "application/json": requires("a"),
+            "application/json; v=2": requires("b"),
+        })),
+    });
+    let site = site(json!({"document": document(paths)}));
+    let row = |path, parameters, body, status| {
+        let head = format!("POST {path}\nContent-Type: application/json{parameters}");
+        json!([format!("{head}\n\n{body}"), status])
+    };
+    site.assert_responses(json!([
+        row("/versions", "; v=1", r#"{"a":1}"#, 200),
+        row("/versions", "; v=2", r#"{"a":1}"#, 422),
+        row("/versions", ";V=\"2\"", r#"{"a":1}"#, 422),
+        row("/versions", "; v=2", r#"{"b":1}"#, 200),
+        row("/versions", "", r#"{"b":1}"#, 200),
+        row("/versions", "; v=3", "{}", 422),
+        row("/default", "; charset=utf-8", r#"{"a":1}"#, 200),
+        row("/default", "", r#"{"b":1}"#, 422),
+        row("/default", "; v=2", r#"{"a":1}"#, 422),
+        row("/default", "; v=2", r#"{"b":1}"#, 200),
+    ]))
+    .await;
+}
+
+#[tokio::test]
 async fn a_body_above_the_limit_is_rejected_or_forwarded_whole() {
     for (enforce, status) in [(true, 413), (false, 200)] {
         let upstream = header_driven_upstream();
