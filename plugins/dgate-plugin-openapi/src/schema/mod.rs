@@ -30,6 +30,9 @@ const DEFINITIONS: &str = "#/$defs/";
 /// For input with more JSON values than this, only the first error is reported, because there may
 /// be millions.
 const MAX_LISTED_VALUES: usize = 2000;
+/// For deeper input, only the first error is reported. The library collects all errors before it
+/// returns one, and each `allOf` branch of a recursive schema multiplies them at each level.
+const MAX_LISTED_DEPTH: usize = 6;
 /// The maximum nesting depth at which errors are located. With a recursive schema, the cost can
 /// double at each level.
 const MAX_EXPLAINED_DEPTH: usize = 10;
@@ -74,10 +77,12 @@ impl Schemas {
     /// Describes why a value is invalid. Always returns at least one error.
     pub(crate) fn explain(&self, InvalidValue(value): &InvalidValue) -> Vec<SchemaError> {
         let mut errors = Vec::new();
-        if let Some(count) = count_values(value, MAX_EXPLAINED_DEPTH) {
+        if count_values(value, MAX_EXPLAINED_DEPTH).is_some() {
+            let lists_all = count_values(value, MAX_LISTED_DEPTH)
+                .is_some_and(|count| count <= MAX_LISTED_VALUES);
             let wrapper = Instance::from(value);
             self.validator.run(&wrapper, |validator| {
-                if count <= MAX_LISTED_VALUES {
+                if lists_all {
                     let listed = validator.iter_errors(&wrapper).take(MAX_VIOLATIONS);
                     errors.extend(listed.map(describe));
                 } else {
