@@ -290,7 +290,8 @@ deny:
 # Run clippy with warnings as errors
 [group('verify')]
 clippy:
-    RUSTC_WORKSPACE_WRAPPER=$PWD/tests/api/clippy cargo check --workspace --all-targets --locked --keep-going
+    @# With --all-targets, crates without unit tests would be checked again as benchmarks.
+    RUSTC_WORKSPACE_WRAPPER=$PWD/tests/api/clippy cargo check --workspace --lib --bins --tests --examples --bench '*' --locked --keep-going
 
 # Check the library without its default features
 [group('verify')]
