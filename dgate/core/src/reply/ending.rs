@@ -15,14 +15,14 @@ const GATEWAY: &str = "gateway";
 /// is converted to a response, including an error page or an error handler's response.
 ///
 /// ```
-/// use dgate_core::reply::{EndedBy, Ending, respond_early};
+/// use dgate_core::reply::{CallOutcome, EndedBy, respond_early};
 /// use dgate_core::{Error, ErrorKind, Exchange};
 ///
 /// let ctx = Exchange::new(Default::default());
 /// let error = Error::new(ErrorKind::Forbidden).with_plugin("acl");
-/// let ending = Ending::from_result(&ctx, &Ok(respond_early(&ctx, error.into(), false)));
-/// assert_eq!(ending.by, EndedBy::Plugin("acl".into()));
-/// assert_eq!(ending.error, Some(ErrorKind::Forbidden));
+/// let outcome = CallOutcome::from_result(&ctx, &Ok(respond_early(&ctx, error.into(), false)));
+/// assert_eq!(outcome.by, EndedBy::Plugin("acl".into()));
+/// assert_eq!(outcome.error, Some(ErrorKind::Forbidden));
 /// ```
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
