@@ -73,7 +73,7 @@ impl Founding {
 
 impl Cluster {
     /// Records that this node has found a cluster to join, so that it rejects further proposals.
-    pub(super) async fn stop_founding(&self) {
+    pub(super) async fn cancel_bootstrap(&self) {
         self.founding.lock().await.discovered = Err("it is joining an existing cluster".to_owned());
     }
 
@@ -81,7 +81,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Returns a description of what this node is waiting for.
-    pub(super) async fn advance_founding(
+    pub(super) async fn advance_bootstrap(
         &self,
         expect: u64,
         contacts: &[ProbedPeer],

@@ -1,4 +1,4 @@
-//! The background loop that makes this node a cluster member and keeps it one.
+//! The background loop that joins the cluster and maintains this node's membership.
 //!
 //! After each startup, the node finds the leader through its seeds (the peer addresses in
 //! `cluster.seeds`) and sends a join request with its address and supported log commands. It then
@@ -153,7 +153,7 @@ impl Cluster {
             self.wait_for_a_cluster(contacts).await;
             return false;
         }
-        self.stop_founding().await;
+        self.cancel_bootstrap().await;
         *self.membership.bootstrap_blocker.lock() = None;
         let needs_promotion = self.needs_promotion();
         let change = MembershipChange::Join {
@@ -223,7 +223,7 @@ impl Cluster {
             return;
         };
         *self.membership.join_rejection.lock() = None;
-        let new_reason = self.advance_founding(expect, contacts).await.err();
+        let new_reason = self.advance_bootstrap(expect, contacts).await.err();
         let mut waiting = self.membership.bootstrap_blocker.lock();
         if new_reason != *waiting
             && let Some(reason) = &new_reason

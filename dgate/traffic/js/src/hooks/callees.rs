@@ -80,7 +80,7 @@ impl Callees for ReachableModules {
 fn count_call(caller: &Caller, exchange: &Exchange) -> Result<(), String> {
     if caller.depth > MAX_DEPTH {
         return Err(format!(
-            "service bindings are nested deeper than {MAX_DEPTH} calls: look for a loop"
+            "service bindings are nested deeper than {MAX_DEPTH} calls: check for a loop"
         ));
     }
     if caller.depth == 1 {

@@ -159,7 +159,7 @@ impl Answer for ChosenServiceEntry {
         *depth += 1;
         if *depth > MAX_DEPTH {
             let cause = format!(
-                "calls of `ctx.next` with a service are nested deeper than {MAX_DEPTH} levels: look for a loop"
+                "calls of `ctx.next` with a service are nested deeper than {MAX_DEPTH} levels: check for a loop"
             );
             let error = Error::new(ErrorKind::Internal).with_cause(cause);
             return Box::pin(std::future::ready(Err(error.into())));

@@ -114,7 +114,7 @@ impl Stream {
         if self.tls == StreamTls::Terminate && self.hosts.is_empty() {
             report(
                 "tls",
-                "`terminate` needs `hosts`, which select the certificate: add the name of a domain. On a port of its own, the stream also serves clients that send no name",
+                "`terminate` needs `hosts`, which select the certificate: add the name of a domain. On a dedicated port, the stream also serves clients without SNI",
             );
         }
         if self.idle_limit().is_some_and(|limit| limit.is_zero()) {

@@ -147,7 +147,7 @@ impl Follower {
 
     fn report_history_reset(&mut self) {
         note(&format!(
-            "{OPERATION}: the gateway has lost its state, so its revisions start again"
+            "{OPERATION}: the gateway has lost its state, so the revision history was reset"
         ));
         self.last_seen = None;
     }

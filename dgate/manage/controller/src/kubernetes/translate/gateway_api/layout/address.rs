@@ -64,7 +64,7 @@ impl Placement {
         match (&requested[..], other) {
             ([], _) => Self::Dedicated(None),
             (_, None) if has_infrastructure => Self::unusable(
-                "`infrastructure` cannot apply to the shared address: remove it, or `addresses`",
+                "`infrastructure` cannot apply to the shared address: remove either `infrastructure` or `addresses`",
             ),
             (_, None) => Self::Shared,
             // A new Service could claim the shared address before the release's Service does.
