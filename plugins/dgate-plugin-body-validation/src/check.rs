@@ -1,7 +1,7 @@
 //! Parses a JSON request body and validates it against the configured schema.
 
 use dgate_core::content::JsonBody;
-use dgate_core::json_schema::{GuardedValidator, can_explain};
+use dgate_core::json_schema::{GuardedValidator, can_explain, can_list_errors};
 use dgate_core::{Error, ErrorKind};
 use jsonschema::{ValidationError, Validator};
 use serde_json::Value;
@@ -26,15 +26,9 @@ pub(crate) fn check(
     report_multiple: bool,
 ) -> Result<(), Error> {
     let value = body.parse()?;
-    schema
-        .validator
-        .run(&value, |validator| {
-            validate(validator, &schema.source, &value, report_multiple)
-        })
-        .ok_or_else(|| {
-            Error::new(ErrorKind::InvalidBody)
-                .with_detail("the body is nested too deeply to be validated")
-        })?
+    schema.validator.run(&value, |validator| {
+        validate(validator, &schema.source, &value, report_multiple)
+    })
 }
 
 fn validate(
@@ -48,7 +42,7 @@ fn validate(
     }
     let errors: Vec<_> = if !can_explain(schema, value) {
         vec!["the body does not match the schema".to_owned()]
-    } else if report_multiple {
+    } else if report_multiple && can_list_errors(schema, value) {
         validator
             .iter_errors(value)
             .take(MAX_ERRORS)

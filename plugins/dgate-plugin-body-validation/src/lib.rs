@@ -16,7 +16,7 @@
 mod check;
 
 use dgate_core::content::{JsonBody, MediaTypes, media_type};
-use dgate_core::json_schema::{GuardedValidator, unchecked_formats};
+use dgate_core::json_schema::{GuardedValidator, recursion_problem, unchecked_formats};
 use dgate_core::plugin::{CacheRole, Fact};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Plugin, Request, Setup, plugin,
@@ -86,6 +86,9 @@ impl Plugin for BodyValidation {
         let validator = GuardedValidator::new(&config.body_schema, true).map_err(|error| {
             FieldError::new("/body_schema", format!("not a valid JSON Schema: {error}"))
         })?;
+        if let Some(detail) = recursion_problem(&config.body_schema) {
+            setup.warn_outdated("/body_schema", detail);
+        }
         Ok(Self {
             schema: Arc::new(check::CompiledSchema {
                 validator,

@@ -1,8 +1,8 @@
 //! Tests of `body-validation`.
 
-use super::{Site, header_driven_upstream};
+use super::{Site, arrays_with_equal_hashes, header_driven_upstream};
 use crate::tables::{assert_diagnostics, assert_responses, send};
-use dgate_core::json_schema::GuardedValidator;
+use dgate_core::json_schema::{GuardedValidator, recursion_problem};
 use dgate_tests::client::send_raw;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
@@ -174,7 +174,7 @@ async fn long_reference_chains_do_not_overflow_the_stack() {
         site.assert_responses(json!([
             [nested(20, ""), 200],
             [nested(20, "1"), 422],
-            [nested(100, ""), 422],
+            [nested(100, ""), 200],
         ]))
         .await;
     }
@@ -190,9 +190,8 @@ fn definitions(count: usize, create: impl Fn(usize) -> Value) -> Value {
         .collect()
 }
 
-/// Compiles, uses and drops a validator on a thread with a small stack. Returns `None` if the value
-/// is too deep.
-fn verdict(schema: &Value, value: &Value) -> Option<bool> {
+/// Compiles, uses and drops a validator on a thread with a small stack.
+fn is_valid(schema: &Value, value: &Value) -> bool {
     let validate = || {
         let validator = GuardedValidator::new(schema, true).unwrap();
         validator.run(value, |validator| validator.is_valid(value))
@@ -216,16 +215,16 @@ fn dropping_a_long_chain_does_not_overflow_the_stack() {
         _ => json!({"items": definition(index - 1)}),
     });
     let schema = json!({"$defs": chain, "properties": definitions(5000, definition)});
-    assert_eq!(verdict(&schema, &json!({"00001": [1]})), Some(false));
+    assert!(!is_valid(&schema, &json!({"00001": [1]})));
 }
 
 #[test]
 fn circular_references_do_not_overflow_the_stack() {
     for keyword in ["allOf", "anyOf", "oneOf"] {
         let schema = json!({keyword: [{"$ref": "#"}]});
-        assert_eq!(verdict(&schema, &json!(1)), Some(true), "{keyword}");
+        assert!(is_valid(&schema, &json!(1)), "{keyword}");
     }
-    assert!(verdict(&json!({"not": {"$ref": "#"}}), &json!(1)).is_some());
+    assert!(!is_valid(&json!({"not": {"$ref": "#"}}), &json!(1)));
 
     // The last definition leads back to each of the others, so the validator repeats the chain.
     let cycle = |length: usize| {
@@ -237,12 +236,13 @@ fn circular_references_do_not_overflow_the_stack() {
         });
         json!({"$defs": chain, "allOf": [definition(0)]})
     };
-    assert_eq!(verdict(&cycle(4), &json!(1)), Some(true));
-    assert_eq!(verdict(&cycle(2000), &json!(1)), None);
+    assert!(is_valid(&cycle(4), &json!(1)));
+    assert_eq!(recursion_problem(&cycle(100)), None);
+    assert!(recursion_problem(&cycle(2000)).is_some());
 }
 
 #[test]
-fn anchors_and_ids_do_not_limit_the_depth_of_values() {
+fn anchors_and_ids_are_not_mistaken_for_a_chain() {
     for (keyword, prefix, reference_keyword) in [
         ("$anchor", "#", "$ref"),
         ("$dynamicAnchor", "#", "$dynamicRef"),
@@ -255,7 +255,8 @@ fn anchors_and_ids_do_not_limit_the_depth_of_values() {
         );
         let schema = json!({"$id": "https://a.test/root", "$defs": parts, "allOf": [reference(0)]});
         let value = nested_arrays(120);
-        assert_eq!(verdict(&schema, &value), Some(true), "{keyword}");
+        assert!(is_valid(&schema, &value), "{keyword}");
+        assert_eq!(recursion_problem(&schema), None, "{keyword}");
     }
 }
 
@@ -272,7 +273,141 @@ fn chains_through_ids_and_dynamic_anchors_are_measured() {
         let mut schema =
             json!({"$id": "https://a.test/root", "$defs": parts, "allOf": [reference(0)]});
         schema["$defs"]["last"] = json!({keyword: "part600", "type": "array"});
-        assert_eq!(verdict(&schema, &nested_arrays(2)), Some(true), "{keyword}");
-        assert_eq!(verdict(&schema, &nested_arrays(120)), None, "{keyword}");
+        assert!(is_valid(&schema, &nested_arrays(120)), "{keyword}");
+        assert!(recursion_problem(&schema).is_some(), "{keyword}");
     }
+}
+
+/// A schema of nested arrays that passes 3,000 references before it reaches the items.
+fn long_chain() -> Value {
+    let chain = definitions(3000, |index| match index {
+        2999 => json!({"type": "array", "items": {"type": "array"}}),
+        _ => definition(index + 1),
+    });
+    json!({"$defs": chain, "allOf": [definition(0)]})
+}
+
+#[tokio::test]
+async fn a_long_chain_works_in_a_file_and_is_rejected_in_new_writes() {
+    let upstream = header_driven_upstream();
+    let plugins = json!([{"name": "body-validation", "config": {"body_schema": long_chain()}}]);
+    let mut resources = proxy_with_plugins(upstream.url(), plugins.clone());
+    resources["collections"] = json!([{"name": "old", "schema": long_chain()}]);
+    let gateway = TestGateway::configured(resources, json!({}));
+
+    let deep = nested_arrays(50);
+    assert_responses(&gateway, json!([[format!("{POST}\n\n{deep}"), 200]])).await;
+    for (data, status) in [(deep, 201), (json!([1]), 422)] {
+        let path = "/api/v1/document/default/old/a";
+        let response = gateway
+            .admin("PUT", path, Some(json!({"data": data})))
+            .await;
+        assert_eq!(response.status, status, "{}", response.text());
+    }
+
+    // Other fields of the existing resources can still be changed.
+    let edited_route = json!({"paths": ["/old"], "service": "svc", "plugins": plugins});
+    for (path, resource) in [
+        (
+            "/api/v1/collection/default/old",
+            json!({"schema": long_chain(), "ttl": "1h"}),
+        ),
+        ("/api/v1/route/default/all", edited_route),
+    ] {
+        let response = gateway.admin("PUT", path, Some(resource)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
+        let warnings = response.json()["warnings"].to_string();
+        assert!(warnings.contains("shorten the chain"), "{path}: {warnings}");
+    }
+
+    let route = json!({"paths": ["/new"], "service": "svc", "plugins": plugins});
+    for (path, resource, pointer) in [
+        (
+            "/api/v1/collection/default/new",
+            json!({"schema": long_chain()}),
+            "/schema",
+        ),
+        (
+            "/api/v1/route/default/new",
+            route,
+            "/plugins/0/config/body_schema",
+        ),
+    ] {
+        let response = gateway.admin("PUT", path, Some(resource)).await;
+        let text = response.text();
+        assert_eq!(response.status, 422, "{text}");
+        assert!(
+            text.contains(pointer) && text.contains("shorten the chain"),
+            "{text}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn errors_of_a_recursive_all_of_have_less_detail_in_deeper_values() {
+    let branch = json!({"items": {"$ref": "#"}});
+    let schema = json!({"type": "array", "allOf": [branch, branch]});
+    let site = Site::with(json!([{"name": "body-validation", "config": {"body_schema": schema}}]));
+    let put = |path, resource| site.gateway.admin("PUT", path, Some(resource));
+    put(
+        "/api/v1/collection/default/trees",
+        json!({"schema": schema}),
+    )
+    .await;
+
+    let nested_number = |depth| (0..depth).fold(json!(1), |inner, _| json!([inner]));
+    for (value, message, has_multiple_errors) in [
+        (nested_number(6), "is not of type", true),
+        (nested_number(10), "is not of type", false),
+        // Locating the errors of these values would take 2^50 steps.
+        (nested_number(50), "does not match the schema", false),
+        (
+            json!([nested_arrays(50), 1]),
+            "does not match the schema",
+            false,
+        ),
+    ] {
+        let body = send(&site.gateway, &format!("{POST}\n\n{value}")).await;
+        let document = put("/api/v1/document/default/trees/a", json!({"data": value})).await;
+        assert_eq!((body.status, document.status), (422, 422), "{value}");
+        let detail = body.json()["detail"].to_string();
+        assert!(detail.contains(message), "{detail}");
+        assert_eq!(detail.contains("; "), has_multiple_errors, "{detail}");
+        assert!(document.text().contains(message), "{}", document.text());
+    }
+}
+
+#[test]
+fn unique_items_agrees_with_the_library() {
+    let schema = json!({"uniqueItems": true});
+    let ours = GuardedValidator::new(&schema, true).unwrap();
+    let library = dgate_core::json_schema::compile(&schema, true).unwrap();
+    let values: Vec<Value> = serde_json::from_str(
+        r#"[null, false, true, 0, -0.0, 1, 1.0, 1.5, -1, -1.0, 1e40, 2e40, "", "1", [], [[]], [1],
+            [1.0], [[], []], {}, {"a": 1, "b": 2}, {"b": 2.0, "a": 1}, {"a": 2, "b": 1},
+            9007199254740992, 9007199254740993, 9007199254740992.0, 9223372036854775808,
+            9223372036854775808.0, -9223372036854775808, -9223372036854775808.0,
+            18446744073709551615, 18446744073709551616.0]"#,
+    )
+    .unwrap();
+    for left in &values {
+        for right in &values {
+            let items = json!([left, "between", right]);
+            let is_unique = ours.run(&items, |validator| validator.is_valid(&items));
+            assert_eq!(is_unique, library.is_valid(&items), "{items}");
+        }
+    }
+    assert!(is_valid(&json!({"uniqueItems": false}), &json!([1, 1])));
+    assert!(is_valid(&schema, &json!("aa")));
+}
+
+#[tokio::test]
+async fn unique_items_locates_duplicates_and_handles_colliding_hashes() {
+    let schema = json!({"properties": {"tags": {"uniqueItems": true}}});
+    let site = Site::with(json!([{"name": "body-validation", "config": {"body_schema": schema}}]));
+    let request = |tags: &str| format!("{POST}\n\n{{\"tags\": {tags}}}");
+    let rejection = send(&site.gateway, &request("[1, 2, 1.0]")).await.json();
+    assert_eq!(rejection["detail"], "/tags: value has non-unique elements");
+    let response = send(&site.gateway, &request(&arrays_with_equal_hashes())).await;
+    assert_eq!(response.status, 200);
 }

@@ -106,3 +106,13 @@ fn header_driven_upstream() -> TestUpstream {
 async fn metrics(gateway: &TestGateway) -> String {
     gateway.admin("GET", "/metrics", None).await.text()
 }
+
+/// A JSON array of distinct items that collide in a hash function that ignores brackets, as the
+/// one of `jsonschema` does.
+fn arrays_with_equal_hashes() -> String {
+    let item = |number: u32| {
+        let bits = (0..15).map(|bit| if number >> bit & 1 == 0 { "[]" } else { "[[]]" });
+        format!("[{}]", Vec::from_iter(bits).join(","))
+    };
+    format!("[{}]", Vec::from_iter((0..15_000).map(item)).join(","))
+}

@@ -6,7 +6,7 @@ use super::stale::Stale;
 use dgate_ledger::{PlannedChange, Rejection, references};
 use dgate_model::problem::Problem;
 use dgate_model::resource::PLUGIN_RECORDS;
-use dgate_model::resource::{Key, Kind, State};
+use dgate_model::resource::{Key, Kind, Spec, State};
 use dgate_snapshot::{Compiler, Globals, Preloaded, Snapshot};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -349,6 +349,7 @@ fn check_before_compiling(
     next: &State,
 ) -> Result<(), Rejection> {
     check_reserved_namespace(planned, current, next)?;
+    check_collection_schemas(planned, current, next)?;
     #[cfg(feature = "js")]
     check_module_sizes(planned, current, next)?;
     Ok(())
@@ -365,6 +366,31 @@ fn check_reserved_namespace(
         let detail = "this namespace is reserved for the records of plugins: choose another name";
         let problem = Problem::invalid(&reserved, "/name", detail);
         return Err(located_rejection(planned, vec![problem]));
+    }
+    Ok(())
+}
+
+/// Rejects a write that introduces a schema that could exhaust the memory during validation. Stored
+/// schemas only get a warning. Only admins can reintroduce one through an undo or restore, or by
+/// bypassing document validation.
+fn check_collection_schemas(
+    planned: &PlannedChange,
+    current: &State,
+    next: &State,
+) -> Result<(), Rejection> {
+    if !planned.is_new_write() && !planned.has_scope() {
+        return Ok(());
+    }
+    for (key, old) in current.differences(next) {
+        let Some(Spec::Collection(new)) = next.get(key).map(|stored| &stored.spec) else {
+            continue;
+        };
+        let old = old.map(|stored| &stored.spec);
+        let is_unchanged = matches!(old, Some(Spec::Collection(old)) if old.schema == new.schema);
+        if !is_unchanged && let Some(detail) = new.recursion_problem() {
+            let problem = Problem::invalid(key, "/schema", detail);
+            return Err(located_rejection(planned, vec![problem]));
+        }
     }
     Ok(())
 }
@@ -390,7 +416,7 @@ fn check_module_sizes(
         .into_iter()
         .flat_map(|rollout| rollout.candidate.0.iter());
     for spec in written_specs.chain(candidates) {
-        if let dgate_model::resource::Spec::Module(module) = spec
+        if let Spec::Module(module) = spec
             && let Some(detail) = dgate_js::size_problem(module)
         {
             let problem = Problem::invalid(&spec.key(), "/source", &detail);

@@ -1,6 +1,6 @@
 //! Validates documents against their collection's JSON Schema.
 
-use dgate_core::json_schema::{GuardedValidator, can_explain};
+use dgate_core::json_schema::{GuardedValidator, can_explain, can_list_errors};
 use dgate_model::resource::{Collection, Document, Key, Stored};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,28 +36,29 @@ impl CollectionSchema {
     ) -> Vec<Violation> {
         let name = &document.collection;
         let data = &document.data;
-        let whole_document = |problem: &str| {
-            vec![Violation {
-                pointer: "/data".to_owned(),
-                detail: format!("{problem} the schema of collection `{name}`"),
-            }]
-        };
-        let violations = self.validator.run(data, |validator| {
+        self.validator.run(data, |validator| {
             if validator.is_valid(data) {
                 return Vec::new();
             }
             let schema = collection.schema.as_ref();
-            if !schema.is_some_and(|schema| can_explain(schema, data)) {
-                return whole_document("does not match");
-            }
-            validator
-                .iter_errors(data)
+            let Some(schema) = schema.filter(|schema| can_explain(schema, data)) else {
+                return vec![Violation {
+                    pointer: "/data".to_owned(),
+                    detail: format!("does not match the schema of collection `{name}`"),
+                }];
+            };
+            let errors = if can_list_errors(schema, data) {
+                Vec::from_iter(validator.iter_errors(data))
+            } else {
+                Vec::from_iter(validator.validate(data).err())
+            };
+            errors
+                .into_iter()
                 .map(|error| Violation {
                     pointer: format!("/data{}", error.instance_path().as_str()),
                     detail: format!("{error} (schema of collection `{name}`)"),
                 })
                 .collect()
-        });
-        violations.unwrap_or_else(|| whole_document("is nested too deeply for"))
+        })
     }
 }

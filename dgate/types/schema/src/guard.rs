@@ -7,9 +7,10 @@
 
 use crate::height::height;
 use crate::stack::{REUSED_STACK_BYTES, with_stack};
-use crate::{build, count_objects};
-use jsonschema::Validator;
+use crate::unique_items::UniqueItems;
+use crate::{Options, build, count_objects};
 use jsonschema::json::{Array, Json, Node, Object, SerdeJson};
+use jsonschema::{Draft, Validator};
 use serde_json::Value;
 use std::fmt;
 
@@ -17,14 +18,15 @@ use std::fmt;
 const STACK_PER_STEP: usize = 8 << 10;
 /// The compiler's stack frames are larger than the validator's.
 const STACK_PER_COMPILED_SCHEMA: usize = 4 * STACK_PER_STEP;
-/// Limits the stack of a validation to 1 GiB of address space.
-const MAX_STEPS: usize = 128 << 10;
+/// Up to this height, the stack of a validation takes at most 1 GiB of address space.
+const MAX_HEIGHT: usize = 1024;
 /// The JSON parser rejects deeper values.
 const MAX_PARSED_DEPTH: usize = 128;
 /// Up to this height, every parsed value fits the reused stack, so its depth is not measured.
 const MAX_ORDINARY_HEIGHT: usize = REUSED_STACK_BYTES / STACK_PER_STEP / MAX_PARSED_DEPTH;
 
-/// A compiled JSON Schema that cannot overflow the stack, however its references are chained.
+/// A compiled JSON Schema that runs on a stack that is sized for its references. Only a schema with
+/// a [`recursion_problem`] can need a larger stack than the machine provides.
 pub struct GuardedValidator<F: Json = SerdeJson> {
     /// `None` only while the validator is dropped.
     validator: Option<Validator<F>>,
@@ -40,20 +42,30 @@ impl GuardedValidator {
     // Otherwise, each calling crate could get its own copy of the generic compiler.
     #[inline(never)]
     pub fn new(schema: &Value, formats: bool) -> Result<Self, String> {
-        Self::for_representation(schema, formats)
+        let mut options = jsonschema::options();
+        // Another meta-schema may disable the keyword, which only the library's version respects.
+        if Draft::default().detect(schema) != Draft::Unknown {
+            options = options.with_keyword("uniqueItems", UniqueItems::compile);
+        }
+        Self::with_options(options, schema, formats)
     }
 }
 
 impl<F: Json> GuardedValidator<F> {
-    /// Like [`GuardedValidator::new`], for values that are not a `serde_json::Value`.
+    /// Like [`GuardedValidator::new`], for values that are not a `serde_json::Value`. Their
+    /// `Array::is_unique` should call [`are_items_unique`](crate::are_items_unique).
     ///
     /// # Errors
     /// Returns a message with the error's location if the schema is invalid.
     pub fn for_representation(schema: &Value, formats: bool) -> Result<Self, String> {
+        Self::with_options(jsonschema::options_for(), schema, formats)
+    }
+
+    fn with_options(options: Options<F>, schema: &Value, formats: bool) -> Result<Self, String> {
         let compiler_stack_bytes = compiler_stack_bytes(schema);
         with_stack(compiler_stack_bytes, || {
             Ok(Self {
-                validator: Some(build(schema, formats)?),
+                validator: Some(build(options, schema, formats)?),
                 height: height(schema),
                 compiler_stack_bytes,
             })
@@ -62,25 +74,17 @@ impl<F: Json> GuardedValidator<F> {
 
     /// Calls `validate`, which applies the validator to `value`. The value must not be nested
     /// deeper than `serde_json` can parse.
-    ///
-    /// Returns `None` without calling `validate` if the validator could recurse more than 131,072
-    /// levels deep. That decision depends only on the schema and the value.
-    pub fn run<T>(
-        &self,
-        value: F::Node<'_>,
-        validate: impl FnOnce(&Validator<F>) -> T,
-    ) -> Option<T> {
-        let validator = self.validator.as_ref()?;
+    pub fn run<T>(&self, value: F::Node<'_>, validate: impl FnOnce(&Validator<F>) -> T) -> T {
         let depth = if self.height <= MAX_ORDINARY_HEIGHT {
             MAX_PARSED_DEPTH
         } else {
             depth::<F>(value)
         };
         let steps = self.height.saturating_mul(depth);
-        if steps > MAX_STEPS {
-            return None;
-        }
-        Some(with_stack(steps * STACK_PER_STEP, || validate(validator)))
+        let Some(validator) = &self.validator else {
+            unreachable!("only `drop` removes the validator");
+        };
+        with_stack(steps.saturating_mul(STACK_PER_STEP), || validate(validator))
     }
 }
 
@@ -97,6 +101,18 @@ impl<F: Json> fmt::Debug for GuardedValidator<F> {
             .field("height", &self.height)
             .finish_non_exhaustive()
     }
+}
+
+/// Returns a message if validating a deep value against a valid schema could exhaust the memory.
+/// Only new writes are rejected: for compatibility with earlier releases, schemas from files and
+/// storage keep working.
+pub fn recursion_problem(schema: &Value) -> Option<&'static str> {
+    let height = with_stack(compiler_stack_bytes(schema), || height(schema));
+    (height > MAX_HEIGHT).then_some(
+        "the schema's chains or cycles of `$ref`, `allOf` and similar keywords are so long that a \
+         deeply nested value could exhaust the memory: shorten the chain to at most 1,024 \
+         subschemas, and remove cycles",
+    )
 }
 
 /// Returns the stack size for compiling a schema or dropping its validator.

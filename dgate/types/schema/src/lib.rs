@@ -5,17 +5,22 @@
 //! compiler is generic: a size-optimized crate shares that code with the library, whereas a
 //! speed-optimized crate such as `dgate-core` would get a second copy.
 
+mod error_cost;
 mod guard;
 mod height;
 mod stack;
+mod unique_items;
 
-pub use guard::GuardedValidator;
+pub use error_cost::{can_explain, can_list_errors};
+pub use guard::{GuardedValidator, recursion_problem};
+pub use unique_items::are_items_unique;
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::json::Json;
-use jsonschema::{Draft, PatternOptions, Validator};
+use jsonschema::{Draft, PatternOptions, Retrieve, ValidationOptions, Validator};
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Compiles a JSON Schema. External references are not supported. If `formats` is true, the
 /// `format` keyword is enforced regardless of the schema's draft. A long chain of references can
@@ -25,12 +30,20 @@ use std::collections::BTreeSet;
 /// Returns a message with the error's location if the schema is invalid.
 pub fn compile(schema: &Value, formats: bool) -> Result<Validator, String> {
     let stack_bytes = guard::compiler_stack_bytes(schema);
-    stack::with_stack(stack_bytes, || build(schema, formats))
+    stack::with_stack(stack_bytes, || {
+        build(jsonschema::options(), schema, formats)
+    })
 }
 
-fn build<F: Json>(schema: &Value, formats: bool) -> Result<Validator<F>, String> {
+type Options<F> = ValidationOptions<'static, Arc<dyn Retrieve>, F>;
+
+fn build<F: Json>(
+    options: Options<F>,
+    schema: &Value,
+    formats: bool,
+) -> Result<Validator<F>, String> {
     // This engine takes linear time for every pattern. It rejects look-around and back references.
-    let options = jsonschema::options_for::<F>().with_pattern_options(PatternOptions::regex());
+    let options = options.with_pattern_options(PatternOptions::regex());
     let options = if formats {
         options.should_validate_formats(true)
     } else {
@@ -90,32 +103,6 @@ pub fn unchecked_formats(schema: &Value) -> BTreeSet<&str> {
         pending.extend(draft.subresources_of(part));
     }
     unchecked
-}
-
-/// Returns whether detailed validation errors can be collected at a bounded cost. For `anyOf` and
-/// `oneOf`, the validator collects errors from every branch, so with a recursive schema their
-/// number doubles at each nesting level.
-pub fn can_explain(schema: &Value, value: &Value) -> bool {
-    const MAX_VALUES: usize = 2000;
-    const MAX_RECURSIVE_DEPTH: usize = 4;
-    fn uses_keyword(schema: &Value, keywords: &[&str]) -> bool {
-        keywords.iter().any(|keyword| schema.get(keyword).is_some())
-            || children(schema).any(|part| uses_keyword(part, keywords))
-    }
-    fn is_within_limits(value: &Value, depth: usize, remaining: &mut usize) -> bool {
-        children(value).all(|child| {
-            *remaining = remaining.saturating_sub(1);
-            depth > 0 && *remaining > 0 && is_within_limits(child, depth - 1, remaining)
-        })
-    }
-    let may_recurse = uses_keyword(schema, &height::REFERENCE_KEYWORDS);
-    let depth = if may_recurse {
-        MAX_RECURSIVE_DEPTH
-    } else {
-        usize::MAX
-    };
-    !uses_keyword(schema, &["anyOf", "oneOf"])
-        || is_within_limits(value, depth, &mut { MAX_VALUES })
 }
 
 fn count_objects(value: &Value) -> usize {

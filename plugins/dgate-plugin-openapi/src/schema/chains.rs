@@ -1,9 +1,9 @@
 //! Removes circular and overly long chains of schemas that apply to the same value, through `$ref`,
 //! `allOf` and similar keywords.
 //!
-//! Such a chain is a defect of the document, so it must not cause a valid request to be rejected.
-//! That could otherwise happen to any operation, because all operations share one validator, and
-//! `GuardedValidator` limits the depth of values by the longest chain.
+//! Such a chain is a defect of the document, so it must not affect other operations. It otherwise
+//! would, because all operations share one validator, and `GuardedValidator` sizes the stack of each
+//! validation by the longest chain.
 
 use super::keywords::{holds_list, holds_map, holds_schema};
 use super::{DEFINITIONS, INEXACT};

@@ -4,12 +4,12 @@
 //! string is copied, and each object is a B-tree. An instance borrows its strings from the request
 //! body instead, and stores an object as a list.
 
+use dgate_core::json_schema::are_items_unique;
 use jsonschema::JsonType;
 use jsonschema::json::{Array, Json, Node, NodeIdentity, Object, cmp};
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Number, Value};
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::{fmt, iter, ptr, slice};
 
 /// Larger objects are sorted by key, so that neither a lookup nor the search for repeated keys
@@ -51,41 +51,6 @@ impl<'a> Instance<'a> {
     pub(super) fn wrap(self, key: &'a str) -> Self {
         Content::Object(Members(vec![(key.into(), self)])).into()
     }
-
-    /// A total order in which instances are equal if JSON Schema considers them equal.
-    fn compare(&self, other: &Self) -> Ordering {
-        let difference = match (&self.content, &other.content) {
-            (Content::Bool(left), Content::Bool(right)) => Some(left.cmp(right)),
-            (Content::Number(left), Content::Number(right)) => {
-                number_rank(left).partial_cmp(&number_rank(right))
-            }
-            (Content::String(left), Content::String(right)) => Some(left.cmp(right)),
-            (Content::Array(left), Content::Array(right)) if left.len() != right.len() => {
-                Some(left.len().cmp(&right.len()))
-            }
-            (Content::Array(left), Content::Array(right)) => iter::zip(left, right)
-                .map(|(left, right)| left.compare(right))
-                .find(|order| order.is_ne()),
-            (Content::Object(left), Content::Object(right)) if left.0.len() != right.0.len() => {
-                Some(left.0.len().cmp(&right.0.len()))
-            }
-            (Content::Object(left), Content::Object(right)) => {
-                iter::zip(left.by_key(), right.by_key())
-                    .map(|(left, right)| {
-                        left.0.cmp(&right.0).then_with(|| left.1.compare(&right.1))
-                    })
-                    .find(|order| order.is_ne())
-            }
-            _ => Some((self.json_type() as u8).cmp(&(other.json_type() as u8))),
-        };
-        difference.unwrap_or(Ordering::Equal)
-    }
-}
-
-/// Ranks `1` and `1.0` equally. The integer distinguishes numbers that round to the same float.
-fn number_rank(number: &Number) -> (f64, i128) {
-    let float = number.as_f64().unwrap_or_default();
-    (float, number.as_i128().unwrap_or(float as i128))
 }
 
 impl<'a> From<Content<'a>> for Instance<'a> {
@@ -136,12 +101,6 @@ impl<'a> Members<'a> {
             self.0.iter().position(|(name, _)| name == key)
         };
         Some(&self.0[index?].1)
-    }
-
-    fn by_key(&self) -> Vec<&Member<'a>> {
-        let mut members = Vec::from_iter(&self.0);
-        members.sort_unstable_by_key(|(key, _)| key);
-        members
     }
 
     fn has_repeated_key(&self) -> bool {
@@ -397,11 +356,8 @@ impl<'a> Array<'a, BorrowedJson> for &'a [Instance<'a>] {
         self.iter()
     }
 
-    // The default implementation would copy the items at each nesting level, and its hash function
-    // takes quadratic time for items such as `[[]]` and `[[], []]`.
+    // The default implementation would copy the items' strings, and can take quadratic time.
     fn is_unique(&self) -> bool {
-        let mut items = Vec::from_iter(*self);
-        items.sort_unstable_by(|left, right| left.compare(right));
-        items.is_sorted_by(|left, right| left.compare(right).is_lt())
+        are_items_unique::<BorrowedJson>(self.iter())
     }
 }

@@ -71,7 +71,6 @@ impl Schemas {
         let wrapper = instance.wrap(&schema.0);
         self.validator
             .run(&wrapper, |validator| validator.is_valid(&wrapper))
-            .unwrap_or(false)
     }
 
     /// Describes why a value is invalid. Always returns at least one error.

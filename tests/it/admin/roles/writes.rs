@@ -393,3 +393,20 @@ async fn a_restore_names_revoked_credentials_only_to_their_team() {
         "{response}"
     );
 }
+
+#[tokio::test]
+async fn a_team_cannot_restore_a_schema_that_could_exhaust_the_memory() {
+    let teams = Teams::start();
+    let reference = |index: usize| json!({"$ref": format!("#/$defs/{index}")});
+    let mut schema = reference(1100);
+    schema["$defs"]["0"] = json!({"type": "array"});
+    for index in 1..=1100 {
+        schema["$defs"][index.to_string()] = reference(index - 1);
+    }
+    let bundle = json!({"collections": [{"namespace": "shop", "name": "deep", "schema": schema}]});
+    let restore = "POST apply?bypass_document_validation=true";
+    let response = teams.call_as("shop", restore, bundle).await;
+    let text = response.text();
+    assert_eq!(response.status, 422, "{text}");
+    assert!(text.contains("shorten the chain"), "{text}");
+}

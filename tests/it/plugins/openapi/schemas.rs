@@ -170,12 +170,6 @@ async fn ambiguous_json_is_rejected_even_if_the_schema_accepts_everything() {
 async fn unique_items_compares_exact_values_in_any_member_order() {
     let site =
         site(json!({"document": document(json!({"/": post(json!({"uniqueItems": true}))}))}));
-    // The library's hash function ignores brackets, so all of these items would collide.
-    let item = |number: u32| {
-        let bits = (0..15).map(|bit| if number >> bit & 1 == 0 { "[]" } else { "[[]]" });
-        format!("[{}]", Vec::from_iter(bits).join(","))
-    };
-    let colliding = Vec::from_iter((0..15_000).map(item)).join(",");
     let rows = [
         (
             r#"[{"a": 1, "b": 2}, 1, {"b": 2.0, "a": 1}]"#.to_owned(),
@@ -187,7 +181,7 @@ async fn unique_items_compares_exact_values_in_any_member_order() {
         ("[0, 1, -0.0]".to_owned(), 422),
         ("[9007199254740993, 9007199254740992.0]".to_owned(), 200),
         ("[9007199254740992, 9007199254740992.0]".to_owned(), 422),
-        (format!("[{colliding}]"), 200),
+        (crate::plugins::arrays_with_equal_hashes(), 200),
     ];
     let requests = rows.map(|(body, status)| json!([format!("POST /\n{JSON}\n\n{body}"), status]));
     site.assert_responses(Value::from_iter(requests)).await;

@@ -3,7 +3,7 @@
 use super::declared::Declared;
 use super::{default_namespace, field_error, is_default};
 use crate::input::{Diagnostic, NAME, Node};
-use dgate_core::json_schema::GuardedValidator;
+use dgate_core::json_schema::{GuardedValidator, recursion_problem};
 use dgate_core::units::Duration;
 use jsonschema::Validator;
 use schemars::JsonSchema;
@@ -68,6 +68,13 @@ impl Collection {
             return Ok(None);
         };
         dgate_core::json_schema::compile(schema, false).map(Some)
+    }
+
+    /// Returns a message if the schema is too recursive for a new write.
+    // Internal API, used by `dgate-control` and `dgate-snapshot`.
+    #[doc(hidden)]
+    pub fn recursion_problem(&self) -> Option<&'static str> {
+        self.schema.as_ref().and_then(recursion_problem)
     }
 
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
