@@ -266,7 +266,7 @@ test("the WebDAV destination", async (t) => {
 test("the path that requires a client certificate", async (t) => {
   const { apply, assertRejects, put, send } = await start(t);
   await put("route", "public", { paths: ["/**"], service: "shop" });
-  apply(example("traffic/certificates.md", "module/client-cert"));
+  apply(example("traffic/client-certificates.md", "module/client-cert"));
   assert.equal((await send()).status, 200);
   await assertRejects("admin", 401, { host: "shop.example.com" });
 });
