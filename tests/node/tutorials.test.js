@@ -166,5 +166,5 @@ test("the tutorial's bug is rolled back, and its fix is rolled out", async (t) =
   // A busy machine must not make the guard doubt the fix.
   const fixed = await run(block("sed -i").replace("--interval 15s", "--interval 2s --guard latency_p99=none"));
   assert.match(fixed, /x-dgate-rollout: 2.*"price":90.*rollout 2 completed: revision 2/s);
-  assert.match(await run(block("dgate rollback 1")), /"price":100/);
+  assert.match(await run(block("dgate undo 2")), /"price":100/);
 });
