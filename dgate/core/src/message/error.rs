@@ -302,7 +302,9 @@ impl Error {
         self
     }
 
-    pub(crate) fn errors(&self) -> &[serde_json::Value] {
+    /// Returns the individual problems, so that an error handler can write them in another format.
+    /// For an invalid request, each is an object with `in`, `name` and `message`.
+    pub fn errors(&self) -> &[serde_json::Value] {
         &self.0.errors
     }
 
@@ -409,6 +411,7 @@ impl Error {
             if let Some(classified) = link.downcast_ref::<Error>() {
                 let mut copy = Self::new(classified.kind()).with_detail(classified.detail());
                 copy.0.is_detail_private = classified.0.is_detail_private;
+                copy.0.errors.clone_from(&classified.0.errors);
                 return copy.with_cause(error);
             }
             if let Some(kind) = ErrorKind::from_foreign(link) {

@@ -120,11 +120,14 @@ pub(super) struct GatewayError {
     attempts: u32,
     upstream: Option<String>,
     cause: Option<String>,
+    /// The individual problems as a JSON array, if there are any.
+    errors: Option<String>,
     headers: HeaderMap,
 }
 
 impl GatewayError {
     pub(super) fn new(error: &Error) -> Self {
+        let errors = error.errors();
         Self {
             code: error.code(),
             message: error.detail().to_owned(),
@@ -132,6 +135,7 @@ impl GatewayError {
             attempts: error.attempts(),
             upstream: error.upstream().map(str::to_owned),
             cause: error.cause_text(),
+            errors: (!errors.is_empty()).then(|| serde_json::Value::from(errors).to_string()),
             headers: error.headers().iter().cloned().collect(),
         }
     }
@@ -151,6 +155,9 @@ impl GatewayError {
         }
         if let Some(cause) = self.cause {
             object.set("cause", cause)?;
+        }
+        if let Some(errors) = self.errors {
+            object.set("errors", ctx.json_parse(errors)?)?;
         }
         Ok(object)
     }

@@ -193,6 +193,18 @@ declare module "dgate" {
     readonly cause?: unknown;
     /** A copy of the headers that belong to the error, such as `WWW-Authenticate` and `Retry-After`. */
     readonly headers: Headers;
+    /** What is wrong with the request, if a plugin such as `openapi` has rejected it. It is safe to send to the client. */
+    readonly errors?: readonly Violation[];
+  }
+
+  /** One problem of an invalid request. */
+  export interface Violation {
+    /** The part of the request. */
+    readonly in: "path" | "query" | "header" | "cookie" | "body";
+    /** The parameter's name, or a JSON pointer into the body, such as `/lines/0/count`. */
+    readonly name: string;
+    /** What is wrong, without the request's value. */
+    readonly message: string;
   }
 
   export interface HttpErrorOptions {
