@@ -24,7 +24,7 @@
 
 use dgate_core::authenticate::omits_claim;
 use dgate_core::exchange::Identity;
-use dgate_core::plugin::{CacheRole, Fact, GroupRule};
+use dgate_core::plugin::{Behavior, CacheRole, Fact, GroupRule};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
@@ -85,6 +85,7 @@ impl Plugin for Acl {
     fn new(config: AclConfig, setup: &Setup) -> Result<Self, BoxError> {
         warn_about_ineffective_settings(&config, setup);
         setup.needs("", Fact::Consumer);
+        setup.declare("", Behavior::RejectsWith(ErrorKind::Forbidden.status()));
         let acl = Self::new(config)?;
         setup.checks_groups(acl.0.clone());
         Ok(acl)

@@ -323,6 +323,7 @@ impl Plugin for BasicAuth {
 
     fn new(config: BasicAuthConfig, setup: &Setup) -> Result<Self, BoxError> {
         let mut login = Login::new(vec![Fact::header(header::AUTHORIZATION)]);
+        login.http_scheme = Some("basic");
         login.is_optional = config.anonymous.is_some();
         login.hides_credentials = config.hide_credentials;
         setup.authenticates(login);

@@ -29,7 +29,7 @@ use axum_core::response::IntoResponse;
 use dgate_core::body::hold;
 use dgate_core::pipeline::Inner;
 use dgate_core::places::Allowance;
-use dgate_core::plugin::{CacheRole, Fact};
+use dgate_core::plugin::{Behavior, CacheRole, Fact};
 use dgate_core::units::Duration;
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, Key, PipelineLayer, Plugin, Request, Response,
@@ -130,6 +130,7 @@ impl Plugin for ConcurrencyLimitLayer {
 
     fn new(config: ConcurrencyLimitConfig, setup: &Setup) -> Result<Self, BoxError> {
         warn_about_ineffective_settings(&config, setup);
+        setup.declare("", Behavior::RejectsWith(ErrorKind::Overloaded.status()));
         if let Some(fact) = Fact::from_key(&config.by) {
             setup.reads_even_if_hidden("/by", fact);
         }

@@ -42,6 +42,7 @@ impl Plugin for Csrf {
         setup.reads("", Fact::header(header::ORIGIN));
         setup.reads("", Fact::header(SEC_FETCH_SITE));
         setup.declare("", Behavior::TrustsSafeMethods);
+        setup.declare("", Behavior::RejectsWith(ErrorKind::Forbidden.status()));
         let mut allowed = Vec::new();
         for (index, entry) in config.allow_origins.iter().enumerate() {
             let pointer = format!("/allow_origins/{index}");

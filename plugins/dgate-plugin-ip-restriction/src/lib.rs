@@ -23,7 +23,7 @@ mod network;
 pub use network::{Network, NetworkError};
 
 use dgate_core::networks::Networks;
-use dgate_core::plugin::CacheRole;
+use dgate_core::plugin::{Behavior, CacheRole};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
@@ -125,7 +125,9 @@ impl Plugin for IpRestriction {
             config.allow.iter().map(|network| network.0),
             config.deny.iter().map(|network| network.0),
         );
-        Ok(Self::new(config)?)
+        let plugin = Self::new(config)?;
+        setup.declare("/status", Behavior::RejectsWith(plugin.status));
+        Ok(plugin)
     }
 
     fn guard(&self, ctx: &Exchange, _: &mut Request) -> Flow<Guard> {

@@ -194,6 +194,7 @@ impl Plugin for Jwt {
         }
         let locations = TokenLocations::new(&config)?;
         let mut login = Login::new(locations.credential_fields());
+        login.http_scheme = Some("bearer");
         login.is_optional = config.anonymous.is_some();
         login.hides_credentials = config.hide_credentials;
         setup.authenticates(login);

@@ -92,7 +92,9 @@ impl Plugin for Oidc {
         if !config.bearer_audiences.is_empty() {
             credentials.push(Fact::header(header::AUTHORIZATION));
         }
-        setup.authenticates(Login::new(credentials));
+        let mut login = Login::new(credentials);
+        login.http_scheme = Some("bearer");
+        setup.authenticates(login);
         setup.provides(Fact::Consumer);
         if config.forward_token != ForwardToken::None {
             setup.provides(Fact::header(header::AUTHORIZATION));

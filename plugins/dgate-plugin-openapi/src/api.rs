@@ -2,11 +2,12 @@
 //! method.
 
 use crate::body::BodyRules;
-use crate::document::{Document, entries, items};
+use crate::document::{Document, entries, items, join};
 use crate::mock::{Mock, MockCompiler};
 use crate::parameters::{Parameter, Parameters, ShapeCache};
-use crate::paths::{PathTree, Template};
+use crate::paths::{PathTree, Template, strip_base};
 use crate::schema::{SchemaCompiler, Schemas};
+use crate::servers::{Mount, ServerPaths};
 use dgate_core::{Request, query};
 use http::Method;
 use serde_json::Value;
@@ -51,6 +52,12 @@ pub(crate) struct Operation {
     pub(crate) parameters: Parameters,
     pub(crate) body: Option<Arc<BodyRules>>,
     pub(crate) mock: Mock,
+    /// The JSON pointer of the Operation Object.
+    pub(crate) pointer: String,
+    pub(crate) method: Method,
+    pub(crate) template: Arc<Template>,
+    /// The index in [`ServerPaths`], if the operation does not use the document's server.
+    pub(crate) server: Option<usize>,
 }
 
 /// A compiled OpenAPI document.
@@ -58,7 +65,7 @@ pub(crate) struct Api {
     paths: PathTree<Methods>,
     pub(crate) operations: Vec<Operation>,
     pub(crate) schemas: Schemas,
-    pub(crate) server_path: String,
+    pub(crate) servers: ServerPaths,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -73,6 +80,7 @@ impl Api {
             shapes: ShapeCache::default(),
             mocks: with_mocks.then(MockCompiler::default),
             paths: PathTree::default(),
+            servers: ServerPaths::new(&root),
             operations: Vec::new(),
             part_count: 0,
         };
@@ -82,11 +90,11 @@ impl Api {
         let ApiCompiler {
             schemas,
             paths,
+            servers,
             operations,
             ..
         } = compiler;
         let translation = schemas.finish()?;
-        let server_path = document.server_path();
         let mut warnings = document.warnings();
         if operations.is_empty() {
             warnings.push("the document has no operations: add them under `paths`".to_owned());
@@ -97,36 +105,51 @@ impl Api {
             paths,
             operations,
             schemas: translation.compile()?,
-            server_path,
+            servers,
             warnings,
         })
     }
 
-    /// Returns the index of a request's operation, and collects the values of its path variables.
+    /// Returns the index of a request's operation, and collects the segments with its variables.
     pub(crate) fn find<'p>(
         &self,
+        mounts: &[Mount],
         req: &Request,
         path: &'p str,
-        variables: &mut Vec<&'p str>,
+        segments: &mut Vec<&'p str>,
     ) -> Option<usize> {
         let method = req.method();
         let query = req.uri().query().unwrap_or_default();
         let fallback = if method == Method::HEAD { "GET" } else { ANY };
-        self.paths.find(path, variables, &mut |methods: &Methods| {
-            [method.as_str(), fallback, ANY]
-                .into_iter()
-                .find_map(|name| select_by_query(methods.get(name)?, query))
+        mounts.iter().find_map(|mount| {
+            let path = strip_base(path, &mount.prefix)?;
+            self.paths.find(path, segments, &mut |methods: &Methods| {
+                [method.as_str(), fallback, ANY]
+                    .into_iter()
+                    .filter_map(|name| select_by_query(methods.get(name)?, query))
+                    .find(|index| mount.serves(self.operations[*index].server))
+            })
         })
     }
 
     /// The value of `Allow` for a path. It is empty if the path is unknown.
-    pub(crate) fn allowed_methods(&self, path: &str) -> String {
+    pub(crate) fn allowed_methods(&self, mounts: &[Mount], path: &str) -> String {
         let mut allowed = BTreeSet::new();
-        self.paths
-            .find(path, &mut Vec::new(), &mut |methods: &Methods| {
-                allowed.extend(methods.keys().cloned());
-                None::<()>
-            });
+        for mount in mounts {
+            let Some(path) = strip_base(path, &mount.prefix) else {
+                continue;
+            };
+            let is_served = |index: &usize| mount.serves(self.operations[*index].server);
+            self.paths
+                .find(path, &mut Vec::new(), &mut |methods: &Methods| {
+                    for (method, variants) in methods {
+                        if variants.values().any(is_served) {
+                            allowed.insert(method.clone());
+                        }
+                    }
+                    None::<()>
+                });
+        }
         if allowed.contains("GET") {
             allowed.insert("HEAD".to_owned());
         }
@@ -140,6 +163,7 @@ struct ApiCompiler<'a> {
     shapes: ShapeCache,
     mocks: Option<MockCompiler>,
     paths: PathTree<Methods>,
+    servers: ServerPaths,
     operations: Vec<Operation>,
     part_count: usize,
 }
@@ -152,36 +176,17 @@ impl<'a> ApiCompiler<'a> {
                 .warn(item, "the path is invalid, so its operations are unknown");
             return Ok(());
         };
-        let mut definitions = BTreeMap::new();
-        // If the item's `$ref` cannot be resolved, accept every method without validation.
-        let referenced = self.document.resolve(item).unwrap_or_else(|| {
-            definitions.insert(ANY.to_owned(), &Value::Null);
-            item
-        });
-        for (key, value) in entries(referenced).chain(entries(item)) {
-            if METHODS.contains(&key.as_str()) {
-                definitions.insert(key.to_ascii_uppercase(), value);
-            } else if key == "x-amazon-apigateway-any-method" {
-                definitions.insert(ANY.to_owned(), value);
-            } else if key == "additionalOperations" {
-                definitions
-                    .extend(entries(value).map(|(name, value)| (name.to_ascii_uppercase(), value)));
-            }
-        }
+        let template = Arc::new(template);
+        let document = self.document;
+        let referenced = document.resolve(item).unwrap_or(item);
         let inherited = items(item.get("parameters").unwrap_or(&referenced["parameters"]));
         let query = path.split_once('?').map_or("", |(_, query)| query);
-        for (method, definition) in definitions {
-            let variants = self
-                .paths
-                .entry(&template)
-                .entry(method.clone())
-                .or_default();
-            let index = *variants
-                .entry(query.to_owned())
-                .or_insert(self.operations.len());
+        for (method, (pointer, definition)) in operation_definitions(document, path, item) {
+            let greedy_segment = template.greedy_segment;
+            let index = self.register(&template, greedy_segment, &method, query);
             // Duplicate operations are ambiguous, so disable their validation.
             if index < self.operations.len() {
-                self.document.warn(
+                document.warn(
                     item,
                     format!("another {method} operation matches the same requests"),
                 );
@@ -189,16 +194,44 @@ impl<'a> ApiCompiler<'a> {
                 self.operations[index].body = None;
                 continue;
             }
-            let mut operation = match self.document.resolve(definition) {
-                Some(definition) => self.compile_operation(definition, inherited, &template)?,
-                None => Operation::default(),
-            };
+            let mut operation = Operation::default();
+            if let Some(definition) = document.resolve(definition) {
+                operation = self.compile_operation(definition, inherited, &template)?;
+                operation.server = self.servers.add(document, &[definition, item, referenced]);
+                let parameters = inherited.iter().chain(items(&definition["parameters"]));
+                let file_path_segment = parameters
+                    .filter_map(|parameter| file_path_variable(document, parameter))
+                    .filter_map(|name| template.segment_of(name))
+                    .max();
+                if greedy_segment.is_none() && file_path_segment.is_some() {
+                    self.register(&template, file_path_segment, &method, query);
+                }
+            }
             if operation.name.is_empty() {
                 operation.name = format!("{method} {path}");
             }
+            operation.pointer = document.resolve_pointer(pointer);
+            operation.method = method.parse().unwrap_or_default();
+            operation.template = template.clone();
             self.operations.push(operation);
         }
         Ok(())
+    }
+
+    /// Adds the next operation to the path tree, unless another one is in its place. Returns the
+    /// index of the operation that is there afterwards.
+    fn register(
+        &mut self,
+        template: &Template,
+        greedy_segment: Option<usize>,
+        method: &str,
+        query: &str,
+    ) -> usize {
+        let methods = self.paths.entry(template, greedy_segment);
+        let variants = methods.entry(method.to_owned()).or_default();
+        *variants
+            .entry(query.to_owned())
+            .or_insert(self.operations.len())
     }
 
     fn compile_operation(
@@ -263,6 +296,61 @@ impl<'a> ApiCompiler<'a> {
                 Some(mocks) => mocks.compile(document, definition)?,
                 None => Mock::default(),
             },
+            ..Operation::default()
         })
     }
+}
+
+/// The operations of a Path Item Object by method, each with its JSON pointer.
+fn operation_definitions<'a>(
+    document: &Document<'a>,
+    path: &str,
+    item: &'a Value,
+) -> BTreeMap<String, (String, &'a Value)> {
+    let item_pointer = join("/paths", path);
+    let mut definitions = BTreeMap::new();
+    let mut sources = Vec::new();
+    match document.resolve(item) {
+        Some(target) => sources.push((document.resolve_pointer(item_pointer.clone()), target)),
+        // Accept every method without validation.
+        None => {
+            definitions.insert(ANY.to_owned(), (join(&item_pointer, ANY), &Value::Null));
+        }
+    }
+    sources.push((item_pointer, item));
+    for (source_pointer, source) in sources {
+        for (key, value) in entries(source) {
+            let pointer = join(&source_pointer, key);
+            if METHODS.contains(&key.as_str()) {
+                definitions.insert(key.to_ascii_uppercase(), (pointer, value));
+            } else if key == "x-amazon-apigateway-any-method" {
+                definitions.insert(ANY.to_owned(), (pointer, value));
+            } else if key == "additionalOperations" {
+                for (name, value) in entries(value) {
+                    definitions.insert(name.to_ascii_uppercase(), (join(&pointer, name), value));
+                }
+            }
+        }
+    }
+    definitions
+}
+
+/// The name of a path parameter that may contain slashes, although its template does not say so.
+///
+/// FastAPI and Django omit the `path` converter from their documents, so the name is often the only
+/// sign. Other strings match one segment, because `/users/{name}` must not admit an undocumented
+/// `/users/ann/secrets`.
+fn file_path_variable<'a>(document: &Document<'a>, parameter: &'a Value) -> Option<&'a str> {
+    let parameter = document.resolve(parameter)?;
+    let name = parameter["name"].as_str()?;
+    if parameter["in"] != "path" {
+        return None;
+    }
+    let schemas = document.with_inherited(&parameter["schema"]);
+    let is_string = schemas.iter().any(|schema| schema["type"] == "string");
+    let is_file_path = is_string && name.to_ascii_lowercase().ends_with("path")
+        || schemas.iter().any(|schema| schema["format"] == "path")
+        || parameter["allowReserved"] == true
+        || parameter["x-multi-segment"] == true;
+    is_file_path.then_some(name)
 }

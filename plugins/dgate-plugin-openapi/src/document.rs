@@ -3,11 +3,11 @@
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-const MAX_REFERENCE_CHAIN: usize = 32;
-const MAX_SERVER_URL_PARTS: usize = 32;
+pub(crate) const MAX_REFERENCE_CHAIN: usize = 32;
 const MAX_WARNINGS: usize = 20;
 /// The maximum number of schemas that [`Document::reachable_schemas`] returns.
 const MAX_REACHABLE_SCHEMAS: usize = 1024;
@@ -40,6 +40,14 @@ pub(crate) fn one_or_many(value: &Value) -> &[Value] {
 /// Appends a key to a JSON pointer.
 pub(crate) fn join(pointer: &str, key: &str) -> String {
     format!("{pointer}/{}", key.replace('~', "~0").replace('/', "~1"))
+}
+
+/// The JSON pointer of a reference within the document.
+pub(crate) fn reference_pointer(reference: &str) -> Option<Cow<'_, str>> {
+    let pointer = reference
+        .strip_prefix('#')
+        .filter(|rest| !rest.is_empty())?;
+    Some(percent_decode_str(pointer).decode_utf8_lossy())
 }
 
 pub(crate) struct Document<'a> {
@@ -75,45 +83,9 @@ impl<'a> Document<'a> {
         })
     }
 
-    /// The path of the first server, with the defaults of its variables.
-    pub(crate) fn server_path(&self) -> String {
-        let server = &self.root["servers"][0];
-        let mut url = String::new();
-        for part in server["url"]
-            .as_str()
-            .unwrap_or_default()
-            .split_inclusive('}')
-            .take(MAX_SERVER_URL_PARTS)
-        {
-            let (literal, name) = part.split_once('{').unwrap_or((part, ""));
-            match &server["variables"][name.trim_end_matches('}')]["default"] {
-                Value::String(default) => url.extend([literal, default.as_str()]),
-                Value::Number(default) => url += &format!("{literal}{default}"),
-                _ => url += part,
-            }
-        }
-        let url = url.trim().split(['?', '#']).next().unwrap_or_default();
-        let address = url.split_once("//").map(|(_, address)| address);
-        let rest = address.unwrap_or(url);
-        let (first, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let has_host = address.is_some() || first.contains(['.', ':', '{']) || first == "localhost";
-        format!(
-            "/{}",
-            if has_host {
-                path
-            } else {
-                rest.trim_start_matches('/')
-            }
-        )
-    }
-
     /// Looks up a reference within the document.
     pub(crate) fn lookup(&self, reference: &str) -> Option<&'a Value> {
-        let pointer = reference
-            .strip_prefix('#')
-            .filter(|rest| !rest.is_empty())?;
-        self.root
-            .pointer(&percent_decode_str(pointer).decode_utf8_lossy())
+        self.root.pointer(&reference_pointer(reference)?)
     }
 
     /// The direct target of a value's `$ref`.
@@ -140,6 +112,18 @@ impl<'a> Document<'a> {
         }
         self.warn(start, "`$ref` is circular");
         None
+    }
+
+    /// The JSON pointer of the value that [`Self::resolve`] returns for the value at `pointer`.
+    pub(crate) fn resolve_pointer(&self, mut pointer: String) -> String {
+        for _ in 0..MAX_REFERENCE_CHAIN {
+            let value = self.root.pointer(&pointer).unwrap_or(&Value::Null);
+            match value["$ref"].as_str().and_then(reference_pointer) {
+                Some(target) => pointer = target.into_owned(),
+                None => break,
+            }
+        }
+        pointer
     }
 
     /// Returns the schemas in `start` and all schemas reachable through `$ref` and `keywords`.

@@ -33,6 +33,7 @@ mod publish;
 mod recording;
 mod sample;
 mod schema;
+mod servers;
 mod shared;
 mod violation;
 
@@ -42,13 +43,14 @@ use api::Api;
 use body::BodyCheck;
 use dgate_core::log_limit::LogRateLimit;
 use dgate_core::metrics::Counter;
-use dgate_core::plugin::{Behavior, CacheRole, Fact};
+use dgate_core::plugin::{Behavior, CacheRole, Fact, RouteLookup};
 use dgate_core::{
     Body, BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Next, Pipeline, Plugin,
     Request, Response, Setup, plugin,
 };
-use http::{HeaderMap, HeaderValue, Method, header};
-use publish::Publication;
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use publish::{Publication, Source};
+use servers::Mount;
 use shared::NodeResources;
 use std::sync::Arc;
 use violation::{Violation, rejection, with_body_violation};
@@ -64,7 +66,8 @@ pub struct OpenApi {
     /// The settings, without the document.
     config: OpenApiConfig,
     api: Arc<Api>,
-    base_path: Arc<str>,
+    /// The prefixes at which clients reach the operations.
+    mounts: Vec<Mount>,
     publication: Option<Arc<Publication>>,
     node: Arc<NodeResources>,
     violations: Counter,
@@ -121,7 +124,10 @@ impl Plugin for OpenApi {
         let api = node
             .api(&json, config.mock)
             .map_err(|detail| FieldError::new("/document", detail))?;
-        let base_path = config.base_path.as_deref().unwrap_or(&api.server_path);
+        let base_path = config
+            .base_path
+            .as_deref()
+            .unwrap_or(api.servers.document_path());
         if base_path.contains('{') {
             let detail = "a variable in the first server's path has no default: set `base_path`";
             return Err(FieldError::new("/document", detail).into());
@@ -137,17 +143,29 @@ impl Plugin for OpenApi {
         if config.mock || config.publish.is_some() {
             setup.declare("", Behavior::MayRespond);
         }
-        let publication = config
-            .publish
-            .clone()
-            .map(|path| Publication::new(path, &json));
+        setup.declare("", Behavior::LooksUpRoutes);
+        let rejections = rejection_statuses(&config);
+        for status in &rejections {
+            setup.declare("", Behavior::RejectsWith(*status));
+        }
+        let mounts = api.servers.mounts(base_path);
+        let publication = config.publish.clone().map(|path| {
+            let source = Source {
+                json,
+                api: api.clone(),
+                mounts: mounts.clone(),
+                rejections,
+                is_mock: config.mock,
+            };
+            Arc::new(Publication::new(path, source))
+        });
         let labels = [
             ("namespace", setup.namespace.as_str()),
             ("place", setup.place.as_str()),
         ];
         Ok(Self {
-            base_path: base_path.into(),
-            publication: publication.transpose()?.map(Arc::new),
+            mounts,
+            publication,
             violations: setup.counter("dgate_openapi_violations_total", &labels),
             log_limit: LogRateLimit::new(WARNINGS_PER_SECOND),
             config,
@@ -175,9 +193,11 @@ impl Plugin for OpenApi {
         match &inspection.request_match {
             RequestMatch::Exempt => {}
             RequestMatch::Document(publication) => {
-                let publication = publication.clone();
-                let base_path = self.base_path.clone();
-                let create = move |ctx: &Exchange| publication.respond(ctx, &base_path);
+                let document = publication
+                    .clone()
+                    .document(ctx, req.headers().clone())
+                    .await?;
+                let create = move |ctx: &Exchange| document.respond(ctx);
                 return respond(ctx, req, next, create).await;
             }
             RequestMatch::UnknownOperation { allowed_methods } => {
@@ -239,11 +259,7 @@ impl OpenApi {
             return RequestMatch::Operation(operation_request);
         }
         if self.config.unknown_operations == UnknownOperations::Reject {
-            let path = paths::strip_base(path, &self.base_path);
-            let allowed_methods = path
-                .map(|path| self.api.allowed_methods(path))
-                .unwrap_or_default();
-            return RequestMatch::UnknownOperation { allowed_methods };
+            return self.match_other_spelling(ctx, req);
         }
         // Many upstreams ignore extra slashes, so they must not bypass validation.
         let segments = path.split('/').filter(|segment| !segment.is_empty());
@@ -253,15 +269,31 @@ impl OpenApi {
             .map_or(RequestMatch::Exempt, RequestMatch::Operation)
     }
 
+    /// Matches a path that differs from the document's by a trailing slash. Whether to accept or
+    /// redirect it is then the application's decision.
+    fn match_other_spelling(&self, ctx: &Exchange, req: &Request) -> RequestMatch {
+        let path = req.uri().path();
+        let mut allowed_methods = self.api.allowed_methods(&self.mounts, path);
+        let other_path = paths::toggle_trailing_slash(path);
+        if !leads_to_another_route(ctx, req, &other_path) {
+            if let Some(operation_request) = self.match_operation(ctx, req, &other_path) {
+                return RequestMatch::Operation(operation_request);
+            }
+            if allowed_methods.is_empty() {
+                allowed_methods = self.api.allowed_methods(&self.mounts, &other_path);
+            }
+        }
+        RequestMatch::UnknownOperation { allowed_methods }
+    }
+
     fn match_operation(
         &self,
         ctx: &Exchange,
         req: &Request,
         path: &str,
     ) -> Option<OperationRequest> {
-        let mut variables = Vec::new();
-        let path = paths::strip_base(path, &self.base_path)?;
-        let index = self.api.find(req, path, &mut variables)?;
+        let mut segments = Vec::new();
+        let index = self.api.find(&self.mounts, req, path, &mut segments)?;
         let operation = &self.api.operations[index];
         let name = operation.name.as_str();
         ctx.state().entry(OPERATION).or_insert_with(|| name.into());
@@ -278,6 +310,9 @@ impl OpenApi {
         if self.config.validate.contains(&RequestPart::Parameters) {
             let schemas = &self.api.schemas;
             let query = req.uri().query().unwrap_or_default();
+            let variables = operation.template.values(&segments, |index, raw| {
+                operation.parameters.accepts_path_value(schemas, index, raw)
+            });
             operation_request.url_violations = operation
                 .parameters
                 .check_url(schemas, ctx, &variables, query);
@@ -357,6 +392,36 @@ impl OpenApi {
         }
         Ok(())
     }
+}
+
+/// The statuses with which an instance rejects requests for known operations.
+fn rejection_statuses(config: &OpenApiConfig) -> Vec<StatusCode> {
+    let mut kinds = Vec::new();
+    if config.enforce && !config.validate.is_empty() {
+        kinds.push(ErrorKind::BadRequest);
+    }
+    if config.enforce && config.validate.contains(&RequestPart::Body) {
+        kinds.extend([
+            ErrorKind::BodyTooLarge,
+            ErrorKind::UnsupportedMediaType,
+            ErrorKind::InvalidBody,
+        ]);
+    }
+    kinds.into_iter().map(ErrorKind::status).collect()
+}
+
+/// Whether `other_path` may belong to a different route than the request's path. An application that
+/// treats both paths alike would then be reachable without that route's plugins.
+fn leads_to_another_route(ctx: &Exchange, req: &Request, other_path: &str) -> bool {
+    let Some(current) = ctx.route() else {
+        return false;
+    };
+    // There is no lookup if a module has selected the plugin's service.
+    let Some(routes) = ctx.vars().get::<RouteLookup>().cloned() else {
+        return true;
+    };
+    let other = routes.find(ctx, req, req.method(), other_path);
+    other.is_some_and(|other| other.route != current.name)
 }
 
 /// A browser's preflight has no body, so imitating one must not exempt a body from validation.

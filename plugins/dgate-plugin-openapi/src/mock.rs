@@ -2,7 +2,7 @@
 
 use crate::document::{Document, NodeId, entries, node_id};
 use crate::media::{essence, is_json};
-use crate::sample;
+use crate::sample::{self, PatternSamples};
 use crate::violation::{Violation, rejection};
 use bytes::Bytes;
 use dgate_core::content::list_items;
@@ -20,14 +20,19 @@ struct Example {
 }
 
 impl Example {
-    fn from_response<'a>(document: &'a Document<'a>, response: &'a Value) -> Option<Self> {
+    fn from_response<'a>(
+        document: &'a Document<'a>,
+        response: &'a Value,
+        patterns: &mut PatternSamples,
+    ) -> Option<Self> {
         let (name, media) = entries(&response["content"]).min_by_key(|(name, _)| !is_json(name))?;
         let first_named_example = || {
             entries(&media["examples"])
                 .find_map(|(_, example)| document.resolve(example)?.get("value"))
         };
         let explicit_example = media.get("example").or_else(first_named_example).cloned();
-        let value = explicit_example.or_else(|| sample::from_schema(document, &media["schema"]));
+        let value =
+            explicit_example.or_else(|| sample::from_schema(document, &media["schema"], patterns));
         let name = if name.contains('*') {
             "application/json"
         } else {
@@ -51,6 +56,7 @@ impl Example {
 #[derive(Default)]
 pub(crate) struct MockCompiler {
     examples: HashMap<NodeId, Example>,
+    patterns: PatternSamples,
     total_bytes: usize,
 }
 
@@ -64,7 +70,8 @@ impl MockCompiler {
         for (status, response) in entries(&operation["responses"]) {
             let response = document.resolve(response).unwrap_or(response);
             let example = self.examples.entry(node_id(response)).or_insert_with(|| {
-                let example = Example::from_response(document, response).unwrap_or_default();
+                let example = Example::from_response(document, response, &mut self.patterns)
+                    .unwrap_or_default();
                 self.total_bytes += example.body.len();
                 example
             });

@@ -1,11 +1,14 @@
 //! Matches request paths against path templates, with one lookup per segment.
 
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
 const MAX_SEGMENTS: usize = 64;
+/// Limits the values that are validated to find the variables within one segment.
+const MAX_SPLIT_ATTEMPTS: usize = 256;
+const RESERVED_IN_SEGMENTS: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'/').add(b'?').add(b'#');
 
 /// Decodes percent-encoding. Invalid UTF-8 becomes U+FFFD.
 pub(crate) fn decode(text: &str) -> Cow<'_, str> {
@@ -32,13 +35,22 @@ fn first_segment(path: &str) -> Option<(&str, &str)> {
     Some(path.split_at(path.find('/').unwrap_or(path.len())))
 }
 
+/// The path with a trailing slash if it has none, and otherwise without.
+pub(crate) fn toggle_trailing_slash(path: &str) -> String {
+    match path.strip_suffix('/') {
+        Some(shorter) => shorter.to_owned(),
+        None => format!("{path}/"),
+    }
+}
+
 /// A parsed path template, such as `/pets/{id}`.
+#[derive(Default)]
 pub(crate) struct Template {
     /// For each segment, the literals around its variables. `{name}.json` becomes `["", ".json"]`.
     segments: Vec<Vec<String>>,
     pub(crate) variables: Vec<String>,
-    /// Whether a last variable, written as `{path+}` or `{*path}`, matches all further segments.
-    has_catch_all: bool,
+    /// The index of the segment whose variable is marked as containing slashes, as in `{path+}`.
+    pub(crate) greedy_segment: Option<usize>,
 }
 
 impl Template {
@@ -48,13 +60,14 @@ impl Template {
             .split(['?', '#'])
             .next()?
             .trim_end_matches(['{', ' ']);
-        let mut template = Self {
-            segments: Vec::new(),
-            variables: Vec::new(),
-            has_catch_all: false,
-        };
+        let mut template = Self::default();
         for mut rest in path.strip_prefix('/')?.split('/') {
-            let is_greedy = rest.starts_with("{*") || rest.ends_with("+}");
+            if let Some(name) = greedy_variable(rest) {
+                template.greedy_segment = Some(template.segments.len());
+                template.variables.push(name.to_owned());
+                template.segments.push(vec![String::new(); 2]);
+                continue;
+            }
             let mut literals = Vec::new();
             while let Some((literal, after)) = rest.split_once('{') {
                 let (name, after) = after.split_once('}')?;
@@ -65,14 +78,82 @@ impl Template {
                 rest = after;
             }
             literals.push(decode(rest).into_owned());
-            template.has_catch_all = is_greedy && literals == ["", ""];
             template.segments.push(literals);
-        }
-        if template.has_catch_all {
-            template.segments.pop();
         }
         (template.segments.len() <= MAX_SEGMENTS).then_some(template)
     }
+
+    /// The index of the segment that consists of nothing but this variable.
+    pub(crate) fn segment_of(&self, name: &str) -> Option<usize> {
+        let mut variables = self.variables.iter();
+        self.segments.iter().position(|literals| {
+            let last = variables.by_ref().take(literals.len() - 1).last();
+            is_whole_segment(literals) && last.is_some_and(|variable| variable == name)
+        })
+    }
+
+    /// A path that matches the template.
+    pub(crate) fn example(&self) -> String {
+        let mut path = String::new();
+        for literals in &self.segments {
+            path.push('/');
+            path.extend(utf8_percent_encode(
+                &literals.join("1"),
+                RESERVED_IN_SEGMENTS,
+            ));
+        }
+        path
+    }
+
+    /// Returns the undecoded values of the variables, given the segments that [`PathTree::find`]
+    /// has collected. If a segment can be split in several ways, as `12-green-tea` for
+    /// `{id}-{slug}`, a split is preferred whose values are all valid.
+    pub(crate) fn values<'p>(
+        &self,
+        segments: &[&'p str],
+        is_valid: impl Fn(usize, &str) -> bool,
+    ) -> Vec<&'p str> {
+        let patterns = self.segments.iter().filter(|literals| literals.len() > 1);
+        let mut values = Vec::with_capacity(self.variables.len());
+        for (literals, segment) in patterns.zip(segments) {
+            if is_whole_segment(literals) {
+                values.push(*segment);
+                continue;
+            }
+            let first_index = values.len();
+            let accepts = |index, value: &str| is_valid(first_index + index, value);
+            let mut attempts = MAX_SPLIT_ATTEMPTS;
+            let split = split_segment(literals, segment, &accepts, &mut attempts)
+                .or_else(|| first_split(literals, segment));
+            values.extend(split.unwrap_or_default());
+        }
+        values
+    }
+}
+
+/// The variable's name, if a segment is written in a framework's notation for the rest of a path.
+fn greedy_variable(segment: &str) -> Option<&str> {
+    const NOTATIONS: [(&str, &str); 8] = [
+        ("{", ":path}"),
+        ("{", ":.*}"),
+        ("{", ":.+}"),
+        ("{", "+}"),
+        ("{", "*}"),
+        ("{", "}*"),
+        ("{*", "}"),
+        ("{+", "}"),
+    ];
+    if segment == "{*}" {
+        return Some("*");
+    }
+    NOTATIONS
+        .iter()
+        .find_map(|(start, end)| segment.strip_prefix(start)?.strip_suffix(end))
+        .filter(|name| !name.contains(['{', '}']))
+}
+
+fn is_whole_segment(literals: &[String]) -> bool {
+    literals == ["", ""]
 }
 
 /// A trie of path templates with one level per segment.
@@ -80,18 +161,23 @@ impl Template {
 pub(crate) struct PathTree<T> {
     /// The value of the template that ends at this node.
     value: T,
-    /// The value of the template that continues with a catch-all variable.
-    catch_all: T,
+    /// The templates that continue with a variable for several segments.
+    greedy: Option<Box<PathTree<T>>>,
     literals: HashMap<String, PathTree<T>>,
     /// Segments with variables, ordered by decreasing literal length.
     patterns: Vec<(Vec<String>, PathTree<T>)>,
 }
 
 impl<T: Default> PathTree<T> {
-    pub(crate) fn entry(&mut self, template: &Template) -> &mut T {
+    /// The value for a template, in which the variable of `greedy_segment` may contain slashes.
+    pub(crate) fn entry(&mut self, template: &Template, greedy_segment: Option<usize>) -> &mut T {
         let rank = |literals: &[String]| Reverse(literals.iter().map(String::len).sum::<usize>());
         let mut node = self;
-        for segment in &template.segments {
+        for (position, segment) in template.segments.iter().enumerate() {
+            if greedy_segment == Some(position) {
+                node = node.greedy.get_or_insert_default();
+                continue;
+            }
             if let [literal] = &segment[..] {
                 node = node.literals.entry(literal.clone()).or_default();
                 continue;
@@ -106,66 +192,92 @@ impl<T: Default> PathTree<T> {
             });
             node = &mut patterns[index].1;
         }
-        if template.has_catch_all {
-            &mut node.catch_all
-        } else {
-            &mut node.value
-        }
+        &mut node.value
     }
 
     /// Calls `select` for each matching entry, most specific first, until it returns a result.
-    /// `variables` then contains the undecoded values of that template's variables.
+    /// `segments` then contains the parts of the path in which that template has variables.
     pub(crate) fn find<'t, 'p, R>(
         &'t self,
         path: &'p str,
-        variables: &mut Vec<&'p str>,
+        segments: &mut Vec<&'p str>,
         select: &mut impl FnMut(&'t T) -> Option<R>,
     ) -> Option<R> {
         let Some((segment, rest)) = first_segment(path) else {
             return select(&self.value);
         };
-        let count = variables.len();
         if let Some(child) = self.literals.get(&*decode(segment))
-            && let Some(found) = child.find(rest, variables, select)
+            && let Some(found) = child.find(rest, segments, select)
         {
             return Some(found);
         }
+        let mut descend = |child: &'t Self, matched: &'p str, rest: &'p str| {
+            segments.push(matched);
+            let found = child.find(rest, segments, select);
+            if found.is_none() {
+                segments.pop();
+            }
+            found
+        };
         for (literals, child) in &self.patterns {
-            if capture_variables(literals, segment, variables).is_some()
-                && let Some(found) = child.find(rest, variables, select)
+            if matches_segment(literals, segment)
+                && let Some(found) = descend(child, segment, rest)
             {
                 return Some(found);
             }
-            variables.truncate(count);
         }
-        let found = select(&self.catch_all)?;
-        variables.push(&path[1..]);
-        Some(found)
+        // The shortest value comes first, so that `{path+}/raw` takes precedence over `{path+}`.
+        let child = self.greedy.as_deref()?;
+        let slashes = path.match_indices('/').skip(1).map(|(at, _)| at);
+        slashes
+            .chain([path.len()])
+            .find_map(|end| descend(child, &path[1..end], &path[end..]))
     }
 }
 
-/// Matches a segment from its end, so that `{name}.{type}` splits `a.b.json` at the last dot.
-fn capture_variables<'p>(
-    literals: &[String],
-    segment: &'p str,
-    variables: &mut Vec<&'p str>,
-) -> Option<()> {
-    let (last, others) = literals.split_last()?;
-    let mut rest = strip_literal(segment, last)?;
-    let position = variables.len();
-    for (index, literal) in others.iter().enumerate().rev() {
-        let mut splits = rest
-            .char_indices()
-            .filter_map(|(at, _)| Some((strip_literal(&rest[..at], literal)?, &rest[at..])));
-        let (before, value) = if index == 0 {
-            splits.next()?
-        } else {
-            splits.next_back()?
-        };
-        variables.insert(position, value);
-        rest = before;
+fn matches_segment(literals: &[String], segment: &str) -> bool {
+    if is_whole_segment(literals) {
+        return !segment.is_empty();
     }
-    rest.is_empty().then_some(())
+    first_split(literals, segment).is_some()
+}
+
+/// Splits a segment regardless of its values. The first choice for each variable leaves the most
+/// text to the others, so no second attempt could succeed.
+fn first_split<'p>(literals: &[String], segment: &'p str) -> Option<Vec<&'p str>> {
+    let mut attempts = literals.len() - 1;
+    split_segment(literals, segment, &|_, _| true, &mut attempts)
+}
+
+/// Finds a value for each variable between the literals. It works from the end, so that
+/// `{name}.{type}` first splits `a.b.json` at the last dot.
+fn split_segment<'p>(
+    literals: &[String],
+    text: &'p str,
+    accepts: &impl Fn(usize, &str) -> bool,
+    attempts: &mut usize,
+) -> Option<Vec<&'p str>> {
+    let (last, others) = literals.split_last()?;
+    let rest = strip_literal(text, last)?;
+    let Some(previous) = others.last() else {
+        return rest.is_empty().then(Vec::new);
+    };
+    let index = others.len() - 1;
+    for (at, _) in rest.char_indices().rev() {
+        let (start, value) = rest.split_at(at);
+        // Only the first variable has no other value before its literal.
+        if strip_literal(start, previous).is_none_or(|before| before.is_empty() != (index == 0)) {
+            continue;
+        }
+        *attempts = attempts.checked_sub(1)?;
+        if accepts(index, value)
+            && let Some(mut values) = split_segment(others, start, accepts, attempts)
+        {
+            values.push(value);
+            return Some(values);
+        }
+    }
+    None
 }
 
 /// Removes a suffix, any byte of which may be percent-encoded.

@@ -34,7 +34,7 @@ pub use dgate_core::quota::Period;
 use budget::{AdminView, Budget, BudgetService};
 use counter::Counter;
 use dgate_core::pipeline::{Answer, Inner};
-use dgate_core::plugin::{CacheRole, Fact};
+use dgate_core::plugin::{Behavior, CacheRole, Fact};
 use dgate_core::reply::is_relayed_error;
 use dgate_core::units::Duration;
 use dgate_core::{
@@ -95,6 +95,9 @@ impl RateLimitLayer {
 
     fn with_setup(config: RateLimitConfig, setup: &Setup) -> Result<Self, FieldError> {
         let status = config.validate()?;
+        if config.enforce {
+            setup.declare("/status", Behavior::RejectsWith(status));
+        }
         if config.count == Count::Requests && config.period.is_none() {
             // A budget uses this limiter only to count authentication failures.
             let limiter = match &config.zone {

@@ -70,6 +70,10 @@ impl Plugin for RequestSizeLimit {
             "/max_body_bytes",
             Behavior::LimitsBody(config.max_body_bytes),
         );
+        if config.require_content_length {
+            let rejection = Behavior::RejectsWith(ErrorKind::LengthRequired.status());
+            setup.declare("/require_content_length", rejection);
+        }
         Ok(Self(config))
     }
 

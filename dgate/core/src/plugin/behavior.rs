@@ -2,7 +2,7 @@
 //! the other plugins, so the gateway uses these declarations to detect conflicts between them.
 
 use crate::units::Size;
-use http::Method;
+use http::{Method, StatusCode};
 
 /// A behavior that a plugin [declares](super::Setup::declare), so that the gateway can check each
 /// route for conflicts.
@@ -58,4 +58,9 @@ pub enum Behavior {
     /// The plugin sets [`PASSES_ON`](super::Plugin::PASSES_ON), but this instance responds to some
     /// requests itself, so its route needs no service.
     MayRespond,
+    /// The plugin rejects some requests with this status, which a published OpenAPI document then
+    /// declares. [Authentication](super::Setup::authenticates) implies 401 and 403.
+    RejectsWith(StatusCode),
+    /// The plugin needs a [`RouteLookup`](super::RouteLookup) with each request.
+    LooksUpRoutes,
 }

@@ -107,11 +107,13 @@ impl Fact {
 
 /// How a plugin [authenticates](super::Setup::authenticates) requests.
 #[non_exhaustive]
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(alias = "Authentication")]
 pub struct Login {
     /// The parts of the request in which a client can send its credential.
     pub credentials: Vec<Fact>,
+    /// The scheme of a credential in the `Authorization` header, such as `basic` or `bearer`.
+    pub http_scheme: Option<&'static str>,
     /// The parts of the request that a signature covers, which must not be modified before
     /// verification.
     pub signed: Vec<Fact>,
@@ -135,6 +137,7 @@ impl Login {
     pub const fn new(credentials: Vec<Fact>) -> Self {
         Self {
             credentials,
+            http_scheme: None,
             signed: Vec::new(),
             is_optional: false,
             hides_credentials: false,

@@ -54,6 +54,7 @@ pub mod certificates;
 mod choice;
 mod compile;
 mod consumers;
+mod contract;
 mod destination;
 pub mod domain;
 pub mod explain;
@@ -535,6 +536,10 @@ impl Site {
         if normalizes && req.uri().query() == Some("") {
             // `replace_path` drops the `?`.
             hook_path.get_or_insert_with(|| raw_path.to_owned());
+        }
+        if route.outer.looks_up_routes {
+            let routes = contract::route_lookup(self.table.clone(), lookup.host.to_owned());
+            ctx.vars().insert(routes);
         }
         let mut params = found.decoded_params();
         route.host_groups.add_values(lookup.host, &mut params);

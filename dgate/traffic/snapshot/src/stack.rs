@@ -17,7 +17,7 @@ use dgate_core::layer::grpc_timeout::GrpcTimeoutLayer;
 use dgate_core::layer::rewrite::trailing_slash_redirect;
 use dgate_core::layer::{BodyLimitLayer, PingLayer, UpstreamPathLayer};
 use dgate_core::pipeline::Answer;
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::{Behavior, Plugged, RouteLookup};
 use dgate_core::{BoxError, BoxFuture, Error, Exchange, Hooks, ModuleLayer, Pipeline};
 use dgate_core::{Flow, HookLayer, HookSet, Next, Request, Response, Upstream};
 use parking_lot::Mutex;
@@ -34,12 +34,16 @@ pub(super) struct OuterLayers {
     /// The parts of the original request that placeholders read.
     pub(super) reads: RequestParts,
     pub(super) ping: Option<PingLayer>,
+    /// Whether the router gives each request a [`RouteLookup`].
+    pub(super) looks_up_routes: bool,
 }
 
 impl OuterLayers {
     /// Adds a plugin's outer layers and endpoints, inside the existing layers.
     pub(super) fn add(&mut self, declared: &Arc<Declarations>) {
         self.reads = self.reads.max(declared.reads);
+        let mut behaviors = declared.role.behaviors.iter();
+        self.looks_up_routes |= behaviors.any(|(_, behavior)| *behavior == Behavior::LooksUpRoutes);
         if !declared.outer.is_empty() {
             self.plugins.push(declared.clone());
         }
@@ -90,8 +94,30 @@ impl OuterLayers {
         if let Some(ping) = &self.ping {
             stack = ping.layer(stack);
         }
+        if self.looks_up_routes {
+            stack = Pipeline::of(ReleaseRouteLookup(stack));
+        }
         // Placeholders use the values that the client originally sent.
         self.reads.around(stack)
+    }
+}
+
+/// Drops the request's [`RouteLookup`] when the response starts, so that a long-lived stream does
+/// not keep all routes of an old revision in memory.
+struct ReleaseRouteLookup(Pipeline);
+
+impl Answer for ReleaseRouteLookup {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let response = self.0.answer_in(ctx.clone(), req);
+        Box::pin(async move {
+            let result = response.await;
+            ctx.vars().remove::<RouteLookup>();
+            result
+        })
     }
 }
 

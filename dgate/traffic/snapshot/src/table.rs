@@ -38,7 +38,7 @@ pub(super) struct Table {
 pub(super) struct Lookup<'a> {
     /// Empty if no route has hosts.
     pub(super) host: &'a str,
-    method: &'a Method,
+    pub(super) method: &'a Method,
     /// The normalized path.
     pub(super) path: &'a str,
     headers: &'a HeaderMap,

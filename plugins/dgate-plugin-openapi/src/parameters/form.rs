@@ -2,7 +2,7 @@
 
 use super::field::{Field, Syntax, check_interpretations, parse_json};
 use super::shape::{Shape, ShapeCache, Types};
-use crate::document::{Document, entries};
+use crate::document::{Document, entries, items};
 use crate::media::is_json;
 use crate::schema::{InvalidValue, SchemaId, Schemas};
 use dgate_core::query;
@@ -18,6 +18,7 @@ pub(crate) struct Form {
     syntaxes: BTreeMap<String, Syntax>,
     /// The fields whose values are JSON documents.
     json_fields: BTreeSet<String>,
+    required_fields: BTreeSet<String>,
 }
 
 impl Form {
@@ -31,10 +32,15 @@ impl Form {
             shape: shapes.get(document, &[&media["schema"]], 0),
             syntaxes: BTreeMap::new(),
             json_fields: BTreeSet::new(),
+            required_fields: BTreeSet::new(),
         };
         if !form.shape.allows(Types::OBJECT) {
             document.warn(media, "the schema of a form must describe an object");
             return None;
+        }
+        for schema in document.with_inherited(&media["schema"]) {
+            let names = items(&schema["required"]).iter().filter_map(Value::as_str);
+            form.required_fields.extend(names.map(str::to_owned));
         }
         for (name, encoding) in entries(&media["encoding"]) {
             form.syntaxes
@@ -58,6 +64,29 @@ impl Form {
         for pair in query::parameters(body) {
             self.insert(&mut root, &pair.name(), pair.raw_value);
         }
+        let result = self.check_fields(schemas, schema, &root);
+        if result.is_ok() {
+            return result;
+        }
+        // A browser sends blank inputs too, and frameworks treat an optional one as absent.
+        let count = root.children.len();
+        root.children.retain(|name, field| {
+            field.values != [""]
+                || !field.children.is_empty()
+                || self.required_fields.contains(name)
+        });
+        if root.children.len() == count {
+            return result;
+        }
+        self.check_fields(schemas, schema, &root)
+    }
+
+    fn check_fields(
+        &self,
+        schemas: &Schemas,
+        schema: &SchemaId,
+        root: &Field<'_>,
+    ) -> Result<(), InvalidValue> {
         let default_syntax = Syntax::for_form(&Value::Null);
         check_interpretations(schemas, schema, |interpretation| {
             let mut object = Map::new();

@@ -143,13 +143,18 @@ impl Parameter {
             }
             _ => Style::Plain,
         };
+        let is_required = definition["required"] == true;
+        // A form sends its blank inputs too, and Django treats such a filter as absent.
+        let allows_empty = definition["allowEmptyValue"]
+            .as_bool()
+            .unwrap_or(location == Location::Query && !is_required);
         Some(Self {
             name: name.to_owned(),
             location,
             style,
             syntax,
-            is_required: definition["required"] == true,
-            allows_empty: definition["allowEmptyValue"] == true,
+            is_required,
+            allows_empty,
             shape,
             schema: schemas.add(schema),
         })
@@ -261,6 +266,14 @@ impl Parameters {
         self.0
             .retain(|known| known.location != new.location || !is_header && known.name != new.name);
         self.0.push(new);
+    }
+
+    /// Whether `raw` is valid for the path template's variable with this index.
+    pub(crate) fn accepts_path_value(&self, schemas: &Schemas, index: usize, raw: &str) -> bool {
+        self.0
+            .iter()
+            .filter(|parameter| parameter.location == Location::Path(index))
+            .all(|parameter| parameter.check_path(raw, schemas).is_ok())
     }
 
     /// Validates the path and query parameters.

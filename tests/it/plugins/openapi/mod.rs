@@ -1,7 +1,10 @@
 //! Tests of `openapi`: operations, bodies, mocks, publication, and ordering relative to other
 //! plugins.
 
+mod mocks;
 mod parameters;
+mod paths;
+mod publish;
 mod schemas;
 
 use super::{Site, header_driven_upstream, metrics};
@@ -83,7 +86,7 @@ async fn only_valid_requests_for_operations_pass() {
         ["OPTIONS /v1/pets\nAccess-Control-Request-Method: POST\n\n{}", 405],
         ["GET /v1/p%65ts/7", 200],
         ["GET /v1pets/7", 404],
-        ["GET /v1/pets/", 404],
+        ["GET /v1/pets/", 405],
         ["PUT /v1/pets/7", 405, {"allow": "GET, HEAD"}],
         ["OPTIONS /v1/pets\nOrigin: http://b.test\nAccess-Control-Request-Method: POST", 200],
     ]))

@@ -118,3 +118,47 @@ async fn a_form_can_be_empty_but_cannot_hide_its_fields() {
     ]))
     .await;
 }
+
+#[tokio::test]
+async fn an_optional_query_parameter_may_be_blank() {
+    check(
+        "query",
+        "",
+        json!([
+            [{"schema": {"type": "integer"}}, ["?p=", "?p"], ["?p=%20", "?p=&p=x"]],
+            [{"schema": {"type": "string", "enum": ["green"]}}, ["?p="], ["?p=red"]],
+            [{"schema": integers()}, ["?p="], ["?p=x"]],
+            [{"schema": {"type": "integer"}, "allowEmptyValue": false}, [""], ["?p="]],
+            [{"schema": {"type": "string"}, "required": true}, ["?p="], [""]],
+        ]),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn an_optional_form_field_may_be_blank() {
+    let integer = json!({"type": "integer"});
+    let properties = json!({"id": integer, "count": integer, "note": {"type": "string"}});
+    let media = json!({"schema": {"required": ["id", "note"], "properties": properties}});
+    let body = json!({"content": {"application/x-www-form-urlencoded": media}});
+    let site = site(json!({"document": document(json!({"/": {"post": {"requestBody": body}}}))}));
+    let post = "POST /\nContent-Type: application/x-www-form-urlencoded\n\n";
+    site.assert_responses(json!([
+        [format!("{post}id=1&count=&note="), 200],
+        [format!("{post}id=&count=&note="), 422],
+        [format!("{post}id=1&count=x&note="), 422],
+    ]))
+    .await;
+}
+
+#[tokio::test]
+async fn the_fields_of_a_multipart_body_pass_unchecked() {
+    let media =
+        json!({"schema": {"required": ["file"], "properties": {"count": {"type": "integer"}}}});
+    let body = json!({"content": {"multipart/form-data": media}});
+    let site = site(json!({"document": document(json!({"/": {"post": {"requestBody": body}}}))}));
+    let parts = "--b\r\nContent-Disposition: form-data; name=\"count\"\r\n\r\nmany\r\n--b--\r\n";
+    let request = format!("POST /\nContent-Type: multipart/form-data; boundary=b\n\n{parts}");
+    site.assert_responses(json!([[request, 200]])).await;
+    assert_eq!(site.upstream.requests()[0].body, parts);
+}

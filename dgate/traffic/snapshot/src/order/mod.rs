@@ -32,6 +32,7 @@ use constants::{ConstantCredential, constants_for};
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::hook::plugin_with_whole_responses;
+use dgate_core::internal::plugin::Declarations;
 use dgate_core::plugin::{LoginWatch, Plugged};
 use dgate_core::{Pipeline, Registry};
 use dgate_model::config::PluginUse;
@@ -42,6 +43,8 @@ use tower_layer::Layer;
 #[derive(Default)]
 pub struct PluginOrder {
     plugins: Vec<Plugged>,
+    /// What each of the plugins has declared.
+    declarations: Box<[Arc<Declarations>]>,
     exclusive_count: usize,
     /// The number of plugins up to the last one that authenticates consumers.
     authentication_end: usize,
@@ -198,6 +201,10 @@ impl PluginOrder {
             .iter()
             .map(|member| member.plugged.clone())
             .collect();
+        self.declarations = members
+            .iter()
+            .map(|member| member.declared.clone())
+            .collect();
         self.moves = moves.into();
         self.module_positions = (0..members.len())
             .filter(|at| members[*at].is_module())
@@ -301,6 +308,11 @@ impl PluginOrder {
     /// All plugins that run.
     pub(crate) fn plugins(&self) -> &[Plugged] {
         &self.plugins
+    }
+
+    /// The declarations of [`Self::plugins`].
+    pub(crate) fn declarations(&self) -> &[Arc<Declarations>] {
+        &self.declarations
     }
 
     /// Returns the exclusive plugins, such as `cors`. For each, only the first instance in the most

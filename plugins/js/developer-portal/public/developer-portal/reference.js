@@ -1,28 +1,15 @@
 // Shows the API reference and its request console with Swagger UI.
 
 const KEY_HEADER = "X-API-Key";
-const METHODS = ["get", "put", "post", "delete", "options", "head", "patch", "trace"];
 
 /**
- * @typedef {{ security?: object[] }} Secured
- * @typedef {Secured & {
- *   components?: { securitySchemes?: object },
- *   paths?: Record<string, Record<string, Secured>>,
- * }} OpenApiDocument
+ * Says where to get the portal's API key. The gateway has added its security scheme to the published document.
+ * @param {{ components?: { securitySchemes?: Record<string, { name?: string, description?: string }> } }} spec
  */
-
-/**
- * Adds the portal's API key to every operation, because the upstream's document does not declare it.
- * @param {OpenApiDocument} spec
- */
-function requireKey(spec) {
-  const scheme = { type: "apiKey", in: "header", name: KEY_HEADER, description: "Create a key under **API keys**." };
-  spec.components ??= {};
-  spec.components.securitySchemes = { PortalKey: scheme, ...spec.components.securitySchemes };
-  const operations = Object.values(spec.paths ?? {}).flatMap((path) => METHODS.map((method) => path?.[method]));
-  for (const secured of [spec, ...operations.filter((operation) => operation?.security)]) {
-    const alternatives = secured.security?.length ? secured.security : [{}];
-    secured.security = alternatives.map((schemes) => ({ ...schemes, PortalKey: [] }));
+function describeKey(spec) {
+  for (const scheme of Object.values(spec.components?.securitySchemes ?? {})) {
+    if (scheme.name?.toLowerCase() === KEY_HEADER.toLowerCase())
+      scheme.description = "Create a key under **API keys**.";
   }
 }
 
@@ -34,7 +21,7 @@ try {
   const response = await fetch("openapi.json");
   if (!response.ok) throw new Error(`The API reference is unavailable (status ${response.status}).`);
   const spec = await response.json();
-  requireKey(spec);
+  describeKey(spec);
   swaggerUi({
     spec,
     domNode: root,

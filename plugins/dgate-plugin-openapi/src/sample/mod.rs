@@ -1,6 +1,11 @@
 //! Generates an example value from a JSON Schema, for mock responses that have no explicit example.
 
+mod pattern;
+
+pub(crate) use pattern::PatternSamples;
+
 use crate::document::{Document, NodeId, entries, items, node_id, one_or_many};
+use pattern::StringRules;
 use serde_json::{Map, Value};
 
 const MAX_DEPTH: usize = 32;
@@ -11,25 +16,50 @@ const BYTES_PER_SCHEMA: usize = 32;
 /// Limits the effect of `minItems` and `minLength`.
 const MAX_ITEMS_OR_CHARS: u64 = 256;
 
-pub(crate) fn from_schema<'a>(document: &'a Document<'a>, schema: &'a Value) -> Option<Value> {
+pub(crate) fn from_schema<'a>(
+    document: &'a Document<'a>,
+    schema: &'a Value,
+    patterns: &mut PatternSamples,
+) -> Option<Value> {
     Sampler {
         document,
+        patterns,
         ancestors: Vec::new(),
         remaining_bytes: MAX_SAMPLE_BYTES,
     }
     .sample(schema)
 }
 
-struct Sampler<'a> {
+struct Sampler<'a, 'p> {
     document: &'a Document<'a>,
+    patterns: &'p mut PatternSamples,
     /// The schemas being expanded, used to detect recursion.
     ancestors: Vec<NodeId>,
     remaining_bytes: usize,
 }
 
-impl<'a> Sampler<'a> {
+impl<'a> Sampler<'a, '_> {
     /// Returns `None` for a recursive or unconstrained schema.
     fn sample(&mut self, schema: &'a Value) -> Option<Value> {
+        let value = self.sample_without_pattern(schema)?;
+        let Some(text) = value.as_str() else {
+            return Some(value);
+        };
+        let parts = self.document.with_inherited(schema);
+        let is_listed = |part: &&Value| part.get("enum").or(part.get("const")).is_some();
+        if parts.iter().any(is_listed) {
+            return Some(value);
+        }
+        let rules = StringRules::from_schemas(&parts);
+        let Some(matching) = rules.and_then(|rules| self.patterns.find(rules, text)) else {
+            return Some(value);
+        };
+        let growth = matching.len().saturating_sub(text.len());
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(growth);
+        Some(matching.into())
+    }
+
+    fn sample_without_pattern(&mut self, schema: &'a Value) -> Option<Value> {
         self.remaining_bytes = self.remaining_bytes.checked_sub(BYTES_PER_SCHEMA)?;
         let explicit_values = [
             &schema["const"],
@@ -76,7 +106,9 @@ impl<'a> Sampler<'a> {
         let names = one_or_many(&schema["type"])
             .iter()
             .filter_map(Value::as_str);
-        let implied = schema.get("properties").map(|_| "object");
+        let implied = [("properties", "object"), ("pattern", "string")]
+            .into_iter()
+            .find_map(|(keyword, name)| schema.get(keyword).map(|_| name));
         Some(
             match names.min_by_key(|name| *name == "null").or(implied)? {
                 "object" => {

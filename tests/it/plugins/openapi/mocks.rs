@@ -1,0 +1,89 @@
+//! Mock responses that are derived from schemas with a `pattern`.
+
+use super::{document, site};
+use crate::tables::send;
+use serde_json::{Value, json};
+
+/// Returns the mock for each schema.
+async fn mocks(schemas: &[Value]) -> Vec<String> {
+    let mut document = document(json!({}));
+    document["components"] =
+        json!({"schemas": {"Code": {"type": "string", "pattern": "^[A-Z]+$"}}});
+    for (at, schema) in schemas.iter().enumerate() {
+        let response = json!({"content": {"text/plain": {"schema": schema}}});
+        document["paths"][format!("/{at}")] = json!({"get": {"responses": {"200": response}}});
+    }
+    let site = site(json!({"document": document, "mock": true}));
+    let mut texts = Vec::new();
+    for at in 0..schemas.len() {
+        texts.push(send(&site.gateway, &format!("GET /{at}")).await.text());
+    }
+    texts
+}
+
+fn matching(pattern: &str) -> Value {
+    json!({"type": "string", "pattern": pattern})
+}
+
+fn is_match(pattern: &str, text: &str) -> bool {
+    jsonschema::is_valid(&matching(pattern), &text.into())
+}
+
+#[tokio::test]
+async fn a_mock_matches_its_pattern() {
+    let patterns = [
+        "^[0-9a-f]{5}$",
+        r"^\d+\.\d+\.\d+(\.b\d+)?$",
+        r"^\+[1-9]\d{6,14}$",
+        r"^-?\d{0,6}(?:\.\d{0,2})?$",
+        "^(cus|sub)_[A-Za-z0-9]{14,}$",
+        r"^[^@\s]+@[^@\s]+\.[a-z]{2,}$",
+        r"^#([0-9A-F]{3}){1,2}\s[α-ω]$",
+        r"\.png$",
+    ];
+    for (pattern, mock) in std::iter::zip(patterns, mocks(&patterns.map(matching)).await) {
+        assert!(is_match(pattern, &mock), "{mock} for {pattern}");
+    }
+}
+
+#[tokio::test]
+async fn a_mock_satisfies_lookaheads() {
+    let decimal = matching(r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$");
+    let password = matching(r"^(?=.*[A-Z])(?=.*\d)(?=.*[!@#$%])[\w-!@#$%]{8,}$");
+    let [decimal, password] = &mocks(&[decimal, password]).await[..] else {
+        unreachable!()
+    };
+    assert!(decimal.parse::<f64>().is_ok(), "{decimal}");
+    assert!(password.len() >= 8, "{password}");
+    for class in ["[A-Z]", r"\d", "[!@#$%]"] {
+        assert!(is_match(class, password), "{password}");
+    }
+}
+
+#[tokio::test]
+async fn a_mock_satisfies_the_other_keywords_too() {
+    let code = json!({"$ref": "#/components/schemas/Code"});
+    let schemas = [
+        json!({"pattern": "^[A-Z0-9]+$", "minLength": 2, "maxLength": 4}),
+        json!({"allOf": [code, {"minLength": 8}]}),
+        json!({"type": "string", "pattern": "^id_", "minLength": 8}),
+        json!({"type": "string", "pattern": "^[A-Z]{2}$", "default": ""}),
+        json!({"type": "string", "pattern": "^[A-Z]{2}$", "example": "DE"}),
+        json!({"type": "string", "pattern": "@", "format": "email"}),
+    ];
+    let expected = [
+        "AAAA",
+        "AAAAAAAA",
+        "id_aaaaa",
+        "AA",
+        "DE",
+        "user@example.com",
+    ];
+    assert_eq!(mocks(&schemas).await, expected);
+}
+
+#[tokio::test]
+async fn a_pattern_without_a_short_match_gets_the_plain_mock() {
+    let schemas = ["^(a{1000}){1000}$", "^a^b$", "("].map(matching);
+    assert_eq!(mocks(&schemas).await, ["string"; 3]);
+}

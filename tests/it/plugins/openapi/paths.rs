@@ -1,0 +1,205 @@
+//! How a request's path selects an operation: servers, variables and trailing slashes.
+
+use super::{JSON, document, header_driven_upstream, plugin, post, site};
+use crate::tables::assert_responses;
+use dgate_tests::fixtures::proxy_with_plugins;
+use dgate_tests::gateway::TestGateway;
+use serde_json::{Value, json};
+
+/// A Path Item Object with a GET operation, whose path parameters have these schemas.
+fn get(schemas: Value) -> Value {
+    let mut parameters = Vec::new();
+    for (name, schema) in schemas.as_object().unwrap() {
+        parameters.push(json!({"name": name, "in": "path", "required": true, "schema": schema}));
+    }
+    json!({"get": {"parameters": parameters}})
+}
+
+fn integer() -> Value {
+    json!({"type": "integer"})
+}
+
+fn string() -> Value {
+    json!({"type": "string"})
+}
+
+/// The document's server is at `/v1`, `/orders/{id}` is at `/v2`, and its PUT is at `/upload`.
+pub(super) fn document_with_servers() -> Value {
+    let mut orders = get(json!({"id": integer()}));
+    orders["servers"] =
+        json!([{"url": "https://internal.test/{v}/", "variables": {"v": {"default": "v2"}}}]);
+    orders["put"] = json!({"servers": [{"url": "/upload"}]});
+    let mut document =
+        document(json!({"/teas": {"servers": [], "get": {}}, "/orders/{id}": orders}));
+    document["servers"] = json!([{"url": "https://internal.test/v1"}]);
+    document
+}
+
+#[tokio::test]
+async fn a_path_or_an_operation_can_have_its_own_server() {
+    site(json!({"document": document_with_servers()}))
+        .assert_responses(json!([
+            ["GET /v1/teas", 200],
+            ["GET /v2/teas", 404],
+            ["GET /v2/orders/7", 200],
+            ["GET /v2/orders/x", 400],
+            ["PUT /upload/orders/7", 200],
+            ["PUT /v2/orders/7", 405, {"allow": "GET, HEAD"}],
+            ["GET /upload/orders/7", 405, {"allow": "PUT"}],
+            // The base path has all operations.
+            ["GET /v1/orders/7", 200],
+        ]))
+        .await;
+}
+
+#[tokio::test]
+async fn base_path_moves_all_servers() {
+    site(json!({"document": document_with_servers(), "base_path": "/shop/v1"}))
+        .assert_responses(json!([
+            ["GET /shop/v1/teas", 200],
+            ["GET /shop/v2/orders/7", 200],
+            ["GET /v2/orders/7", 404],
+        ]))
+        .await;
+    site(json!({"document": document_with_servers(), "base_path": "/api"}))
+        .assert_responses(json!([
+            ["GET /api/orders/7", 200],
+            ["GET /v2/orders/7", 404]
+        ]))
+        .await;
+}
+
+#[tokio::test]
+async fn a_segment_with_several_variables_passes_if_one_split_is_valid() {
+    let date = json!({"type": "string", "pattern": r"^\d{4}-\d\d-\d\d$"});
+    let paths = json!({
+        "/a/{id}-{slug}": get(json!({"id": integer(), "slug": string()})),
+        "/b/{slug}-{id}": get(json!({"id": integer(), "slug": string()})),
+        "/c/{id}/{from}-{to}-{slug}.csv": get(json!({"id": integer(), "from": date, "to": date})),
+        "/d/{id}:archive": get(json!({"id": integer()})),
+    });
+    site(json!({"document": document(paths)}))
+        .assert_responses(json!([
+            ["GET /a/12-green-tea", 200],
+            ["GET /a/-12-green%2Dtea", 200],
+            ["GET /a/green-tea-12", 400],
+            ["GET /a/12", 404],
+            [format!("GET /a/x{}", "-x".repeat(2000)), 400],
+            ["GET /b/green-tea-12", 200],
+            ["GET /c/1/2026-01-01-2026-02-01-green-tea.csv", 200],
+            ["GET /c/1/2026-01-01-2026-02-green-tea.csv", 400],
+            ["GET /d/7:archive", 200],
+            ["GET /d/x:archive", 400],
+        ]))
+        .await;
+}
+
+#[tokio::test]
+async fn a_variable_that_is_marked_or_named_as_a_path_may_contain_slashes() {
+    let text_file = json!({"type": "string", "pattern": r"^[a-z/]+\.txt$"});
+    let mut rows = Vec::new();
+    for (variable, parameter) in [
+        ("{file_path}", json!({"name": "file_path"})),
+        ("{filePath}", json!({"name": "filePath"})),
+        ("{key}", json!({"name": "key", "allowReserved": true})),
+        ("{key}", json!({"name": "key", "x-multi-segment": true})),
+        (
+            "{key}",
+            json!({"name": "key", "schema": {"format": "path", "allOf": [text_file]}}),
+        ),
+        ("{key:path}", json!({"name": "key"})),
+        ("{key:.*}", json!({"name": "key"})),
+        ("{key+}", json!({"name": "key"})),
+        ("{key}*", json!({"name": "key"})),
+        ("{*key}", json!({"name": "key"})),
+        ("{*}", json!({"name": "*"})),
+    ] {
+        let mut definition = json!({"in": "path", "schema": text_file});
+        let fields = definition.as_object_mut().unwrap();
+        fields.extend(parameter.as_object().unwrap().clone());
+        rows.push((variable, definition));
+    }
+    let mut paths = json!({});
+    let mut requests = Vec::new();
+    for (at, (variable, definition)) in rows.into_iter().enumerate() {
+        let id = json!({"name": "id", "in": "path", "schema": integer()});
+        paths[format!("/{at}/{{id}}/{variable}")] =
+            json!({"get": {"parameters": [id, definition]}});
+        for (end, status) in [
+            ("7/a.txt", 200),
+            ("7/a/b/c.txt", 200),
+            ("7/a/b.png", 400),
+            ("x/a/b.txt", 400),
+        ] {
+            requests.push(json!([format!("GET /{at}/{end}"), status]));
+        }
+    }
+    site(json!({"document": document(paths)}))
+        .assert_responses(requests.into())
+        .await;
+}
+
+#[tokio::test]
+async fn more_segments_can_follow_a_variable_with_slashes() {
+    let paths = json!({
+        "/files/{path}": get(json!({"path": string()})),
+        "/files/{path}/versions/{n}": get(json!({"path": string(), "n": integer()})),
+    });
+    site(json!({"document": document(paths)}))
+        .assert_responses(json!([
+            ["GET /files/a/b/versions/2", 200],
+            ["GET /files/a/b/versions/last", 400],
+            ["GET /files/a/b/versions", 200],
+        ]))
+        .await;
+}
+
+#[tokio::test]
+async fn another_variable_does_not_admit_undocumented_paths() {
+    let paths = json!({"/users/{name}": get(json!({"name": string()}))});
+    site(json!({"document": document(paths)}))
+        .assert_responses(json!([
+            ["GET /users/a%2Fb", 200],
+            ["GET /users/ann/secrets", 404]
+        ]))
+        .await;
+}
+
+#[tokio::test]
+async fn a_trailing_slash_is_left_to_the_application() {
+    let only = |value: u8| post(json!({"enum": [value]}));
+    let paths = json!({"/a": only(1), "/b/{id}/": only(1), "/c": only(1), "/c/": only(2)});
+    let site = site(json!({"document": document(paths)}));
+    site.assert_responses(json!([
+        [format!("POST /a/\n{JSON}\n\n1"), 200],
+        [format!("POST /a/\n{JSON}\n\n2"), 422],
+        [format!("POST /b/7\n{JSON}\n\n1"), 200],
+        [format!("POST /b/7\n{JSON}\n\n2"), 422],
+        [format!("POST /c/\n{JSON}\n\n1"), 422],
+        ["GET /a/", 405, {"allow": "POST"}],
+        ["POST /a//", 404],
+    ]))
+    .await;
+    let requests = site.upstream.requests();
+    let paths = Vec::from_iter(requests.iter().map(|request| request.uri.path()));
+    assert_eq!(paths, ["/a/", "/b/7"]);
+}
+
+#[tokio::test]
+async fn a_trailing_slash_does_not_bypass_the_route_of_the_documented_path() {
+    let upstream = header_driven_upstream();
+    let paths = json!({"/teas": {"get": {}}, "/admin": {"get": {}}});
+    let mut resources = proxy_with_plugins(upstream.url(), json!([]));
+    resources["services"][0]["plugins"] = json!([plugin(json!({"document": document(paths)}))]);
+    let service = &resources["services"][0]["name"];
+    resources["routes"] = json!([
+        {"name": "open", "paths": ["/**"], "service": service},
+        {"name": "admin", "paths": ["/admin"], "service": service, "plugins": ["key-auth"]},
+    ]);
+    let rows = json!([
+        ["GET /teas/", 200],
+        ["GET /admin", 401],
+        ["GET /admin/", 404]
+    ]);
+    assert_responses(&TestGateway::start(resources), rows).await;
+}

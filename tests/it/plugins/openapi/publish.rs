@@ -1,0 +1,291 @@
+//! The published document as the gateway's contract, and errors in an application's own format.
+
+use super::paths::document_with_servers;
+use super::{JSON, document, header_driven_upstream, plugin, post, site};
+use crate::tables::{assert_responses, send};
+use dgate_core::hook::ErrorHandlerLayer;
+use dgate_core::{Body, Error, Exchange, Pipeline, Response};
+use dgate_tests::fixtures::proxy_with_plugins;
+use dgate_tests::gateway::TestGateway;
+use jsonschema::is_valid;
+use serde_json::{Value, json};
+
+const PROBLEM: &str = "application/problem+json";
+
+async fn published(gateway: &TestGateway) -> Value {
+    let reply = send(gateway, "GET /openapi.json").await;
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    reply.json()
+}
+
+/// The document has a public route of its own. The route `api` has `plugins`.
+fn resources(document: &Value, plugins: Value) -> Value {
+    let publisher = plugin(json!({"document": document, "publish": "/openapi.json"}));
+    let source = "export const credentials = [{ cookie: 'session' }];
+        export const authenticate = () => 'ann';";
+    json!({
+        "modules": [{"name": "sessions", "source": source}],
+        "consumers": [{"name": "guest"}],
+        "services": [{"name": "api", "urls": ["http://127.0.0.1:1"]}],
+        "routes": [
+            {"name": "document", "paths": ["/openapi.json"], "plugins": [publisher]},
+            {"name": "health", "paths": ["/health"], "service": "api"},
+            {"name": "api", "paths": ["/**"], "service": "api", "plugins": plugins},
+        ],
+    })
+}
+
+fn key_auth() -> Value {
+    json!({"name": "key-auth", "config": {"in": ["header"], "key_names": ["X-Key"]}})
+}
+
+fn jwt() -> Value {
+    json!({"name": "jwt", "config": {}})
+}
+
+fn statuses(operation: &Value) -> Vec<&str> {
+    let responses = operation["responses"].as_object().unwrap();
+    responses.keys().map(String::as_str).collect()
+}
+
+/// The schema of a response, with the components that it references.
+fn response_schema(document: &Value, response: &Value, media_type: &str) -> Value {
+    let response = match response["$ref"].as_str() {
+        Some(reference) => document.pointer(&reference[1..]).unwrap(),
+        None => response,
+    };
+    let schema = &response["content"][media_type]["schema"];
+    assert!(schema.is_object(), "no {media_type} in {response}");
+    json!({"allOf": [schema], "components": document["components"]})
+}
+
+#[tokio::test]
+async fn the_document_describes_the_gateways_errors_and_the_applications() {
+    let own_error = json!({"required": ["loc"]});
+    let own_response =
+        json!({"description": "No", "content": {"application/json": {"schema": own_error}}});
+    let reference = json!({"$ref": "#/components/responses/Invalid"});
+    let mut document = document(json!({}));
+    document["components"] = json!({"responses": {"Invalid": own_response}});
+    let cases = [
+        ("/inline", "422", &own_response),
+        ("/shared", "422", &reference),
+        ("/class", "4XX", &own_response),
+        ("/default", "default", &own_response),
+    ];
+    for (path, key, response) in cases {
+        document["paths"][path] = post(json!({"type": "string"}));
+        document["paths"][path]["post"]["responses"] =
+            json!({"200": {"description": "OK"}, key: response});
+    }
+    let site = site(json!({"document": document, "publish": "/openapi.json"}));
+    let published = published(&site.gateway).await;
+    for (path, key, _) in cases {
+        let problem = send(&site.gateway, &format!("POST {path}\n{JSON}\n\n1"))
+            .await
+            .json();
+        assert_eq!(problem["status"], 422);
+        let responses = &published["paths"][path]["post"]["responses"];
+        assert_eq!(responses.get("422").is_some(), key == "422", "{path}");
+        let exact = response_schema(&published, &responses[key], PROBLEM);
+        assert!(is_valid(&exact, &problem) && !is_valid(&exact, &json!({"loc": 1})));
+        // Generated clients read both kinds of errors with the first media type's schema.
+        let union = response_schema(&published, &responses[key], "application/json");
+        assert!(is_valid(&union, &problem) && is_valid(&union, &json!({"loc": 1})));
+        assert!(!is_valid(&union, &json!({})));
+    }
+}
+
+#[tokio::test]
+async fn an_added_status_also_allows_an_undocumented_error_of_the_application() {
+    let document = document(json!({"/teas": {"get": {}}}));
+    let site = site(json!({"document": document, "publish": "/openapi.json"}));
+    let published = published(&site.gateway).await;
+    let response = &published["paths"]["/teas"]["get"]["responses"]["400"];
+    let schema = response_schema(&published, response, "application/json");
+    assert!(is_valid(&schema, &json!(["not in stock"])));
+}
+
+#[tokio::test]
+async fn each_operation_gets_the_errors_and_the_authentication_of_its_route() {
+    let mut teas = post(json!({}));
+    teas["get"] = json!({});
+    let mut document = document(
+        json!({"/health": {"get": {}}, "/teas/{id}": {"$ref": "#/components/pathItems/Tea"}}),
+    );
+    document["components"] = json!({"pathItems": {"Tea": teas}});
+    let plugins = json!([
+        key_auth(),
+        plugin(json!({"document": document})),
+        {"name": "rate-limit", "config": {"limit": 5, "window": "1s"}},
+        {"name": "rate-limit", "config": {"limit": 5, "window": "1s", "status": 402, "enforce": false}},
+        {"name": "ip-restriction", "config": {"deny": ["192.0.2.1"], "status": 451}},
+    ]);
+    let published = published(&TestGateway::start(resources(&document, plugins))).await;
+    let health = &published["paths"]["/health"]["get"];
+    assert_eq!(statuses(health), ["502", "503", "504"]);
+    assert_eq!(
+        [&health["security"], &published["security"]],
+        [&Value::Null; 2]
+    );
+    let teas = &published["components"]["pathItems"]["Tea"];
+    assert_eq!(
+        statuses(&teas["get"]),
+        ["400", "401", "403", "429", "451", "502", "503", "504"]
+    );
+    assert_eq!(statuses(&teas["post"])[3..6], ["413", "415", "422"]);
+    assert_eq!(
+        teas["get"]["security"],
+        json!([{"gateway-header-X-Key": []}])
+    );
+    assert_eq!(
+        published["components"]["securitySchemes"],
+        json!({"gateway-header-X-Key": {"type": "apiKey", "in": "header", "name": "X-Key"}})
+    );
+}
+
+#[tokio::test]
+async fn the_security_follows_each_change_of_the_routes_plugins() {
+    let document = document(json!({"/teas": {"get": {}}}));
+    let gateway = TestGateway::start(json!({}));
+    let key_in_two_places =
+        json!({"name": "key-auth", "config": {"in": ["header", "query"], "key_names": ["k"]}});
+    let mut optional = jwt();
+    optional["config"]["anonymous"] = "guest".into();
+    let delegated = json!({"name": "forward-auth", "config": {"url": "http://127.0.0.1:1"}});
+    for (plugins, expected) in [
+        (json!(["basic-auth"]), json!([{"gateway-basic": []}])),
+        (json!([]), Value::Null),
+        (json!([optional]), json!([{"gateway-bearer": []}, {}])),
+        (
+            json!(["module/sessions"]),
+            json!([{"gateway-cookie-session": []}]),
+        ),
+        (json!([delegated]), Value::Null),
+        (
+            json!([key_in_two_places, jwt()]),
+            json!([
+                {"gateway-header-k": [], "gateway-bearer": []},
+                {"gateway-query-k": [], "gateway-bearer": []},
+            ]),
+        ),
+    ] {
+        gateway.apply(resources(&document, plugins.clone())).await;
+        assert_eq!(published(&gateway).await["security"], expected, "{plugins}");
+    }
+}
+
+#[tokio::test]
+async fn the_gateways_authentication_is_combined_with_the_applications() {
+    let mut document = document(json!({
+        "/inherits": {"get": {}},
+        "/open": {"get": {"security": []}},
+        "/basic": {"get": {"security": [{"Password": []}]}},
+    }));
+    document["security"] = json!([{"OAuth": ["read"]}]);
+    document["components"] = json!({"securitySchemes": {
+        "OAuth": {"type": "oauth2", "flows": {}},
+        "Password": {"type": "http", "scheme": "Basic"},
+        "Key": {"type": "apiKey", "in": "header", "name": "x-key"},
+    }});
+    let gateway = TestGateway::start(resources(&document, json!([key_auth(), jwt()])));
+    let published = published(&gateway).await;
+    assert_eq!(
+        published["security"],
+        json!([{"OAuth": ["read"], "Key": []}])
+    );
+    let security = |path: &str| &published["paths"][path]["get"]["security"];
+    assert_eq!(*security("/inherits"), Value::Null);
+    for path in ["/open", "/basic"] {
+        assert_eq!(*security(path), json!([{"gateway-bearer": [], "Key": []}]));
+    }
+}
+
+#[tokio::test]
+async fn operations_keep_the_paths_of_their_own_servers() {
+    let site = site(json!({"document": document_with_servers(), "publish": "/openapi.json"}));
+    let published = published(&site.gateway).await;
+    let orders = &published["paths"]["/orders/{id}"];
+    assert_eq!(published["servers"], json!([{"url": "http://a.test/v1"}]));
+    assert_eq!(
+        orders["get"]["servers"],
+        json!([{"url": "http://a.test/v2"}])
+    );
+    assert_eq!(
+        orders["put"]["servers"],
+        json!([{"url": "http://a.test/upload"}])
+    );
+    assert!(!published.to_string().contains("internal.test"));
+}
+
+#[tokio::test]
+async fn a_mock_keeps_its_list_of_statuses() {
+    let responses = json!({"200": {"description": "OK"}, "401": {"description": "No"}});
+    let document = document(json!({"/teas": {"get": {"responses": responses}}}));
+    let mut optional = key_auth();
+    optional["config"]["anonymous"] = "guest".into();
+    let mock = plugin(json!({"document": document, "mock": true, "publish": "/openapi.json"}));
+    let gateway = TestGateway::start(json!({
+        "consumers": [{"name": "guest"}],
+        "routes": [{"name": "mock", "paths": ["/**"], "plugins": [optional, mock]}],
+    }));
+    let operation = &published(&gateway).await["paths"]["/teas"]["get"];
+    assert_eq!(statuses(operation), ["200", "401"]);
+    assert!(operation["responses"]["401"]["content"][PROBLEM].is_object());
+}
+
+#[tokio::test]
+async fn malformed_parts_are_published_unchanged() {
+    let paths = json!({
+        "/a": {"get": {"responses": []}},
+        "/b": {"get": {"responses": {"400": {"$ref": "#/missing"}}}},
+        "/c": {"$ref": "#/missing"},
+    });
+    let site = site(json!({"document": document(paths.clone()), "publish": "/openapi.json"}));
+    let published = published(&site.gateway).await;
+    for pointer in ["/~1a", "/~1b/get/responses/400", "/~1c"] {
+        assert_eq!(published["paths"].pointer(pointer), paths.pointer(pointer));
+    }
+}
+
+fn document_with_a_count() -> Value {
+    document(json!({"/": post(json!({"properties": {"count": {"type": "integer"}}}))}))
+}
+
+#[tokio::test]
+async fn a_module_can_write_the_violations_in_the_applications_format() {
+    let source = "export function errorHandler(ctx, error) {
+        if (!error.errors) return;
+        const detail = error.errors.map((e) => [e.in, e.name, typeof e.message]);
+        return Response.json({ detail }, { status: error.status });
+    }";
+    let upstream = header_driven_upstream();
+    let validation = plugin(json!({"document": document_with_a_count()}));
+    let mut resources = proxy_with_plugins(upstream.url(), json!([validation]));
+    resources["modules"] = json!([{"name": "errors", "source": source}]);
+    resources["routes"][0]["modules"] = json!(["errors"]);
+    let rows = json!([
+        [format!("POST /\n{JSON}\n\n{{\"count\": []}}"), 422, {"body": r#"{"detail":[["body","/count","string"]]}"#}],
+        ["GET /", 405, {"code": "method_not_allowed"}],
+    ]);
+    assert_responses(&TestGateway::start(resources), rows).await;
+}
+
+#[tokio::test]
+async fn an_error_handler_in_rust_gets_the_violations() {
+    async fn first_name(_: Exchange, error: Error) -> Result<Response, Error> {
+        Ok(Response::new(Body::from(
+            error.errors()[0]["name"].to_string(),
+        )))
+    }
+    let config = serde_json::from_value(json!({"document": document_with_a_count()})).unwrap();
+    let stack = Pipeline::handler(|_: Exchange| async { "valid" })
+        .layer(dgate_core::plugin::new::<dgate_plugin_openapi::OpenApi>(config).unwrap())
+        .layer(ErrorHandlerLayer::from_fn(first_name));
+    let req = http::Request::post("/").header("content-type", "application/json");
+    let response = stack
+        .answer(req.body(Body::from(r#"{"count": []}"#)).unwrap())
+        .await;
+    let body = http_body_util::BodyExt::collect(response.unwrap().into_body()).await;
+    assert_eq!(body.unwrap().to_bytes(), r#""/count""#);
+}
