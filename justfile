@@ -118,6 +118,14 @@ frameworks NAME=".":
     [ -n "${DGATE_BIN:-}" ] || cargo build --locked -p dgate --bin dgate
     node --test --test-reporter=spec --test-name-pattern={{ quote(NAME) }} tests/frameworks/frameworks.test.ts
 
+# Call real applications through the gateway with real clients, before a release. It needs Python 3.11. SUITES selects some: openapi
+interop *SUITES:
+    [ -n "${DGATE_BIN:-}" ] || cargo build --locked -p dgate --bin dgate
+    [ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
+    tests/node/node_modules/.bin/esbuild tests/interop/main.ts --bundle --platform=node --format=esm --log-level=warning \
+        --outfile="${CARGO_TARGET_DIR:-target}/interop.mjs"
+    node "${CARGO_TARGET_DIR:-target}/interop.mjs" {{ SUITES }}
+
 # Compare CPU time and memory with nginx, HAProxy, Caddy, Traefik, njs, Lua and workerd; `just compare --help` lists the scenarios
 [positional-arguments]
 compare *ARGS:
