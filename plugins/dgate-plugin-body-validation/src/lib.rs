@@ -81,6 +81,13 @@ impl Plugin for BodyValidation {
             let detail = format!("the format `{name}` is not checked: use `pattern` or a range");
             setup.warn("/body_schema", detail);
         }
+        for kind in [
+            ErrorKind::BadRequest,
+            ErrorKind::UnsupportedMediaType,
+            ErrorKind::InvalidBody,
+        ] {
+            setup.declare("", plugin::Behavior::RejectsWith(kind.status()));
+        }
         setup.reads("", Fact::Body);
         setup.reads("", Fact::header(header::CONTENT_TYPE));
         let validator = GuardedValidator::new(&config.body_schema, true).map_err(|error| {

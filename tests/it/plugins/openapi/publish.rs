@@ -152,7 +152,7 @@ async fn the_security_follows_each_change_of_the_routes_plugins() {
         json!({"name": "key-auth", "config": {"in": ["header", "query"], "key_names": ["k"]}});
     let mut optional = jwt();
     optional["config"]["anonymous"] = "guest".into();
-    let delegated = json!({"name": "forward-auth", "config": {"url": "http://127.0.0.1:1"}});
+    let delegated = json!({"name": "forward-auth", "config": {"address": "http://127.0.0.1:1"}});
     for (plugins, expected) in [
         (json!(["basic-auth"]), json!([{"gateway-basic": []}])),
         (json!([]), Value::Null),
@@ -197,7 +197,7 @@ async fn the_gateways_authentication_is_combined_with_the_applications() {
     let security = |path: &str| &published["paths"][path]["get"]["security"];
     assert_eq!(*security("/inherits"), Value::Null);
     for path in ["/open", "/basic"] {
-        assert_eq!(*security(path), json!([{"gateway-bearer": [], "Key": []}]));
+        assert_eq!(*security(path), json!([{"OAuth": [], "Key": []}]));
     }
 }
 
