@@ -18,6 +18,7 @@ use super::single::hook_layer;
 use super::{Flow, HookSet, Hooks};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
+use crate::exchange::selection::AttemptHeaders;
 use crate::pipeline::Pipeline;
 use crate::pipeline::step::{Call, Step};
 use crate::target::Target;
@@ -213,7 +214,7 @@ async fn choose_target(
 ) -> Option<Result<Response, BoxError>> {
     for hooks in hooks {
         let selection = hooks.fetch_upstream(&call.ctx, &call.head).await;
-        if let Some(headers) = call.ctx.take_attempt_headers() {
+        if let Some(headers) = AttemptHeaders::take(&call.ctx) {
             let replaced = replace(&mut call.head.headers, headers);
             original_headers.get_or_insert_with(|| Box::new(replaced));
         }

@@ -7,6 +7,7 @@ use super::timed::TracedHooks;
 use super::{HookSet, Hooks};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
+use crate::exchange::features::spans;
 use crate::pipeline::hook_service::HookService;
 use crate::pipeline::next::{Handler, call_in_place};
 use crate::pipeline::outline::{End, Outline, WarnOnce};
@@ -165,7 +166,7 @@ impl Answer for CallHandler {
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let handler = match ctx.timeline() {
+        let handler = match spans::timeline(&ctx) {
             None => &self.untraced,
             Some(_) => &self.traced,
         };

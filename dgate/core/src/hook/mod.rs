@@ -27,7 +27,7 @@ mod timed;
 mod whole_body;
 pub(crate) mod whole_response;
 
-pub use crate::exchange::completion::Completion;
+pub use crate::exchange::features::completion::Completion;
 pub use crate::pipeline::hook_service::HookService;
 pub use error_handler::{ErrorHandler, ErrorHandlerLayer};
 pub use fetch_upstream::{FetchUpstream, FetchUpstreamLayer};

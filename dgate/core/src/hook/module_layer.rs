@@ -13,6 +13,7 @@ use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::content::declared_length;
 use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::Exchange;
+use crate::exchange::features::spans;
 use crate::pipeline::compat::warnings::DeferredHandler;
 use crate::pipeline::next::{self, Handler};
 use crate::pipeline::outline::{End, WarnOnce};
@@ -156,7 +157,7 @@ impl Answer for TraceableModule {
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let module = match ctx.timeline() {
+        let module = match spans::timeline(&ctx) {
             None => &self.untraced,
             Some(_) => self.traced(),
         };

@@ -4,6 +4,8 @@
 use super::Hooks;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, panic_to_error};
+use crate::exchange::LastAttempt;
+use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::{Completion, Exchange, ResponseEnd};
 use crate::layer::trace::Record;
 use crate::layer::trace::request_size::RequestSize;
@@ -44,7 +46,8 @@ impl Answer for RegisterCompletion {
             runtime: Handle::try_current().ok(),
             _shutdown_token: ctx.background_token(),
         };
-        let is_first = ctx.on_completion(
+        let is_first = CompletionHooks::register(
+            &ctx,
             Arc::as_ptr(&self.hooks).addr(),
             Box::new(move |ctx, end, running| pending.spawn(ctx, end, running)),
         );
@@ -91,7 +94,7 @@ impl PendingHook {
         runtime.spawn(async move {
             // A WebSocket handshake succeeds with 101, or with 200 over HTTP/2.
             if result.status.as_u16() < 300
-                && let Some(tunnels) = ctx.tunnels()
+                && let Some(tunnels) = CompletionHooks::tunnels(&ctx)
             {
                 tunnels.closed().await;
                 result.duration = ctx.started().elapsed();
@@ -107,11 +110,7 @@ impl PendingHook {
     }
 
     fn completion(&self, ctx: &Exchange, end: ResponseEnd) -> Completion {
-        let upstream = ctx.last_attempt().as_ref().map(|last| {
-            let mut name = Vec::new();
-            last.endpoint.write_name(last.configured, &mut name);
-            String::from_utf8_lossy(&name).into_owned()
-        });
+        let upstream = LastAttempt::endpoint_name(ctx);
         Completion {
             status: end.status,
             duration: end.duration,

@@ -19,6 +19,8 @@ use super::single::hook_layer;
 use super::{Flow, Hooks, Interrupt, partial, prepare};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
+use crate::exchange::ResponseSource;
+use crate::exchange::features::responder::Responder;
 use crate::exchange::{Destination, Exchange};
 use crate::pipeline::next::{self, Handler, Next};
 use crate::pipeline::{Answer, Pipeline};
@@ -81,7 +83,7 @@ impl Destination for Arc<dyn Hooks> {
 /// that only relays an error response is not recorded.
 #[inline]
 fn record_handler_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &Response) {
-    let source = ctx.response_source();
+    let source = ResponseSource::of(ctx);
     if is_for_error(response) {
         source.begin(response.status());
     } else if !handler.is_internal() {
@@ -127,7 +129,7 @@ impl Handler for Arc<dyn Hooks> {
                 // to it with `with_plugin`.
                 Err(Interrupt::Fail(error)) => {
                     if !self.is_internal() {
-                        ctx.record_failed_handler(self.name());
+                        Responder::record_failed_handler(&ctx, self.name());
                     }
                     Err(Error::module(error, self.name(), "request_handler").into())
                 }

@@ -5,6 +5,8 @@ use super::{Flow, Guard, HookSet, Hooks, Interrupt};
 use crate::body::{Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
+use crate::exchange::features::live_trace;
+use crate::exchange::features::spans;
 use crate::pipeline::Next;
 use crate::target::Target;
 use crate::timeline::SpanGuard;
@@ -24,10 +26,9 @@ impl TracedHooks {
     /// Rust and JavaScript.
     fn begin(&self, ctx: &Exchange, phase: Phase) -> HookSpan {
         let name = self.hooks.name();
-        let mut timing = ctx
-            .timeline()
+        let mut timing = spans::timeline(ctx)
             .and_then(|timeline| timeline.begin_hook(self.kind, name, phase.as_str()));
-        let step = ctx.add_step(timing.as_mut(), name, phase);
+        let step = live_trace::add_step(ctx, timing.as_mut(), name, phase);
         if let Some(step) = &step {
             step.update(|step| {
                 if self.hooks.is_internal() {
@@ -41,7 +42,7 @@ impl TracedHooks {
                 }
             });
         }
-        ctx.set_current_step(step);
+        live_trace::set_current_step(ctx, step);
         HookSpan(timing)
     }
 }

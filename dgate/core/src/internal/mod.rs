@@ -26,12 +26,18 @@ pub mod clock {
 /// Exchange state used by listeners and modules.
 pub mod exchange {
     pub use crate::exchange::authentication::SuppliedCredential;
-    pub use crate::exchange::cache_scope::Miss;
+    pub use crate::exchange::features::cache_scope::Miss;
+    pub use crate::exchange::features::choice::LatestService;
+    pub use crate::exchange::features::completion::CompletionHooks;
+    pub use crate::exchange::features::consumer_metrics::ConsumerMetrics;
+    pub use crate::exchange::features::log_fields::CustomFields;
+    pub use crate::exchange::features::observer::Observers;
+    pub use crate::exchange::features::shadow::{Background, Shadow};
+    pub use crate::exchange::features::{live_trace, spans};
     pub use crate::exchange::interim::EarlyHints;
     pub use crate::exchange::locals::Locals;
     pub use crate::exchange::origin::{has_nonstandard_separator, is_origin_header, is_variant_of};
     pub use crate::exchange::route_internals::{Extractors, NestPrefix, Recipient};
-    pub use crate::exchange::shadow::Background;
 }
 
 /// Hook APIs used only by modules and the route compiler.

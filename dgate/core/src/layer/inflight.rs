@@ -7,6 +7,8 @@
 use crate::body::{BoxError, BoxFuture, Request, Response, hold};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
+use crate::exchange::features::live_trace;
+use crate::exchange::features::queue_time::QueueTime;
 use crate::pipeline::Inner;
 use crate::pipeline::step::{self, Call, Step, TowerStep};
 use crate::places::{self, AdmissionLimits, Allowance, Places};
@@ -146,7 +148,7 @@ impl Inflight {
             ctx,
             since: Instant::now(),
         };
-        let span_guard = ctx.start_span("queue", "max_inflight");
+        let span_guard = live_trace::start_span(ctx, "queue", "max_inflight");
         let permit = self.enter_with_limits(limits).await;
         if let Some(mut span_guard) = span_guard {
             if let Err(error) = &permit {
@@ -166,7 +168,7 @@ struct QueueTime<'a> {
 
 impl Drop for QueueTime<'_> {
     fn drop(&mut self) {
-        self.ctx.add_queue_time(self.since.elapsed());
+        QueueTime::add(&self.ctx, self.since.elapsed());
     }
 }
 

@@ -3,6 +3,7 @@
 
 use crate::body::{BoxError, Request, Response, Upload};
 use crate::exchange::Exchange;
+use crate::exchange::ResponseDeadline;
 use crate::pipeline::Inner;
 use crate::pipeline::step::{Call, Step};
 use crate::pipeline::timer::{Timer, run_within};
@@ -97,7 +98,7 @@ impl<S: Inner> Service<Request> for Timeout<S> {
         // Recording the deadline lets an inner cache serve a stale response before the timeout
         // expires.
         if let Some(ctx) = Exchange::of(&req) {
-            ctx.record_timeout(self.layer.limit);
+            ResponseDeadline::start(ctx, self.layer.limit);
         }
         let upload = if self.layer.follows_upload {
             Upload::track(req.body_mut())

@@ -9,6 +9,7 @@ use super::{Answer, Pipeline};
 use crate::authenticate::set_identity_headers;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
+use crate::exchange::features::live_trace;
 use crate::timeline::live::{Phase, Reply, Step};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -81,7 +82,7 @@ impl Next {
     /// Returns any error from a later handler or the service, or
     /// [`NoRoute`](crate::ErrorKind::NoRoute) if neither exists.
     pub fn run(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        if let Some(step) = self.ctx.current_step() {
+        if let Some(step) = live_trace::current_step(&self.ctx) {
             return self.run_traced(step, req);
         }
         self.run_in(self.ctx.new_handler_call(&mut req), req)
@@ -169,9 +170,7 @@ impl Next {
         let handler_report = Arc::<HandlerReport>::default();
         let interceptor = Interceptor {
             handler_report: handler_report.clone(),
-            trace_step_name: self
-                .ctx
-                .current_step()
+            trace_step_name: live_trace::current_step(&self.ctx)
                 .and_then(|step| step.update(|step| step.output.name.clone())),
             wrapper,
         };
@@ -249,7 +248,7 @@ where
         let step = self
             .trace_step_name
             .as_ref()
-            .and_then(|name| next.ctx.enter_step(name, Phase::Handler));
+            .and_then(|name| live_trace::enter_step(&next.ctx, name, Phase::Handler));
         let Some(step) = step else {
             return (self.wrapper)(next.ctx.clone(), req, next);
         };

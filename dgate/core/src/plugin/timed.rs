@@ -4,6 +4,8 @@
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::ErrorKind;
 use crate::exchange::Exchange;
+use crate::exchange::features::live_trace;
+use crate::exchange::features::spans;
 use crate::pipeline::{Answer, Pipeline, PipelineLayer};
 use crate::timeline::SpanGuard;
 use crate::timeline::live::{Phase, Reply, Step};
@@ -37,7 +39,7 @@ struct LayerTrace {
 
 impl LayerTrace {
     fn begin_response_step(&self) -> Option<Step> {
-        let step = self.ctx.enter_step(&self.plugin, Phase::Response)?;
+        let step = live_trace::enter_step(&self.ctx, &self.plugin, Phase::Response)?;
         step.set_optional();
         Some(step)
     }
@@ -80,12 +82,12 @@ impl BeforeLayer {
 
     #[cold]
     fn call_traced(&self, ctx: Exchange, req: Request) -> ResponseFuture {
-        let step = ctx.enter_step(&self.plugin, Phase::Request);
+        let step = live_trace::enter_step(&ctx, &self.plugin, Phase::Request);
         if let Some(step) = &step {
             step.receive_request(&req);
             step.update(|step| step.is_optional = !self.has_span);
         }
-        let timeline = ctx.timeline().filter(|_| self.has_span);
+        let timeline = spans::timeline(&ctx).filter(|_| self.has_span);
         let trace = Arc::new(Mutex::new(LayerTrace {
             plugin: self.plugin.clone(),
             ctx: ctx.clone(),
@@ -105,14 +107,14 @@ impl BeforeLayer {
 
 impl Answer for BeforeLayer {
     fn answer(&self, req: Request) -> ResponseFuture {
-        match Exchange::of(&req).filter(|ctx| ctx.timeline().is_some()) {
+        match Exchange::of(&req).filter(|ctx| spans::timeline(ctx).is_some()) {
             Some(ctx) => self.call_traced(ctx.clone(), req),
             None => self.layer.answer(req),
         }
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> ResponseFuture {
-        if ctx.timeline().is_some() {
+        if spans::timeline(&ctx).is_some() {
             self.call_traced(ctx, req)
         } else {
             self.layer.answer_in(ctx, req)
@@ -156,14 +158,14 @@ impl AfterLayer {
 
 impl Answer for AfterLayer {
     fn answer(&self, req: Request) -> ResponseFuture {
-        match Exchange::of(&req).filter(|ctx| ctx.timeline().is_some()) {
+        match Exchange::of(&req).filter(|ctx| spans::timeline(ctx).is_some()) {
             Some(ctx) => self.call_traced(ctx.clone(), req),
             None => self.0.answer(req),
         }
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> ResponseFuture {
-        if ctx.timeline().is_some() {
+        if spans::timeline(&ctx).is_some() {
             self.call_traced(ctx, req)
         } else {
             self.0.answer_in(ctx, req)

@@ -41,7 +41,7 @@ pub fn respond_early(ctx: &Exchange, error: BoxError, expose_details: bool) -> R
     // Inside a request handler, the response may still be discarded, so the error must not be
     // logged yet. `adopt_response` records it if the handler returns this response.
     if ctx.handler_depth() == 0 {
-        ctx.set_last_error(slot.clone());
+        ErrorSlot::set_last(ctx, slot.clone());
     }
     response.extensions_mut().insert(EarlyErrorResponse {
         slot,
@@ -128,7 +128,7 @@ pub(crate) fn adopt_response(ctx: &Exchange, response: &mut Response) {
     if ctx.handler_depth() == 0
         && let Some(marker) = response.extensions().get::<EarlyErrorResponse>()
     {
-        ctx.set_last_error(marker.slot.clone());
+        ErrorSlot::set_last(ctx, marker.slot.clone());
     }
 }
 

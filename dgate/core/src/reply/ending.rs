@@ -6,6 +6,8 @@
 
 use crate::body::{BoxError, Response};
 use crate::error::{Error, ErrorKind, Origin};
+use crate::exchange::ResponseSource;
+use crate::exchange::features::responder::Responder;
 use crate::exchange::{CacheResult, Exchange};
 use std::sync::Arc;
 
@@ -86,10 +88,10 @@ impl CallOutcome {
         let name = match &self.by {
             EndedBy::Plugin(name) => Some(name.clone()),
             _ if self.error.is_none() => return,
-            EndedBy::Handler => ctx.failed_handler(),
+            EndedBy::Handler => Responder::failed_handler(ctx),
             EndedBy::Upstream | EndedBy::Gateway => None,
         };
-        ctx.set_responder(name.unwrap_or_else(|| GATEWAY.into()));
+        Responder::set_name(ctx, name.unwrap_or_else(|| GATEWAY.into()));
     }
 
     /// `kind` is `None` for an application's own error type.
@@ -115,10 +117,10 @@ impl CallOutcome {
 /// Appends the `responded_by` value for logs and traces, or nothing if an upstream responded.
 #[inline]
 pub(crate) fn write_responder(ctx: &Exchange, has_upstream_response: bool, out: &mut Vec<u8>) {
-    if let Some(name) = ctx.responder() {
+    if let Some(name) = Responder::name(ctx) {
         return out.extend_from_slice(name.as_bytes());
     }
-    let source = ctx.response_source();
+    let source = ResponseSource::of(ctx);
     match ctx.cache_result() {
         // A stale response comes from the cache even if an upstream or handler was called, because
         // the cache did not use that result.

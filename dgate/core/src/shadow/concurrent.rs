@@ -6,6 +6,7 @@ use crate::body::{Body, Request, observe};
 use crate::content::declared_length;
 use crate::error::{Error, ErrorKind, panic_to_error};
 use crate::exchange::Exchange;
+use crate::exchange::features::shadow::Shadow;
 use crate::pipeline::Pipeline;
 use http::{HeaderValue, header};
 use http_body::Body as _;
@@ -112,7 +113,7 @@ impl RequestCopies {
             buffer_permit: None,
             result: "incomplete",
         };
-        let ctx = ctx.bare_shadow_copy(self.0.shadow_header.clone());
+        let ctx = Shadow::bare_copy(&ctx, self.0.shadow_header.clone());
         let head = copy_head(req);
         if req.body().is_end_stream() {
             return copy.start(ctx, head, service);
@@ -178,8 +179,8 @@ impl RequestCopy {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
-        ctx.reset_start_time();
-        ctx.mark_shadow(req.headers_mut());
+        Shadow::reset_start_time(&mut ctx);
+        Shadow::mark(&ctx, req.headers_mut());
         *req.body_mut() = Body::from(std::mem::take(&mut self.body));
         self.result = "failed";
         runtime.spawn(async move {

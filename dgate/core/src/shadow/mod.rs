@@ -21,6 +21,7 @@ pub use outcome::{MAX_BODY, Outcome};
 
 use crate::body::{Body, BoxFuture, Request};
 use crate::error::{Error, ErrorKind, Origin, catch_panic, panic_to_error};
+use crate::exchange::features::shadow::Shadow;
 use crate::exchange::{Connection, Exchange};
 use crate::log_limit::NamespaceRateLimit;
 use crate::pipeline::Pipeline;
@@ -143,7 +144,7 @@ impl ShadowSource {
         copy.extensions_mut().remove::<Exchange>();
         Some(PreparedCopy {
             copies: self.clone(),
-            ctx: ctx.copy(self.shadow_header.clone()),
+            ctx: Shadow::copy(ctx, self.shadow_header.clone()),
             req: copy,
             destination: Box::new(destination),
             observer: ShadowObserver::from_exchange(ctx),
@@ -218,19 +219,19 @@ impl PreparedCopy {
             mut destination,
             observer,
         } = self;
-        ctx.reset_start_time();
+        Shadow::reset_start_time(&mut ctx);
         ctx.set_tracked();
-        ctx.mark_shadow(req.headers_mut());
+        Shadow::mark(&ctx, req.headers_mut());
         let copy_observer = ShadowObserver::from_exchange(&ctx);
         let stack = destination.route(&ctx, &mut req);
         let mut copy = send(&copies, &ctx, req, stack, &original).await;
         ctx.set_ended();
         // `waitUntil` tasks may still attempt a write or exceed a limit. The module's `wall` limit
         // bounds this wait.
-        ctx.background_ended().await;
+        Shadow::background_ended(&ctx).await;
         original.module_limit |= observer.has_exceeded_limit();
         copy.module_limit |= copy_observer.has_exceeded_limit();
-        let copy = (!ctx.is_discarded()).then_some(copy);
+        let copy = (!Shadow::is_discarded(&ctx)).then_some(copy);
         destination.finish(ctx.id_value(), original, copy).await;
     }
 }
@@ -296,7 +297,8 @@ async fn send(
         }
     };
     static RATE: NamespaceRateLimit<100> = NamespaceRateLimit::new();
-    if let Some(error) = failure.filter(|e| e.origin() != Origin::Client && !ctx.is_discarded())
+    if let Some(error) =
+        failure.filter(|e| e.origin() != Origin::Client && !Shadow::is_discarded(ctx))
         && let Some(suppressed) = RATE.admit(ctx.namespace().as_deref())
     {
         tracing::warn!(

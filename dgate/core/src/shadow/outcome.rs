@@ -5,6 +5,8 @@ use super::ShadowSource;
 use crate::body::Response;
 use crate::content::is_stream;
 use crate::error::{Error, ErrorKind};
+use crate::exchange::CacheScope;
+use crate::exchange::features::observer::Observers;
 use crate::exchange::{CacheResult, Exchange, Observer};
 use crate::metrics::RouteMetrics;
 use crate::reply::{problem, restore_error, take_error};
@@ -63,7 +65,7 @@ impl Outcome {
             error,
             latency,
             module_limit: error == Some(ErrorKind::ModuleLimit),
-            is_cache_miss: ctx.has_observed_miss(),
+            is_cache_miss: CacheScope::has_observed_miss(ctx),
             is_from_cache: matches!(
                 ctx.cache_result(),
                 Some(CacheResult::Hit | CacheResult::Stale)
@@ -157,7 +159,7 @@ pub(super) struct ShadowObserver {
 impl ShadowObserver {
     pub(super) fn from_exchange(ctx: &Exchange) -> Self {
         let observer = Self::default();
-        ctx.set_rollout_observer(Box::new(observer.clone()));
+        Observers::set_rollout(ctx, Box::new(observer.clone()));
         observer
     }
 

@@ -57,6 +57,7 @@ pub use forward::UnaskedUpgrade;
 pub use hop::{Via, join_cookies};
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
+use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::{Client, Exchange};
 use crate::layer::breaker::FallbackLayer;
 use crate::layer::rewrite::StripRule;
@@ -240,7 +241,7 @@ impl Upstream {
     ) -> BoxFuture<Result<Response, BoxError>> {
         ctx.set_target(Some(target));
         client.pass_upgrade(&ctx);
-        client.follow_tunnel_of(&ctx);
+        CompletionHooks::follow_tunnel_of(&client, &ctx);
         if let Some(guard) = client.vars().get::<TunnelGuard>() {
             ctx.vars().insert(guard.clone());
         }

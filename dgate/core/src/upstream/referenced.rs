@@ -7,6 +7,7 @@
 
 use super::Upstream;
 use crate::exchange::Exchange;
+use crate::exchange::selection::ChosenService;
 use crate::pipeline::Pipeline;
 use crate::plugin::ServiceRef;
 use std::collections::BTreeMap;
@@ -45,6 +46,6 @@ impl ServiceRef {
     /// separately. Call this before the request handlers run, then use
     /// [`Next::with_service`](crate::Next::with_service) to send the request.
     pub fn choose(&self, ctx: &Exchange) {
-        ctx.set_chosen_service(self.name.clone());
+        ChosenService::set(ctx, self.name.clone());
     }
 }

@@ -48,6 +48,7 @@ use dgate_control::Control;
 use dgate_core::body::boxed;
 use dgate_core::error::catch_panic;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::spans;
 use dgate_core::layer::trace;
 use dgate_core::upstream::TunnelGuard;
 use dgate_core::{
@@ -352,7 +353,7 @@ impl DataPlane {
         alt_svc::set(ctx, response.headers_mut());
         self.settings.load().set_response_headers(ctx, response);
         // Added last, so that timings are never cached and no setting can make them cacheable.
-        ctx.add_server_timing(response.headers_mut());
+        spans::add_server_timing(ctx, response.headers_mut());
     }
 
     /// Rejects an invalid request. `has_connection` is false for requests created by the

@@ -9,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use dgate_control::Control;
 use dgate_core::exchange::Client;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::spans;
 use dgate_core::internal::timeline::Tracer;
 use dgate_core::layer::trace;
 use dgate_core::{Exchange, Request};
@@ -87,7 +88,9 @@ impl Recording {
             (Some(Err(reason)), namespace) => {
                 debug_token::report(&ctx, namespace.as_deref(), reason)
             }
-            (Some(Ok(TokenScope::Namespaces)), Some(namespace)) => ctx.limit_debug_token(namespace),
+            (Some(Ok(TokenScope::Namespaces)), Some(namespace)) => {
+                spans::limit_debug_token(&ctx, namespace)
+            }
             _ => {}
         }
         ctx

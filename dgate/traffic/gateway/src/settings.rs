@@ -4,6 +4,7 @@
 use super::geoip::Geoip;
 use super::origin::FOR;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::ConsumerMetrics;
 use dgate_core::internal::placeholder::set_locator;
 use dgate_core::layer::headers;
 use dgate_core::placeholder::{Escape, Template};
@@ -193,7 +194,7 @@ impl Settings {
             reply::expose_module_errors(ctx);
         }
         if self.counts_consumers {
-            ctx.enable_consumer_metrics();
+            ConsumerMetrics::enable(ctx);
         }
     }
 

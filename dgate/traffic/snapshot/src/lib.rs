@@ -78,6 +78,7 @@ pub use compile::{Compiler, Globals};
 #[cfg(feature = "js")]
 pub use compile::{Job, module_hooks};
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::spans;
 use dgate_pattern::path;
 
 use ambiguity::{DotSegments, RouteResources};
@@ -531,7 +532,7 @@ impl Site {
                 record_raw_parameter(ctx, name, raw_value.unwrap_or(text));
             }
         }
-        ctx.record_path_pattern(&route.info, found.pattern());
+        spans::record_path_pattern(ctx, &route.info, found.pattern());
         let mut hook_path = route.path_for_hooks(ctx, raw_path, &canonical_path, dots);
         if normalizes && req.uri().query() == Some("") {
             // `replace_path` drops the `?`.

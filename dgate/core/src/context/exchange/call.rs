@@ -13,13 +13,12 @@ use super::authentication::AuthenticationRecord;
 use super::lazy_option::LazyOption;
 use super::original_path::OriginalPath;
 use super::route::Routing;
-use super::{ClientRequest, Exchange, Fallbacks, Inner, Locals};
+use super::{ClientRequest, ErrorSlot, Exchange, Inner, Locals};
 use crate::body::Request;
 use crate::target::Target;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 /// A call's position in the tree.
 #[expect(
@@ -62,15 +61,8 @@ pub(super) struct Results {
     pub(super) has_selector: AtomicBool,
     /// The discriminant of the cache result plus 1, or 0 without a result.
     pub(super) cache_result: AtomicU8,
-    pub(super) optional: LazyOption<OptionalResults>,
-}
-
-/// Results that most calls never set, stored separately to keep calls small.
-#[derive(Clone, Default)]
-pub(super) struct OptionalResults {
-    queue_time: Duration,
-    pub(super) fallbacks: Fallbacks,
-    pub(super) chosen_service: Option<Arc<str>>,
+    /// See [`Exchange::report_value`].
+    pub(super) values: OnceLock<Box<Mutex<Locals>>>,
 }
 
 /// # Calls and attempts
@@ -113,7 +105,7 @@ impl Exchange {
     }
 
     fn child(&self, handler_depth: u16, req: &mut Request) -> Self {
-        self.supersede_last_error();
+        ErrorSlot::supersede_last(self);
         let parent = &self.0.call;
         let attempt = parent.attempt.load(Relaxed);
         let child = Self(Arc::new(Inner {
@@ -195,10 +187,6 @@ impl Exchange {
         }
     }
 
-    pub(super) fn report_optional(&self, update: impl Fn(&mut OptionalResults)) {
-        self.report(|results| results.optional.update(&update));
-    }
-
     pub(crate) fn handler_depth(&self) -> u16 {
         self.0.call.handler_depth
     }
@@ -244,15 +232,5 @@ impl Exchange {
         self.report(|results| {
             results.handler_runs.fetch_add(1, Relaxed);
         });
-    }
-
-    /// The time that the call has waited for concurrency limits.
-    pub(crate) fn queue_time(&self) -> Duration {
-        let results = self.0.call.results.optional.cloned();
-        results.map_or(Duration::ZERO, |results| results.queue_time)
-    }
-
-    pub(crate) fn add_queue_time(&self, time: Duration) {
-        self.report_optional(|results| results.queue_time += time);
     }
 }

@@ -16,6 +16,10 @@ pub(crate) struct ErrorSlot {
     is_superseded: AtomicBool,
 }
 
+/// The slot of the client request's latest error.
+#[derive(Default)]
+struct LastError(Mutex<Option<Arc<ErrorSlot>>>);
+
 impl ErrorSlot {
     pub(crate) fn new(error: Error) -> Arc<Self> {
         Arc::new(Self {
@@ -33,20 +37,18 @@ impl ErrorSlot {
     pub(crate) fn is_superseded(&self) -> bool {
         self.is_superseded.load(Relaxed)
     }
-}
 
-impl Exchange {
-    pub(crate) fn set_last_error(&self, slot: Arc<ErrorSlot>) {
-        self.request().diagnostics.last_error.set(Some(slot));
+    pub(crate) fn set_last(ctx: &Exchange, slot: Arc<ErrorSlot>) {
+        *ctx.slots().get_or_default::<LastError>().0.lock() = Some(slot);
     }
 
     #[inline]
-    pub(crate) fn last_error(&self) -> Option<Arc<ErrorSlot>> {
-        self.request().diagnostics.last_error.cloned()
+    pub(crate) fn last(ctx: &Exchange) -> Option<Arc<ErrorSlot>> {
+        ctx.slots().get::<LastError>()?.0.lock().clone()
     }
 
-    pub(super) fn supersede_last_error(&self) {
-        if let Some(slot) = self.last_error() {
+    pub(super) fn supersede_last(ctx: &Exchange) {
+        if let Some(slot) = Self::last(ctx) {
             slot.is_superseded.store(true, Relaxed);
         }
     }

@@ -59,6 +59,18 @@ impl Exchange {
         self.request().id.generated()
     }
 
+    /// Returns the trace ID from the request's `traceparent`, for use as the `trace_id` log field.
+    /// Returns `None` unless a gateway or trace layer created the exchange.
+    pub fn trace_id(&self) -> Option<&str> {
+        std::str::from_utf8(self.request().trace_id.as_ref()?).ok()
+    }
+
+    /// [`Self::trace_id`] as 32 lower-case hex digits.
+    #[inline]
+    pub(crate) fn trace_id_bytes(&self) -> Option<[u8; 32]> {
+        self.request().trace_id
+    }
+
     /// Makes [`Self::generated_id`] the request ID in logs, error responses and hooks. It does not
     /// change any header.
     pub fn use_generated_id(&self) {

@@ -18,18 +18,6 @@ impl<T> LazyOption<T> {
         }
     }
 
-    pub(super) fn update(&self, update: impl FnOnce(&mut T))
-    where
-        T: Default,
-    {
-        update(
-            self.0
-                .get_or_init(Box::default)
-                .lock()
-                .get_or_insert_default(),
-        );
-    }
-
     pub(super) fn is_some(&self) -> bool {
         self.0.get().is_some_and(|value| value.lock().is_some())
     }

@@ -5,6 +5,7 @@
 //! two values.
 
 use super::Exchange;
+use super::slots::Slots;
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 use std::any::Any;
@@ -90,6 +91,29 @@ impl Exchange {
     #[inline]
     pub(crate) fn request_locals(&self) -> MutexGuard<'_, Locals> {
         self.request().locals.lock()
+    }
+
+    /// The state of optional features, which all calls of the client request share.
+    #[inline(always)]
+    pub(super) fn slots(&self) -> &Slots {
+        &self.request().slots
+    }
+
+    /// Updates a result of this call and of its ancestors. New calls do not inherit it.
+    pub(super) fn report_value<T: Any + Clone + Default + Send + Sync>(
+        &self,
+        update: impl Fn(&mut T),
+    ) {
+        self.report(|results| {
+            let mut values = results.values.get_or_init(Box::default).lock();
+            update(values.get_or_insert_default());
+        });
+    }
+
+    /// The result that this call or its descendants have [reported](Self::report_value).
+    #[inline]
+    pub(super) fn reported<T: Any + Clone>(&self) -> Option<T> {
+        self.0.call.results.values.get()?.lock().get().cloned()
     }
 }
 

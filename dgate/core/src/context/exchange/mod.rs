@@ -6,64 +6,77 @@
 //!
 //! One *client request* can pass through a stack several times, and each pass is a *call* with its
 //! own exchange. [`Exchange::new_call`] describes what calls share.
+//!
+//! # Where new state goes
+//!
+//! The exchange itself holds only what every request has: its ID, client, route, authentication and
+//! progress. A feature defines its own type, with the functions that use it, and stores the type
+//! with the owner that it describes. It adds no field and no private method to `Exchange`.
+//!
+//! | The state describes | In a plugin or an application | Inside DGate |
+//! | --- | --- | --- |
+//! | one response or error | the response's extensions | the same |
+//! | one call, and the calls that it starts | [`Exchange::set_call_var`] | `locals()` |
+//! | a call's result, which outer layers read | the response's extensions | `report_value()` |
+//! | the whole client request | [`Exchange::vars`] | `slots()`, or `request_locals()` if shadow copies need it too |
+//!
+//! Prefer the first row that fits, because concurrent calls overwrite each other's values in the
+//! last one. The `features` directory contains DGate's own examples.
 
 mod address;
 mod append_list;
 pub(crate) mod authentication;
-pub(crate) mod cache_scope;
-mod caching;
 mod call;
 mod checked_path;
-mod choice;
 mod client;
-pub(crate) mod completion;
 mod connection;
-mod diagnostics;
 mod error_slot;
+pub(crate) mod features;
 mod id;
 pub(crate) mod interim;
+mod last_attempt;
 mod lazy_option;
-mod live_trace;
 pub(crate) mod locals;
-mod log_fields;
-mod observer;
 pub(crate) mod origin;
 mod original_path;
 mod progress;
-mod recording;
+mod response_source;
 mod route;
 pub(crate) mod route_internals;
-mod selection;
-pub(crate) mod shadow;
+pub(crate) mod selection;
 mod sharing;
+mod slots;
 mod trace_headers;
-mod usage;
 
 pub use address::PublicAddress;
 pub(crate) use authentication::Authentication;
-pub use cache_scope::{CacheScope, MissEnd};
-pub use caching::{CacheResult, CredentialSource, DroppedParameters, Fallbacks, ResponseDeadline};
-pub use choice::ServiceChoice;
 pub use client::{Client, ClientCert, ClientTls};
-pub(crate) use completion::{Completion, ResponseEnd};
 pub use connection::{Belongings, Connection, Link};
-pub(crate) use diagnostics::{AttemptFailure, AttemptState, Destination, LastAttempt};
 pub(crate) use error_slot::ErrorSlot;
+pub use features::cache_scope::{CacheScope, MissEnd};
+pub use features::caching::{CacheResult, CredentialSource, DroppedParameters};
+pub use features::choice::ServiceChoice;
+pub(crate) use features::completion::{Completion, ResponseEnd};
+pub use features::deadline::ResponseDeadline;
+pub use features::fallbacks::Fallbacks;
+pub use features::log_fields::LogFieldError;
+pub(crate) use features::log_fields::LogFields;
+pub use features::observer::Observer;
+pub use features::usage::{TokenUsage, UsageMeter, UsagePayer};
 pub use id::random_id;
 pub(crate) use id::{ExchangeId, random_u128, write_hex};
+pub(crate) use last_attempt::{AttemptFailure, AttemptState, LastAttempt};
 pub(crate) use locals::Locals;
-pub use log_fields::LogFieldError;
-pub(crate) use log_fields::LogFields;
-pub use observer::Observer;
 pub(crate) use origin::{is_origin_header, is_variant_of};
+pub(crate) use response_source::{Destination, ResponseSource};
 pub(crate) use route_internals::Extractors;
 pub(crate) use trace_headers::carries_trace;
-pub use usage::{TokenUsage, UsageMeter, UsagePayer};
 
 use crate::body::Request;
 use crate::consumer::Consumers;
 pub use crate::consumer::identity::Identity;
 use crate::metrics::RouteMetrics;
+use crate::timeline::Recording;
 use call::{CallState, Scope};
 use http::HeaderValue;
 use hyper::upgrade::OnUpgrade;
@@ -150,6 +163,7 @@ struct Inner {
 /// The state that all calls of a client request share.
 struct ClientRequest {
     id: ExchangeId,
+    trace_id: Option<[u8; 32]>,
     started: Instant,
     client: Client,
     revision: AtomicU64,
@@ -164,9 +178,11 @@ struct ClientRequest {
     buffer_limit_is_fixed: AtomicBool,
     /// The gateway's limit for request bodies.
     max_body: AtomicU64,
-    diagnostics: diagnostics::Diagnostics,
-    observers: OnceLock<Box<observer::Observers>>,
-    shadow: OnceLock<Box<shadow::Shadow>>,
+    /// Present if the request is traced. It is not in `slots`, because every hook checks it.
+    recording: Option<Box<Recording>>,
+    last_attempt: Mutex<Option<LastAttempt>>,
+    response_source: ResponseSource,
+    slots: slots::Slots,
     upgrade: LazyOption<OnUpgrade>,
     /// See [`Exchange::client_left`].
     client_disconnected: OnceLock<watch::Sender<bool>>,
@@ -272,6 +288,7 @@ impl Exchange {
             call: CallState::default(),
             scope: Scope::Root(ClientRequest {
                 id,
+                trace_id: trace,
                 started,
                 client,
                 revision: AtomicU64::new(0),
@@ -281,9 +298,10 @@ impl Exchange {
                 max_buffered_body: AtomicU64::new(u64::MAX),
                 buffer_limit_is_fixed: AtomicBool::new(false),
                 max_body: AtomicU64::new(u64::MAX),
-                diagnostics: diagnostics::Diagnostics::new(trace),
-                observers: OnceLock::new(),
-                shadow: OnceLock::new(),
+                recording: None,
+                last_attempt: Mutex::new(None),
+                response_source: ResponseSource::default(),
+                slots: slots::Slots::default(),
                 upgrade: LazyOption::none(),
                 client_disconnected: OnceLock::new(),
                 progress: progress::Progress::default(),

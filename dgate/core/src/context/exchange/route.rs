@@ -4,7 +4,8 @@
 //! route to its ancestors, so that outer layers such as the access log can see it.
 
 use super::append_list::AppendList;
-use super::{Exchange, MAX_RECORDED_ENTRIES, Params, RouteInfo};
+use super::features::choice::LatestService;
+use super::{Exchange, LastAttempt, MAX_RECORDED_ENTRIES, Params, RouteInfo};
 use std::sync::{Arc, OnceLock};
 
 /// The routing state of one call.
@@ -74,7 +75,9 @@ impl Exchange {
                 return;
             }
             self.report_route(&Arc::new(matched.clone()));
-            self.clear_upstream_diagnostics();
+            // The log must not attribute an earlier call's service and endpoint to this route.
+            LatestService::set(self, None);
+            *LastAttempt::of(self) = None;
         }
         let _ = self.0.call.routing.initial_match.set(matched);
     }

@@ -1,7 +1,7 @@
 //! Route metadata that is private to DGate's own crates.
 
 use super::Exchange;
-use super::cache_scope::CacheScope;
+use super::features::cache_scope::CacheScope;
 use crate::body::{Request, Response};
 use std::sync::{Arc, OnceLock};
 

@@ -9,10 +9,25 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// The request headers for the next attempt.
 #[derive(Clone)]
-struct AttemptHeaders(HeaderMap);
+pub(crate) struct AttemptHeaders(HeaderMap);
+
+impl AttemptHeaders {
+    /// Takes the headers that a `fetch_upstream` hook has set.
+    pub(crate) fn take(ctx: &Exchange) -> Option<HeaderMap> {
+        ctx.locals().remove::<Self>().map(|set| set.0)
+    }
+}
 
 /// The service that replaces the route's service.
-struct ChosenService(Arc<str>);
+#[derive(Clone, Default)]
+pub(crate) struct ChosenService(Arc<str>);
+
+impl ChosenService {
+    pub(crate) fn set(ctx: &Exchange, name: Arc<str>) {
+        ctx.report_value(|Self(chosen)| *chosen = name.clone());
+        ctx.set_call_var(Self(name));
+    }
+}
 
 /// # Upstream selection
 impl Exchange {
@@ -57,27 +72,16 @@ impl Exchange {
         self.set_call_var(AttemptHeaders(headers));
     }
 
-    /// Takes the headers that a `fetch_upstream` hook has set.
-    pub(crate) fn take_attempt_headers(&self) -> Option<HeaderMap> {
-        self.locals().remove::<AttemptHeaders>().map(|set| set.0)
-    }
-
     /// Returns the name of the service that a plugin [selected](crate::plugin::ServiceRef::choose)
     /// in place of the route's service, if any.
     pub fn chosen_service(&self) -> Option<Arc<str>> {
-        let results = self.0.call.results.optional.cloned();
-        let reported = results.and_then(|results| results.chosen_service);
-        reported.or_else(|| Some(self.locals().get::<ChosenService>()?.0.clone()))
+        let reported = self.reported::<ChosenService>();
+        Some(reported.or_else(|| self.locals().get().cloned())?.0)
     }
 
     /// Records that the request will not be sent to any service, so that a cache does not serve a
     /// stored response. The selected service name becomes an empty string.
     pub fn choose_no_service(&self) {
-        self.set_chosen_service("".into());
-    }
-
-    pub(crate) fn set_chosen_service(&self, name: Arc<str>) {
-        self.report_optional(|results| results.chosen_service = Some(name.clone()));
-        self.set_call_var(ChosenService(name));
+        ChosenService::set(self, "".into());
     }
 }

@@ -3,6 +3,7 @@
 use super::config::FallbackConfig;
 use crate::body::{Body, BoxError, Request, RequestBody, Response, ReusableBody};
 use crate::error::{Error, ErrorKind};
+use crate::exchange::Fallbacks;
 use crate::grpc::SubstituteResponse;
 use crate::pipeline::Pipeline;
 use crate::pipeline::step::{Call, Step};
@@ -81,11 +82,11 @@ impl<X: Send, S: Step<X>> Step<X> for Fallback<S> {
                         .insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
                 }
                 response.extensions_mut().insert(SubstituteResponse);
-                call.ctx.count_fallback(|counts| counts.fixed += 1);
+                Fallbacks::count(&call.ctx, |counts| counts.fixed += 1);
                 Ok(response)
             }
             FallbackLayer::Service(other) => {
-                call.ctx.count_fallback(|counts| counts.service += 1);
+                Fallbacks::count(&call.ctx, |counts| counts.service += 1);
                 // Dropping the unread body returns it to `copy`.
                 call.body = RequestBody::Consumed;
                 let future = match copy.and_then(|copy| copy.into_request()) {

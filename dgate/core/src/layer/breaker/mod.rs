@@ -23,6 +23,7 @@ pub(crate) use state::circuit_open;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
+use crate::exchange::features::queue_time::QueueTime;
 use crate::pipeline::Inner;
 use crate::pipeline::outcome::OutcomeClassifier;
 use crate::pipeline::step::{self, Call, SingleAttempt, Step, TowerStep};
@@ -142,7 +143,7 @@ impl PendingCall {
             permit: Some(permit),
             classifier: OutcomeClassifier::start(&call.upload),
             ctx: call.ctx.clone(),
-            earlier_queue_time: call.ctx.queue_time(),
+            earlier_queue_time: QueueTime::total(&call.ctx),
         })
     }
 
@@ -174,10 +175,7 @@ impl PendingCall {
     /// Takes the permit and excludes time spent in gateway queues from the call's latency.
     fn stop_waiting(&mut self) -> Option<Permit> {
         let permit = self.permit.take()?;
-        let queue_time = self
-            .ctx
-            .queue_time()
-            .saturating_sub(self.earlier_queue_time);
+        let queue_time = QueueTime::total(&self.ctx).saturating_sub(self.earlier_queue_time);
         self.classifier.exclude(queue_time);
         Some(permit)
     }

@@ -17,6 +17,9 @@ pub use policy::{Budget, BudgetConfig, Condition, RetryConfig, RetryPolicy};
 use crate::body::{Body, BoxError, BoxFuture, Request, RequestBody, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
+use crate::exchange::features::live_trace;
+use crate::exchange::features::observer::Observers;
+use crate::exchange::features::usage::Usage;
 use crate::log_limit::NamespaceRateLimit;
 use crate::pipeline::Inner;
 use crate::pipeline::outcome::effective_status;
@@ -147,7 +150,7 @@ impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
                 match attempts.retry_delay(&mut result, &call.ctx, &call.body) {
                     Some(delay) => {
                         if result.is_err_and(|error| error.kind().is_unanswered()) {
-                            call.ctx.record_lost_attempt();
+                            Usage::record_lost_attempt(&call.ctx);
                         }
                         delay
                     }
@@ -223,7 +226,7 @@ where
 
 async fn wait(delay: Duration, ctx: &Exchange) {
     if !delay.is_zero() {
-        let span_guard = ctx.start_span("backoff", "");
+        let span_guard = live_trace::start_span(ctx, "backoff", "");
         tokio::time::sleep(delay).await;
         if let Some(span_guard) = span_guard {
             span_guard.end();
@@ -234,7 +237,7 @@ async fn wait(delay: Duration, ctx: &Exchange) {
 /// Counts a retry that is impossible because the body did not fit into its buffer.
 fn report_unreplayable_body(ctx: &Exchange, body: &RequestBody) {
     if matches!(body, RequestBody::Replay(_))
-        && let Some(metrics) = ctx.route_metrics()
+        && let Some(metrics) = Observers::route_metrics(ctx)
     {
         metrics.too_large_to_retry();
     }
@@ -243,7 +246,7 @@ fn report_unreplayable_body(ctx: &Exchange, body: &RequestBody) {
 #[cold]
 fn report_exhausted_budget(ctx: &Exchange) {
     static RATE: NamespaceRateLimit<1> = NamespaceRateLimit::new();
-    let Some(metrics) = ctx.route_metrics() else {
+    let Some(metrics) = Observers::route_metrics(ctx) else {
         return;
     };
     metrics.no_budget_to_retry();
@@ -358,7 +361,7 @@ impl<'a> RetryState<'a> {
             report_unreplayable_body(ctx, body);
             return None;
         }
-        if let Some(metrics) = ctx.route_metrics() {
+        if let Some(metrics) = Observers::route_metrics(ctx) {
             metrics.retried();
         }
         tracing::debug!(

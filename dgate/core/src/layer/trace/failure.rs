@@ -6,6 +6,9 @@
 use super::policy;
 use crate::error::{Error, ErrorKind, Origin};
 use crate::exchange::Exchange;
+use crate::exchange::LastAttempt;
+use crate::exchange::features::choice::LatestService;
+use crate::exchange::features::spans;
 use crate::log_limit::LogRateLimit;
 use http::StatusCode;
 use std::fmt::Display;
@@ -29,7 +32,7 @@ pub(super) struct RequestFailure<'a> {
 /// Writes a record with the request's fields and any additional fields.
 macro_rules! record {
     ($failed:expr, $level:expr, $($rest:tt)*) => {
-        if $failed.ctx.has_debug_token() {
+        if spans::has_debug_token(&$failed.ctx) {
             record!(@ policy::DEBUG_TARGET, $failed, $level, $($rest)*)
         } else {
             record!(@ "dgate_core::layer::trace", $failed, $level, $($rest)*)
@@ -40,7 +43,7 @@ macro_rules! record {
         // drops the thread's next event.
         if let Some(suppressed) = $failed.admit($level, $kind) {
             let ctx = $failed.ctx;
-            let chosen = ctx.service_choice().map(|choice| choice.name);
+            let chosen = LatestService::get(&ctx).map(|choice| choice.name);
             tracing::event!(
                 target: $target,
                 $level,
@@ -97,11 +100,7 @@ impl RequestFailure<'_> {
 
     /// Logs a response whose body failed after the head was sent.
     pub(super) fn log_incomplete(&self, kind: ErrorKind, cause: &dyn Display) {
-        let upstream = self.ctx.last_attempt().as_ref().map(|last| {
-            let mut name = Vec::new();
-            last.endpoint.write_name(last.configured, &mut name);
-            String::from_utf8_lossy(&name).into_owned()
-        });
+        let upstream = LastAttempt::endpoint_name(self.ctx);
         record!(
             self,
             Level::WARN,
@@ -117,7 +116,7 @@ impl RequestFailure<'_> {
     fn admit(&self, level: Level, kind: ErrorKind) -> Option<u64> {
         static LIMITERS: [LogRateLimit; LIMITER_COUNT] =
             [const { LogRateLimit::new(MAX_RECORDS_PER_SECOND) }; LIMITER_COUNT];
-        if level == Level::DEBUG || self.ctx.has_debug_token() {
+        if level == Level::DEBUG || spans::has_debug_token(&self.ctx) {
             return Some(0);
         }
         let route = self.ctx.route();

@@ -3,6 +3,9 @@
 use super::access::Outcome;
 use super::policy;
 use crate::body::Request;
+use crate::exchange::features::choice::LatestService;
+use crate::exchange::features::live_trace;
+use crate::exchange::features::spans;
 use crate::exchange::{Exchange, LastAttempt};
 use crate::reply::write_responder;
 use crate::timeline::live::{Capture, RequestPrivacy, TraceRecord, Traces, millis};
@@ -24,17 +27,20 @@ pub fn begin_live(
         return ctx;
     };
     let started = ctx.started();
-    ctx.with_live_recording(LiveRecording {
-        timeline: Timeline::new(Span::default(), &context, started, None, false),
-        capture: Capture::new(req, started),
-        subscribers,
-    })
+    live_trace::with_live_recording(
+        ctx,
+        LiveRecording {
+            timeline: Timeline::new(Span::default(), &context, started, None, false),
+            capture: Capture::new(req, started),
+            subscribers,
+        },
+    )
 }
 
 /// Publishes a finished request to the live trace subscribers, with credentials redacted.
 #[cold]
 pub(super) fn end(ctx: &Exchange, outcome: &Outcome) {
-    let Some(live) = ctx.recording().and_then(|all| all.live.as_ref()) else {
+    let Some(live) = spans::recording(ctx).and_then(|all| all.live.as_ref()) else {
         return;
     };
     let summary = summarize(ctx, outcome);
@@ -52,8 +58,7 @@ pub(super) fn end(ctx: &Exchange, outcome: &Outcome) {
 /// Builds the trace record's summary fields, such as route, status and duration.
 fn summarize(ctx: &Exchange, outcome: &Outcome) -> TraceRecord {
     let mut responder = Vec::new();
-    let has_response = ctx
-        .last_attempt()
+    let has_response = LastAttempt::of(ctx)
         .as_ref()
         .is_some_and(LastAttempt::has_response);
     write_responder(ctx, has_response, &mut responder);
@@ -62,7 +67,7 @@ fn summarize(ctx: &Exchange, outcome: &Outcome) -> TraceRecord {
     }
     let address = ctx.client().address.as_ref();
     let host = address.and_then(|address| address.host.to_str().ok());
-    let chosen = ctx.service_choice().map(|choice| choice.name);
+    let chosen = LatestService::get(ctx).map(|choice| choice.name);
     let service = chosen.or_else(|| ctx.route()?.service.clone());
     TraceRecord {
         request_id: ctx.id().to_owned(),

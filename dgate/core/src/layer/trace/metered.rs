@@ -6,12 +6,13 @@
 
 use super::access::{AccessRecord, Outcome};
 use crate::exchange::Exchange;
+use crate::exchange::features::usage::Usage;
 use std::sync::Arc;
 
 /// Writes the record once all of the exchange's usage meters have finished.
 #[inline]
 pub(super) fn write_after_meters(access: Box<AccessRecord>, ctx: &Exchange, outcome: Outcome) {
-    if ctx.usage_meters().is_empty() {
+    if Usage::meters(ctx).is_empty() {
         return access.write(ctx, outcome);
     }
     drop(defer_write(access, ctx, outcome));
@@ -27,7 +28,7 @@ pub(super) fn defer_write(
         ctx: ctx.clone(),
         unwritten: Some((access, outcome)),
     });
-    for meter in ctx.usage_meters() {
+    for meter in Usage::meters(ctx) {
         meter.settle(record.clone());
     }
     record

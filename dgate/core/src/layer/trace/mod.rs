@@ -29,6 +29,12 @@ pub use span::sample_by_route;
 use crate::authenticate::drop_all;
 use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic};
+use crate::exchange::ErrorSlot;
+use crate::exchange::features::completion::CompletionHooks;
+use crate::exchange::features::consumer_metrics::ConsumerMetrics;
+use crate::exchange::features::live_trace;
+use crate::exchange::features::observer::Observers;
+use crate::exchange::features::spans;
 use crate::exchange::{Client, Exchange, ExchangeId, ResponseEnd, carries_trace, random_u128};
 use crate::grpc::Code;
 use crate::metrics::{HeadTiming, RequestAttributes, RouteMetrics, exports_durations};
@@ -321,7 +327,7 @@ impl Record {
     /// Starts an access log record for a request. When access logging is disabled, only the method
     /// and path are captured.
     pub fn new(ctx: Exchange, req: &Request) -> Self {
-        let is_enabled = AccessRecord::is_enabled() || ctx.has_debug_token();
+        let is_enabled = AccessRecord::is_enabled() || spans::has_debug_token(&ctx);
         let access = is_enabled.then(|| AccessRecord::begin(req));
         let request_line = || {
             let method = req.method().as_str();
@@ -416,7 +422,7 @@ impl Record {
         let has_no_extensions = result
             .as_ref()
             .is_ok_and(|response| response.extensions().is_empty());
-        if !self.is_written && (!has_no_extensions || self.ctx.last_error().is_some()) {
+        if !self.is_written && (!has_no_extensions || ErrorSlot::last(&self.ctx).is_some()) {
             error = self.record_ending(&result);
         }
         let mut response = result.unwrap_or_else(|cause| {
@@ -432,8 +438,9 @@ impl Record {
             error = Some(cause.kind());
             response
         });
-        self.ctx
-            .notify_observers(|observer| observer.responded(&mut response, error));
+        Observers::notify(&self.ctx, |observer| {
+            observer.responded(&mut response, error)
+        });
         match self.grpc_client {
             None => self.attach_to_body(response, error),
             Some(grpc_client) => self.attach_to_grpc_body(grpc_client, response, error),
@@ -456,7 +463,7 @@ impl Record {
         let (cause, is_superseded) = match response.and_then(take_error) {
             Some(cause) => (cause, false),
             None => {
-                let replaced = self.ctx.last_error()?;
+                let replaced = ErrorSlot::last(&self.ctx)?;
                 (replaced.take()?, replaced.is_superseded())
             }
         };
@@ -479,7 +486,7 @@ impl Record {
         error: Option<ErrorKind>,
     ) -> http::Response<Recorded> {
         let status = response.status();
-        if let Some(capture) = self.ctx.capture() {
+        if let Some(capture) = live_trace::capture(&self.ctx) {
             capture.set_response_headers(response.headers());
         }
         let exact_length = response.body().size_hint().exact();
@@ -542,15 +549,15 @@ impl Record {
         let method = logged.as_deref().or(fallback_method).unwrap_or_default();
         let is_https = self.ctx.client().is_https();
         let attributes = RequestAttributes::new(method, is_https, status, error);
-        metrics.export_duration(attributes, latency, || self.ctx.exemplar());
+        metrics.export_duration(attributes, latency, || spans::exemplar(&self.ctx));
     }
 
     /// Records the cause of a failure in the exchange's span and live trace.
     fn trace_failure(&self, kind: ErrorKind, cause: &(dyn std::error::Error + 'static)) {
-        if let Some(timeline) = self.ctx.timeline() {
+        if let Some(timeline) = spans::timeline(&self.ctx) {
             timeline.record_exception(kind, cause);
         }
-        if let Some(capture) = self.ctx.capture() {
+        if let Some(capture) = live_trace::capture(&self.ctx) {
             capture.set_error(cause);
         }
     }
@@ -622,7 +629,7 @@ impl Record {
         let route = ctx.route();
         let mut candidate = None;
         if let Some(observer) = ctx.observer() {
-            ctx.notify_observers(|observer| observer.ended(error));
+            Observers::notify(ctx, |observer| observer.ended(error));
             candidate = observer.candidate();
         }
         let (rollout, candidate_metrics) = candidate.unzip();
@@ -637,11 +644,11 @@ impl Record {
         let route_metrics = route.map(|route| &route.metrics);
         let metrics = candidate_metrics.or(route_metrics).unwrap_or(&UNROUTED);
         let head = self.head.until(latency);
-        metrics.ended(status, bytes, head, error, || ctx.exemplar());
+        metrics.ended(status, bytes, head, error, || spans::exemplar(ctx));
         if exports_durations() {
             self.export_duration(metrics, status, error, latency);
         }
-        ctx.count_for_consumer(status);
+        ConsumerMetrics::count(ctx, status);
         let outcome = || Outcome {
             status,
             grpc_status: grpc_code.map(Code::number),
@@ -654,7 +661,7 @@ impl Record {
             error: self.replaced_error.or(error),
             ..outcome()
         };
-        if let Some(timeline) = ctx.timeline() {
+        if let Some(timeline) = spans::timeline(ctx) {
             span::end(timeline, ctx, &outcome());
             if cancel.is_none() {
                 live::end(ctx, &logged());
@@ -684,7 +691,7 @@ impl Record {
         error: Option<ErrorKind>,
         duration: Duration,
     ) {
-        self.ctx.complete(|| ResponseEnd {
+        CompletionHooks::start(&self.ctx, || ResponseEnd {
             status,
             duration,
             bytes_in: self

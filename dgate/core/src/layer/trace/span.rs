@@ -8,6 +8,8 @@ use super::policy;
 use crate::body::Request;
 use crate::error::ErrorKind;
 use crate::exchange::Exchange;
+use crate::exchange::features::choice::LatestService;
+use crate::exchange::features::spans;
 use crate::timeline::{
     IncomingTrace, Kind, Recording, SamplingDecision, Span, TRACESTATE, Timeline, Tracer,
 };
@@ -44,12 +46,12 @@ pub(super) fn begin(
     // Routes need the incoming context to override the decision. Omit it for a request with a debug
     // token, which must always be traced.
     let incoming_trace = (!has_debug_token).then_some(incoming_trace);
-    ctx.with_recording(Recording::new(decision, incoming_trace))
+    spans::with_recording(ctx, Recording::new(decision, incoming_trace))
 }
 
 /// Repeats the sampling decision with the route's own sampling ratio. Used by `dgate-gateway`.
 pub fn sample_by_route(ctx: &Exchange, req: &mut Request, tracer: &Tracer, ratio: f64) {
-    let Some(recording) = ctx.recording() else {
+    let Some(recording) = spans::recording(ctx) else {
         return;
     };
     let Some(incoming_trace) = &recording.incoming_trace else {
@@ -173,7 +175,7 @@ pub(super) fn end(timeline: &Timeline, ctx: &Exchange, outcome: &Outcome) {
                     span.add_text("http.route", pattern);
                 }
                 span.add_text("dgate.route", &route.name);
-                let chosen = ctx.service_choice().map(|choice| choice.name);
+                let chosen = LatestService::get(ctx).map(|choice| choice.name);
                 if let Some(service) = chosen.as_ref().or(route.service.as_ref()) {
                     span.add_text("dgate.service", service);
                 }

@@ -4,6 +4,8 @@
 use super::{Outcome, OutcomeKind, ResponsibleParty, is_unsupported_request};
 use crate::body::{Response, Upload};
 use crate::error::{Error, ErrorKind, Origin};
+use crate::exchange::ResponseDeadline;
+use crate::exchange::features::observer::Observers;
 use crate::exchange::{AttemptState, Exchange};
 use crate::grpc::{Code, Deadline};
 use crate::pipeline::step::Call;
@@ -140,7 +142,7 @@ impl OutcomeClassifier {
             waited: self.waited_until(Instant::now()),
         };
         if error.kind() == ErrorKind::RequestTimeout {
-            call.ctx.blame_client();
+            Observers::blame_client(&call.ctx);
         }
         if error.origin() == Origin::Client {
             outcome.responsible_party = ResponsibleParty::Client;
@@ -162,7 +164,9 @@ impl OutcomeClassifier {
         // Blame the upstream only if it had at least half of the timeout, because plugins and the
         // upload may have consumed most of it.
         let has_had_time = |limit: Duration| outcome.waited >= limit / 2;
-        if ctx.expired_timeout().is_some_and(has_had_time) && !self.upload.is_waiting_for_client() {
+        if ResponseDeadline::expired_limit(ctx).is_some_and(has_had_time)
+            && !self.upload.is_waiting_for_client()
+        {
             outcome.ending = OutcomeKind::NoResponse(ErrorKind::UpstreamTimeout);
             outcome.responsible_party = ResponsibleParty::Upstream;
         }
@@ -190,7 +194,7 @@ impl OutcomeClassifier {
         if outcome.is_failure() || status == StatusCode::REQUEST_TIMEOUT {
             self.adjust_blame_for_client(call.into(), &mut outcome);
             if self.is_stalled(call.is_grpc) {
-                call.ctx.blame_client();
+                Observers::blame_client(&call.ctx);
             }
         }
         outcome

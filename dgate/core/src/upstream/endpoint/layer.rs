@@ -15,6 +15,9 @@ use super::selection::{CustomPolicy, EndpointOffer};
 use super::span;
 use crate::body::{BoxError, Response, hold};
 use crate::error::{Error, ErrorKind};
+use crate::exchange::ResponseSource;
+use crate::exchange::features::completion::CompletionHooks;
+use crate::exchange::features::spans;
 use crate::exchange::{AttemptFailure, AttemptState, Destination, Exchange, LastAttempt};
 use crate::hook::fetch_upstream::OfferEndpoints;
 use crate::layer::retry::{AnotherEndpoint, RetryPolicy};
@@ -249,11 +252,10 @@ impl BalanceLayer {
         }
         ctx.set_reached_upstream();
         let classifier = OutcomeClassifier::start(&call.upload);
-        let span_guard = ctx
-            .timeline()
+        let span_guard = spans::timeline(ctx)
             .and_then(|all| span::begin(all, call, &endpoint.peer.target, is_balanced));
-        if is_logged(ctx) || ctx.has_completion_hook() {
-            *ctx.last_attempt() = Some(LastAttempt {
+        if is_logged(ctx) || CompletionHooks::exist(ctx) {
+            *LastAttempt::of(ctx) = Some(LastAttempt {
                 endpoint: endpoint.clone(),
                 configured: is_balanced,
                 state: classifier.running_state(),
@@ -363,7 +365,7 @@ impl BalanceLayer {
         let status = effective_status(response, call.is_grpc);
         let time = attempt.head.map_or_else(Instant::now, |head| head.time);
         record_end(ctx, &attempt.classifier, time, None);
-        ctx.response_source().begin(response.status());
+        ResponseSource::of(ctx).begin(response.status());
         if let Some(span_guard) = attempt.span_guard.take() {
             span::end_with_response(span_guard, attempt, response);
         }
@@ -428,7 +430,11 @@ impl BalanceLayer {
                 &String::from_utf8_lossy(&endpoint),
             )
         });
-        let guards = (load, attempt.start_streaming(), ctx.tunnel_token());
+        let guards = (
+            load,
+            attempt.start_streaming(),
+            CompletionHooks::tunnel_token(ctx),
+        );
         client::tunnel(client, *connection, log, guard, guards);
         Ok(())
     }
@@ -545,7 +551,7 @@ impl BalanceLayer {
 /// Whether the exchange may get an access record or be traced.
 #[inline]
 fn is_logged(ctx: &Exchange) -> bool {
-    policy::is_on() || ctx.recording().is_some()
+    policy::is_on() || spans::recording(ctx).is_some()
 }
 
 /// Records the end of an attempt for the access log.
@@ -557,7 +563,7 @@ fn record_end(
     failure: Option<AttemptFailure>,
 ) {
     if is_logged(ctx)
-        && let Some(last) = &mut *ctx.last_attempt()
+        && let Some(last) = &mut *LastAttempt::of(ctx)
     {
         last.state = AttemptState::Ended {
             upstream_micros: classifier.waited_until(time).as_micros() as u64,
@@ -589,8 +595,7 @@ fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
     }
     // Leave a finished record unchanged, because it may belong to a concurrent upstream request
     // that produced the client's response.
-    let is_running = ctx
-        .last_attempt()
+    let is_running = LastAttempt::of(ctx)
         .as_ref()
         .is_some_and(|last| matches!(last.state, AttemptState::Running { .. }));
     if is_running {

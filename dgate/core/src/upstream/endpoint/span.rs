@@ -7,6 +7,7 @@
 use super::attempt::Attempt;
 use crate::body::Response;
 use crate::error::Error;
+use crate::exchange::features::live_trace;
 use crate::layer::trace::access::MIN_UPLOAD_MICROS;
 use crate::pipeline::step::Call;
 use crate::target::Target;
@@ -30,11 +31,9 @@ pub(super) fn begin(
         timeline.begin("attempt", &format!("{number} {origin}"))
     };
     let step = if timeline.is_subrequest() {
-        call.ctx
-            .add_step(span_guard.as_mut(), "fetch", Phase::Fetch)
+        live_trace::add_step(&call.ctx, span_guard.as_mut(), "fetch", Phase::Fetch)
     } else {
-        call.ctx
-            .add_step(span_guard.as_mut(), "attempt", Phase::Upstream)
+        live_trace::add_step(&call.ctx, span_guard.as_mut(), "attempt", Phase::Upstream)
     };
     if let Some(step) = step {
         step.update(|step| {

@@ -4,6 +4,7 @@
 use super::ForwardLayer;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
+use crate::exchange::features::shadow::Shadow;
 use crate::layer::rewrite::{join_target, stripped_prefix};
 use crate::pipeline::step::Call;
 use crate::target::Target;
@@ -116,7 +117,7 @@ pub(super) fn outgoing(
         headers.append(header::VIA, rules.via.value(head.version).clone());
     }
     // Reapply the shadow marker, because a hook may have replaced the headers.
-    ctx.mark_shadow(&mut headers);
+    Shadow::mark(ctx, &mut headers);
     match &*stripped_prefix(call) {
         "" => {}
         stripped => add_prefix(&mut headers, stripped, ctx),

@@ -6,6 +6,7 @@ use crate::engine::call::Call;
 use crate::engine::text::{Text, replace_lone_escapes};
 use crate::engine::vm::{Vm, vm};
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::CustomFields;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Function, Object, Result, Value};
 use serde_json::{Map, Value as Json};
@@ -30,7 +31,7 @@ pub(super) fn object<'js>(ctx: &Ctx<'js>, call: &Arc<Call>) -> Result<Value<'js>
 }
 
 fn get<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Value<'js>> {
-    let fields = call.exchange().log_fields().into_iter();
+    let fields = CustomFields::all(&call.exchange()).into_iter();
     let fields: Map<_, _> = fields.map(|(name, value)| (name.into(), value)).collect();
     from_json(ctx, Json::Object(fields).to_string().as_bytes())
 }

@@ -19,6 +19,7 @@ use crate::engine::vm::Vm;
 use crate::engine::waits::WaitKind;
 use dgate_core::content::is_signed;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::LatestService;
 use dgate_core::internal::pipeline::{ChoiceError, FoundService};
 use dgate_core::internal::reply::{remove_error_marks, set_relayed};
 use dgate_core::internal::upstream::AssignedHeader;
@@ -243,7 +244,7 @@ pub(super) fn begin<'js>(
         }
         // Read the choice from the request, because an earlier handler may have selected a service.
         let choice = request.extensions().get().cloned();
-        call.exchange().record_service_choice(choice);
+        LatestService::set(&call.exchange(), choice);
         if !request.method().is_idempotent() {
             let exchange = call.exchange();
             let mut locals = exchange.request_locals();

@@ -24,6 +24,7 @@ use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::exchange::WeakExchange;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::Shadow;
 use dgate_core::transform::declare_empty_body;
 use dgate_core::upstream::{PassProxyAuthorization, TimeoutsConfig};
 use dgate_core::{Body, BoxError, BoxFuture, Error, Target};
@@ -346,7 +347,7 @@ impl RunningFetch {
             narrow_accept_encoding(&mut headers);
         }
         restore_if_match(&mut headers);
-        self.owner.exchange().mark_shadow(&mut headers);
+        Shadow::mark(&self.owner.exchange(), &mut headers);
         let mut request = http::Request::new(body);
         *request.method_mut() = self.method.clone();
         *request.uri_mut() = self.request_target()?;

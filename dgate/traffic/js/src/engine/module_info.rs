@@ -13,6 +13,9 @@ use super::source_maps::SourceMaps;
 use super::warnings::Warnings;
 use super::websockets::ModuleSockets;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::Observers;
+use dgate_core::internal::exchange::Shadow;
+use dgate_core::internal::exchange::live_trace;
 use dgate_core::internal::plugin::redact_credentials;
 use dgate_core::internal::timeline::Exception;
 use dgate_core::log_limit::LogRateLimit;
@@ -219,7 +222,7 @@ impl ModuleInfo {
     fn write(&self, exchange: &Exchange, level: &str, text: &str, cause: Cause) {
         let text = &*redact_credentials(exchange, self.env.redact(text));
         if cause != Cause::Failure {
-            exchange.trace_console(&self.name, level, text);
+            live_trace::trace_console(exchange, &self.name, level, text);
         }
         if let Some(host_environment) = &self.services.host_environment {
             host_environment.log(LogRecord {
@@ -256,7 +259,7 @@ impl ModuleInfo {
         }
         match level {
             // The gateway caused this failure by rejecting a write in a shadow request.
-            "error" if exchange.is_discarded() => event!(tracing::Level::DEBUG),
+            "error" if Shadow::is_discarded(exchange) => event!(tracing::Level::DEBUG),
             "error" => event!(tracing::Level::ERROR),
             "warn" => event!(tracing::Level::WARN),
             "debug" => event!(tracing::Level::DEBUG),
@@ -276,7 +279,7 @@ impl ModuleInfo {
     ) {
         let text = match failure {
             Failure::Limit(limit) => {
-                exchange.notify_observers(|observer| observer.module_limit());
+                Observers::notify(exchange, |observer| observer.module_limit());
                 if !exchange.is_shadow() {
                     self.metrics.exceeded(*limit);
                 }

@@ -9,6 +9,7 @@ use super::raw::ids::IdMap;
 use dgate_core::Exchange;
 use dgate_core::exchange::WeakExchange;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::CompletionHooks;
 use rquickjs::{JsLifetime, Object};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -57,7 +58,7 @@ impl<'js> RetainedState<'js> {
             return true;
         };
         if request.is_tracked() {
-            return request.has_completed();
+            return CompletionHooks::have_finished(request);
         }
         request.started().elapsed() > MAX_UNREPORTED_AGE
     }

@@ -24,6 +24,7 @@ use crate::engine::metrics::{SENDING_STREAM, WAIT_UNTIL};
 use crate::engine::pausable::Pausable;
 use crate::engine::resources::SocketLifetime;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::Shadow;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -85,7 +86,7 @@ impl Invocation {
     pub(super) fn split_off_remaining(&mut self) -> Self {
         self.engine.occupancy.in_background.fetch_add(1, SeqCst);
         if self.call.background.load(Relaxed) > 0 || self.has_work_for_active_request() {
-            self.shadow_work = self.call.exchange().shadow_background();
+            self.shadow_work = Shadow::background(&self.call.exchange());
         }
         self.take(Stage::Background)
     }

@@ -15,6 +15,7 @@ use crate::engine::store::{
 };
 use async_trait::async_trait;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::CustomFields;
 use dgate_core::units;
 use dgate_core::{BoxFuture, Exchange, Request, Response};
 use dgate_model::config::{Node, validate};
@@ -205,7 +206,7 @@ impl HostEnvironment for TestEnvironment {
     }
 
     fn log_fields_changed(&self, exchange: &Exchange) {
-        let fields = exchange.log_fields().into_iter();
+        let fields = CustomFields::all(exchange).into_iter();
         *self.log_fields.lock() = fields.map(|(name, value)| (name.into(), value)).collect();
     }
 

@@ -9,6 +9,7 @@ use crate::choice;
 use crate::on_request::on_request;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::LatestService;
 use dgate_core::internal::pipeline::{FoundService, ServiceFinder};
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::{Pipeline, Upstream};
@@ -119,7 +120,7 @@ impl CallableServices {
         let FoundService { choice, stack } = self.find(name)?;
         let enter = on_request(move |ctx, req| {
             ctx.set_route(info.clone(), Vec::new());
-            ctx.record_service_choice(Some(choice.clone()));
+            LatestService::set(ctx, Some(choice.clone()));
             req.extensions_mut().insert(choice.clone());
         });
         // Save the job's original headers, because `require_auth` checks that a credential came

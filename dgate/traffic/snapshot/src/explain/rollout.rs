@@ -9,6 +9,7 @@ use super::{RequestToExplain, clone_head};
 use dgate_api::explanation::{ExplainedRollout, Explanation};
 use dgate_core::exchange::Observer;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::Observers;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::upstream::HashKey;
 use dgate_core::{Error, ErrorKind, Exchange, Request, Response};
@@ -77,7 +78,7 @@ impl Snapshot {
         let share = split.rollout.share();
         let candidate = Site::new(self.artifacts_of(Some(id)).table(live.namespace())?.clone());
         let ctx = Exchange::new(context.ctx.client().clone());
-        ctx.set_rollout_observer(Box::new(Simulated));
+        Observers::set_rollout(&ctx, Box::new(Simulated));
         ctx.vars().insert(Simulated);
         let route_in =
             |site: &Site| Routing::new(site.find_route(None, &ctx, req).map(|(found, _)| found));

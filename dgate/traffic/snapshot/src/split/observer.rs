@@ -10,6 +10,7 @@ use super::pairing::{FaultClassifier, RoutePair};
 use super::{CompiledRoute, Split, grpc, route_id, stopwatch};
 use dgate_core::exchange::Observer;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::Observers;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::shadow::Outcome;
 use dgate_core::{ErrorKind, Exchange, Request, Response};
@@ -74,7 +75,7 @@ impl Split {
     ) {
         // An application layer that retries the request routes it again, which must not count
         // twice.
-        if ctx.has_rollout_observer() {
+        if Observers::has_rollout(ctx) {
             return;
         }
         let Some(RoutePair {
@@ -115,7 +116,7 @@ impl Split {
             failed: AtomicBool::new(false),
             hit_module_limit: AtomicBool::new(false),
         }));
-        ctx.set_rollout_observer(Box::new(observer));
+        Observers::set_rollout(ctx, Box::new(observer));
     }
 
     /// Samples the live route's cache misses. Returns whether the route has a cache.

@@ -14,6 +14,11 @@ use super::policy;
 use super::request_size::RequestSize;
 use crate::body::Request;
 use crate::error::{Error, ErrorKind};
+use crate::exchange::LastAttempt;
+use crate::exchange::features::choice::LatestService;
+use crate::exchange::features::denial::Denial;
+use crate::exchange::features::log_fields::CustomFields;
+use crate::exchange::features::spans;
 use crate::exchange::{AttemptState, CacheResult, Exchange, LogFields};
 use crate::reply::write_responder;
 use crate::secrets::{self, Scope};
@@ -255,10 +260,10 @@ impl AccessRecord {
 
     /// Completes the record and logs it.
     pub(super) fn write(mut self: Box<Self>, ctx: &Exchange, outcome: Outcome) {
-        let denial_reason = ctx.denial_detail();
+        let denial_reason = Denial::detail(ctx);
         let failed =
             || outcome.error.is_some() || outcome.status.as_u16() >= 400 || denial_reason.is_some();
-        if !policy::should_log(failed) && !ctx.has_debug_token() {
+        if !policy::should_log(failed) && !spans::has_debug_token(ctx) {
             return;
         }
         if let Some(denial_reason) = denial_reason {
@@ -268,13 +273,13 @@ impl AccessRecord {
         if let Some(trace) = ctx.trace_id_bytes() {
             self.set_text(Text::Trace, &trace);
         }
-        if let Some(timeline) = ctx.timeline() {
+        if let Some(timeline) = spans::timeline(ctx) {
             self.add_timeline(ctx, timeline);
         }
         if let Some(route) = ctx.route() {
             self.set_text(Text::Namespace, route.namespace.as_bytes());
             self.set_text(Text::Route, route.name.as_bytes());
-            let chosen = ctx.service_choice().map(|choice| choice.name);
+            let chosen = LatestService::get(ctx).map(|choice| choice.name);
             if let Some(service) = chosen.as_ref().or(route.service.as_ref()) {
                 self.set_text(Text::Service, service.as_bytes());
             }
@@ -285,7 +290,7 @@ impl AccessRecord {
             self.set_text(Text::Consumer, identity.name.as_bytes());
         }
         let mut has_upstream_response = false;
-        if let Some(last) = &*ctx.last_attempt() {
+        if let Some(last) = &*LastAttempt::of(ctx) {
             has_upstream_response = last.has_response();
             let start = self.texts.len();
             last.endpoint.write_name(last.configured, &mut self.texts);
@@ -301,7 +306,7 @@ impl AccessRecord {
         self.revision = ctx.revision();
         self.cache = ctx.cache_result();
         self.outcome = outcome;
-        self.added = ctx.log_fields();
+        self.added = CustomFields::all(ctx);
         self.omit_overridden_fields();
         self.send();
     }

@@ -16,6 +16,7 @@ use crate::engine::operation::{OperationError, Outcome};
 use crate::engine::vm::Vm;
 use crate::engine::websockets::SocketReservation;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::CompletionHooks;
 use dgate_core::upstream::TunnelGuard;
 use dgate_core::{Error, ErrorKind};
 use http::header::{
@@ -85,7 +86,7 @@ pub(crate) fn serve<'js>(
     };
     let guard = exchange.vars().get::<TunnelGuard>().cloned();
     let registration = TunnelGuard::register(guard);
-    let completion_token = exchange.tunnel_token();
+    let completion_token = CompletionHooks::tunnel_token(&exchange);
     tokio::spawn(async move {
         let _tokens = (registration.token, completion_token);
         client.run(registration.shutdown).await;

@@ -27,6 +27,7 @@ use backoff::Backoff;
 use dgate_core::Exchange;
 use dgate_core::exchange::WeakExchange;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::CompletionHooks;
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
@@ -142,7 +143,7 @@ impl EnginePool {
         let is_active = |request: &WeakExchange| {
             request
                 .upgrade()
-                .is_some_and(|request| !request.has_completed())
+                .is_some_and(|request| !CompletionHooks::have_finished(request))
         };
         self.requests.retain(is_active);
     }

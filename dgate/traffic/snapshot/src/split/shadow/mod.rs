@@ -10,6 +10,7 @@ mod names;
 use super::{CompiledRoute, Resolved, Split, route_id};
 use crate::{method_not_allowed_error, no_route};
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::Observers;
 use dgate_core::shadow::{Destination, Outcome, Owner, PreparedCopy, ShadowSource};
 use dgate_core::{BoxFuture, Error, Exchange, Pipeline, Request};
 use dgate_model::resource::rollout::Step;
@@ -94,7 +95,7 @@ impl Split {
             && !self.is_previewed(req)
             // An application layer that retries the request routes it again, which must not copy it
             // twice.
-            && !ctx.has_rollout_observer();
+            && !Observers::has_rollout(ctx);
         if !is_copied {
             return None;
         }

@@ -5,7 +5,7 @@
 //! configuration with the live one, and uses these samples so that it does not mistake the
 //! candidate's empty cache for a slowdown.
 
-use super::{Exchange, RouteInfo};
+use crate::exchange::{Exchange, RouteInfo};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -122,7 +122,7 @@ impl Exchange {
 
     /// Records that the request missed the cache and is waiting for a response.
     pub fn begin_cache_miss(&self) {
-        if let Some(misses) = self.rollout_miss_counter() {
+        if let Some(misses) = CacheScope::rollout_miss_counter(self) {
             misses.fetch_add(1, Relaxed);
         }
     }
@@ -131,7 +131,7 @@ impl Exchange {
     /// [`Self::begin_cache_miss`].
     pub fn end_cache_miss(&self, end: MissEnd) {
         if end != MissEnd::Shared
-            && let Some(misses) = self.rollout_miss_counter()
+            && let Some(misses) = CacheScope::rollout_miss_counter(self)
         {
             misses.fetch_sub(1, Relaxed);
         }
@@ -142,15 +142,16 @@ impl Exchange {
             scope.record(self.started(), end == MissEnd::Failed);
         }
     }
+}
 
+impl CacheScope {
     /// Returns whether rollout statistics have counted a miss for this request that a warm cache
     /// might have avoided.
-    pub(crate) fn has_observed_miss(&self) -> bool {
-        self.rollout_miss_counter()
-            .is_some_and(|misses| misses.load(Relaxed) > 0)
+    pub(crate) fn has_observed_miss(ctx: &Exchange) -> bool {
+        CacheScope::rollout_miss_counter(ctx).is_some_and(|misses| misses.load(Relaxed) > 0)
     }
 
-    fn rollout_miss_counter(&self) -> Option<&AtomicU32> {
-        self.observer()?.cache_misses()
+    fn rollout_miss_counter(ctx: &Exchange) -> Option<&AtomicU32> {
+        ctx.observer()?.cache_misses()
     }
 }

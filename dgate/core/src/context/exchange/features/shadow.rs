@@ -1,7 +1,7 @@
 //! Exchange support for shadow requests: copies of client requests, sent by rollouts and the
 //! `mirror` plugin, whose responses never reach a client.
 
-use super::{Client, Exchange};
+use crate::exchange::{Client, ClientRequest, Exchange};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
@@ -9,7 +9,8 @@ use tokio::sync::watch;
 
 const X_DGATE_SHADOW: HeaderName = HeaderName::from_static("x-dgate-shadow");
 
-pub(super) struct Shadow {
+/// The state of a shadow request.
+pub struct Shadow {
     /// The value of [`X_DGATE_SHADOW`].
     header_value: HeaderValue,
     discarded: AtomicBool,
@@ -42,80 +43,79 @@ impl Exchange {
     /// ```
     #[inline]
     pub fn is_shadow(&self) -> bool {
-        self.request().shadow.get().is_some()
+        self.slots().get::<Shadow>().is_some()
     }
 
     /// Discards a shadow request's result, so that it counts as neither a success nor a failure.
     /// Call this when a plugin rejects a shadow request to avoid a side effect. Has no effect on
     /// other requests.
     pub fn discard_shadow(&self) {
-        if let Some(shadow) = self.request().shadow.get() {
+        if let Some(shadow) = self.slots().get::<Shadow>() {
             shadow.discarded.store(true, Relaxed);
         }
     }
+}
 
+impl Shadow {
     /// Whether this is a shadow request with a discarded result.
-    pub(crate) fn is_discarded(&self) -> bool {
-        let shadow = self.request().shadow.get();
+    pub fn is_discarded(ctx: &Exchange) -> bool {
+        let shadow = ctx.slots().get::<Self>();
         shadow.is_some_and(|shadow| shadow.discarded.load(Relaxed))
     }
 
     /// Sets `X-DGate-Shadow` if this is a shadow request.
     #[inline]
-    pub(crate) fn mark_shadow(&self, headers: &mut HeaderMap) {
-        if let Some(shadow) = self.request().shadow.get() {
+    pub fn mark(ctx: &Exchange, headers: &mut HeaderMap) {
+        if let Some(shadow) = ctx.slots().get::<Self>() {
             // Fails only if the map is full.
             let _ = headers.try_insert(X_DGATE_SHADOW, shadow.header_value.clone());
         }
     }
 
     /// Registers work that continues after the response, if this is a shadow request.
-    pub(crate) fn shadow_background(&self) -> Option<Background> {
-        let _running = self.request().shadow.get()?.background.subscribe();
+    pub fn background(ctx: &Exchange) -> Option<Background> {
+        let _running = ctx.slots().get::<Self>()?.background.subscribe();
         Some(Background { _running })
     }
 
     /// Waits until every [`Background`] has been dropped.
-    pub(crate) async fn background_ended(&self) {
-        if let Some(shadow) = self.request().shadow.get() {
+    pub(crate) async fn background_ended(ctx: &Exchange) {
+        if let Some(shadow) = ctx.slots().get::<Self>() {
             shadow.background.closed().await;
         }
     }
 
     /// Creates an exchange for a shadow copy of this request, without the client connection or any
     /// registered hooks.
-    pub(crate) fn bare_shadow_copy(&self, header_value: HeaderValue) -> Self {
+    pub(crate) fn bare_copy(ctx: &Exchange, header_value: HeaderValue) -> Exchange {
         let client = Client {
             connection: None,
-            ..self.request().client.clone()
+            ..ctx.request().client.clone()
         };
-        let mut copy =
-            Self::with_trace(self.request().id.for_copy(), client, self.trace_id_bytes());
+        let copy = Exchange::with_trace(ctx.request().id.for_copy(), client, ctx.trace_id_bytes());
         copy.0
             .call
             .authentication
-            .copy_from(&self.0.call.authentication);
-        if self.is_verified() {
+            .copy_from(&ctx.0.call.authentication);
+        if ctx.is_verified() {
             copy.set_verified();
         }
-        let to = copy.unique_request_mut();
-        to.shadow = Box::new(Shadow {
-            header_value,
+        copy.slots().get_or_init(|| Self {
+            header_value: header_value.clone(),
             discarded: AtomicBool::new(false),
             background: watch::Sender::default(),
-        })
-        .into();
+        });
         copy
     }
 
-    /// Like [`Self::bare_shadow_copy`], but also copies the state that layers stored before
+    /// Like [`Self::bare_copy`], but also copies the state that layers stored before
     /// routing.
-    pub(crate) fn copy(&self, header_value: HeaderValue) -> Self {
-        let mut copy = self.bare_shadow_copy(header_value);
-        copy.0.call.target.set(self.target());
-        *copy.locals() = self.locals().clone();
-        let from = self.request();
-        let to = copy.unique_request_mut();
+    pub(crate) fn copy(ctx: &Exchange, header_value: HeaderValue) -> Exchange {
+        let mut copy = Self::bare_copy(ctx, header_value);
+        copy.0.call.target.set(ctx.target());
+        *copy.locals() = ctx.locals().clone();
+        let from = ctx.request();
+        let to = unique_request_mut(&mut copy);
         to.revision = from.revision.load(Relaxed).into();
         to.has_deferred_hook = from.has_deferred_hook.load(Relaxed).into();
         to.max_buffered_body = from.max_buffered_body.load(Relaxed).into();
@@ -129,12 +129,12 @@ impl Exchange {
     }
 
     /// Resets the start time of a new [copy](Self::copy) to now.
-    pub(crate) fn reset_start_time(&mut self) {
-        self.unique_request_mut().started = Instant::now();
+    pub(crate) fn reset_start_time(ctx: &mut Exchange) {
+        unique_request_mut(ctx).started = Instant::now();
     }
+}
 
-    fn unique_request_mut(&mut self) -> &mut super::ClientRequest {
-        self.request_mut()
-            .expect("a copy is not cloned before it starts")
-    }
+fn unique_request_mut(copy: &mut Exchange) -> &mut ClientRequest {
+    copy.request_mut()
+        .expect("a copy is not cloned before it starts")
 }

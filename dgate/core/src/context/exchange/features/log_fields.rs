@@ -1,7 +1,8 @@
 //! Custom access log fields, which modules and plugins set on an exchange.
 
-use super::Exchange;
+use crate::exchange::Exchange;
 use crate::secrets::{self, Scope};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 /// Maximum number of custom fields in one record.
@@ -60,6 +61,10 @@ const RESERVED: [&str; 43] = [
 /// Field names and their values, which are strings, numbers or booleans.
 pub(crate) type LogFields = Vec<(Box<str>, Value)>;
 
+/// The fields that were added to a request's access log record.
+#[derive(Default)]
+pub struct CustomFields(Mutex<LogFields>);
+
 /// The error returned when a custom field cannot be added to the access log record.
 #[non_exhaustive]
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,9 +91,8 @@ impl Exchange {
     /// Fails if the name is invalid or reserved, or if the record has too many fields.
     pub fn set_log_field(&self, name: &str, value: Value) -> Result<(), LogFieldError> {
         check_name(name)?;
-        let value = self.redact_before_truncation(value);
-        let mut extras = self.extras();
-        let fields = &mut extras.log_fields;
+        let value = CustomFields::redact_before_truncation(self, value);
+        let fields = &mut *self.slots().get_or_default::<CustomFields>().0.lock();
         let is_new = fields.iter().all(|(field_name, _)| **field_name != *name);
         if is_new && !value.is_null() && fields.len() >= MAX_FIELDS {
             return Err(LogFieldError::TooMany);
@@ -97,9 +101,38 @@ impl Exchange {
         Ok(())
     }
 
+    /// Returns the value of a custom field in the access log record.
+    pub fn log_field(&self, name: &str) -> Option<Value> {
+        let fields = self.slots().get::<CustomFields>()?.0.lock();
+        let (_, value) = fields
+            .iter()
+            .find(|(field_name, _)| **field_name == *name)?;
+        Some(value.clone())
+    }
+}
+
+impl CustomFields {
+    /// Sets one of the gateway's own fields, whose name is not validated.
+    pub(super) fn set(ctx: &Exchange, name: &str, value: Value) {
+        set(
+            &mut ctx.slots().get_or_default::<Self>().0.lock(),
+            name,
+            value,
+        );
+    }
+
+    /// All fields that were added to the access record.
+    #[inline]
+    pub fn all(ctx: &Exchange) -> LogFields {
+        match ctx.slots().get::<Self>() {
+            Some(fields) => fields.0.lock().clone(),
+            None => LogFields::new(),
+        }
+    }
+
     /// Redacts secrets in a value that will be truncated, because the logger cannot recognise a
     /// partial secret.
-    fn redact_before_truncation(&self, value: Value) -> Value {
+    fn redact_before_truncation(ctx: &Exchange, value: Value) -> Value {
         if !secrets::exist() {
             return value;
         }
@@ -109,30 +142,11 @@ impl Exchange {
             _ => return value,
         };
         if text.len() > MAX_TEXT_BYTES {
-            let namespace = self.namespace();
+            let namespace = ctx.namespace();
             let scope = Scope::from(namespace.as_deref()).without_global_plugins();
             secrets::hide_in(&mut text, scope);
         }
         Value::String(text)
-    }
-
-    /// Returns the value of a custom field in the access log record.
-    pub fn log_field(&self, name: &str) -> Option<Value> {
-        let extras = self.existing_extras()?;
-        let (_, value) = extras
-            .log_fields
-            .iter()
-            .find(|(field_name, _)| **field_name == *name)?;
-        Some(value.clone())
-    }
-
-    /// All fields that were added to the access record.
-    #[inline]
-    pub(crate) fn log_fields(&self) -> LogFields {
-        match self.existing_extras() {
-            Some(extras) => extras.log_fields.clone(),
-            None => LogFields::new(),
-        }
     }
 }
 
@@ -150,8 +164,7 @@ fn check_name(name: &str) -> Result<(), LogFieldError> {
     Ok(())
 }
 
-/// Sets a field without validating its name.
-pub(super) fn set(fields: &mut LogFields, name: &str, value: Value) {
+fn set(fields: &mut LogFields, name: &str, value: Value) {
     fields.retain(|(field_name, _)| **field_name != *name);
     let flat = match value {
         Value::Null => return,

@@ -4,9 +4,10 @@
 //! response ends. For an upgraded connection (a tunnel), such as a WebSocket, the hooks wait until
 //! it closes.
 
-use super::Exchange;
 use crate::error::ErrorKind;
+use crate::exchange::Exchange;
 use http::StatusCode;
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -49,7 +50,10 @@ type Listener = Box<dyn FnOnce(&Exchange, ResponseEnd, Arc<()>) + Send>;
 
 /// The completion hooks of one client request.
 #[derive(Default)]
-pub(super) struct CompletionState {
+pub struct CompletionHooks(Mutex<CompletionState>);
+
+#[derive(Default)]
+struct CompletionState {
     /// Each listener with its ID, which is the memory address of its hooks.
     listeners: Vec<(usize, Listener)>,
     /// Set once the listeners have been called. Its strong count is nonzero while any hook is
@@ -59,18 +63,26 @@ pub(super) struct CompletionState {
     tunnels: Option<watch::Sender<()>>,
 }
 
-impl Exchange {
+impl CompletionHooks {
+    fn state(ctx: &Exchange) -> MutexGuard<'_, CompletionState> {
+        ctx.slots().get_or_default::<Self>().0.lock()
+    }
+
+    #[inline]
+    fn existing(ctx: &Exchange) -> Option<MutexGuard<'_, CompletionState>> {
+        Some(ctx.slots().get::<Self>()?.0.lock())
+    }
+
     /// Adds a listener, unless `id` already has one or the request has ended. Returns whether it is
     /// the request's first listener.
-    pub(crate) fn on_completion(&self, id: usize, listener: Listener) -> bool {
-        let wants_upgrade = self.wants_upgrade();
-        let mut extras = self.extras();
-        let state = &mut extras.completion;
+    pub(crate) fn register(ctx: &Exchange, id: usize, listener: Listener) -> bool {
+        let wants_upgrade = ctx.wants_upgrade();
+        let mut state = Self::state(ctx);
         let is_registered = state
             .listeners
             .iter()
             .any(|(listener_id, _)| *listener_id == id);
-        if is_registered || state.running.is_some() || self.has_ended() {
+        if is_registered || state.running.is_some() || ctx.has_ended() {
             return false;
         }
         if wants_upgrade {
@@ -82,57 +94,55 @@ impl Exchange {
 
     /// Whether a completion hook waits for the end of the request.
     #[inline]
-    pub(crate) fn has_completion_hook(&self) -> bool {
-        self.existing_extras()
-            .is_some_and(|extras| !extras.completion.listeners.is_empty())
+    pub(crate) fn exist(ctx: &Exchange) -> bool {
+        Self::existing(ctx).is_some_and(|state| !state.listeners.is_empty())
     }
 
     /// Calls the listeners. `end` is evaluated only if there are any.
     #[inline]
-    pub(crate) fn complete(&self, end: impl FnOnce() -> ResponseEnd) {
-        let Some(mut extras) = self.existing_extras() else {
+    pub(crate) fn start(ctx: &Exchange, end: impl FnOnce() -> ResponseEnd) {
+        let Some(mut state) = Self::existing(ctx) else {
             return;
         };
-        let listeners = std::mem::take(&mut extras.completion.listeners);
+        let listeners = std::mem::take(&mut state.listeners);
         if listeners.is_empty() {
             return;
         }
         let running = Arc::new(());
-        extras.completion.running = Some(Arc::downgrade(&running));
-        drop(extras);
+        state.running = Some(Arc::downgrade(&running));
+        drop(state);
         let end = end();
         for (_, listener) in listeners {
-            listener(self, end, running.clone());
+            listener(ctx, end, running.clone());
         }
     }
 
     /// Whether the request has ended, and all its completion hooks have finished.
-    pub(crate) fn has_completed(&self) -> bool {
-        if !self.has_ended() {
+    pub fn have_finished(ctx: &Exchange) -> bool {
+        if !ctx.has_ended() {
             return false;
         }
-        let Some(extras) = self.existing_extras() else {
+        let Some(state) = Self::existing(ctx) else {
             return true;
         };
-        let state = &extras.completion;
         state.listeners.is_empty() && state.running.as_ref().map_or(0, Weak::strong_count) == 0
     }
 
     /// A token that an upgraded connection holds, so that completion hooks run after it has closed.
-    pub(crate) fn tunnel_token(&self) -> Option<watch::Receiver<()>> {
-        Some(self.tunnels()?.subscribe())
+    pub fn tunnel_token(ctx: &Exchange) -> Option<watch::Receiver<()>> {
+        Some(Self::tunnels(ctx)?.subscribe())
     }
 
     /// Makes this request's completion hooks wait for a tunnel that `subrequest` opens.
-    pub(crate) fn follow_tunnel_of(&self, subrequest: &Self) {
-        if let Some(tunnels) = self.tunnels() {
-            subrequest.extras().completion.tunnels = Some(tunnels);
+    pub(crate) fn follow_tunnel_of(ctx: &Exchange, subrequest: &Exchange) {
+        if let Some(tunnels) = Self::tunnels(ctx) {
+            Self::state(subrequest).tunnels = Some(tunnels);
         }
     }
 
     /// Returns a channel that closes when all [tunnel tokens](Self::tunnel_token) have been
     /// dropped.
-    pub(crate) fn tunnels(&self) -> Option<watch::Sender<()>> {
-        self.existing_extras()?.completion.tunnels.clone()
+    pub(crate) fn tunnels(ctx: &Exchange) -> Option<watch::Sender<()>> {
+        Self::existing(ctx)?.tunnels.clone()
     }
 }

@@ -1,14 +1,12 @@
-//! Per-request state for response caches: inputs from other layers, such as the response deadline,
-//! and the cache result for the access log.
+//! Per-request state for response caches: inputs from other layers, such as dropped query
+//! parameters, and the cache result for the access log.
 //!
 //! A request handler can send one client request through the middleware stack several times. Each
 //! pass is a *call*, and most of this state is tracked per call.
 
-use super::Exchange;
+use crate::exchange::Exchange;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// How a cache handled a request.
 #[non_exhaustive]
@@ -48,27 +46,6 @@ impl CacheResult {
     }
 }
 
-/// Counts the circuit breaker fallback responses in an exchange. The counts are kept in the
-/// exchange because a request handler could drop a marker on the response.
-#[non_exhaustive]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Fallbacks {
-    /// The number of fallbacks that returned a fixed response.
-    pub fixed: u64,
-    /// The number of fallbacks that returned another service's response.
-    pub service: u64,
-}
-
-/// The deadline for receiving the response headers, after which the request is cancelled.
-#[non_exhaustive]
-#[derive(Clone, Copy, Debug)]
-pub struct ResponseDeadline {
-    /// When the timeout expires.
-    pub at: Instant,
-    /// The timeout's total duration.
-    pub limit: Duration,
-}
-
 /// The decoded names of query parameters that do not affect the response.
 /// [`Exchange::vars`] contains the names of all calls, and [`Exchange::dropped_parameters`] returns
 /// the names that apply to one call.
@@ -96,7 +73,7 @@ struct CallScopedValues {
     has_credential_source: bool,
 }
 
-/// # For cache plugins: results and fallbacks
+/// # For cache plugins: keys and results
 impl Exchange {
     /// Tells an outer cache that a query parameter does not affect the response and can be omitted
     /// from the cache key. `name` is the decoded parameter name.
@@ -188,46 +165,5 @@ impl Exchange {
     #[inline]
     pub fn set_cache_result(&self, result: CacheResult) {
         self.report(|results| results.cache_result.store(result as u8 + 1, Relaxed));
-    }
-
-    /// Returns the number of circuit breaker fallback responses in this call so far.
-    pub fn fallbacks(&self) -> Fallbacks {
-        self.0
-            .call
-            .results
-            .optional
-            .cloned()
-            .unwrap_or_default()
-            .fallbacks
-    }
-
-    pub(crate) fn count_fallback(&self, count: impl Fn(&mut Fallbacks)) {
-        self.report_optional(|results| count(&mut results.fallbacks));
-    }
-
-    /// Returns the next deadline for receiving the response headers, if a timeout is running.
-    pub fn response_deadline(&self) -> Option<ResponseDeadline> {
-        let deadline: ResponseDeadline = *self.locals().get()?;
-        (Instant::now() < deadline.at).then_some(deadline)
-    }
-
-    /// Returns the duration of the overall response header timeout, if it has expired.
-    #[cold]
-    pub(crate) fn expired_timeout(&self) -> Option<Duration> {
-        let deadline = *self.locals().get::<ResponseDeadline>()?;
-        (deadline.at <= Instant::now()).then_some(deadline.limit)
-    }
-
-    /// Records a timeout that starts now.
-    pub(crate) fn record_timeout(&self, limit: Duration) {
-        let Some(at) = Instant::now().checked_add(limit) else {
-            return;
-        };
-        if self
-            .response_deadline()
-            .is_none_or(|existing| at < existing.at)
-        {
-            self.locals().insert(ResponseDeadline { at, limit });
-        }
     }
 }

@@ -1,7 +1,8 @@
 //! Records the service that a request handler selected in place of the route's service. Caches, the
 //! access log and timeouts depend on the selection.
 
-use super::Exchange;
+use crate::exchange::Exchange;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,25 +35,31 @@ impl ServiceChoice {
     }
 }
 
-impl Exchange {
+/// The service that the request's handlers most recently forwarded to.
+#[derive(Default)]
+pub struct LatestService(Mutex<Option<ServiceChoice>>);
+
+impl LatestService {
     /// Records the service that a handler most recently forwarded to. `None` means the route's own
     /// service.
-    pub(crate) fn record_service_choice(&self, choice: Option<ServiceChoice>) {
-        self.request().diagnostics.service_choice.set(choice);
+    pub fn set(ctx: &Exchange, choice: Option<ServiceChoice>) {
+        if choice.is_some() || ctx.slots().get::<Self>().is_some() {
+            *ctx.slots().get_or_default::<Self>().0.lock() = choice;
+        }
     }
 
     /// Returns the route's `timeouts.idle` setting, falling back to the most recently called
     /// service's. Returns `None` if there is no route.
-    pub(crate) fn idle_timeout(&self) -> Option<Option<Duration>> {
-        match self.service_choice() {
+    pub fn idle_timeout(ctx: &Exchange) -> Option<Option<Duration>> {
+        match Self::get(ctx) {
             Some(choice) => Some(choice.idle_timeout),
-            None => Some(self.route()?.idle_timeout),
+            None => Some(ctx.route()?.idle_timeout),
         }
     }
 
     /// Returns the service that a handler most recently selected.
     #[inline]
-    pub(crate) fn service_choice(&self) -> Option<ServiceChoice> {
-        self.request().diagnostics.service_choice.cloned()
+    pub(crate) fn get(ctx: &Exchange) -> Option<ServiceChoice> {
+        ctx.slots().get::<Self>()?.0.lock().clone()
     }
 }

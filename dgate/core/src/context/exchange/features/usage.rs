@@ -5,12 +5,13 @@
 //! is charged. Because they communicate only through the exchange, the plugins can be listed in any
 //! order.
 
-use super::Exchange;
-use super::log_fields;
+use super::log_fields::CustomFields;
 use crate::body::Request;
 use crate::error::Error;
+use crate::exchange::Exchange;
 pub use crate::metrics::TokenUsage;
 use http::{Method, header};
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::{Arc, Weak};
 
 /// Measures LLM token usage while a response streams to the client.
@@ -39,7 +40,7 @@ pub trait UsagePayer: Send + Sync {
 
 /// An exchange's token accounting state.
 #[derive(Default)]
-pub(super) struct Usage {
+pub(crate) struct Usage {
     payers: Vec<Arc<dyn UsagePayer>>,
     /// Weak references, because each meter holds the exchange.
     meters: Vec<Weak<dyn UsageMeter>>,
@@ -63,35 +64,30 @@ impl Exchange {
     /// Registers a budget to charge for token usage. Each account is charged only once, even if it
     /// is registered several times.
     pub fn add_usage_payer(&self, payer: Arc<dyn UsagePayer>) {
-        self.extras().usage.payers.push(payer);
+        Usage::of(self).payers.push(payer);
     }
 
     /// Returns an error if any registered token budget is exhausted. Check this before a module
     /// calls an LLM on behalf of a request that would otherwise consume no tokens.
     #[doc(alias = "budget_error")]
     pub fn usage_refusal(&self, service: Option<&str>) -> Option<Error> {
-        let extras = self.existing_extras()?;
-        extras
-            .usage
-            .payers
-            .iter()
-            .find_map(|payer| payer.refusal(service))
+        let usage = self.slots().get::<Mutex<Usage>>()?.lock();
+        usage.payers.iter().find_map(|payer| payer.refusal(service))
     }
 
     /// Adds LLM token usage to the access log record and charges the registered budgets.
     pub fn report_token_usage(&self, usage: TokenUsage, service: Option<&str>) {
-        let mut extras = self.extras();
-        extras.usage.total += usage;
-        let total = extras.usage.total;
-        let fields = &mut extras.log_fields;
-        log_fields::set(fields, "tokens.input", total.input.into());
-        log_fields::set(fields, "tokens.cached", total.cached.into());
-        log_fields::set(fields, "tokens.output", total.output.into());
+        let mut state = Usage::of(self);
+        state.total += usage;
+        let total = state.total;
+        CustomFields::set(self, "tokens.input", total.input.into());
+        CustomFields::set(self, "tokens.cached", total.cached.into());
+        CustomFields::set(self, "tokens.output", total.output.into());
         if total.cost > 0.0 {
-            log_fields::set(fields, "cost", total.rounded_cost().into());
+            CustomFields::set(self, "cost", total.rounded_cost().into());
         }
-        let mut payers = extras.usage.payers.clone();
-        drop(extras);
+        let mut payers = state.payers.clone();
+        drop(state);
         // Charge only the most recently registered payer for each account.
         payers.reverse();
         payers.sort_by_key(|payer| payer.account());
@@ -103,52 +99,51 @@ impl Exchange {
 
     /// Records the model's name in the access log, and whether any of the token usage is estimated.
     pub fn describe_token_usage(&self, model: Option<&str>, is_estimated: bool) {
-        let fields = &mut self.extras().log_fields;
         if let Some(model) = model {
-            log_fields::set(fields, "model", model.into());
+            CustomFields::set(self, "model", model.into());
         }
         if is_estimated {
-            log_fields::set(fields, "tokens.estimated", true.into());
+            CustomFields::set(self, "tokens.estimated", true.into());
         }
     }
 
     /// Flags in the access log that the request may have consumed LLM tokens that were not counted.
     pub fn mark_tokens_uncounted(&self) {
-        log_fields::set(
-            &mut self.extras().log_fields,
-            "tokens.uncounted",
-            true.into(),
-        );
+        CustomFields::set(self, "tokens.uncounted", true.into());
     }
 
     /// Registers a meter that measures a response's token usage.
     pub fn add_usage_meter(&self, meter: Weak<dyn UsageMeter>) {
-        self.extras().usage.meters.push(meter);
-    }
-
-    /// Records a retry of an attempt that the upstream may already have processed.
-    pub(crate) fn record_lost_attempt(&self) {
-        if let Some(mut extras) = self.existing_extras() {
-            extras.usage.lost_attempts += 1;
-        }
+        Usage::of(self).meters.push(meter);
     }
 
     /// Returns and resets the number of upstream attempts that were retried without receiving a
     /// response.
     #[doc(alias = "take_retried_attempts")]
     pub fn take_lost_attempts(&self) -> u64 {
-        std::mem::take(&mut self.extras().usage.lost_attempts)
+        std::mem::take(&mut Usage::of(self).lost_attempts)
+    }
+}
+
+impl Usage {
+    fn of(ctx: &Exchange) -> MutexGuard<'_, Self> {
+        ctx.slots().get_or_default::<Mutex<Self>>().lock()
+    }
+
+    /// Records a retry of an attempt that the upstream may already have processed.
+    pub(crate) fn record_lost_attempt(ctx: &Exchange) {
+        Self::of(ctx).lost_attempts += 1;
     }
 
     /// Returns the meters of unfinished responses. A body can outlive the access log record, for
     /// example when a module is reading it.
     #[inline]
-    pub(crate) fn usage_meters(&self) -> Vec<Arc<dyn UsageMeter>> {
-        let Some(extras) = self.existing_extras() else {
+    pub(crate) fn meters(ctx: &Exchange) -> Vec<Arc<dyn UsageMeter>> {
+        let Some(usage) = ctx.slots().get::<Mutex<Self>>() else {
             return Vec::new();
         };
-        extras
-            .usage
+        usage
+            .lock()
             .meters
             .iter()
             .filter_map(Weak::upgrade)
