@@ -11,11 +11,14 @@
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::PARTIAL_HEADERS;
-use crate::custom_headers::{ADDED_CREDENTIALS, CREDENTIALS, CUSTOM, is_synthetic_header};
+use crate::custom_headers::{
+    ADDED_CREDENTIALS, CREDENTIALS, CUSTOM, SELECTION_CONTEXT, is_synthetic_header,
+};
 use crate::entry::{Entry, read_tags, remove_tags};
 use crate::policy::IdentityLevel;
 use crate::vary::CacheKey;
 use dgate_core::Next;
+use dgate_core::exchange::SelectionInputs;
 use http::{HeaderMap, HeaderName, StatusCode};
 
 impl CacheableRequest {
@@ -42,7 +45,9 @@ impl CacheableRequest {
     /// lookup.
     pub(crate) fn may_store(&self, status: StatusCode) -> bool {
         // A layer inside the cache may have selected the upstream.
-        if !self.shared.policy.covers_upstream(&self.ctx) {
+        if !self.shared.policy.covers_upstream(&self.ctx)
+            || SelectionInputs::of(&self.ctx).depends_on_client
+        {
             return false;
         }
         let has_become_personal = match self.client_identity_level {
@@ -72,13 +77,18 @@ impl CacheableRequest {
         self.variant_key(&[CREDENTIALS], headers)
     }
 
-    /// Returns the headers that the handler read and may have used for authorization.
-    pub(crate) fn headers_read_by_handler(&self) -> Vec<HeaderName> {
-        let Some(handler_report) = &self.handler_report else {
-            return Vec::new();
-        };
+    /// Returns the headers that hooks may have used to authorize the request or to select its
+    /// upstream. A hit skips those hooks.
+    pub(crate) fn headers_read_by_hooks(&self) -> Vec<HeaderName> {
+        let selection = SelectionInputs::of(&self.ctx);
+        let mut names = selection.headers;
+        if selection.reads_context {
+            names.push(SELECTION_CONTEXT);
+        }
+        if let Some(handler_report) = &self.handler_report {
+            names.extend(handler_report.read_headers());
+        }
         let ignored = &self.shared.policy.ignore_headers;
-        let mut names = handler_report.read_headers();
         names.retain(|name| !ignored.contains(name) && !PARTIAL_HEADERS.contains(name));
         names
     }

@@ -8,7 +8,7 @@
 use crate::conditions;
 use crate::config::CacheConfig;
 use crate::consumers::{self, UrlGenerations};
-use crate::custom_headers::{self, ADDED_CREDENTIALS, CUSTOM};
+use crate::custom_headers::{self, ADDED_CREDENTIALS, CUSTOM, SELECTION_CONTEXT};
 use crate::entry::Entry;
 use crate::flights::Flights;
 use crate::policy::{IdentityLevel, Policy};
@@ -320,6 +320,10 @@ impl CacheableRequest {
         };
         let seed = &self.shared.seed;
         let mut key = seed.variant(self.origin, vary, &self.ctx, headers);
+        if vary.contains(&SELECTION_CONTEXT) {
+            let consumer = self.ctx.identity().map(|identity| &identity.name);
+            key = seed.key((key, consumer, self.ctx.identity_key(), &*self.ctx.state()));
+        }
         let ignored = &self.shared.policy.ignore_headers;
         let Some(custom) = custom_headers::represented_by(last, ignored, &self.ctx, headers) else {
             return key;

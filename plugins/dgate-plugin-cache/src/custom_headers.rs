@@ -15,6 +15,10 @@ pub(crate) const CREDENTIALS: HeaderName = HeaderName::from_static("dgate-creden
 /// Represents all custom headers and the credentials added by the gateway.
 pub(crate) const ADDED_CREDENTIALS: HeaderName = HeaderName::from_static("dgate-added-credentials");
 
+/// Represents the consumer and `ctx.state`, from which a hook has selected the upstream. Unlike the
+/// other synthetic names, it does not separate users, and may precede one of them.
+pub(crate) const SELECTION_CONTEXT: HeaderName = HeaderName::from_static("dgate-selection-context");
+
 pub(crate) fn is_synthetic_header(name: &HeaderName) -> bool {
     name == CUSTOM || name == CREDENTIALS || name == ADDED_CREDENTIALS
 }

@@ -455,7 +455,7 @@ impl Fetch {
             arrived,
         } = draft;
         let cacheable = &self.cacheable;
-        for name in cacheable.headers_read_by_handler() {
+        for name in cacheable.headers_read_by_hooks() {
             if !vary.contains(&name) {
                 vary.push(name);
             }

@@ -224,7 +224,7 @@ impl Policy {
     }
 
     /// Whether the key determines the upstream. If a hook selects the upstream, `vary_headers` must
-    /// list the headers that the hook uses.
+    /// not be empty. The key then also covers the inputs that the hook has recorded.
     pub(crate) fn covers_upstream(&self, ctx: &Exchange) -> bool {
         !self.vary_headers.is_empty() || !ctx.has_fetch_upstream()
     }

@@ -55,7 +55,8 @@ use dgate_core::{
 use endpoints::EndpointService;
 use http::{HeaderValue, header};
 use pages::Link;
-use refresh::{PendingRenewals, Renewal, SessionStatus};
+use parking_lot::Mutex;
+use refresh::{InstanceId, PendingRenewals, Renewal, SessionStatus};
 use session::Session;
 use site::Site;
 use std::sync::Arc;
@@ -74,9 +75,8 @@ pub struct Oidc {
 }
 
 /// Marks a browser request, so that a 403 is rendered as a page with this logout link. Also applies
-/// to later plugins such as `acl`.
-#[derive(Clone)]
-struct ForbiddenPage(Link);
+/// to later plugins such as `acl`. The link is taken when the page is rendered.
+struct ForbiddenPage(Mutex<Option<Link>>);
 
 #[plugin]
 impl Plugin for Oidc {
@@ -159,14 +159,14 @@ impl Plugin for Oidc {
     }
 
     async fn response_modifier(&self, ctx: &Exchange, mut res: Response) -> Flow<Response> {
-        add_renewed_cookies(ctx, &mut res);
+        add_renewed_cookies(ctx, Some(self.instance()), &mut res);
         Ok(res)
     }
 
     /// A renewed session must reach the browser even if the upstream fails.
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
         let err = with_forbidden_page(ctx, err);
-        match PendingRenewals::take_cookies(ctx) {
+        match PendingRenewals::deliver(ctx, Some(self.instance())) {
             Some(cookies) => Err(pages::with_cookies(err, cookies)),
             None => Err(err),
         }
@@ -174,6 +174,10 @@ impl Plugin for Oidc {
 }
 
 impl Oidc {
+    fn instance(&self) -> InstanceId {
+        std::ptr::from_ref(self).addr()
+    }
+
     fn service(&self, endpoint: Endpoint) -> EndpointService {
         EndpointService {
             endpoint,
@@ -205,8 +209,10 @@ impl Oidc {
                     session: session.clone(),
                     replaced,
                 };
-                PendingRenewals::add(ctx, renewal);
-                dgate_core::reply::complete_handled(ctx, add_renewed_cookies);
+                PendingRenewals::add(ctx, self.instance(), renewal);
+                dgate_core::reply::complete_handled(ctx, |ctx, res| {
+                    add_renewed_cookies(ctx, None, res)
+                });
                 Ok(Some(session))
             }
             SessionStatus::Ended => Ok(None),
@@ -234,7 +240,7 @@ impl Oidc {
         if pages::expects_html(req.headers()) {
             let url = site.url(&self.client.endpoint_path(Endpoint::Logout));
             let label = "Log out, and use another account";
-            ctx.vars().insert(ForbiddenPage(Link { label, url }));
+            ctx.set_call_var(ForbiddenPage(Mutex::new(Some(Link { label, url }))));
         }
         self.admit(ctx, req, &session.user)
             .map_err(|error| with_forbidden_page(ctx, error))?;
@@ -273,8 +279,8 @@ fn warn_of_missing_callback(client: &Client, setup: &Setup) {
     );
 }
 
-fn add_renewed_cookies(ctx: &Exchange, res: &mut Response) {
-    if let Some(cookies) = PendingRenewals::take_cookies(ctx) {
+fn add_renewed_cookies(ctx: &Exchange, instance: Option<InstanceId>, res: &mut Response) {
+    if let Some(cookies) = PendingRenewals::deliver(ctx, instance) {
         pages::set_cookies(res, cookies);
     }
 }
@@ -291,9 +297,11 @@ fn with_forbidden_page(ctx: &Exchange, error: Error) -> Error {
     if error.kind() != ErrorKind::Forbidden {
         return error;
     }
-    let page = ctx.vars().remove::<ForbiddenPage>();
-    match page {
-        Some(ForbiddenPage(link)) => pages::as_page(error, ctx, &link),
+    match ctx
+        .call_var::<ForbiddenPage>()
+        .and_then(|page| page.0.lock().take())
+    {
+        Some(link) => pages::as_page(error, ctx, &link),
         None => error,
     }
 }

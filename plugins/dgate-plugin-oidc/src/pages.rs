@@ -59,6 +59,13 @@ pub(crate) fn as_page(error: Error, ctx: &Exchange, link: &Link) -> Error {
 pub(crate) fn with_cookies(error: Error, cookies: impl IntoIterator<Item = HeaderValue>) -> Error {
     let error = error.with_header(header::CACHE_CONTROL, NO_STORE);
     cookies.into_iter().fold(error, |error, cookie| {
+        // The plugins of a route and of its service may renew the same session.
+        if error
+            .headers()
+            .contains(&(header::SET_COOKIE, cookie.clone()))
+        {
+            return error;
+        }
         error.with_header(header::SET_COOKIE, cookie)
     })
 }
@@ -76,7 +83,13 @@ pub(crate) fn set_cookies(response: &mut Response, cookies: impl IntoIterator<It
     }
     headers.insert(header::CACHE_CONTROL, NO_STORE);
     for cookie in cookies {
-        headers.append(header::SET_COOKIE, cookie);
+        if !headers
+            .get_all(header::SET_COOKIE)
+            .iter()
+            .any(|known| *known == cookie)
+        {
+            headers.append(header::SET_COOKIE, cookie);
+        }
     }
 }
 

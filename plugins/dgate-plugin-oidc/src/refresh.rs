@@ -148,23 +148,40 @@ pub(crate) struct Renewal {
     pub(crate) cookies: Vec<HeaderValue>,
 }
 
-/// The renewals of a request.
+/// The renewals of a call, each with the plugin instance that made it. Every call that renews a
+/// session sets its cookie, because a handler may return any one of their responses.
 #[derive(Clone, Default)]
-pub(crate) struct PendingRenewals(Vec<Renewal>);
+pub(crate) struct PendingRenewals(Vec<(InstanceId, Renewal)>);
+
+/// The memory address of a plugin instance.
+pub(crate) type InstanceId = usize;
 
 impl PendingRenewals {
-    pub(crate) fn add(ctx: &Exchange, renewal: Renewal) {
-        let mut vars = ctx.vars();
-        let Self(renewals) = vars.get_or_insert_default::<Self>();
-        renewals.push(renewal);
+    pub(crate) fn add(ctx: &Exchange, instance: InstanceId, renewal: Renewal) {
+        let mut renewals = ctx
+            .call_var::<Self>()
+            .as_deref()
+            .cloned()
+            .unwrap_or_default();
+        renewals.0.retain(|(owner, _)| *owner != instance);
+        renewals.0.push((instance, renewal));
+        ctx.set_call_var(renewals);
     }
 
-    /// Takes the request's pending cookies. Skips sessions that were refreshed again or logged out,
-    /// which a slow response must not restore.
-    pub(crate) fn take_cookies(ctx: &Exchange) -> Option<Vec<HeaderValue>> {
-        let Self(renewals) = ctx.vars().remove()?;
-        let mut cookies = Vec::new();
-        for renewal in renewals {
+    /// Returns the cookies that one instance has renewed for this call, or those of all instances.
+    /// Skips sessions that were refreshed again or logged out, which a slow response must not
+    /// restore.
+    pub(crate) fn deliver(
+        ctx: &Exchange,
+        instance: Option<InstanceId>,
+    ) -> Option<Vec<HeaderValue>> {
+        let renewals = ctx.call_var::<Self>()?;
+        let mut cookies = None;
+        for (owner, renewal) in &renewals.0 {
+            if instance.is_some_and(|instance| instance != *owner) {
+                continue;
+            }
+            let cookies: &mut Vec<_> = cookies.get_or_insert_default();
             let client = &renewal.client;
             if client.refresher.is_replaced(&renewal.session) {
                 continue;
@@ -173,9 +190,9 @@ impl PendingRenewals {
                 client.history.shorten_ttl(id);
             }
             if !renewal.session.is_logged_out(&client.logouts) {
-                cookies.extend(renewal.cookies);
+                cookies.extend_from_slice(&renewal.cookies);
             }
         }
-        Some(cookies)
+        cookies
     }
 }

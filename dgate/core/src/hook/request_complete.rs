@@ -5,7 +5,7 @@ use super::Hooks;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, panic_to_error};
 use crate::exchange::LastAttempt;
-use crate::exchange::features::completion::CompletionHooks;
+use crate::exchange::features::completion::{CompletionHooks, Registration};
 use crate::exchange::{Completion, Exchange, ResponseEnd};
 use crate::layer::trace::Record;
 use crate::layer::trace::request_size::RequestSize;
@@ -46,12 +46,22 @@ impl Answer for RegisterCompletion {
             runtime: Handle::try_current().ok(),
             _shutdown_token: ctx.background_token(),
         };
-        let is_first = CompletionHooks::register(
+        let id = Arc::as_ptr(&self.hooks).addr();
+        let registration = CompletionHooks::register(
             &ctx,
-            Arc::as_ptr(&self.hooks).addr(),
+            id,
             Box::new(move |ctx, end, running| pending.spawn(ctx, end, running)),
         );
-        if ctx.is_tracked() || !is_first {
+        if registration == Registration::Repeated {
+            let future = self.inner.answer_in(ctx.clone(), req);
+            return Box::pin(async move {
+                let result = future.await;
+                // A cancelled call, such as the slower of two hedged requests, never gets here.
+                CompletionHooks::move_to(&ctx, id);
+                result
+            });
+        }
+        if ctx.is_tracked() || registration != Registration::First {
             return self.inner.answer_in(ctx, req);
         }
         let record = Record::unlogged(ctx.clone(), &req);
@@ -110,14 +120,15 @@ impl PendingHook {
     }
 
     fn completion(&self, ctx: &Exchange, end: ResponseEnd) -> Completion {
+        let request = ctx.root();
         let upstream = LastAttempt::endpoint_name(ctx);
         Completion {
             status: end.status,
             duration: end.duration,
             bytes_in: end.bytes_in.unwrap_or_else(|| self.request_size.bytes()),
             bytes_out: end.bytes_out,
-            attempts: if ctx.has_reached_upstream() {
-                ctx.attempt() + 1
+            attempts: if request.has_reached_upstream() {
+                LastAttempt::number(request) + 1
             } else {
                 0
             },

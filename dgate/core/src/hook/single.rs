@@ -75,7 +75,8 @@ macro_rules! hook_layer {
             }
 
             fn call(&mut self, mut req: crate::body::Request) -> Self::Future {
-                crate::exchange::Exchange::enter_from_layer(&mut req);
+                let entry = std::sync::Arc::as_ptr(&self.0.hooks).addr();
+                crate::pipeline::recovery::start_call(&mut req, entry);
                 ($answer)(self.0.hooks.clone(), self.0.inner_for_request(), req)
             }
         }

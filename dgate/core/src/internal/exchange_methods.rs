@@ -3,6 +3,7 @@
 
 use crate::exchange::authentication::SuppliedCredential;
 use crate::exchange::locals::Locals;
+use crate::exchange::original_path::OriginalPath;
 use crate::exchange::{Exchange, Params, RouteInfo};
 use http::HeaderMap;
 use parking_lot::MutexGuard;
@@ -39,6 +40,7 @@ define_exchange_internals! {
 
     // For the router.
     fn consumers_may_use_route(&self, name: &str) -> bool;
+    fn original_path(&self) -> Option<&OriginalPath>;
     fn set_original_path(&self, normal: &str, sent: &str, escapes_root: bool);
     fn switch_route(&self, route: Arc<RouteInfo>, params: Params);
 
@@ -58,6 +60,13 @@ define_exchange_internals! {
     // For module work that continues after the response.
     fn background_token(&self) -> Option<Arc<()>>;
     fn ended(&self) -> impl Future<Output = ()> + Send;
+    fn has_completed(&self) -> bool;
     fn has_ended(&self) -> bool;
     fn is_tracked(&self) -> bool;
+}
+
+impl Exchange {
+    fn has_completed(&self) -> bool {
+        crate::exchange::features::completion::CompletionHooks::have_finished(self)
+    }
 }

@@ -29,14 +29,15 @@ pub mod exchange {
     pub use crate::exchange::features::cache_scope::Miss;
     pub use crate::exchange::features::choice::LatestService;
     pub use crate::exchange::features::completion::CompletionHooks;
-    pub use crate::exchange::features::consumer_metrics::ConsumerMetrics;
+    pub use crate::exchange::features::consumer_metrics::ConsumerCount;
     pub use crate::exchange::features::log_fields::CustomFields;
-    pub use crate::exchange::features::observer::Observers;
+    pub use crate::exchange::features::observer::{Observers, RoutedCall};
     pub use crate::exchange::features::shadow::{Background, Shadow};
     pub use crate::exchange::features::{live_trace, spans};
     pub use crate::exchange::interim::EarlyHints;
     pub use crate::exchange::locals::Locals;
     pub use crate::exchange::origin::{has_nonstandard_separator, is_origin_header, is_variant_of};
+    pub use crate::exchange::original_path::OriginalPath;
     pub use crate::exchange::route_internals::{Extractors, NestPrefix, Recipient};
 }
 

@@ -8,7 +8,7 @@ use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, catch_panic, panic_to_error};
 use crate::exchange::{Client, Exchange};
 use crate::pipeline::foreign::{self, BodyOverflow, Recipient};
-use crate::pipeline::{Inner, Pipeline};
+use crate::pipeline::{Inner, Pipeline, recovery};
 use crate::reply::result_to_response;
 use axum_core::response::IntoResponse;
 use std::convert::Infallible;
@@ -69,7 +69,7 @@ impl Service<Request> for Carrying {
     }
 
     fn call(&mut self, mut req: Request) -> Self::Future {
-        Exchange::enter_from_layer(&mut req);
+        recovery::start_call(&mut req, self.0.entry());
         let ctx = Exchange::of(&req).cloned();
         let ctx = ctx.unwrap_or_else(|| Exchange::new(Client::default()));
         let future = catch_panic(|| self.0.answer(req));

@@ -144,7 +144,7 @@ impl Inflight {
             return self.enter_with_limits(limits).await.map(Some);
         }
 
-        let _queued = QueueTime {
+        let _queued = QueueWait {
             ctx,
             since: Instant::now(),
         };
@@ -161,14 +161,14 @@ impl Inflight {
 }
 
 /// Records the queue time when dropped, so that it is recorded even if the client disconnects.
-struct QueueTime<'a> {
+struct QueueWait<'a> {
     ctx: &'a Exchange,
     since: Instant,
 }
 
-impl Drop for QueueTime<'_> {
+impl Drop for QueueWait<'_> {
     fn drop(&mut self) {
-        QueueTime::add(&self.ctx, self.since.elapsed());
+        QueueTime::add(self.ctx, self.since.elapsed());
     }
 }
 

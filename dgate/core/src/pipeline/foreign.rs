@@ -5,7 +5,7 @@
 //! Each adapter stores a `Recipient`, the kind of service that it wraps, which determines the
 //! extensions to add.
 
-use super::{Answer, Inner, call_when_ready};
+use super::{Answer, Inner, call_when_ready, recovery};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind, chain};
 use crate::exchange::{Exchange, Extractors};
@@ -57,7 +57,17 @@ pub(super) fn take_polled<S: Clone>(service: &mut S) -> S {
 }
 
 /// Calls an innermost service, with support for extractors, upgrades and body limit errors.
-pub(super) fn call<S: Inner>(
+pub(super) fn call<S: Inner>(service: S, recipient: Recipient, req: Request) -> ResponseFuture {
+    match recipient {
+        // These contain no third-party layers.
+        Recipient::Native | Recipient::Handler => call_service(service, recipient, req),
+        Recipient::Middleware | Recipient::Router | Recipient::Unknown => {
+            recovery::around_service(req, recipient, |req| call_service(service, recipient, req))
+        }
+    }
+}
+
+fn call_service<S: Inner>(
     mut service: S,
     recipient: Recipient,
     mut req: Request,

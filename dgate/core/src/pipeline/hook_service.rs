@@ -7,7 +7,7 @@
 
 use super::compat::ServiceShape;
 use super::foreign::{self, Recipient, take_polled};
-use super::{Answer, Inner, Pipeline};
+use super::{Answer, Inner, Pipeline, recovery};
 use crate::body::{BoxError, BoxFuture, Request, Response, boxed};
 use crate::exchange::Exchange;
 use bytes::Bytes;
@@ -72,7 +72,7 @@ where
 
     fn call(&mut self, req: http::Request<B>) -> Self::Future {
         let mut req = req.map(boxed);
-        Exchange::enter_from_layer(&mut req);
+        recovery::start_call(&mut req, self.stack.entry());
         match &mut self.readiness {
             Some(readiness) => readiness.call_reserved(&self.stack, req),
             None => self.stack.answer(req),

@@ -27,6 +27,7 @@ pub(crate) mod next;
 pub(crate) mod outcome;
 pub(crate) mod outline;
 pub(crate) mod pooled_sleep;
+pub(crate) mod recovery;
 mod stack_end;
 pub(crate) mod step;
 pub(crate) mod timer;
@@ -189,6 +190,11 @@ impl Pipeline {
         }
     }
 
+    /// Identifies this pipeline and its clones.
+    pub(crate) fn entry(&self) -> recovery::Entry {
+        Arc::as_ptr(&self.node).addr()
+    }
+
     pub(crate) fn outline(&self) -> Outline {
         self.node.outline
     }
@@ -255,18 +261,27 @@ impl Pipeline {
             return stack.with_outline(outline);
         }
         let is_armed = Arc::<AtomicBool>::default();
+        let state = Arc::<recovery::LayerState>::default();
         let checkpoint = lost::Checkpoint {
             inner: self,
             is_armed: is_armed.clone(),
         };
-        let service = layer.layer(Self::from_parts(outline, checkpoint));
+        let inner = recovery::AfterLayer {
+            inner: checkpoint,
+            state: state.clone(),
+        };
+        let service = layer.layer(Self::from_parts(outline, inner));
         let mut recipient = compat::recipient::<L::Service>();
         if recipient != Recipient::Native {
             recipient = Recipient::Middleware;
             outline.has_tower_layer = true;
         }
         let layer = foreign::Layered(service, recipient);
-        Self::from_parts(outline, lost::CheckpointTrigger { layer, is_armed })
+        let layer = lost::CheckpointTrigger { layer, is_armed };
+        if recipient == Recipient::Native {
+            return Self::from_parts(outline, layer);
+        }
+        Self::from_parts(outline, recovery::BeforeLayer { layer, state })
     }
 
     /// Handles a request. Like [`Service::call`], but does not require `&mut` access, and continues
@@ -298,7 +313,7 @@ where
 
     fn call(&mut self, req: http::Request<B>) -> Self::Future {
         let mut req = req.map(boxed);
-        Exchange::enter_from_layer(&mut req);
+        recovery::start_call(&mut req, self.entry());
         self.answer(req)
     }
 }

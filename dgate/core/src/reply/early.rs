@@ -13,7 +13,7 @@
 use super::{CallOutcome, problem, problem_exposed};
 use crate::body::{BoxError, Response};
 use crate::error::Error;
-use crate::exchange::{ErrorSlot, Exchange};
+use crate::exchange::{CallPath, ErrorSlot, Exchange};
 use std::sync::Arc;
 
 /// Marks a response that was generated from an error.
@@ -78,9 +78,9 @@ struct FromErrorHandler;
 /// A callback that adds data that every response must carry, such as a renewed session cookie.
 type ResponseCallback = fn(&Exchange, &mut Response);
 
-/// The callbacks, each with the handler depth of the call that registered it.
+/// The callbacks, each with the call that registered it and that call's handler depth.
 #[derive(Clone, Default)]
-struct ResponseCallbacks(Vec<(u16, ResponseCallback)>);
+struct ResponseCallbacks(Vec<(CallPath, u16, ResponseCallback)>);
 
 /// Registers a callback that runs if an error handler produces this exchange's response. Such
 /// responses bypass response modifiers.
@@ -88,7 +88,7 @@ struct ResponseCallbacks(Vec<(u16, ResponseCallback)>);
 pub fn complete_handled(ctx: &Exchange, callback: ResponseCallback) {
     let mut locals = ctx.request_locals();
     let ResponseCallbacks(callbacks) = locals.get_or_insert_default();
-    callbacks.push((ctx.handler_depth(), callback));
+    callbacks.push((CallPath::of(ctx), ctx.handler_depth(), callback));
 }
 
 /// Marks a response as produced by an error handler, and runs the registered callbacks. `ending`
@@ -101,15 +101,18 @@ pub(crate) fn mark_handled(ctx: &Exchange, response: &mut Response, ending: Call
 
 /// Runs the callbacks registered at the current handler depth or deeper. Callbacks registered
 /// outside the enclosing request handler wait until that handler returns this response, because it
-/// may return a different one.
+/// may return a different one. Callbacks of sibling calls belong to other responses.
 fn run_callbacks(ctx: &Exchange, response: &mut Response) {
     let ready_callbacks: Vec<_> = match ctx.request_locals().get_mut() {
         Some(ResponseCallbacks(callbacks)) => callbacks
-            .extract_if(.., |(depth, _)| *depth >= ctx.handler_depth())
+            .extract_if(.., |(call, depth, _)| {
+                let is_related = call.encloses(ctx) || call.is_within(ctx);
+                is_related && *depth >= ctx.handler_depth()
+            })
             .collect(),
         None => return,
     };
-    for (_, callback) in ready_callbacks {
+    for (_, _, callback) in ready_callbacks {
         callback(ctx, response);
     }
 }

@@ -61,6 +61,7 @@ use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::{Client, Exchange};
 use crate::layer::breaker::FallbackLayer;
 use crate::layer::rewrite::StripRule;
+use crate::pipeline::recovery;
 use crate::pipeline::{Answer, Pipeline};
 use crate::target::Target;
 use futures_util::stream::BoxStream;
@@ -295,7 +296,8 @@ impl Service<Request> for Upstream {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, req: Request) -> Self::Future {
+    fn call(&mut self, mut req: Request) -> Self::Future {
+        recovery::enter(&mut req, self.with_handlers.entry());
         self.answer(req)
     }
 }

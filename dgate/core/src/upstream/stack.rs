@@ -253,6 +253,6 @@ impl RunningRequest<'_> {
 impl Drop for RunningRequest<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.balance_state.abandon(&self.call.ctx, self.endpoints);
+        self.balance_state.abandon(self.call, self.endpoints);
     }
 }

@@ -108,7 +108,7 @@ impl Adapter {
         let stack = self.stack.clone();
         let Some(prefix) = prefix else { return stack };
         if self.sees_whole_path {
-            ctx.vars().insert(prefix);
+            ctx.set_call_var(prefix);
             return stack;
         }
         // A cache in the stack uses the original URI to distinguish prefixes.
@@ -162,6 +162,8 @@ impl Service<Request> for Adapter {
             && ctx.client().has_clean_headers
             && let Ok(prefix) = &prefix
         {
+            // An axum middleware may send the request more than once.
+            let ctx = ctx.new_call(&mut req);
             let stack = self.stack_for_prefix(prefix.clone(), &ctx, &mut req);
             let future = stack.answer(req);
             return Box::pin(async move {

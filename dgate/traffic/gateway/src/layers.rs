@@ -3,9 +3,10 @@
 
 use super::{DataPlane, ingress};
 use dgate_core::error::catch_panic;
+use dgate_core::internal::exchange::RoutedCall;
 use dgate_core::internal::reply::set_relayed;
 use dgate_core::pipeline::Answer;
-use dgate_core::reply::respond_early;
+use dgate_core::reply::{CallOutcome, is_early, respond_early};
 use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, PipelineLayer, Request, Response};
 use std::future::{poll_fn, ready};
 use std::sync::Arc;
@@ -63,9 +64,31 @@ impl Answer for Router {
     fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         // A layer may route one client request several times.
         let ctx = Exchange::ensure(&mut req).new_call(&mut req);
+        if self.0.snapshot.load().splits().next().is_none() {
+            return self.route(&ctx, req);
+        }
+        let call = RoutedCall::begin(ctx);
+        let work = self.route(call.exchange(), req);
+        let exposed = self.0.settings.load().expose_module_errors;
+        Box::pin(async move {
+            let ctx = call.exchange();
+            let result = work.await;
+            let is_error = result.as_ref().map_or(true, is_early);
+            let error = CallOutcome::from_result(ctx, &result)
+                .error
+                .filter(|_| is_error);
+            let mut response = result.unwrap_or_else(|error| respond_early(ctx, error, exposed));
+            call.respond(&mut response, error);
+            Ok(response)
+        })
+    }
+}
+
+impl Router {
+    fn route(&self, ctx: &Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let max_body = self.0.settings.load().max_body;
         let host = ingress::request_host(&req);
-        match self.0.route(&ctx, &mut req, host.as_ref(), max_body) {
+        match self.0.route(ctx, &mut req, host.as_ref(), max_body) {
             Ok(pipeline) => pipeline.answer(req),
             Err(error) => Box::pin(ready(Err(error.into()))),
         }

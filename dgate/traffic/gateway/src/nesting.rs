@@ -4,6 +4,7 @@
 
 use axum::extract::{NestedPath, OriginalUri};
 use dgate_core::exchange::Client;
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::NestPrefix;
 use dgate_core::{Exchange, Request};
 use dgate_snapshot::extractors::RouterUri;
@@ -91,10 +92,12 @@ fn remove_prefix(req: &mut Request) {
     let Some((prefix, _)) = split_original_path(req) else {
         return;
     };
-    if let Some(ctx) = Exchange::of(req) {
-        ctx.vars().remove::<NestPrefix>();
+    let prefix = prefix.to_owned();
+    if let Some(outer) = Exchange::of(req).cloned() {
+        // The plugin keeps the prefix for its later hooks and calls.
+        outer.new_call(req).locals().remove::<NestPrefix>();
     }
-    let rest = match req.uri().path().strip_prefix(prefix) {
+    let rest = match req.uri().path().strip_prefix(&prefix) {
         Some("") => "/",
         Some(rest) if rest.starts_with('/') => rest,
         // A plugin has replaced the path.

@@ -4,7 +4,7 @@
 use super::geoip::Geoip;
 use super::origin::FOR;
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::internal::exchange::ConsumerMetrics;
+use dgate_core::internal::exchange::ConsumerCount;
 use dgate_core::internal::placeholder::set_locator;
 use dgate_core::layer::headers;
 use dgate_core::placeholder::{Escape, Template};
@@ -194,7 +194,7 @@ impl Settings {
             reply::expose_module_errors(ctx);
         }
         if self.counts_consumers {
-            ConsumerMetrics::enable(ctx);
+            ConsumerCount::enable(ctx);
         }
     }
 

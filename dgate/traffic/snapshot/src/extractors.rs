@@ -124,6 +124,8 @@ fn with_params(params: &[(String, String)]) -> Option<Extensions> {
 pub(super) struct RouteExtractors {
     /// The segments of the pattern in axum's syntax. `*` and `**` are literal there.
     segments: Vec<String>,
+    /// Whether the parameters are not exactly one segment each, as in `{*rest}`.
+    has_irregular_parameters: bool,
     router: OnceLock<Router>,
     has_warned: AtomicBool,
 }
@@ -150,12 +152,18 @@ impl RouteExtractors {
             // The named groups of a regular expression.
             None => segments.extend(names.map(parameter)),
         }
-        Self::from_segments(segments)
+        let is_aligned =
+            segments.len() == pattern.segments.len() + usize::from(pattern.rest.is_some());
+        Self {
+            has_irregular_parameters: !is_aligned || matches!(pattern.rest, Some(Rest::Named)),
+            ..Self::from_segments(segments)
+        }
     }
 
     fn from_segments(segments: Vec<String>) -> Self {
         Self {
             segments,
+            has_irregular_parameters: false,
             has_warned: AtomicBool::new(false),
             router: OnceLock::new(),
         }
@@ -194,6 +202,21 @@ impl RouteExtractors {
     fn is_mount(&self) -> bool {
         let last = self.segments.last();
         last.is_some_and(|segment| segment == "**" || segment.starts_with("{*"))
+    }
+
+    /// Whether an upstream would find other parameters in the path as the client sent it.
+    fn has_ambiguous_parameters(&self, ctx: &Exchange) -> bool {
+        let Some(original) = ctx.original_path() else {
+            return false;
+        };
+        match self
+            .segments
+            .iter()
+            .rposition(|segment| segment.starts_with('{'))
+        {
+            None => false,
+            Some(last) => self.has_irregular_parameters || !original.keeps_segments(last + 1),
+        }
     }
 
     /// Adds this route's matched path and parameters, once.
@@ -264,6 +287,17 @@ impl Extractors for RouteExtractors {
     /// Sets up the request's extensions for the kind of service that receives it next.
     fn prepare(&self, ctx: &Exchange, req: &mut Request, recipient: Recipient) {
         add_connect_info(ctx, req);
+        // Extractors do not report what they read, and any of them may decide on access.
+        let may_decide_on_path = match recipient {
+            Recipient::Native => false,
+            Recipient::Router => true,
+            Recipient::Handler | Recipient::Middleware | Recipient::Unknown => {
+                self.has_ambiguous_parameters(ctx) || has_inner_match(req.extensions())
+            }
+        };
+        if may_decide_on_path {
+            ctx.set_path_checked();
+        }
         match recipient {
             Recipient::Native => {}
             Recipient::Router => remove_route_match(req),

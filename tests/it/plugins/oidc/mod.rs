@@ -2,6 +2,7 @@
 
 mod access;
 mod bearer;
+mod calls;
 mod cluster;
 mod failures;
 mod internal;

@@ -33,7 +33,7 @@ pub(super) async fn refreshed(shop: &Shop, browser: &mut Browser) -> Reply {
     last.unwrap()
 }
 
-async fn with_short_tokens(config: serde_json::Value) -> (Shop, Browser) {
+pub(super) async fn with_short_tokens(config: serde_json::Value) -> (Shop, Browser) {
     let shop = Shop::start(config);
     shop.provider.behaviour().tokens = json!({"expires_in": "1"});
     let browser = shop.logged_in().await;

@@ -1,7 +1,12 @@
 //! One client request can pass through a stack several times, and each call has its own state.
 
+mod axum_paths;
+mod cached_selection;
+mod copies;
 mod handlers;
 mod invariants;
+mod layers;
+mod outcomes;
 mod routing;
 mod selection;
 

@@ -56,7 +56,7 @@ pub(super) struct Results {
     /// started.
     handler_runs: AtomicU32,
     has_reached_handler: AtomicBool,
-    has_reached_upstream: AtomicBool,
+    upstream_attempts: AtomicU32,
     /// Whether a hook has had the chance to select the upstream.
     pub(super) has_selector: AtomicBool,
     /// The discriminant of the cache result plus 1, or 0 without a result.
@@ -95,13 +95,6 @@ impl Exchange {
     /// Starts a call on behalf of a request handler.
     pub(crate) fn new_handler_call(&self, req: &mut Request) -> Self {
         self.child(self.handler_depth().saturating_add(1), req)
-    }
-
-    /// Starts a call for a request that arrives from a tower layer, which may send more than one.
-    pub(crate) fn enter_from_layer(req: &mut Request) {
-        if let Some(parent) = Self::of(req).cloned() {
-            parent.new_call(req);
-        }
     }
 
     fn child(&self, handler_depth: u16, req: &mut Request) -> Self {
@@ -167,6 +160,11 @@ impl Exchange {
         std::iter::successors(self.parent(), |call| call.parent())
     }
 
+    /// Whether both calls belong to the same client request.
+    pub(crate) fn is_same_request(&self, other: &Self) -> bool {
+        std::ptr::eq(self.request(), other.request())
+    }
+
     /// The outermost call, to which all others report.
     #[inline]
     pub(crate) fn root(&self) -> &Self {
@@ -215,12 +213,20 @@ impl Exchange {
 
     /// Whether an attempt to send the request to an upstream has started.
     pub fn has_reached_upstream(&self) -> bool {
-        self.0.call.results.has_reached_upstream.load(Relaxed)
+        self.upstream_attempts() > 0
+    }
+
+    /// The number of upstream attempts that this call and its descendants have started.
+    #[inline]
+    pub(crate) fn upstream_attempts(&self) -> u32 {
+        self.0.call.results.upstream_attempts.load(Relaxed)
     }
 
     #[inline]
-    pub(crate) fn set_reached_upstream(&self) {
-        self.report(|results| results.has_reached_upstream.store(true, Relaxed));
+    pub(crate) fn count_upstream_attempt(&self) {
+        self.report(|results| {
+            results.upstream_attempts.fetch_add(1, Relaxed);
+        });
     }
 
     /// How often the end of a stack has started deferred request handlers for this call.

@@ -1,17 +1,47 @@
 //! The upstream attempt that the access log and completion hooks describe.
+//!
+//! That is the attempt whose response the client receives. If the response does not come from an
+//! upstream, it is the attempt that most recently started or ended.
 
+use super::features::choice::{LatestService, ServiceChoice};
 use super::{Destination, Exchange};
-use crate::body::Upload;
+use crate::body::{Response, Upload};
 use parking_lot::MutexGuard;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// The endpoint and progress of a request's most recent upstream attempt.
+/// The endpoint and progress of an upstream attempt.
+#[derive(Clone)]
 pub(crate) struct LastAttempt {
     pub(crate) endpoint: Arc<dyn Destination>,
     /// Whether the endpoint comes from the configuration rather than from a hook.
     pub(crate) configured: bool,
     pub(crate) state: AttemptState,
+    /// Whether the client has received this attempt's response, so that no other attempt may replace
+    /// the record.
+    pub(crate) is_final: bool,
+}
+
+/// A response extension that names the attempt behind the response. Only child calls need it,
+/// because their responses may be discarded.
+#[derive(Clone)]
+pub(crate) struct RespondingAttempt {
+    pub(crate) attempt: LastAttempt,
+    pub(crate) service: Option<ServiceChoice>,
+}
+
+impl RespondingAttempt {
+    /// Makes the log describe the attempt behind the client's response.
+    pub(crate) fn adopt(ctx: &Exchange, response: &Response) {
+        let Some(Self { attempt, service }) = response.extensions().get().cloned() else {
+            return;
+        };
+        *LastAttempt::of(ctx) = Some(LastAttempt {
+            is_final: true,
+            ..attempt
+        });
+        LatestService::set(ctx, service);
+    }
 }
 
 impl LastAttempt {
@@ -19,6 +49,22 @@ impl LastAttempt {
     #[inline]
     pub(crate) fn of(ctx: &Exchange) -> MutexGuard<'_, Option<Self>> {
         ctx.request().last_attempt.lock()
+    }
+
+    /// Replaces the client request's record, unless that is final.
+    #[inline]
+    pub(crate) fn store(self, ctx: &Exchange) {
+        let mut last = Self::of(ctx);
+        if last.as_ref().is_none_or(|last| !last.is_final) {
+            *last = Some(self);
+        }
+    }
+
+    /// The zero-based number of the request's last attempt. It includes the attempts of all calls,
+    /// because a tower layer retries by starting a new call.
+    #[inline]
+    pub(crate) fn number(ctx: &Exchange) -> u32 {
+        ctx.attempt().max(ctx.upstream_attempts().saturating_sub(1))
     }
 
     /// The name of the recorded endpoint.
@@ -36,6 +82,7 @@ impl LastAttempt {
     }
 }
 
+#[derive(Clone)]
 pub(crate) enum AttemptState {
     Running {
         /// The start time, moved earlier by the time that previous attempts spent waiting for the
@@ -52,6 +99,7 @@ pub(crate) enum AttemptState {
 }
 
 /// The access log labels that describe where an attempt failed.
+#[derive(Clone)]
 pub(crate) struct AttemptFailure {
     pub(crate) phase: Option<&'static str>,
     pub(crate) connection: Option<&'static str>,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 /// A path with dot segments, in both its original and its normalised form.
 #[derive(Debug)]
-pub(crate) struct OriginalPath {
+pub struct OriginalPath {
     normalized_path: Box<str>,
     raw_path: Box<str>,
     /// Whether the dot segments in `raw_path` traverse above the root.
@@ -24,6 +24,14 @@ impl OriginalPath {
             return None;
         }
         Some(&self.raw_path)
+    }
+
+    /// Whether both forms of the path start with the same `count` segments.
+    pub fn keeps_segments(&self, count: usize) -> bool {
+        // Both paths start with a slash, so the first item is empty.
+        let mut raw = self.raw_path.split('/');
+        let normalized = self.normalized_path.split('/');
+        raw.by_ref().take(count + 1).eq(normalized.take(count + 1))
     }
 }
 

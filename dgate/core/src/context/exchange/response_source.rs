@@ -59,6 +59,11 @@ impl ResponseSource {
         }
     }
 
+    /// Whether an upstream or a handler has returned a response.
+    pub(crate) fn has_response(&self) -> bool {
+        self.status.load(Relaxed) != 0
+    }
+
     #[inline]
     pub(crate) fn is_replaced(&self) -> bool {
         self.is_replaced.load(Relaxed)

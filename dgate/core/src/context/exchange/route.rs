@@ -111,6 +111,13 @@ impl Exchange {
         self.request_locals().insert(SearchedNamespace(namespace));
     }
 
+    /// The call for which the router has matched this call's route, or else this call.
+    pub(super) fn routed_call(&self) -> &Self {
+        let mut calls = std::iter::once(self).chain(self.ancestors());
+        let routed = calls.find(|call| call.0.call.routing.initial_match.get().is_some());
+        routed.unwrap_or(self)
+    }
+
     #[inline]
     fn route_match(&self) -> Option<&RouteMatch> {
         let routing = &self.0.call.routing;

@@ -60,7 +60,7 @@ pub enum Recipient {
     Unknown,
 }
 
-/// The path prefix that a nested axum router hides from its handlers. Stored in `Exchange::vars`
-/// while plugins see the full path.
+/// The path prefix that a nested axum router hides from its handlers. Stored in the calls
+/// whose plugins see the full path.
 #[derive(Clone, Debug)]
 pub struct NestPrefix(pub Box<str>);

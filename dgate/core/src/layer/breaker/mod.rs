@@ -24,6 +24,7 @@ use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::exchange::features::queue_time::QueueTime;
+use crate::grpc::Deadline;
 use crate::pipeline::Inner;
 use crate::pipeline::outcome::OutcomeClassifier;
 use crate::pipeline::step::{self, Call, SingleAttempt, Step, TowerStep};
@@ -127,6 +128,7 @@ struct PendingCall {
     permit: Option<Permit>,
     classifier: OutcomeClassifier,
     ctx: Exchange,
+    grpc_deadline: Option<Deadline>,
     /// The time that the request spent in queues before it reached the breaker.
     earlier_queue_time: Duration,
 }
@@ -143,6 +145,7 @@ impl PendingCall {
             permit: Some(permit),
             classifier: OutcomeClassifier::start(&call.upload),
             ctx: call.ctx.clone(),
+            grpc_deadline: call.deadline(),
             earlier_queue_time: QueueTime::total(&call.ctx),
         })
     }
@@ -184,7 +187,10 @@ impl PendingCall {
 impl Drop for PendingCall {
     fn drop(&mut self) {
         if let Some(permit) = self.stop_waiting() {
-            permit.record(&self.classifier.dropped(&self.ctx));
+            self.classifier
+                .dropped(&self.ctx, self.grpc_deadline, |outcome| {
+                    permit.record(&outcome)
+                });
         }
     }
 }

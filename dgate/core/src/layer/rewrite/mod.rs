@@ -139,7 +139,7 @@ pub fn path_of_client(head: &http::request::Parts) -> Cow<'_, str> {
 /// removes the entire path.
 #[doc(alias = "upstream_path")]
 pub fn path_of_upstream<'p>(ctx: &Exchange, path: &'p str) -> &'p str {
-    if let Some(NestPrefix(prefix)) = ctx.vars().get::<NestPrefix>() {
+    if let Some(NestPrefix(prefix)) = ctx.locals().get::<NestPrefix>() {
         return without_prefix(std::slice::from_ref(prefix), path);
     }
     ctx.route().map_or(path, |route| {

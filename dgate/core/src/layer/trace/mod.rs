@@ -30,8 +30,10 @@ use crate::authenticate::drop_all;
 use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::ErrorSlot;
+use crate::exchange::RespondingAttempt;
+use crate::exchange::features::cancelled::CancelledAttempts;
 use crate::exchange::features::completion::CompletionHooks;
-use crate::exchange::features::consumer_metrics::ConsumerMetrics;
+use crate::exchange::features::consumer_metrics::ConsumerCount;
 use crate::exchange::features::live_trace;
 use crate::exchange::features::observer::Observers;
 use crate::exchange::features::spans;
@@ -438,6 +440,10 @@ impl Record {
             error = Some(cause.kind());
             response
         });
+        if !self.is_written {
+            let error = self.replaced_error.or(error);
+            CancelledAttempts::conclude_with(&self.ctx, response.status(), error);
+        }
         Observers::notify(&self.ctx, |observer| {
             observer.responded(&mut response, error)
         });
@@ -460,6 +466,9 @@ impl Record {
             ending.record(&self.ctx);
         }
         let response = result.as_ref().ok();
+        if let Some(response) = response {
+            RespondingAttempt::adopt(&self.ctx, response);
+        }
         let (cause, is_superseded) = match response.and_then(take_error) {
             Some(cause) => (cause, false),
             None => {
@@ -625,6 +634,7 @@ impl Record {
             ctx.set_client_left();
         }
         ctx.set_ended();
+        CancelledAttempts::abandon(ctx);
         let latency = ctx.started().elapsed();
         let route = ctx.route();
         let mut candidate = None;
@@ -648,7 +658,7 @@ impl Record {
         if exports_durations() {
             self.export_duration(metrics, status, error, latency);
         }
-        ConsumerMetrics::count(ctx, status);
+        ConsumerCount::record(ctx, status);
         let outcome = || Outcome {
             status,
             grpc_status: grpc_code.map(Code::number),

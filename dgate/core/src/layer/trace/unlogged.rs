@@ -6,7 +6,7 @@
 use super::{Record, Recorded};
 use crate::body::{BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, chain};
-use crate::exchange::Exchange;
+use crate::exchange::{Exchange, RespondingAttempt};
 use crate::reply::CallOutcome;
 use http::Method;
 
@@ -28,6 +28,7 @@ impl Record {
     ) -> Result<Response, BoxError> {
         let error = match result {
             Ok(response) => {
+                RespondingAttempt::adopt(&self.ctx, &response);
                 let error = response
                     .extensions()
                     .get::<CallOutcome>()

@@ -5,6 +5,7 @@ use super::{Outcome, OutcomeKind, ResponsibleParty, is_unsupported_request};
 use crate::body::{Response, Upload};
 use crate::error::{Error, ErrorKind, Origin};
 use crate::exchange::ResponseDeadline;
+use crate::exchange::features::cancelled::CancelledAttempts;
 use crate::exchange::features::observer::Observers;
 use crate::exchange::{AttemptState, Exchange};
 use crate::grpc::{Code, Deadline};
@@ -156,21 +157,37 @@ impl OutcomeClassifier {
         outcome
     }
 
-    /// Returns the outcome of an attempt that was cancelled by the client or by an outer timeout,
-    /// such as `request-timeout`.
+    /// Passes `record` the outcome of an attempt that the client or an outer layer has cancelled.
+    /// If the reason is not known yet, that happens [later](CancelledAttempts).
     #[cold]
-    pub(crate) fn dropped(&self, ctx: &Exchange) -> Outcome {
-        let mut outcome = self.abandoned();
-        // Blame the upstream only if it had at least half of the timeout, because plugins and the
-        // upload may have consumed most of it.
-        let has_had_time = |limit: Duration| outcome.waited >= limit / 2;
-        if ResponseDeadline::expired_limit(ctx).is_some_and(has_had_time)
-            && !self.upload.is_waiting_for_client()
-        {
-            outcome.ending = OutcomeKind::NoResponse(ErrorKind::UpstreamTimeout);
-            outcome.responsible_party = ResponsibleParty::Upstream;
+    pub(crate) fn dropped(
+        &self,
+        ctx: &Exchange,
+        grpc_deadline: Option<Deadline>,
+        record: impl FnOnce(Outcome) + Send + 'static,
+    ) {
+        let abandoned = self.abandoned();
+        let timed_out = Outcome {
+            ending: OutcomeKind::NoResponse(ErrorKind::UpstreamTimeout),
+            responsible_party: ResponsibleParty::Upstream,
+            ..abandoned
+        };
+        let outcome = move |is_timeout| if is_timeout { timed_out } else { abandoned };
+        if self.upload.is_waiting_for_client() {
+            return record(abandoned);
         }
-        outcome
+        if let Some(limit) = ResponseDeadline::expired_limit(ctx) {
+            // Blame the upstream only if it had at least half of the timeout, because plugins and
+            // the upload may have consumed most of it.
+            return record(outcome(abandoned.waited >= limit / 2));
+        }
+        // A client must not be able to open a circuit by sending short deadlines.
+        if grpc_deadline.is_some_and(Deadline::is_nearly_expired)
+            || !CancelledAttempts::may_be_timeout(ctx, abandoned.waited)
+        {
+            return record(abandoned);
+        }
+        CancelledAttempts::add(ctx, Box::new(move |is_timeout| record(outcome(is_timeout))));
     }
 
     /// Returns the outcome of an attempt that the client abandoned.

@@ -68,6 +68,15 @@ impl Attempt {
         self.admission.as_mut()?.take_load()
     }
 
+    /// Releases what a cancelled attempt holds, except for the state that records its outcome.
+    pub(super) fn release(&mut self) {
+        self.request = None;
+        self.error_response = None;
+        self.waiting = None;
+        self.span_guard = None;
+        drop(self.take_load());
+    }
+
     /// Returns a guard that counts a body or connection that outlives the attempt as in flight.
     pub(crate) fn start_streaming(&self) -> Option<StreamingGuard> {
         self.endpoint.metrics.as_ref().map(StreamingGuard::new)

@@ -16,9 +16,12 @@ use super::span;
 use crate::body::{BoxError, Response, hold};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::ResponseSource;
+use crate::exchange::features::cancelled::CancelledAttempts;
 use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::features::spans;
-use crate::exchange::{AttemptFailure, AttemptState, Destination, Exchange, LastAttempt};
+use crate::exchange::{
+    AttemptFailure, AttemptState, Destination, Exchange, LastAttempt, RespondingAttempt,
+};
 use crate::hook::fetch_upstream::OfferEndpoints;
 use crate::layer::retry::{AnotherEndpoint, RetryPolicy};
 use crate::layer::trace::policy;
@@ -86,14 +89,28 @@ impl BalanceState {
 
     /// Records the last attempt of a request that is dropped, if it was still waiting.
     #[inline]
-    pub(crate) fn abandon(&mut self, ctx: &Exchange, endpoints: &Endpoints) {
-        if let Some(attempt) = &mut self.attempt
-            && attempt.needs_recording
+    pub(crate) fn abandon(&mut self, call: &Call, endpoints: &Endpoints) {
+        if self
+            .attempt
+            .as_ref()
+            .is_some_and(|attempt| attempt.needs_recording)
         {
-            record_cancellation(ctx, attempt);
-            let outcome = attempt.classifier.dropped(ctx);
-            attempt.end_without_response(&outcome, &endpoints.current().list);
+            self.cancel(call, endpoints);
         }
+    }
+
+    #[cold]
+    fn cancel(&mut self, call: &Call, endpoints: &Endpoints) {
+        let Some(mut attempt) = self.attempt.take() else {
+            return;
+        };
+        record_cancellation(&call.ctx, &attempt);
+        attempt.release();
+        let set = Arc::clone(&endpoints.current());
+        let classifier = attempt.classifier.clone();
+        classifier.dropped(&call.ctx, call.deadline(), move |outcome| {
+            attempt.end_without_response(&outcome, &set.list);
+        });
     }
 }
 
@@ -250,16 +267,19 @@ impl BalanceLayer {
         if last.is_some() {
             call.upload.end_wait();
         }
-        ctx.set_reached_upstream();
+        CancelledAttempts::conclude_before_retry(ctx);
+        ctx.count_upstream_attempt();
         let classifier = OutcomeClassifier::start(&call.upload);
         let span_guard = spans::timeline(ctx)
             .and_then(|all| span::begin(all, call, &endpoint.peer.target, is_balanced));
-        if is_logged(ctx) || CompletionHooks::exist(ctx) {
-            *LastAttempt::of(ctx) = Some(LastAttempt {
+        if is_described(ctx) {
+            let running = LastAttempt {
                 endpoint: endpoint.clone(),
                 configured: is_balanced,
                 state: classifier.running_state(),
-            });
+                is_final: false,
+            };
+            running.store(ctx);
         }
         // An attempt is large, so the first one is constructed in place.
         let create = || Attempt {
@@ -364,7 +384,9 @@ impl BalanceLayer {
         let _waiting = attempt.waiting.take();
         let status = effective_status(response, call.is_grpc);
         let time = attempt.head.map_or_else(Instant::now, |head| head.time);
-        record_end(ctx, &attempt.classifier, time, None);
+        if is_described(ctx) {
+            record_response_time(call, attempt, time, response);
+        }
         ResponseSource::of(ctx).begin(response.status());
         if let Some(span_guard) = attempt.span_guard.take() {
             span::end_with_response(span_guard, attempt, response);
@@ -548,40 +570,51 @@ impl BalanceLayer {
     }
 }
 
-/// Whether the exchange may get an access record or be traced.
+/// Whether an access record, a trace or a completion hook may describe the request's attempts.
 #[inline]
-fn is_logged(ctx: &Exchange) -> bool {
-    policy::is_on() || spans::recording(ctx).is_some()
+fn is_described(ctx: &Exchange) -> bool {
+    policy::is_on() || spans::recording(ctx).is_some() || CompletionHooks::exist(ctx)
 }
 
-/// Records the end of an attempt for the access log.
+/// Describes an attempt that has ended at `time`.
 #[inline]
-fn record_end(
-    ctx: &Exchange,
-    classifier: &OutcomeClassifier,
-    time: Instant,
-    failure: Option<AttemptFailure>,
-) {
-    if is_logged(ctx)
-        && let Some(last) = &mut *LastAttempt::of(ctx)
-    {
-        last.state = AttemptState::Ended {
-            upstream_micros: classifier.waited_until(time).as_micros() as u64,
-            upload_micros: classifier.client_wait_micros(),
+fn ended(attempt: &Attempt, time: Instant, failure: Option<AttemptFailure>) -> LastAttempt {
+    LastAttempt {
+        endpoint: attempt.endpoint.clone(),
+        configured: attempt.is_balanced,
+        state: AttemptState::Ended {
+            upstream_micros: attempt.classifier.waited_until(time).as_micros() as u64,
+            upload_micros: attempt.classifier.client_wait_micros(),
             failure: failure.map(Box::new),
-        };
+        },
+        is_final: false,
+    }
+}
+
+/// Records the arrival of a response head for the access log.
+#[inline]
+fn record_response_time(call: &Call, attempt: &Attempt, time: Instant, response: &mut Response) {
+    let ended = ended(attempt, time, None);
+    if call.ctx.parent().is_some() {
+        response.extensions_mut().insert(RespondingAttempt {
+            attempt: ended.clone(),
+            service: call.head.extensions.get().cloned(),
+        });
+    }
+    ended.store(&call.ctx);
+}
+
+/// Records the phase in which an attempt has failed, for the access log.
+fn record_failed_phase(ctx: &Exchange, attempt: &Attempt) {
+    if is_described(ctx) {
+        ended(attempt, Instant::now(), Some(attempt.failure())).store(ctx);
     }
 }
 
 /// Records the failed phase in the access log and the attempt's span.
 #[cold]
 fn record_failure(call: &Call, attempt: &mut Attempt, error: &Error) {
-    record_end(
-        &call.ctx,
-        &attempt.classifier,
-        Instant::now(),
-        Some(attempt.failure()),
-    );
+    record_failed_phase(&call.ctx, attempt);
     if let Some(span_guard) = attempt.span_guard.take() {
         span::end_with_error(span_guard, attempt, error);
     }
@@ -599,12 +632,7 @@ fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
         .as_ref()
         .is_some_and(|last| matches!(last.state, AttemptState::Running { .. }));
     if is_running {
-        record_end(
-            ctx,
-            &attempt.classifier,
-            Instant::now(),
-            Some(attempt.failure()),
-        );
+        record_failed_phase(ctx, attempt);
     }
 }
 

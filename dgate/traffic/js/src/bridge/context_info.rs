@@ -143,6 +143,7 @@ pub(super) fn module<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Value<'js>> {
 
 /// `ctx.consumer`
 pub(super) fn consumer<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Option<Value<'js>>> {
+    call.record_consumer_read();
     let exchange = call.exchange();
     let Some(identity) = exchange.identity() else {
         return Ok(None);

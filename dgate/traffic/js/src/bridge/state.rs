@@ -118,17 +118,13 @@ impl<'js> HookState<'js> {
     pub(super) fn open(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) -> Result<Self> {
         let exchange = call.exchange();
         let json = shared_json(&exchange);
-        if json != EMPTY {
-            // The state may contain a user stored by an authentication plugin, so the response must
-            // not be cached for other clients.
-            call.set_depends_on_client();
-        }
+        call.record_state_read(json != EMPTY);
         if let Some(retained) = Self::retained(vm, call) {
             StateUser::warn_about_copies(&exchange, retained.id);
             retained.refresh(ctx, vm, json)?;
             if !retained.object.is_empty() {
                 // A callback may have stored a user that is not yet saved to the exchange.
-                call.set_depends_on_client();
+                call.record_state_read(true);
             }
             return Ok(retained);
         }

@@ -13,6 +13,7 @@ use super::metrics::CALLBACK;
 use super::module_info::ModuleInfo;
 use super::operation::StartedOperation;
 use super::waits::{WaitCounts, WaitKind};
+use dgate_core::exchange::SelectionInputs;
 use dgate_core::exchange::{Client, WeakExchange};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::{Error, ErrorKind, Exchange};
@@ -37,6 +38,8 @@ pub(crate) struct Call {
     is_handler: bool,
     /// Whether the hook receives the response or the error, and so cannot stop the request.
     pub(crate) runs_after_upstream: AtomicBool,
+    /// Whether the hook is `fetchUpstream`, which a cache hit skips.
+    pub(crate) selects_upstream: AtomicBool,
     /// CPU time used so far, in nanoseconds.
     pub(crate) cpu_time_nanos: AtomicU64,
     /// Wall-clock duration of the last entry, in nanoseconds.
@@ -145,6 +148,7 @@ impl Call {
             exchange,
             is_handler: forwarding.is_some(),
             runs_after_upstream: AtomicBool::new(false),
+            selects_upstream: AtomicBool::new(false),
             forwarding: Mutex::new(forwarding),
             last_entry_nanos: AtomicU64::new(0),
             cpu_time_nanos: AtomicU64::new(0),
@@ -176,23 +180,44 @@ impl Call {
         }
     }
 
-    /// Tells a cache in front of a request handler that the response may be for this client only.
+    /// Tells a cache that the selected upstream may depend on the consumer.
+    pub(crate) fn record_consumer_read(&self) {
+        if self.selects_upstream.load(Relaxed) {
+            SelectionInputs::set_reads_context(&self.exchange());
+        }
+    }
+
+    /// Tells a cache that the hook has read `ctx.state`, in which an authentication plugin may have
+    /// stored a user.
+    pub(crate) fn record_state_read(&self, has_values: bool) {
+        if self.selects_upstream.load(Relaxed) {
+            SelectionInputs::set_reads_context(&self.exchange());
+        } else if has_values {
+            self.set_depends_on_client();
+        }
+    }
+
+    /// Tells a cache in front of the hook that the response may be for this client only.
     pub(crate) fn set_depends_on_client(&self) {
         if self.is_handler
             && let Some(forwarding) = &*self.forwarding.lock()
         {
             forwarding.next.set_depends_on_client();
+        } else if self.selects_upstream.load(Relaxed) {
+            SelectionInputs::set_depends_on_client(&self.exchange());
         } else if let Some(caller) = self.module.links.calling_hook() {
             caller.callee_depends_on_client();
         }
     }
 
-    /// Tells a cache in front of a request handler that the response may depend on this header.
+    /// Tells a cache in front of the hook that the response may depend on this header.
     pub(crate) fn add_read_header(&self, name: &http::HeaderName) {
         if self.is_handler
             && let Some(forwarding) = &*self.forwarding.lock()
         {
             forwarding.next.record_read_header(name);
+        } else if self.selects_upstream.load(Relaxed) {
+            SelectionInputs::add_header(&self.exchange(), name);
         } else if let Some(caller) = self.module.links.calling_hook() {
             caller.callee_reads_header(name);
         }

@@ -58,7 +58,7 @@ impl<'js> RetainedState<'js> {
             return true;
         };
         if request.is_tracked() {
-            return CompletionHooks::have_finished(request);
+            return CompletionHooks::have_finished(&request);
         }
         request.started().elapsed() > MAX_UNREPORTED_AGE
     }

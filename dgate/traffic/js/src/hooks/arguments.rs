@@ -54,6 +54,8 @@ impl Arguments {
         vm.states.borrow_mut().free_unused();
         let runs_after_upstream = !matches!(self.extra, ExtraArgument::Nothing);
         call.runs_after_upstream.store(runs_after_upstream, Relaxed);
+        call.selects_upstream
+            .store(self.hook == Hook::FetchUpstream, Relaxed);
         let (response, second_argument) =
             match std::mem::replace(&mut self.extra, ExtraArgument::Nothing) {
                 ExtraArgument::Nothing => (None, None),

@@ -18,6 +18,7 @@ use dgate_model::rollout_stats::{ClientPoint, Event, Fault, RouteKey, Status, Ve
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 const X_DGATE_ROLLOUT: HeaderName = HeaderName::from_static("x-dgate-rollout");
 
@@ -73,8 +74,7 @@ impl Split {
         live: Option<&Arc<CompiledRoute>>,
         candidate: Option<&Arc<CompiledRoute>>,
     ) {
-        // An application layer that retries the request routes it again, which must not count
-        // twice.
+        // A call can pass the fork after authentication more than once.
         if Observers::has_rollout(ctx) {
             return;
         }
@@ -92,13 +92,19 @@ impl Split {
         let service = route.and_then(|route| route.resources.as_ref()?.service_spec());
         let hides_headers = service.is_some_and(|service| service.hide_dgate_headers);
         let has_cache = self.track_live_cache(&key, live);
+        // A repeated call is not responsible for the time that earlier calls took.
+        let started = if Observers::has_any_rollout(ctx) {
+            Instant::now()
+        } else {
+            ctx.started()
+        };
         let request = Arc::new(CountedRequest {
             route: key,
             version: assignment.version,
             slot: assignment.point.slot(self.rollout.share()),
             id: ctx.id_value().clone(),
             replaced_id: OnceLock::new(),
-            stopwatch: stopwatch::Stopwatch::since(ctx.started()),
+            stopwatch: stopwatch::Stopwatch::since(started),
             cache_misses: has_cache.then(AtomicU32::default),
         });
         stopwatch::attach(req, &request);

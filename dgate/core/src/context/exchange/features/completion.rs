@@ -28,7 +28,7 @@ pub struct Completion {
     pub attempts: u32,
     /// The kind of error, even if an error handler replaced the response.
     pub error: Option<ErrorKind>,
-    /// The endpoint of the last attempt.
+    /// The endpoint whose response the client received, or else that of the last attempt.
     pub upstream: Option<String>,
 }
 
@@ -44,9 +44,31 @@ pub(crate) struct ResponseEnd {
     pub(crate) error: Option<ErrorKind>,
 }
 
-/// A callback that starts one hook. It receives the request's exchange, the response details, and a
+/// A callback that starts one hook. It receives the hook's call, the response details, and a
 /// guard to hold until the hook finishes.
 type Listener = Box<dyn FnOnce(&Exchange, ResponseEnd, Arc<()>) + Send>;
+
+struct RegisteredListener {
+    /// The memory address of the hooks.
+    id: usize,
+    /// The call that passed the hook. It refers back to the client request, which is safe because
+    /// every request that has listeners also has a record that calls them when it is dropped.
+    call: Exchange,
+    listener: Listener,
+}
+
+/// The result of [`CompletionHooks::register`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Registration {
+    /// The listener is the request's first.
+    First,
+    /// The request already has listeners of other hooks.
+    Further,
+    /// An earlier call has registered the same hook.
+    Repeated,
+    /// The request has ended.
+    TooLate,
+}
 
 /// The completion hooks of one client request.
 #[derive(Default)]
@@ -54,8 +76,7 @@ pub struct CompletionHooks(Mutex<CompletionState>);
 
 #[derive(Default)]
 struct CompletionState {
-    /// Each listener with its ID, which is the memory address of its hooks.
-    listeners: Vec<(usize, Listener)>,
+    listeners: Vec<RegisteredListener>,
     /// Set once the listeners have been called. Its strong count is nonzero while any hook is
     /// running.
     running: Option<Weak<()>>,
@@ -73,23 +94,37 @@ impl CompletionHooks {
         Some(ctx.slots().get::<Self>()?.0.lock())
     }
 
-    /// Adds a listener, unless `id` already has one or the request has ended. Returns whether it is
-    /// the request's first listener.
-    pub(crate) fn register(ctx: &Exchange, id: usize, listener: Listener) -> bool {
+    /// Adds a listener for this call, unless `id` already has one or the request has ended.
+    pub(crate) fn register(ctx: &Exchange, id: usize, listener: Listener) -> Registration {
         let wants_upgrade = ctx.wants_upgrade();
         let mut state = Self::state(ctx);
-        let is_registered = state
-            .listeners
-            .iter()
-            .any(|(listener_id, _)| *listener_id == id);
-        if is_registered || state.running.is_some() || ctx.has_ended() {
-            return false;
+        if state.running.is_some() || ctx.has_ended() {
+            return Registration::TooLate;
+        }
+        if state.listeners.iter().any(|known| known.id == id) {
+            return Registration::Repeated;
         }
         if wants_upgrade {
             state.tunnels.get_or_insert_default();
         }
-        state.listeners.push((id, listener));
-        state.listeners.len() == 1
+        let call = ctx.clone();
+        state
+            .listeners
+            .push(RegisteredListener { id, call, listener });
+        match state.listeners.len() {
+            1 => Registration::First,
+            _ => Registration::Further,
+        }
+    }
+
+    /// Assigns a listener to a repeated call, which has superseded the call that registered it.
+    pub(crate) fn move_to(ctx: &Exchange, id: usize) {
+        let mut state = Self::state(ctx);
+        let known = state.listeners.iter_mut().find(|known| known.id == id);
+        let superseded = known.map(|known| std::mem::replace(&mut known.call, ctx.clone()));
+        // The call's values may run any code when they are dropped.
+        drop(state);
+        drop(superseded);
     }
 
     /// Whether a completion hook waits for the end of the request.
@@ -112,8 +147,8 @@ impl CompletionHooks {
         state.running = Some(Arc::downgrade(&running));
         drop(state);
         let end = end();
-        for (_, listener) in listeners {
-            listener(ctx, end, running.clone());
+        for RegisteredListener { call, listener, .. } in listeners {
+            listener(&call, end, running.clone());
         }
     }
 

@@ -5,9 +5,9 @@ use crate::exchange::Exchange;
 use http::StatusCode;
 
 /// Marks a request that is counted for its consumer.
-pub struct ConsumerMetrics;
+pub struct ConsumerCount;
 
-impl ConsumerMetrics {
+impl ConsumerCount {
     /// Includes this request in the metric.
     pub fn enable(ctx: &Exchange) {
         ctx.slots().get_or_init(|| Self);
@@ -16,7 +16,7 @@ impl ConsumerMetrics {
     /// Counts the response. Only declared consumers are counted, because names from tokens have
     /// unbounded cardinality.
     #[inline]
-    pub(crate) fn count(ctx: &Exchange, status: StatusCode) {
+    pub(crate) fn record(ctx: &Exchange, status: StatusCode) {
         if ctx.slots().get::<Self>().is_some()
             && let Some(identity) = ctx.identity()
             && !matches!(identity.source, IdentitySource::Module(_))

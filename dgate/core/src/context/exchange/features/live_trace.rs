@@ -6,6 +6,7 @@ use super::spans;
 use crate::exchange::{Client, Exchange};
 use crate::timeline::live::{Capture, Phase, Step, Subscribers};
 use crate::timeline::{LiveRecording, Recording, SamplingDecision, SpanGuard};
+use http::HeaderMap;
 
 /// The trace step of the plugin that a call most recently entered. It is stored per call, so that
 /// notes from concurrent calls are not mixed up.

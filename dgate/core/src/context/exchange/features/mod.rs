@@ -6,6 +6,7 @@
 
 pub(crate) mod cache_scope;
 pub(crate) mod caching;
+pub(crate) mod cancelled;
 pub(crate) mod choice;
 pub(crate) mod completion;
 pub(crate) mod consumer_metrics;
@@ -17,6 +18,7 @@ pub(crate) mod log_fields;
 pub(crate) mod observer;
 pub(crate) mod queue_time;
 pub(crate) mod responder;
+pub(crate) mod selection_inputs;
 pub(crate) mod shadow;
 pub mod spans;
 pub(crate) mod usage;

@@ -5,10 +5,11 @@
 
 use crate::body::Response;
 use crate::error::ErrorKind;
-use crate::exchange::Exchange;
+use crate::exchange::append_list::AppendList;
+use crate::exchange::{CallPath, Exchange, MAX_RECORDED_ENTRIES};
 use crate::metrics::RouteMetrics;
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
 
 /// Receives lifecycle events for one exchange. Register it with
 /// [`Exchange::set_observer`](crate::Exchange::set_observer).
@@ -45,18 +46,109 @@ pub trait Observer: Send + Sync + 'static {
     fn id_replaced(&self, _id: &http::HeaderValue) {}
 }
 
-/// An exchange's observers. The rollout's observer is stored separately, because an application
-/// that displaced it would hide failures from automatic rollback.
+/// A client request's observers. Those of rollouts are stored separately, because an application
+/// that displaced them would hide failures from automatic rollback.
 #[derive(Default)]
 pub struct Observers {
-    rollout: OnceLock<Box<dyn Observer>>,
     application: OnceLock<Box<dyn Observer>>,
+    /// One for each routed call, because a layer around the router may send a request to both
+    /// versions.
+    rollouts: AppendList<ObservedCall>,
+    /// The position in `rollouts`, counted from 1, of the routed call that has most recently
+    /// started or responded. 0 if no rollout observes that call.
+    latest: AtomicUsize,
+}
+
+struct ObservedCall {
+    call: CallPath,
+    observer: Box<dyn Observer>,
+    /// Whether the call was dropped while it was the latest, so probably by a timeout.
+    is_cancelled: AtomicBool,
 }
 
 impl Observers {
-    fn iter(&self) -> impl Iterator<Item = &dyn Observer> {
-        let all = self.rollout.get().into_iter().chain(self.application.get());
-        all.map(|observer| &**observer)
+    /// The routed call that `ctx` belongs to, with its position.
+    fn enclosing(&self, ctx: &Exchange) -> Option<(usize, &ObservedCall)> {
+        (1..)
+            .zip(self.rollouts.iter())
+            .find(|(_, observed)| observed.call.encloses(ctx))
+    }
+
+    /// The rollout's observer for a routed call. Outside the router, it is the latest call's.
+    fn rollout(&self, ctx: &Exchange) -> Option<&dyn Observer> {
+        if let Some((_, observed)) = self.enclosing(ctx) {
+            return Some(&*observed.observer);
+        }
+        let latest = self
+            .rollouts
+            .iter()
+            .nth(self.latest.load(Relaxed).checked_sub(1)?)?;
+        latest.call.is_within(ctx).then_some(&*latest.observer)
+    }
+
+    fn iter(&self, ctx: &Exchange) -> impl Iterator<Item = &dyn Observer> + use<'_> {
+        let application = self.application.get().map(|observer| &**observer);
+        self.rollout(ctx).into_iter().chain(application)
+    }
+}
+
+/// Reports the result of one pass through the router to a rollout. Layers around the router may
+/// discard that result, for example to retry, but it still counts for the version that produced it.
+pub struct RoutedCall {
+    ctx: Exchange,
+    has_responded: bool,
+}
+
+impl RoutedCall {
+    /// Starts a call that is about to be routed.
+    pub fn begin(ctx: Exchange) -> Self {
+        if let Some(observers) = ctx.slots().get::<Observers>() {
+            observers.latest.store(0, Relaxed);
+            for earlier in observers.rollouts.iter() {
+                if earlier.is_cancelled.swap(false, Relaxed) {
+                    earlier.observer.ended(Some(ErrorKind::UpstreamTimeout));
+                }
+            }
+        }
+        Self {
+            ctx,
+            has_responded: false,
+        }
+    }
+
+    /// The call's exchange.
+    pub fn exchange(&self) -> &Exchange {
+        &self.ctx
+    }
+
+    /// Reports the call's response. `error` is set if the gateway has generated it from an error.
+    pub fn respond(mut self, response: &mut Response, error: Option<ErrorKind>) {
+        self.has_responded = true;
+        let Some(observers) = self.ctx.slots().get::<Observers>() else {
+            return;
+        };
+        let Some((position, observed)) = observers.enclosing(&self.ctx) else {
+            return observers.latest.store(0, Relaxed);
+        };
+        observers.latest.store(position, Relaxed);
+        observed.observer.responded(response, error);
+    }
+}
+
+impl Drop for RoutedCall {
+    fn drop(&mut self) {
+        if !self.has_responded
+            && let Some(observers) = self.ctx.slots().get::<Observers>()
+            && let Some((position, observed)) = observers.enclosing(&self.ctx)
+        {
+            if observers.latest.load(Relaxed) == position {
+                // The client's response or the next call shows why.
+                observed.is_cancelled.store(true, Relaxed);
+            } else {
+                // A concurrent call has overtaken this one.
+                observed.observer.ended(Some(ErrorKind::ClientClosed));
+            }
+        }
     }
 }
 
@@ -71,7 +163,7 @@ impl Exchange {
     /// Returns the observer that records this exchange for a rollout, or else the application's.
     #[inline]
     pub fn observer(&self) -> Option<&dyn Observer> {
-        self.slots().get::<Observers>()?.iter().next()
+        self.slots().get::<Observers>()?.iter(self).next()
     }
 
     /// Returns whether this request is served by a rollout's candidate (canary) configuration.
@@ -82,23 +174,38 @@ impl Exchange {
 }
 
 impl Observers {
-    /// Sets the observer that records this request for a rollout.
+    /// Sets the observer that records this routed call for a rollout, unless it has one.
     pub fn set_rollout(ctx: &Exchange, observer: Box<dyn Observer>) {
         let observers = ctx.slots().get_or_default::<Self>();
-        let _ = observers.rollout.set(observer);
+        let count = observers.rollouts.iter().count();
+        if count == MAX_RECORDED_ENTRIES || observers.enclosing(ctx).is_some() {
+            return;
+        }
+        observers.rollouts.push(ObservedCall {
+            call: CallPath::of(ctx.routed_call()),
+            observer,
+            is_cancelled: AtomicBool::new(false),
+        });
+        observers.latest.store(count + 1, Relaxed);
     }
 
-    /// Whether a rollout observes this request.
+    /// Whether a rollout observes the routed call that `ctx` belongs to.
     pub fn has_rollout(ctx: &Exchange) -> bool {
         let observers = ctx.slots().get::<Self>();
-        observers.is_some_and(|observers| observers.rollout.get().is_some())
+        observers.is_some_and(|observers| observers.enclosing(ctx).is_some())
+    }
+
+    /// Whether a rollout observes any call of the client request.
+    pub fn has_any_rollout(ctx: &Exchange) -> bool {
+        let observers = ctx.slots().get::<Self>();
+        observers.is_some_and(|observers| observers.rollouts.iter().next().is_some())
     }
 
     /// Calls `notify` with each observer.
     #[inline]
     pub fn notify(ctx: &Exchange, notify: impl FnMut(&dyn Observer)) {
         if let Some(observers) = ctx.slots().get::<Self>() {
-            observers.iter().for_each(notify);
+            observers.iter(ctx).for_each(notify);
         }
     }
 

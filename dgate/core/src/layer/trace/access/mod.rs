@@ -302,7 +302,7 @@ impl AccessRecord {
         self.set_range(Text::Responder, start);
         self.request_bytes = self.request_size.bytes();
         self.client = ctx.client_ip().and_then(policy::mask_ip);
-        self.attempt = ctx.attempt();
+        self.attempt = LastAttempt::number(ctx);
         self.revision = ctx.revision();
         self.cache = ctx.cache_result();
         self.outcome = outcome;

@@ -143,7 +143,7 @@ impl EnginePool {
         let is_active = |request: &WeakExchange| {
             request
                 .upgrade()
-                .is_some_and(|request| !CompletionHooks::have_finished(request))
+                .is_some_and(|request| !CompletionHooks::have_finished(&request))
         };
         self.requests.retain(is_active);
     }

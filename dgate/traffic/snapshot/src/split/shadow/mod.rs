@@ -95,7 +95,7 @@ impl Split {
             && !self.is_previewed(req)
             // An application layer that retries the request routes it again, which must not copy it
             // twice.
-            && !Observers::has_rollout(ctx);
+            && !Observers::has_any_rollout(ctx);
         if !is_copied {
             return None;
         }

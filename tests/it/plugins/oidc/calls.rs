@@ -1,0 +1,45 @@
+//! A renewed session reaches the browser when a handler makes several calls.
+
+use super::sessions::{refreshed, with_short_tokens};
+use serde_json::json;
+
+/// Responds with the second of two calls, which both renew the session.
+const PARALLEL_CALLS: &str = "export async function requestHandler(ctx) {
+    const side = ctx.next(new Request(ctx.request), { service: 'app' });
+    const [, page] = await Promise.all([side, ctx.next(ctx.request, { service: 'app' })]);
+    return page;
+}";
+
+/// Responds with the route's own service, after a call to a service with the same plugin.
+const EARLIER_CALL: &str = "export async function requestHandler(ctx) {
+    await ctx.next(new Request(ctx.request), { service: 'app' });
+    return ctx.next();
+}";
+
+async fn renewed_cookies(source: &str, is_also_on_route: bool) -> usize {
+    let (shop, mut browser) = with_short_tokens(json!({})).await;
+    shop.apply(json!({}), |bundle| {
+        let plugins = bundle["routes"][0]["plugins"].clone();
+        let app = json!({"name": "app", "urls": [shop.upstream.url()], "plugins": plugins});
+        bundle["services"].as_array_mut().unwrap().push(app);
+        bundle["modules"] = json!([{"name": "calls", "source": source}]);
+        bundle["routes"][0]["modules"] = json!(["calls"]);
+        if !is_also_on_route {
+            bundle["routes"][0]["plugins"] = json!([]);
+        }
+    })
+    .await;
+    let reply = refreshed(&shop, &mut browser).await;
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    reply.headers_named("set-cookie").count()
+}
+
+#[tokio::test]
+async fn each_parallel_call_sets_the_renewed_cookie() {
+    assert_eq!(renewed_cookies(PARALLEL_CALLS, false).await, 1);
+}
+
+#[tokio::test]
+async fn a_side_call_does_not_take_the_cookie_of_the_route() {
+    assert_eq!(renewed_cookies(EARLIER_CALL, true).await, 1);
+}

@@ -1,0 +1,66 @@
+//! A cache hit skips `fetchUpstream`, so the cache key covers what that hook has read.
+
+use super::{ANN, BOB, configured, get};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+use std::future::ready;
+
+const EU: (&str, &str) = ("x-region", "eu");
+const US: (&str, &str) = ("x-region", "us");
+
+fn region(name: &'static str) -> TestUpstream {
+    TestUpstream::with(move |_| {
+        let response = http::Response::builder().header("cache-control", "public, max-age=300");
+        ready(response.body(name).unwrap())
+    })
+}
+
+/// Requests a page as Bob in the US and as Ann in the EU, twice, and checks that both get their
+/// region's page. Returns the number of upstream requests.
+async fn upstream_requests(is_eu: &str) -> usize {
+    let us = region("us");
+    let eu = region("eu");
+    let source = format!(
+        "export function requestModifier(ctx) {{ if (ctx.request.headers.get('x-region') === 'eu') ctx.state.isEu = true; }}
+         export function fetchUpstream(ctx) {{ if ({is_eu}) return '{}'; }}",
+        eu.url()
+    );
+    let cache = json!({"name": "cache", "config": {"vary_headers": ["accept-language"]}});
+    let resources = json!({
+        "modules": [{"name": "select", "source": source, "permissions": {"net": [eu.addr().to_string()]}}],
+        "services": [{"name": "app", "urls": [us.url()]}],
+        "routes": [{"name": "all", "paths": ["/**"], "service": "app", "plugins": ["key-auth", cache, "module/select"]}],
+    });
+    let gateway = configured(resources).build().await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(get(&gateway, "/", &[BOB, US]).await.body(), "us");
+        assert_eq!(get(&gateway, "/", &[ANN, EU]).await.body(), "eu");
+    }
+    us.requests().len() + eu.requests().len()
+}
+
+#[tokio::test]
+async fn responses_are_cached_for_each_value_of_a_header() {
+    assert_eq!(
+        upstream_requests("ctx.request.headers.get('x-region') === 'eu'").await,
+        2
+    );
+}
+
+#[tokio::test]
+async fn responses_are_cached_for_each_consumer() {
+    assert_eq!(upstream_requests("ctx.consumer.name === 'ann'").await, 2);
+}
+
+#[tokio::test]
+async fn responses_are_cached_for_each_state() {
+    assert_eq!(upstream_requests("ctx.state.isEu").await, 2);
+}
+
+#[tokio::test]
+async fn a_selection_from_all_headers_is_not_cached() {
+    assert_eq!(
+        upstream_requests("[...ctx.request.headers.values()].includes('eu')").await,
+        4
+    );
+}

@@ -1,0 +1,178 @@
+//! A copy of a request without its extensions keeps the original's upstream and consumer.
+
+use super::get;
+use super::layers::*;
+use crate::program::request;
+use dgate::exchange::Identity;
+use dgate::hook::{FetchUpstreamLayer, RequestModifierLayer};
+use dgate::{DGate, Exchange, Pipeline, Request};
+use dgate_tests::upstream::TestUpstream;
+use http::StatusCode;
+use std::future::ready;
+use tower::layer::layer_fn;
+use tower::util::BoxCloneSyncService;
+use tower::{ServiceBuilder, ServiceExt, service_fn};
+
+fn select(tenant: &TestUpstream) -> FetchUpstreamLayer {
+    let target: dgate::Target = tenant.url().parse().unwrap();
+    FetchUpstreamLayer::from_fn(move |_, _| ready(Ok(Some(target.clone()))))
+}
+
+#[tokio::test]
+async fn a_retry_reaches_the_selected_upstream() {
+    let shared = backend("shared", 200);
+    let retrying = ServiceBuilder::new().layer(retry(Extensions::Dropped));
+    let prebuilt = retrying.service(client_for(&shared).build().unwrap());
+    let stacks = [
+        pipeline_to(&shared).layer(retry(Extensions::Dropped)),
+        Pipeline::new(prebuilt.clone()),
+        Pipeline::new(BoxCloneSyncService::new(prebuilt)),
+    ];
+    for (index, stack) in stacks.into_iter().enumerate() {
+        let tenant = backend("tenant", 503);
+        let gateway = gateway_with(stack.layer(select(&tenant))).await;
+        assert_eq!(get(&gateway, "/", &[]).await.body(), "tenant", "{index}");
+        assert_eq!(tenant.requests().len(), 3, "{index}");
+    }
+    assert!(shared.requests().is_empty());
+}
+
+#[tokio::test]
+async fn a_retry_on_another_task_fails_instead_of_changing_the_upstream() {
+    let shared = backend("shared", 200);
+    let tenant = backend("tenant", 503);
+    let buffered = ServiceBuilder::new()
+        .layer(retry(Extensions::Dropped))
+        .buffer::<Request>(4);
+    let gateway = gateway_with(pipeline_to(&shared).layer(buffered).layer(select(&tenant))).await;
+    assert_eq!(get(&gateway, "/", &[]).await.status(), 500);
+    assert!(shared.requests().is_empty());
+}
+
+#[tokio::test]
+async fn a_retry_keeps_the_consumer() {
+    let authenticate = RequestModifierLayer::from_fn(async |ctx: Exchange, req| {
+        let mut identity = Identity::default();
+        identity.name = "ann".into();
+        ctx.set_identity(identity);
+        Ok(req)
+    });
+    let failing = Pipeline::handler(async |ctx: Exchange| {
+        let name = ctx.identity().map(|identity| identity.name.to_string());
+        (StatusCode::SERVICE_UNAVAILABLE, name.unwrap_or_default())
+    });
+    let gateway = gateway_with(
+        failing
+            .layer(retry(Extensions::Dropped))
+            .layer(authenticate),
+    )
+    .await;
+    assert_eq!(get(&gateway, "/", &[]).await.body(), "ann");
+}
+
+#[tokio::test]
+async fn a_retry_around_the_router_belongs_to_the_client_request() {
+    let failing = Pipeline::handler(async |ctx: Exchange| {
+        (StatusCode::SERVICE_UNAVAILABLE, ctx.id().to_owned())
+    });
+    let builder = DGate::builder()
+        .layer(retry(Extensions::Dropped))
+        .route("/**", failing);
+    let gateway = builder.build().await.unwrap();
+    assert_eq!(
+        get(&gateway, "/", &[("x-request-id", "first")])
+            .await
+            .body(),
+        "first"
+    );
+}
+
+#[tokio::test]
+async fn a_layers_own_request_is_independent() {
+    let shared = backend("shared", 200);
+    let tenant = backend("tenant", 200);
+    let fetch_token = layer_fn(|inner: Pipeline| {
+        service_fn(move |req: Request| {
+            let inner = inner.clone();
+            async move {
+                inner.clone().oneshot(request("GET", "/token", "")).await?;
+                inner.oneshot(req).await
+            }
+        })
+    });
+    let gateway = gateway_with(
+        pipeline_to(&shared)
+            .layer(fetch_token)
+            .layer(select(&tenant)),
+    )
+    .await;
+    assert_eq!(get(&gateway, "/page", &[]).await.body(), "tenant");
+    assert_eq!(shared.requests()[0].path(), "/token");
+}
+
+#[tokio::test]
+async fn a_copy_for_another_upstream_is_independent() {
+    let fallback = backend("fallback", 200);
+    let tenant = backend("tenant", 503);
+    let clients = (pipeline_to(&tenant), pipeline_to(&fallback));
+    let with_fallback = service_fn(move |req: Request| {
+        let (primary, fallback) = clients.clone();
+        let second = copy(&req, Extensions::Dropped);
+        async move {
+            primary.oneshot(req).await?;
+            fallback.oneshot(second).await
+        }
+    });
+    let gateway = gateway_with(Pipeline::new(with_fallback).layer(select(&tenant))).await;
+    assert_eq!(get(&gateway, "/", &[]).await.body(), "fallback");
+}
+
+/// In random stacks of tower's retry and timeout and a hedging layer, every attempt reaches the
+/// selected upstream, and the completion hook describes them.
+#[tokio::test]
+async fn random_tower_layers_keep_the_context() {
+    let shared = backend("shared", 200);
+    let tenants = [backend("tenant", 200), backend("tenant", 503)];
+    for seed in 0..60 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let tenant = random.choice(&tenants).unwrap();
+        let mut stack = pipeline_to(&shared);
+        let mut retries = 0;
+        let mut has_hedge = false;
+        for _ in 0..random.usize(1..=3) {
+            let extensions = random
+                .choice([Extensions::Kept, Extensions::Dropped])
+                .unwrap();
+            stack = match random.u8(..3) {
+                0 => {
+                    retries += 1;
+                    stack.layer(retry(extensions))
+                }
+                1 => stack.layer(tower::timeout::TimeoutLayer::new(
+                    dgate_tests::client::DEADLINE,
+                )),
+                _ => {
+                    has_hedge = true;
+                    stack.layer(layer_fn(|inner: Pipeline| {
+                        hedge(inner.clone(), inner, extensions)
+                    }))
+                }
+            };
+        }
+        let (mut completions, layer) = Completions::with_layer();
+        let gateway = gateway_with(stack.layer(select(tenant)).layer(layer)).await;
+        let response = get(&gateway, "/", &[]).await;
+        assert_eq!(response.body(), "tenant", "seed {seed}");
+        let completion = completions.next().await;
+        assert_eq!(completion.upstream, Some(tenant.url()), "seed {seed}");
+        if !has_hedge {
+            let expected = if response.status() == 200 {
+                1
+            } else {
+                3_u32.pow(retries)
+            };
+            assert_eq!(completion.attempts, expected, "seed {seed}");
+        }
+    }
+    assert!(shared.requests().is_empty());
+}

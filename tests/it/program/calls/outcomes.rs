@@ -1,0 +1,277 @@
+//! Each call has its own outcome, which breakers, rollouts and completion hooks see.
+
+use super::get;
+use super::layers::*;
+use async_trait::async_trait;
+use axum::response::IntoResponse;
+use dgate::hook::Completion;
+use dgate::layer::BreakerConfig;
+use dgate::upstream::{HealthConfig, PassiveConfig};
+use dgate::{
+    BoxError, DGate, Exchange, Flow, HookLayer, HookSet, Hooks, Pipeline, Request, Response,
+};
+use dgate_tests::client::{self, DEADLINE, poll_until};
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::TestUpstream;
+use http::StatusCode;
+use http::request::Parts;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tower::util::MapResultLayer;
+use tower::{ServiceBuilder, ServiceExt, service_fn};
+use tower_http::cors::CorsLayer;
+
+/// A client whose circuit opens after one failure.
+fn with_breaker(backend: &TestUpstream) -> Pipeline {
+    let breaker = BreakerConfig::default()
+        .consecutive_failures(1)
+        .open_for(Duration::from_secs(300));
+    client_for(backend)
+        .breaker(breaker)
+        .build()
+        .unwrap()
+        .pipeline()
+}
+
+async fn two_statuses(gateway: DGate) -> [u16; 2] {
+    let first = get(&gateway, "/", &[]).await.status();
+    let second = get(&gateway, "/", &[]).await.status();
+    [first.as_u16(), second.as_u16()]
+}
+
+#[tokio::test]
+async fn a_tower_timeout_opens_the_circuit() {
+    let hanging = hanging_backend();
+    let gateway = gateway_with(with_breaker(&hanging).layer(timeout())).await;
+    assert_eq!(two_statuses(gateway).await, [504, 503]);
+}
+
+#[tokio::test]
+async fn a_timeout_around_the_gateway_opens_the_circuit() {
+    let hanging = hanging_backend();
+    let builder = DGate::builder()
+        .route("/**", with_breaker(&hanging))
+        .layer(timeout());
+    assert_eq!(
+        two_statuses(builder.build().await.unwrap()).await,
+        [504, 503]
+    );
+}
+
+#[tokio::test]
+async fn a_timeout_that_responds_itself_opens_the_circuit() {
+    let hanging = hanging_backend();
+    let inner = with_breaker(&hanging).layer(timeout());
+    let respond = MapResultLayer::new(|result: Result<Response, BoxError>| match result {
+        Err(error) if error.is::<tower::timeout::error::Elapsed>() => {
+            Ok(StatusCode::REQUEST_TIMEOUT.into_response())
+        }
+        result => result,
+    });
+    assert_eq!(
+        two_statuses(gateway_with(inner.layer(respond)).await).await,
+        [408, 503]
+    );
+}
+
+#[tokio::test]
+async fn a_timeout_that_is_retried_ejects_the_endpoint() {
+    let hanging = hanging_backend();
+    let healthy = backend("healthy", 200);
+    let health = HealthConfig::default().passive(PassiveConfig::default().failures(1));
+    let upstream = client_for(&hanging)
+        .endpoint(healthy.url())
+        .health_check(health);
+    let stack = ServiceBuilder::new()
+        .layer(retry(Extensions::Kept))
+        .timeout(Duration::from_millis(400))
+        .service(upstream.build().unwrap());
+    let gateway = gateway_with(stack).await;
+    for _ in 0..6 {
+        assert_eq!(get(&gateway, "/", &[]).await.body(), "healthy");
+    }
+    assert_eq!(hanging.requests().len(), 1);
+}
+
+/// Responds so late that a cancelled competitor could have timed out.
+fn slow_backend(name: &'static str) -> TestUpstream {
+    TestUpstream::with(move |_| async move {
+        tokio::time::sleep(Duration::from_millis(60)).await;
+        http::Response::new(name)
+    })
+}
+
+#[tokio::test]
+async fn losing_a_race_does_not_open_the_circuit() {
+    let hanging = hanging_backend();
+    let winner = slow_backend("winner");
+    let race = hedge(
+        with_breaker(&hanging),
+        pipeline_to(&winner),
+        Extensions::Kept,
+    );
+    assert_eq!(two_statuses(gateway_with(race).await).await, [200, 200]);
+}
+
+#[tokio::test]
+async fn a_client_that_leaves_does_not_open_the_circuit() {
+    let hanging = hanging_backend();
+    let gateway = gateway_with(with_breaker(&hanging).layer(CorsLayer::permissive())).await;
+    for _ in 0..2 {
+        let response = tokio::time::timeout(Duration::from_millis(60), get(&gateway, "/", &[]));
+        assert!(response.await.is_err(), "the circuit has opened");
+    }
+}
+
+#[tokio::test]
+async fn completion_counts_the_attempts_of_a_retry_layer() {
+    let failing = backend("failing", 503);
+    let (mut completions, layer) = Completions::with_layer();
+    let gateway = gateway_with(
+        pipeline_to(&failing)
+            .layer(retry(Extensions::Kept))
+            .layer(layer),
+    )
+    .await;
+    get(&gateway, "/", &[]).await;
+    assert_eq!(completions.next().await.attempts, 3);
+}
+
+#[tokio::test]
+async fn completion_names_the_winner_of_a_race() {
+    let hanging = hanging_backend();
+    let winner = slow_backend("winner");
+    for (first, second) in [(&winner, &hanging), (&hanging, &winner)] {
+        let (mut completions, layer) = Completions::with_layer();
+        let race = hedge(pipeline_to(first), pipeline_to(second), Extensions::Kept);
+        get(&gateway_with(race.layer(layer)).await, "/", &[]).await;
+        assert_eq!(completions.next().await.upstream, Some(winner.url()));
+    }
+}
+
+#[tokio::test]
+async fn completion_does_not_name_the_endpoint_of_a_later_side_call() {
+    let page = backend("page", 200);
+    let audit = backend("audit", 200);
+    let clients = (pipeline_to(&page), pipeline_to(&audit));
+    let audited = service_fn(move |req: Request| {
+        let (page, audit) = clients.clone();
+        let side_call = copy(&req, Extensions::Kept);
+        async move {
+            let response = page.oneshot(req).await;
+            audit.oneshot(side_call).await?;
+            response
+        }
+    });
+    let (mut completions, layer) = Completions::with_layer();
+    get(
+        &gateway_with(Pipeline::new(audited).layer(layer)).await,
+        "/",
+        &[],
+    )
+    .await;
+    assert_eq!(completions.next().await.upstream, Some(page.url()));
+}
+
+/// Numbers its calls in a call variable, and reports the number that its completion hook finds.
+struct NumberCalls {
+    calls: std::sync::atomic::AtomicU32,
+    reports: UnboundedSender<Option<u32>>,
+}
+
+#[async_trait]
+impl Hooks for NumberCalls {
+    fn points(&self) -> HookSet {
+        HookSet::REQUEST_MODIFIER | HookSet::REQUEST_COMPLETE
+    }
+
+    async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
+        ctx.set_call_var(self.calls.fetch_add(1, std::sync::atomic::Ordering::SeqCst));
+        Ok(req)
+    }
+
+    async fn request_complete(
+        &self,
+        ctx: &Exchange,
+        _: &Parts,
+        _: &Completion,
+    ) -> Result<(), BoxError> {
+        Ok(self
+            .reports
+            .send(ctx.call_var::<u32>().as_deref().copied())?)
+    }
+}
+
+#[tokio::test]
+async fn completion_reads_the_variables_of_the_call_that_responded() {
+    for (status, last_call) in [(200, 0), (503, 2)] {
+        let app = backend("app", status);
+        let (reports, mut received) = unbounded_channel();
+        let hooks = HookLayer::new(NumberCalls {
+            calls: 0.into(),
+            reports,
+        });
+        let builder = DGate::builder()
+            .layer(retry(Extensions::Kept))
+            .route("/**", pipeline_to(&app).layer(hooks));
+        get(&builder.build().await.unwrap(), "/", &[]).await;
+        assert_eq!(received.recv().await, Some(Some(last_call)));
+    }
+}
+
+/// Sends half of the requests to `candidate`.
+async fn start_rollout(gateway: &TestGateway, live: &TestUpstream, candidate: &TestUpstream) {
+    gateway.apply(proxy_to(live.url())).await;
+    let changes = json!({"services": proxy_to(candidate.url())["services"]});
+    let guard = json!({"min_requests": 1000});
+    let rollout = json!({"namespace": "default", "changes": changes, "steps": ["50%"], "interval": "10m", "sticky": "none", "guard": guard});
+    let started = gateway
+        .admin("POST", "/api/v1/rollout", Some(rollout))
+        .await;
+    assert!(started.status < 300, "{}", started.text());
+}
+
+/// Waits until the rollout has counted an error for each request that `candidate` received.
+async fn assert_only_errors(gateway: &TestGateway, candidate: &TestUpstream) {
+    let expected = Value::from(candidate.requests().len());
+    poll_until(DEADLINE, "the candidate's errors", async || {
+        let rollout = gateway.admin("GET", "/api/v1/rollout/1", None).await.json();
+        let figures = &rollout["figures"];
+        figures["candidate"]["errors"] == expected
+            && figures["candidate"]["requests"] == expected
+            && figures["live"]["errors"] == 0
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_rollout_counts_failures_that_a_layer_retries() {
+    let live = backend("live", 200);
+    let broken = backend("broken", 500);
+    let gateway = TestGateway::serving(DGate::builder().layer(retry(Extensions::Kept)));
+    start_rollout(&gateway, &live, &broken).await;
+    while broken.requests().len() < 8 {
+        let reply = client::get(gateway.addr(), "/").await;
+        assert_eq!(
+            reply.header("x-dgate-rollout").is_some(),
+            reply.text() == "broken"
+        );
+    }
+    assert_only_errors(&gateway, &broken).await;
+}
+
+#[tokio::test]
+async fn a_rollout_counts_timeouts_that_a_layer_retries() {
+    let live = backend("live", 200);
+    let hanging = hanging_backend();
+    let layers = ServiceBuilder::new()
+        .layer(retry(Extensions::Kept))
+        .timeout(Duration::from_secs(1));
+    let gateway = TestGateway::serving(DGate::builder().layer(layers));
+    start_rollout(&gateway, &live, &hanging).await;
+    while hanging.requests().is_empty() {
+        client::get(gateway.addr(), "/").await;
+    }
+    assert_only_errors(&gateway, &hanging).await;
+}
