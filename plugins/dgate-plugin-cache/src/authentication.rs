@@ -45,9 +45,7 @@ impl CacheableRequest {
     /// lookup.
     pub(crate) fn may_store(&self, status: StatusCode) -> bool {
         // A layer inside the cache may have selected the upstream.
-        if !self.shared.policy.covers_upstream(&self.ctx)
-            || SelectionInputs::of(&self.ctx).depends_on_client
-        {
+        if !self.shared.policy.covers_upstream(&self.ctx) || !self.covers_selection() {
             return false;
         }
         let has_become_personal = match self.client_identity_level {
@@ -61,6 +59,15 @@ impl CacheableRequest {
         self.handler_report
             .as_ref()
             .is_none_or(|handler_report| !handler_report.depends_on_client())
+    }
+
+    /// Whether the key can cover everything from which hooks have selected the upstream.
+    fn covers_selection(&self) -> bool {
+        let inputs = SelectionInputs::of(&self.ctx);
+        // A later lookup knows only the values that were set before it.
+        let has_changed = || self.shared.selection_context(&self.ctx) != self.selection_context;
+        let depends_on_inner_hooks = inputs.reads_context && has_changed();
+        !inputs.depends_on_client && !depends_on_inner_hooks
     }
 
     /// Reads the purge tags. Their headers are removed for clients but stay visible to handlers.

@@ -82,6 +82,21 @@ impl CacheState {
         consumers::credentials(&self.seed, &self.policy, ctx, req.headers())
     }
 
+    /// Hashes the consumer and `ctx.state`, from which a hook may select the upstream. Returns 0 if
+    /// there is neither, or if this cache never stores a selected upstream's responses.
+    #[inline]
+    pub(crate) fn selection_context(&self, ctx: &Exchange) -> CacheKey {
+        if self.policy.vary_headers.is_empty() {
+            return 0;
+        }
+        let consumer = ctx.identity().map(|identity| &identity.name);
+        let state = ctx.state();
+        if consumer.is_none() && state.is_empty() {
+            return 0;
+        }
+        self.seed.key((consumer, ctx.identity_key(), &*state))
+    }
+
     /// Invalidates all responses for a URL, including per-consumer responses.
     pub(crate) fn invalidate(&self, url: CacheKey) {
         self.store.invalidate(url);
@@ -137,6 +152,8 @@ pub(crate) struct CacheableRequest {
     /// The identity level without credentials added by the gateway. Determines whether a response
     /// can be stored.
     pub(crate) client_identity_level: IdentityLevel,
+    /// See [`CacheState::selection_context`]. Computed before hooks can change the state.
+    pub(crate) selection_context: CacheKey,
     pub(crate) is_head: bool,
     /// Whether the `compress` plugin will process the response.
     pub(crate) will_be_compressed: bool,
@@ -206,6 +223,7 @@ impl CacheableRequest {
             target,
             identity_level,
             client_identity_level: identity_level,
+            selection_context: shared.selection_context(ctx),
             is_head: req.method() == http::Method::HEAD,
             will_be_compressed: Encodings::is_announced(ctx),
             original_accept_encoding: None,
@@ -321,8 +339,7 @@ impl CacheableRequest {
         let seed = &self.shared.seed;
         let mut key = seed.variant(self.origin, vary, &self.ctx, headers);
         if vary.contains(&SELECTION_CONTEXT) {
-            let consumer = self.ctx.identity().map(|identity| &identity.name);
-            key = seed.key((key, consumer, self.ctx.identity_key(), &*self.ctx.state()));
+            key = seed.key((key, self.selection_context));
         }
         let ignored = &self.shared.policy.ignore_headers;
         let Some(custom) = custom_headers::represented_by(last, ignored, &self.ctx, headers) else {

@@ -5,7 +5,7 @@ use super::Hooks;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, panic_to_error};
 use crate::exchange::LastAttempt;
-use crate::exchange::features::completion::{CompletionHooks, Registration};
+use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::{Completion, Exchange, ResponseEnd};
 use crate::layer::trace::Record;
 use crate::layer::trace::request_size::RequestSize;
@@ -47,26 +47,27 @@ impl Answer for RegisterCompletion {
             _shutdown_token: ctx.background_token(),
         };
         let id = Arc::as_ptr(&self.hooks).addr();
-        let registration = CompletionHooks::register(
+        let is_first = CompletionHooks::register(
             &ctx,
             id,
             Box::new(move |ctx, end, running| pending.spawn(ctx, end, running)),
         );
-        if registration == Registration::Repeated {
-            let future = self.inner.answer_in(ctx.clone(), req);
-            return Box::pin(async move {
-                let result = future.await;
-                // A cancelled call, such as the slower of two hedged requests, never gets here.
-                CompletionHooks::move_to(&ctx, id);
-                result
-            });
-        }
-        if ctx.is_tracked() || registration != Registration::First {
+        let needs_record = is_first && !ctx.is_tracked();
+        // Only a child call can be repeated.
+        if !needs_record && ctx.parent().is_none() {
             return self.inner.answer_in(ctx, req);
         }
-        let record = Record::unlogged(ctx.clone(), &req);
-        let future = self.inner.answer_in(ctx, req);
-        Box::pin(async move { record.follow(future.await) })
+        let record = needs_record.then(|| Record::unlogged(ctx.clone(), &req));
+        let future = self.inner.answer_in(ctx.clone(), req);
+        Box::pin(async move {
+            let result = future.await;
+            // A cancelled call, such as the slower of two hedged requests, never gets here.
+            CompletionHooks::move_to(&ctx, id);
+            match record {
+                Some(record) => record.follow(result),
+                None => result,
+            }
+        })
     }
 }
 

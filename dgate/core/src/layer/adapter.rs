@@ -95,7 +95,7 @@ impl<S: Inner> Service<Request> for Delivering<S> {
     }
 
     fn call(&mut self, mut req: Request) -> Self::Future {
-        foreign::prepare(&mut req, Recipient::Middleware);
+        foreign::prepare(&mut req, Recipient::AxumMiddleware);
         let overflow = BodyOverflow::watch(&mut req);
         let future = self.0.call(req);
         Box::pin(async move {

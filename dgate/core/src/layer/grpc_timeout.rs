@@ -9,6 +9,7 @@
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
+use crate::exchange::features::cancelled::CancelledAttempts;
 use crate::grpc::{Deadline, Variant};
 use crate::pipeline::Answer;
 use bytes::Bytes;
@@ -47,7 +48,11 @@ impl<S: Answer> Answer for GrpcTimeout<S> {
             return self.0.answer_in(ctx, req);
         };
         req.extensions_mut().insert(deadline);
-        Box::pin(until_deadline(deadline, self.0.answer_in(ctx, req)))
+        Box::pin(until_deadline(
+            ctx.clone(),
+            deadline,
+            self.0.answer_in(ctx, req),
+        ))
     }
 }
 
@@ -66,12 +71,16 @@ fn deadline_of(ctx: &Exchange, req: &Request) -> Option<Deadline> {
 }
 
 async fn until_deadline(
+    ctx: Exchange,
     deadline: Deadline,
     future: BoxFuture<Result<Response, BoxError>>,
 ) -> Result<Response, BoxError> {
     let mut response = match timeout_at(deadline.at, future).await {
         Ok(result) => result.map_err(|error| late_reset_as_timeout(deadline, error))?,
-        Err(_) => return Err(timeout_error(deadline)),
+        Err(_) => {
+            CancelledAttempts::blame_client_deadline(&ctx);
+            return Err(timeout_error(deadline));
+        }
     };
     let inner = response.extensions().get::<Deadline>();
     let ends_in_time = inner.is_some_and(|inner| inner.at <= deadline.at);

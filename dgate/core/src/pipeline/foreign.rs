@@ -61,7 +61,10 @@ pub(super) fn call<S: Inner>(service: S, recipient: Recipient, req: Request) -> 
     match recipient {
         // These contain no third-party layers.
         Recipient::Native | Recipient::Handler => call_service(service, recipient, req),
-        Recipient::Middleware | Recipient::Router | Recipient::Unknown => {
+        Recipient::Middleware
+        | Recipient::AxumMiddleware
+        | Recipient::Router
+        | Recipient::Unknown => {
             recovery::around_service(req, recipient, |req| call_service(service, recipient, req))
         }
     }

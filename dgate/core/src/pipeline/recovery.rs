@@ -3,7 +3,7 @@
 //! consumer and the upstream that a hook has selected.
 //!
 //! While third-party code handles a request, a task-local value describes that request. A request
-//! without an exchange is a *copy* if it has the same method and URI, or the same request ID, and
+//! without an exchange is a *copy* if it has the same method and URI, no other request ID, and
 //! enters the service that the original is meant for. Any other request is one that the layer has
 //! built on purpose, and gets a new exchange.
 
@@ -13,9 +13,10 @@ use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::exchange::route_internals::Recipient;
-use http::{HeaderName, Method, Uri};
-use std::cell::Cell;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use http::{HeaderName, HeaderValue, Method, Uri};
+use parking_lot::Mutex;
+use std::cell::OnceCell;
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
@@ -29,15 +30,39 @@ tokio::task_local! {
     static ORIGINAL: Original;
 }
 
+/// The parts of a request by which its copies are recognized.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Fingerprint {
+    method: Method,
+    uri: Uri,
+    id: Option<HeaderValue>,
+}
+
+impl Fingerprint {
+    fn from_request(req: &Request) -> Self {
+        Self {
+            method: req.method().clone(),
+            uri: req.uri().clone(),
+            id: req.headers().get(X_REQUEST_ID).cloned(),
+        }
+    }
+
+    fn matches(&self, req: &Request) -> bool {
+        let id = req.headers().get(X_REQUEST_ID);
+        *req.method() == self.method
+            && *req.uri() == self.uri
+            && (id.is_none() || id == self.id.as_ref())
+    }
+}
+
 /// The request that third-party code is handling.
 struct Original {
     ctx: Exchange,
-    method: Method,
-    uri: Uri,
+    fingerprint: Fingerprint,
     /// The layer's inner service, if the layer was added to a pipeline.
     inner: Option<Entry>,
-    /// The first service that the request has entered.
-    entered: Cell<Option<Entry>>,
+    /// The first service that the request has entered, and the request as that service received it.
+    entered: OnceCell<(Entry, Fingerprint)>,
     /// Shows whether the request still exists, in a prebuilt stack of layers.
     token: Option<Weak<Token>>,
 }
@@ -49,25 +74,26 @@ impl Original {
     fn new(ctx: Exchange, req: &Request) -> Self {
         Self {
             ctx,
-            method: req.method().clone(),
-            uri: req.uri().clone(),
+            fingerprint: Fingerprint::from_request(req),
             inner: None,
-            entered: Cell::new(None),
+            entered: OnceCell::new(),
             token: None,
         }
     }
 
     fn is_copy(&self, req: &Request, entry: Entry) -> bool {
-        let has_same_target = *req.method() == self.method && *req.uri() == self.uri;
-        if self.inner == Some(entry) || self.entered.get() == Some(entry) {
-            return has_same_target || req.headers().get(X_REQUEST_ID) == Some(self.ctx.id_value());
+        if self.inner == Some(entry) && self.fingerprint.matches(req) {
+            return true;
+        }
+        if let Some((entered, fingerprint)) = self.entered.get() {
+            return *entered == entry && fingerprint.matches(req);
         }
         // The original was consumed without reaching any service, so this request replaces it.
         let is_consumed = self
             .token
             .as_ref()
             .is_some_and(|token| token.strong_count() == 0);
-        has_same_target && is_consumed && self.entered.get().is_none()
+        is_consumed && self.fingerprint.matches(req)
     }
 }
 
@@ -87,7 +113,9 @@ pub(crate) fn enter(req: &mut Request, entry: Entry) {
     // Fails only outside third-party code.
     let _ = ORIGINAL.try_with(|original| match Exchange::of(req) {
         Some(ctx) if ctx.is_same_request(&original.ctx) => {
-            original.entered.set(original.entered.get().or(Some(entry)));
+            original
+                .entered
+                .get_or_init(|| (entry, Fingerprint::from_request(req)));
         }
         None if original.is_copy(req, entry) => original.ctx.new_call(req).attach(req),
         _ => {}
@@ -126,8 +154,33 @@ pub(super) fn around_service(
 /// The state that the two sides of one layer share.
 #[derive(Default)]
 pub(super) struct LayerState {
-    /// Whether any request with a selected upstream has entered the layer.
-    has_seen_selection: AtomicBool,
+    /// Counts the requests in the layer that have a selected upstream.
+    selected: Mutex<HashMap<Fingerprint, usize>>,
+}
+
+/// Counts a request in [`LayerState::selected`] until it is dropped.
+struct SelectedGuard(Arc<LayerState>, Fingerprint);
+
+impl SelectedGuard {
+    fn new(state: Arc<LayerState>, fingerprint: Fingerprint) -> Self {
+        *state
+            .selected
+            .lock()
+            .entry(fingerprint.clone())
+            .or_default() += 1;
+        Self(state, fingerprint)
+    }
+}
+
+impl Drop for SelectedGuard {
+    fn drop(&mut self) {
+        let Self(state, fingerprint) = self;
+        let mut selected = state.selected.lock();
+        match selected.get_mut(fingerprint) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = selected.remove(fingerprint),
+        }
+    }
 }
 
 /// The outer side of a layer that was added to a pipeline.
@@ -141,14 +194,17 @@ impl<A: Answer> Answer for BeforeLayer<A> {
         let Some(ctx) = recoverable(&req) else {
             return self.layer.answer(req);
         };
-        if has_selection(ctx) && !self.state.has_seen_selection.load(Relaxed) {
-            self.state.has_seen_selection.store(true, Relaxed);
-        }
         let original = Original {
             inner: Some(Arc::as_ptr(&self.state).addr()),
             ..Original::new(ctx.clone(), &req)
         };
-        Box::pin(ORIGINAL.scope(original, self.layer.answer(req)))
+        let guard = has_selection(ctx)
+            .then(|| SelectedGuard::new(self.state.clone(), original.fingerprint.clone()));
+        let response = self.layer.answer(req);
+        Box::pin(ORIGINAL.scope(original, async move {
+            let _guard = guard;
+            response.await
+        }))
     }
 }
 
@@ -159,12 +215,16 @@ pub(super) struct AfterLayer<A> {
 }
 
 impl<A> AfterLayer<A> {
-    /// Whether a copy has moved to another task, as behind tower's `Buffer`, where it cannot recover
-    /// a selected upstream. A request that a layer builds on purpose has no request ID.
+    /// Whether a request is a copy that has moved to another task, as behind tower's `Buffer`, and
+    /// has lost a selected upstream. It cannot get the exchange, because clients can choose equal
+    /// fingerprints.
     fn is_unrecoverable(&self, req: &Request) -> bool {
-        self.state.has_seen_selection.load(Relaxed)
-            && req.headers().contains_key(X_REQUEST_ID)
-            && ORIGINAL.try_with(|_| ()).is_err()
+        Exchange::of(req).is_none()
+            && self
+                .state
+                .selected
+                .lock()
+                .contains_key(&Fingerprint::from_request(req))
     }
 }
 

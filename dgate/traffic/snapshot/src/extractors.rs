@@ -124,8 +124,9 @@ fn with_params(params: &[(String, String)]) -> Option<Extensions> {
 pub(super) struct RouteExtractors {
     /// The segments of the pattern in axum's syntax. `*` and `**` are literal there.
     segments: Vec<String>,
-    /// Whether the parameters are not exactly one segment each, as in `{*rest}`.
-    has_irregular_parameters: bool,
+    /// Whether each item of `segments` stands for one segment of the path, unlike the groups of a
+    /// regular expression.
+    is_aligned: bool,
     router: OnceLock<Router>,
     has_warned: AtomicBool,
 }
@@ -155,7 +156,7 @@ impl RouteExtractors {
         let is_aligned =
             segments.len() == pattern.segments.len() + usize::from(pattern.rest.is_some());
         Self {
-            has_irregular_parameters: !is_aligned || matches!(pattern.rest, Some(Rest::Named)),
+            is_aligned,
             ..Self::from_segments(segments)
         }
     }
@@ -163,7 +164,7 @@ impl RouteExtractors {
     fn from_segments(segments: Vec<String>) -> Self {
         Self {
             segments,
-            has_irregular_parameters: false,
+            is_aligned: true,
             has_warned: AtomicBool::new(false),
             router: OnceLock::new(),
         }
@@ -204,19 +205,34 @@ impl RouteExtractors {
         last.is_some_and(|segment| segment == "**" || segment.starts_with("{*"))
     }
 
-    /// Whether an upstream would find other parameters in the path as the client sent it.
+    /// Whether an upstream would find other single-segment parameters in the path as the client
+    /// sent it.
     fn has_ambiguous_parameters(&self, ctx: &Exchange) -> bool {
         let Some(original) = ctx.original_path() else {
             return false;
         };
-        match self
-            .segments
-            .iter()
-            .rposition(|segment| segment.starts_with('{'))
-        {
+        let is_parameter =
+            |segment: &String| segment.starts_with('{') && !segment.starts_with("{*");
+        match self.segments.iter().rposition(is_parameter) {
             None => false,
-            Some(last) => self.has_irregular_parameters || !original.keeps_segments(last + 1),
+            Some(last) => !self.is_aligned || !original.keeps_segments(last + 1),
         }
+    }
+
+    /// Whether the recipient may base an access decision on the resolved path. Extractors do not
+    /// report what they read.
+    fn may_decide_on_path(&self, ctx: &Exchange, req: &Request, recipient: Recipient) -> bool {
+        let reads_wildcard = match recipient {
+            Recipient::Native => return false,
+            Recipient::Router => return true,
+            Recipient::Handler | Recipient::AxumMiddleware => self
+                .segments
+                .last()
+                .is_some_and(|last| last.starts_with("{*")),
+            // Object keys may contain `..`, and a layer such as a timeout must not reject them.
+            Recipient::Middleware | Recipient::Unknown => false,
+        };
+        reads_wildcard || self.has_ambiguous_parameters(ctx) || has_inner_match(req.extensions())
     }
 
     /// Adds this route's matched path and parameters, once.
@@ -287,25 +303,19 @@ impl Extractors for RouteExtractors {
     /// Sets up the request's extensions for the kind of service that receives it next.
     fn prepare(&self, ctx: &Exchange, req: &mut Request, recipient: Recipient) {
         add_connect_info(ctx, req);
-        // Extractors do not report what they read, and any of them may decide on access.
-        let may_decide_on_path = match recipient {
-            Recipient::Native => false,
-            Recipient::Router => true,
-            Recipient::Handler | Recipient::Middleware | Recipient::Unknown => {
-                self.has_ambiguous_parameters(ctx) || has_inner_match(req.extensions())
-            }
-        };
-        if may_decide_on_path {
+        if self.may_decide_on_path(ctx, req, recipient) {
             ctx.set_path_checked();
         }
         match recipient {
             Recipient::Native => {}
             Recipient::Router => remove_route_match(req),
-            Recipient::Middleware | Recipient::Unknown if has_inner_match(req.extensions()) => {}
+            Recipient::Middleware | Recipient::AxumMiddleware | Recipient::Unknown
+                if has_inner_match(req.extensions()) => {}
             Recipient::Unknown if self.is_mount() => remove_route_match(req),
-            Recipient::Handler | Recipient::Middleware | Recipient::Unknown => {
-                self.insert_route_match(ctx, req)
-            }
+            Recipient::Handler
+            | Recipient::Middleware
+            | Recipient::AxumMiddleware
+            | Recipient::Unknown => self.insert_route_match(ctx, req),
         }
     }
 }

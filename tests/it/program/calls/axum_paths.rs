@@ -46,6 +46,18 @@ async fn dot_segments_do_not_bypass_a_check_of_path_parameters() {
 }
 
 #[tokio::test]
+async fn a_tower_layer_does_not_reject_dot_segments_in_object_keys() {
+    let store = backend("store", 200);
+    let stack = pipeline_to(&store).layer(tower_http::cors::CorsLayer::permissive());
+    let gateway = DGate::builder()
+        .route("/{bucket}/{*key}", stack)
+        .build()
+        .await
+        .unwrap();
+    assert_eq!(get(&gateway, "/photos/a/../b", &[]).await.status(), 200);
+}
+
+#[tokio::test]
 async fn dot_segments_do_not_bypass_an_axum_router() {
     let app = backend("app", 200);
     let router: Router = Router::new()

@@ -16,12 +16,12 @@ fn region(name: &'static str) -> TestUpstream {
 }
 
 /// Requests a page as Bob in the US and as Ann in the EU, twice, and checks that both get their
-/// region's page. Returns the number of upstream requests.
-async fn upstream_requests(is_eu: &str) -> usize {
+/// region's page. `prepare` runs in `requestModifier`. Returns the number of upstream requests.
+async fn upstream_requests(prepare: &str, is_eu: &str) -> usize {
     let us = region("us");
     let eu = region("eu");
     let source = format!(
-        "export function requestModifier(ctx) {{ if (ctx.request.headers.get('x-region') === 'eu') ctx.state.isEu = true; }}
+        "export function requestModifier(ctx) {{ if (ctx.request.headers.get('x-region') === 'eu') ctx.state.isEu = true; {prepare} }}
          export function fetchUpstream(ctx) {{ if ({is_eu}) return '{}'; }}",
         eu.url()
     );
@@ -42,25 +42,45 @@ async fn upstream_requests(is_eu: &str) -> usize {
 #[tokio::test]
 async fn responses_are_cached_for_each_value_of_a_header() {
     assert_eq!(
-        upstream_requests("ctx.request.headers.get('x-region') === 'eu'").await,
+        upstream_requests("", "ctx.request.headers.get('x-region') === 'eu'").await,
         2
     );
 }
 
 #[tokio::test]
 async fn responses_are_cached_for_each_consumer() {
-    assert_eq!(upstream_requests("ctx.consumer.name === 'ann'").await, 2);
+    assert_eq!(
+        upstream_requests("", "ctx.consumer.name === 'ann'").await,
+        2
+    );
 }
 
 #[tokio::test]
 async fn responses_are_cached_for_each_state() {
-    assert_eq!(upstream_requests("ctx.state.isEu").await, 2);
+    assert_eq!(upstream_requests("", "ctx.state.isEu").await, 2);
 }
 
 #[tokio::test]
 async fn a_selection_from_all_headers_is_not_cached() {
     assert_eq!(
-        upstream_requests("[...ctx.request.headers.values()].includes('eu')").await,
+        upstream_requests("", "[...ctx.request.headers.values()].includes('eu')").await,
         4
+    );
+}
+
+#[tokio::test]
+async fn a_selection_from_state_that_is_not_json_is_not_cached() {
+    let prepare = "ctx.state.regions = new Map([['eu', ctx.state.isEu]]); delete ctx.state.isEu;";
+    assert_eq!(
+        upstream_requests(prepare, "ctx.state.regions.get('eu')").await,
+        4
+    );
+}
+
+#[tokio::test]
+async fn a_selection_that_changes_the_state_is_not_cached() {
+    assert_eq!(
+        upstream_requests("", "ctx.state.isEu && delete ctx.state.isEu").await,
+        3
     );
 }

@@ -95,7 +95,9 @@ async fn a_layers_own_request_is_independent() {
         service_fn(move |req: Request| {
             let inner = inner.clone();
             async move {
-                inner.clone().oneshot(request("GET", "/token", "")).await?;
+                let mut own = request("GET", "/token", "");
+                *own.headers_mut() = req.headers().clone();
+                inner.clone().oneshot(own).await?;
                 inner.oneshot(req).await
             }
         })

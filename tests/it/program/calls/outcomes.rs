@@ -115,6 +115,44 @@ async fn losing_a_race_does_not_open_the_circuit() {
 }
 
 #[tokio::test]
+async fn the_status_of_a_winner_does_not_count_against_the_loser() {
+    let hanging = hanging_backend();
+    let winner = TestUpstream::with(|_| async {
+        tokio::time::sleep(Duration::from_millis(60)).await;
+        http::Response::builder().status(504).body("").unwrap()
+    });
+    let race = hedge(
+        with_breaker(&hanging),
+        pipeline_to(&winner),
+        Extensions::Kept,
+    );
+    assert_eq!(two_statuses(gateway_with(race).await).await, [504, 504]);
+}
+
+#[tokio::test]
+async fn a_grpc_deadline_does_not_open_the_circuit_behind_a_handler() {
+    let hanging = hanging_backend();
+    let mut resources = proxy_to(hanging.url());
+    resources["services"][0]["circuit_breaker"] = json!({"consecutive_failures": 1});
+    let source = "export const requestHandler = (ctx) => ctx.next(new Request(ctx.url));";
+    resources["modules"] = json!([{"name": "to-json", "source": source}]);
+    resources["routes"][0]["modules"] = json!(["to-json"]);
+    let gateway = super::configured(resources).build().await.unwrap();
+    for _ in 0..3 {
+        let mut call = crate::program::request("POST", "/shop.Orders/List", "");
+        for (name, value) in [
+            ("host", "a.test"),
+            ("content-type", "application/grpc"),
+            ("grpc-timeout", "200m"),
+        ] {
+            call.headers_mut().insert(name, value.parse().unwrap());
+        }
+        let Ok(response) = gateway.clone().oneshot(call).await;
+        assert_eq!(response.headers()["grpc-status"], "4");
+    }
+}
+
+#[tokio::test]
 async fn a_client_that_leaves_does_not_open_the_circuit() {
     let hanging = hanging_backend();
     let gateway = gateway_with(with_breaker(&hanging).layer(CorsLayer::permissive())).await;

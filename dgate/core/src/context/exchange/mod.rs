@@ -411,6 +411,11 @@ impl Exchange {
             self.set_client_left();
         }
     }
+    /// The current value of [`Self::client_left`].
+    pub(crate) fn has_client_left(&self) -> bool {
+        let sender = self.request().client_disconnected.get();
+        sender.is_some_and(|sender| *sender.borrow())
+    }
     /// Records that the client has disconnected.
     pub(crate) fn set_client_left(&self) {
         self.request()

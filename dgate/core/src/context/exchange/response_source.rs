@@ -59,9 +59,9 @@ impl ResponseSource {
         }
     }
 
-    /// Whether an upstream or a handler has returned a response.
-    pub(crate) fn has_response(&self) -> bool {
-        self.status.load(Relaxed) != 0
+    /// The status of the latest response that an upstream or a handler has returned.
+    pub(crate) fn latest_status(&self) -> Option<StatusCode> {
+        StatusCode::from_u16(self.status.load(Relaxed)).ok()
     }
 
     #[inline]

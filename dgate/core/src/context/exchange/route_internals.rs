@@ -50,8 +50,10 @@ pub trait Extractors: std::fmt::Debug + Send + Sync {
 pub enum Recipient {
     /// A DGate service, which uses no extractors.
     Native,
-    /// A tower layer or axum middleware.
+    /// A tower layer.
     Middleware,
+    /// A layer inside the `axum` adapter, which may use extractors like a handler.
+    AxumMiddleware,
     /// An axum handler.
     Handler,
     /// An axum router, which matches the path itself.

@@ -24,7 +24,6 @@ use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::exchange::features::queue_time::QueueTime;
-use crate::grpc::Deadline;
 use crate::pipeline::Inner;
 use crate::pipeline::outcome::OutcomeClassifier;
 use crate::pipeline::step::{self, Call, SingleAttempt, Step, TowerStep};
@@ -128,7 +127,6 @@ struct PendingCall {
     permit: Option<Permit>,
     classifier: OutcomeClassifier,
     ctx: Exchange,
-    grpc_deadline: Option<Deadline>,
     /// The time that the request spent in queues before it reached the breaker.
     earlier_queue_time: Duration,
 }
@@ -145,7 +143,6 @@ impl PendingCall {
             permit: Some(permit),
             classifier: OutcomeClassifier::start(&call.upload),
             ctx: call.ctx.clone(),
-            grpc_deadline: call.deadline(),
             earlier_queue_time: QueueTime::total(&call.ctx),
         })
     }
@@ -188,9 +185,7 @@ impl Drop for PendingCall {
     fn drop(&mut self) {
         if let Some(permit) = self.stop_waiting() {
             self.classifier
-                .dropped(&self.ctx, self.grpc_deadline, |outcome| {
-                    permit.record(&outcome)
-                });
+                .dropped(&self.ctx, |outcome| permit.record(&outcome));
         }
     }
 }

@@ -160,12 +160,7 @@ impl OutcomeClassifier {
     /// Passes `record` the outcome of an attempt that the client or an outer layer has cancelled.
     /// If the reason is not known yet, that happens [later](CancelledAttempts).
     #[cold]
-    pub(crate) fn dropped(
-        &self,
-        ctx: &Exchange,
-        grpc_deadline: Option<Deadline>,
-        record: impl FnOnce(Outcome) + Send + 'static,
-    ) {
+    pub(crate) fn dropped(&self, ctx: &Exchange, record: impl FnOnce(Outcome) + Send + 'static) {
         let abandoned = self.abandoned();
         let timed_out = Outcome {
             ending: OutcomeKind::NoResponse(ErrorKind::UpstreamTimeout),
@@ -181,10 +176,7 @@ impl OutcomeClassifier {
             // the upload may have consumed most of it.
             return record(outcome(abandoned.waited >= limit / 2));
         }
-        // A client must not be able to open a circuit by sending short deadlines.
-        if grpc_deadline.is_some_and(Deadline::is_nearly_expired)
-            || !CancelledAttempts::may_be_timeout(ctx, abandoned.waited)
-        {
+        if !CancelledAttempts::may_be_timeout(ctx, abandoned.waited) {
             return record(abandoned);
         }
         CancelledAttempts::add(ctx, Box::new(move |is_timeout| record(outcome(is_timeout))));

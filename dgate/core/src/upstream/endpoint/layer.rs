@@ -108,7 +108,7 @@ impl BalanceState {
         attempt.release();
         let set = Arc::clone(&endpoints.current());
         let classifier = attempt.classifier.clone();
-        classifier.dropped(&call.ctx, call.deadline(), move |outcome| {
+        classifier.dropped(&call.ctx, move |outcome| {
             attempt.end_without_response(&outcome, &set.list);
         });
     }

@@ -21,6 +21,7 @@ use rquickjs::{
 };
 use serde_json::{Map, Value as Json};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 const EMPTY: &[u8] = b"{}";
 
@@ -85,6 +86,13 @@ impl StateUser {
             .id
     }
 
+    fn has_non_json_values(exchange: &Exchange) -> bool {
+        let locals = exchange.request_locals();
+        locals.get().is_some_and(|StateUsers(entries)| {
+            entries.iter().any(|user| !user.non_json_names.is_empty())
+        })
+    }
+
     /// Warns about values that the reader receives only as a lossy JSON copy. `retained` identifies
     /// the state object that the reader accesses directly.
     fn warn_about_copies(exchange: &Exchange, retained: Option<u64>) {
@@ -119,6 +127,10 @@ impl<'js> HookState<'js> {
         let exchange = call.exchange();
         let json = shared_json(&exchange);
         call.record_state_read(json != EMPTY);
+        // A cache key contains only the JSON form of the state.
+        if call.selects_upstream.load(Relaxed) && StateUser::has_non_json_values(&exchange) {
+            call.set_depends_on_client();
+        }
         if let Some(retained) = Self::retained(vm, call) {
             StateUser::warn_about_copies(&exchange, retained.id);
             retained.refresh(ctx, vm, json)?;

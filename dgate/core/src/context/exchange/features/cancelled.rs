@@ -26,6 +26,10 @@ struct Pending {
     attempts: Vec<RecordOutcome>,
     /// When the request was last sent again after a timeout.
     retried: Option<Instant>,
+    /// The latest response's status when the last attempt was cancelled.
+    earlier_status: Option<StatusCode>,
+    /// Whether a deadline that the client has chosen has expired.
+    is_client_deadline: bool,
 }
 
 impl CancelledAttempts {
@@ -34,7 +38,7 @@ impl CancelledAttempts {
     /// consumed most of it.
     pub(crate) fn may_be_timeout(ctx: &Exchange, waited: Duration) -> bool {
         // Without a trace layer, nothing reports how the request ends.
-        if !ctx.is_tracked() || ctx.has_ended() || ctx.is_detached() {
+        if !ctx.is_tracked() || ctx.has_ended() || ctx.is_detached() || ctx.has_client_left() {
             return false;
         }
         let retried = ctx
@@ -46,19 +50,26 @@ impl CancelledAttempts {
 
     /// Postpones an attempt's outcome. `record` must not hold the exchange.
     pub(crate) fn add(ctx: &Exchange, record: RecordOutcome) {
+        let mut pending = ctx.slots().get_or_default::<Self>().0.lock();
+        pending.earlier_status = ResponseSource::of(ctx).latest_status();
+        pending.attempts.push(record);
+    }
+
+    /// Records that the client's own deadline has expired. No cancelled attempt then counts against
+    /// an upstream, because a client must not be able to open a circuit with short deadlines.
+    pub(crate) fn blame_client_deadline(ctx: &Exchange) {
         ctx.slots()
             .get_or_default::<Self>()
             .0
             .lock()
-            .attempts
-            .push(record);
+            .is_client_deadline = true;
     }
 
     /// Concludes that the cancelled attempts have timed out, unless one may have lost a race.
     #[inline]
     pub(crate) fn conclude_before_retry(ctx: &Exchange) {
         if let Some(cancelled) = ctx.slots().get::<Self>()
-            && !ResponseSource::of(ctx).has_response()
+            && ResponseSource::of(ctx).latest_status().is_none()
         {
             cancelled.0.lock().retried = Some(Instant::now());
             cancelled.conclude(true);
@@ -73,6 +84,8 @@ impl CancelledAttempts {
         };
         let is_timeout = match error {
             Some(kind) => kind == ErrorKind::UpstreamTimeout,
+            // The status comes from the winner of a race.
+            None if cancelled.0.lock().earlier_status == Some(status) => false,
             // Layers such as tower-http's timeout respond themselves.
             None => matches!(
                 status,
@@ -91,8 +104,11 @@ impl CancelledAttempts {
     }
 
     #[cold]
-    fn conclude(&self, has_timed_out: bool) {
-        let attempts = std::mem::take(&mut self.0.lock().attempts);
+    fn conclude(&self, is_timeout: bool) {
+        let mut pending = self.0.lock();
+        let has_timed_out = is_timeout && !pending.is_client_deadline;
+        let attempts = std::mem::take(&mut pending.attempts);
+        drop(pending);
         for record in attempts {
             record(has_timed_out);
         }

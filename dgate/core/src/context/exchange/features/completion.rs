@@ -57,19 +57,6 @@ struct RegisteredListener {
     listener: Listener,
 }
 
-/// The result of [`CompletionHooks::register`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Registration {
-    /// The listener is the request's first.
-    First,
-    /// The request already has listeners of other hooks.
-    Further,
-    /// An earlier call has registered the same hook.
-    Repeated,
-    /// The request has ended.
-    TooLate,
-}
-
 /// The completion hooks of one client request.
 #[derive(Default)]
 pub struct CompletionHooks(Mutex<CompletionState>);
@@ -94,15 +81,14 @@ impl CompletionHooks {
         Some(ctx.slots().get::<Self>()?.0.lock())
     }
 
-    /// Adds a listener for this call, unless `id` already has one or the request has ended.
-    pub(crate) fn register(ctx: &Exchange, id: usize, listener: Listener) -> Registration {
+    /// Adds a listener for this call, unless `id` already has one or the request has ended. Returns
+    /// whether it is the request's first listener.
+    pub(crate) fn register(ctx: &Exchange, id: usize, listener: Listener) -> bool {
         let wants_upgrade = ctx.wants_upgrade();
         let mut state = Self::state(ctx);
-        if state.running.is_some() || ctx.has_ended() {
-            return Registration::TooLate;
-        }
-        if state.listeners.iter().any(|known| known.id == id) {
-            return Registration::Repeated;
+        let is_registered = state.listeners.iter().any(|known| known.id == id);
+        if is_registered || state.running.is_some() || ctx.has_ended() {
+            return false;
         }
         if wants_upgrade {
             state.tunnels.get_or_insert_default();
@@ -111,13 +97,10 @@ impl CompletionHooks {
         state
             .listeners
             .push(RegisteredListener { id, call, listener });
-        match state.listeners.len() {
-            1 => Registration::First,
-            _ => Registration::Further,
-        }
+        state.listeners.len() == 1
     }
 
-    /// Assigns a listener to a repeated call, which has superseded the call that registered it.
+    /// Assigns a listener to a call that has returned, which supersedes earlier calls.
     pub(crate) fn move_to(ctx: &Exchange, id: usize) {
         let mut state = Self::state(ctx);
         let known = state.listeners.iter_mut().find(|known| known.id == id);

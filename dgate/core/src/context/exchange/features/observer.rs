@@ -179,7 +179,8 @@ impl Observers {
         let observers = ctx.slots().get_or_default::<Self>();
         let count = observers.rollouts.iter().count();
         if count == MAX_RECORDED_ENTRIES || observers.enclosing(ctx).is_some() {
-            return;
+            // The call's result will be unknown, so it must not count as a success.
+            return observer.ended(Some(ErrorKind::ClientClosed));
         }
         observers.rollouts.push(ObservedCall {
             call: CallPath::of(ctx.routed_call()),
