@@ -8,7 +8,6 @@ use super::settings::Settings;
 use arc_swap::ArcSwapOption;
 use dgate_control::Control;
 use dgate_core::exchange::Client;
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::spans;
 use dgate_core::internal::timeline::Tracer;
 use dgate_core::layer::trace;

@@ -3,7 +3,6 @@
 
 use super::geoip::Geoip;
 use super::origin::FOR;
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::ConsumerCount;
 use dgate_core::internal::placeholder::set_locator;
 use dgate_core::layer::headers;

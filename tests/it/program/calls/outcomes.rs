@@ -188,28 +188,42 @@ async fn completion_names_the_winner_of_a_race() {
     }
 }
 
+/// Returns the result of `page`, after a later call to `audit`.
+fn with_side_call(page: Pipeline, audit: Pipeline) -> Pipeline {
+    Pipeline::new(service_fn(move |req: Request| {
+        let side_call = audit.clone().oneshot(copy(&req, Extensions::Kept));
+        let main_call = page.clone().oneshot(req);
+        async move {
+            let result = main_call.await;
+            side_call.await?;
+            result
+        }
+    }))
+}
+
 #[tokio::test]
 async fn completion_does_not_name_the_endpoint_of_a_later_side_call() {
     let page = backend("page", 200);
     let audit = backend("audit", 200);
-    let clients = (pipeline_to(&page), pipeline_to(&audit));
-    let audited = service_fn(move |req: Request| {
-        let (page, audit) = clients.clone();
-        let side_call = copy(&req, Extensions::Kept);
-        async move {
-            let response = page.oneshot(req).await;
-            audit.oneshot(side_call).await?;
-            response
-        }
-    });
     let (mut completions, layer) = Completions::with_layer();
-    get(
-        &gateway_with(Pipeline::new(audited).layer(layer)).await,
-        "/",
-        &[],
-    )
-    .await;
+    let stack = with_side_call(pipeline_to(&page), pipeline_to(&audit));
+    get(&gateway_with(stack.layer(layer)).await, "/", &[]).await;
     assert_eq!(completions.next().await.upstream, Some(page.url()));
+}
+
+#[tokio::test]
+async fn completion_names_the_endpoint_whose_error_the_client_gets() {
+    let closed = dgate_tests::upstream::ClosedPort::new();
+    let unreachable = format!("http://{}", closed.addr());
+    let audit = backend("audit", 200);
+    let failing = dgate::Upstream::builder()
+        .endpoint(&unreachable)
+        .build()
+        .unwrap();
+    let (mut completions, layer) = Completions::with_layer();
+    let stack = with_side_call(failing.pipeline(), pipeline_to(&audit));
+    get(&gateway_with(stack.layer(layer)).await, "/", &[]).await;
+    assert_eq!(completions.next().await.upstream, Some(unreachable));
 }
 
 /// Numbers its calls in a call variable, and reports the number that its completion hook finds.

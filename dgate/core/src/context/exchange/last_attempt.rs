@@ -1,12 +1,12 @@
 //! The upstream attempt that the access log and completion hooks describe.
 //!
 //! That is the attempt whose response the client receives. If the response does not come from an
-//! upstream, it is the attempt that most recently started or ended.
+//! upstream, it is the latest attempt that failed, or else the one that most recently started or ended.
 
 use super::features::choice::{LatestService, ServiceChoice};
 use super::{Destination, Exchange};
 use crate::body::{Response, Upload};
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -30,17 +30,37 @@ pub(crate) struct RespondingAttempt {
     pub(crate) service: Option<ServiceChoice>,
 }
 
+/// The latest attempt of a child call that failed without a response.
+#[derive(Default)]
+struct FailedAttempt(Mutex<Option<RespondingAttempt>>);
+
 impl RespondingAttempt {
+    /// Remembers a failed attempt, whose error may become the client's response.
+    pub(crate) fn store_failure(self, ctx: &Exchange) {
+        *ctx.slots().get_or_default::<FailedAttempt>().0.lock() = Some(self);
+    }
+
     /// Makes the log describe the attempt behind the client's response.
     pub(crate) fn adopt(ctx: &Exchange, response: &Response) {
-        let Some(Self { attempt, service }) = response.extensions().get().cloned() else {
-            return;
-        };
+        if let Some(responding) = response.extensions().get::<Self>() {
+            responding.clone().finalize(ctx);
+        }
+    }
+
+    /// Makes the log describe the latest failed attempt, because the client gets an upstream error.
+    pub(crate) fn adopt_failure(ctx: &Exchange) {
+        let failed = ctx.slots().get::<FailedAttempt>();
+        if let Some(failed) = failed.and_then(|failed| failed.0.lock().take()) {
+            failed.finalize(ctx);
+        }
+    }
+
+    fn finalize(self, ctx: &Exchange) {
         *LastAttempt::of(ctx) = Some(LastAttempt {
             is_final: true,
-            ..attempt
+            ..self.attempt
         });
-        LatestService::set(ctx, service);
+        LatestService::set(ctx, self.service);
     }
 }
 

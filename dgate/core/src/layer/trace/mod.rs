@@ -42,7 +42,7 @@ use crate::grpc::Code;
 use crate::metrics::{HeadTiming, RequestAttributes, RouteMetrics, exports_durations};
 use crate::pipeline::Inner;
 use crate::reply::grpc::GrpcClient;
-use crate::reply::{CallOutcome, is_early, problem, problem_exposed, take_error};
+use crate::reply::{CallOutcome, EndedBy, is_early, problem, problem_exposed, take_error};
 use crate::timeline::{self, IncomingTrace, Link, Tracer};
 use access::{AccessRecord, Outcome, Text};
 use axum_core::response::IntoResponse;
@@ -459,6 +459,11 @@ impl Record {
     #[inline(never)]
     fn record_ending(&mut self, result: &Result<Response, BoxError>) -> Option<ErrorKind> {
         let ending = CallOutcome::from_result(&self.ctx, result);
+        if ending.error.is_some() && ending.by == EndedBy::Upstream {
+            RespondingAttempt::adopt_failure(&self.ctx);
+        } else if let Ok(response) = result {
+            RespondingAttempt::adopt(&self.ctx, response);
+        }
         if result.as_ref().is_ok_and(|response| !is_early(response)) {
             self.replaced_error = ending.error;
         }
@@ -466,9 +471,6 @@ impl Record {
             ending.record(&self.ctx);
         }
         let response = result.as_ref().ok();
-        if let Some(response) = response {
-            RespondingAttempt::adopt(&self.ctx, response);
-        }
         let (cause, is_superseded) = match response.and_then(take_error) {
             Some(cause) => (cause, false),
             None => {

@@ -591,30 +591,36 @@ fn ended(attempt: &Attempt, time: Instant, failure: Option<AttemptFailure>) -> L
     }
 }
 
+/// Pairs an attempt with the service that a handler has selected for its call.
+fn responding_attempt(call: &Call, attempt: &LastAttempt) -> RespondingAttempt {
+    RespondingAttempt {
+        attempt: attempt.clone(),
+        service: call.head.extensions.get().cloned(),
+    }
+}
+
 /// Records the arrival of a response head for the access log.
 #[inline]
 fn record_response_time(call: &Call, attempt: &Attempt, time: Instant, response: &mut Response) {
     let ended = ended(attempt, time, None);
     if call.ctx.parent().is_some() {
-        response.extensions_mut().insert(RespondingAttempt {
-            attempt: ended.clone(),
-            service: call.head.extensions.get().cloned(),
-        });
+        response
+            .extensions_mut()
+            .insert(responding_attempt(call, &ended));
     }
     ended.store(&call.ctx);
-}
-
-/// Records the phase in which an attempt has failed, for the access log.
-fn record_failed_phase(ctx: &Exchange, attempt: &Attempt) {
-    if is_described(ctx) {
-        ended(attempt, Instant::now(), Some(attempt.failure())).store(ctx);
-    }
 }
 
 /// Records the failed phase in the access log and the attempt's span.
 #[cold]
 fn record_failure(call: &Call, attempt: &mut Attempt, error: &Error) {
-    record_failed_phase(&call.ctx, attempt);
+    if is_described(&call.ctx) {
+        let failed = ended(attempt, Instant::now(), Some(attempt.failure()));
+        if call.ctx.parent().is_some() {
+            responding_attempt(call, &failed).store_failure(&call.ctx);
+        }
+        failed.store(&call.ctx);
+    }
     if let Some(span_guard) = attempt.span_guard.take() {
         span::end_with_error(span_guard, attempt, error);
     }
@@ -632,7 +638,7 @@ fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
         .as_ref()
         .is_some_and(|last| matches!(last.state, AttemptState::Running { .. }));
     if is_running {
-        record_failed_phase(ctx, attempt);
+        ended(attempt, Instant::now(), Some(attempt.failure())).store(ctx);
     }
 }
 

@@ -4,7 +4,6 @@
 use crate::engine::call::Call;
 use crate::engine::vm::Vm;
 use dgate_core::body::limit_pauses;
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::LatestService;
 use dgate_core::{Body, Error, ErrorKind};
 use std::time::Duration;

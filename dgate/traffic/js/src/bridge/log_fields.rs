@@ -5,7 +5,6 @@ use super::json::{from_json, to_json};
 use crate::engine::call::Call;
 use crate::engine::text::{Text, replace_lone_escapes};
 use crate::engine::vm::{Vm, vm};
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::CustomFields;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Function, Object, Result, Value};

@@ -23,7 +23,6 @@ use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::exchange::WeakExchange;
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::Shadow;
 use dgate_core::transform::declare_empty_body;
 use dgate_core::upstream::{PassProxyAuthorization, TimeoutsConfig};

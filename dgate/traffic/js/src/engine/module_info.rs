@@ -12,7 +12,6 @@ use super::services::Services;
 use super::source_maps::SourceMaps;
 use super::warnings::Warnings;
 use super::websockets::ModuleSockets;
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::Observers;
 use dgate_core::internal::exchange::Shadow;
 use dgate_core::internal::exchange::live_trace;

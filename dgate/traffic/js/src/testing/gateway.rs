@@ -14,7 +14,6 @@ use crate::engine::store::{
     StateFailure, StateRecord, StoreError,
 };
 use async_trait::async_trait;
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::CustomFields;
 use dgate_core::units;
 use dgate_core::{BoxFuture, Exchange, Request, Response};

@@ -8,7 +8,6 @@ use super::{Compilation, Snapshot};
 use crate::choice;
 use crate::on_request::on_request;
 use dgate_core::exchange::RouteInfo;
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::LatestService;
 use dgate_core::internal::pipeline::{FoundService, ServiceFinder};
 use dgate_core::internal::placeholder::RequestParts;

@@ -9,7 +9,6 @@ use super::counters::{CountedRequest, InFlightId};
 use super::pairing::{FaultClassifier, RoutePair};
 use super::{CompiledRoute, Split, grpc, route_id, stopwatch};
 use dgate_core::exchange::Observer;
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::Observers;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::shadow::Outcome;

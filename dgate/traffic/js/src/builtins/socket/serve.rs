@@ -15,7 +15,6 @@ use crate::engine::module_info::ModuleInfo;
 use crate::engine::operation::{OperationError, Outcome};
 use crate::engine::vm::Vm;
 use crate::engine::websockets::SocketReservation;
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::CompletionHooks;
 use dgate_core::upstream::TunnelGuard;
 use dgate_core::{Error, ErrorKind};

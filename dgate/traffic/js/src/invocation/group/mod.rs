@@ -26,7 +26,6 @@ use crate::engine::threads::{THREADS, Threads};
 use backoff::Backoff;
 use dgate_core::Exchange;
 use dgate_core::exchange::WeakExchange;
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::CompletionHooks;
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};

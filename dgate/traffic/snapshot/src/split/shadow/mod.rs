@@ -9,7 +9,6 @@ mod names;
 
 use super::{CompiledRoute, Resolved, Split, route_id};
 use crate::{method_not_allowed_error, no_route};
-use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::Observers;
 use dgate_core::shadow::{Destination, Outcome, Owner, PreparedCopy, ShadowSource};
 use dgate_core::{BoxFuture, Error, Exchange, Pipeline, Request};
