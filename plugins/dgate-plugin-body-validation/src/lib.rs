@@ -13,10 +13,10 @@
 //! # Ok(()) }
 //! ```
 
-mod check;
-
 use dgate_core::content::{JsonBody, MediaTypes, media_type};
-use dgate_core::json_schema::{GuardedValidator, recursion_problem, unchecked_formats};
+use dgate_core::json_schema::{
+    CheckQueue, CompiledSchema, Instance, SchemaOptions, recursion_problem, unchecked_formats,
+};
 use dgate_core::plugin::{CacheRole, Fact};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Plugin, Request, Setup, plugin,
@@ -26,13 +26,11 @@ use http_body::Body as _;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Deserialize;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 
-/// Larger bodies are checked on another thread.
-const MAX_INLINE_SIZE: usize = 16 * 1024;
-/// Maximum number of large bodies validated concurrently. Parsed JSON uses many times the memory of
-/// its source.
-const MAX_PARALLEL_CHECKS: usize = 4;
+/// Maximum number of validation errors in a response.
+const MAX_ERRORS: usize = 5;
+/// Maximum length of each error message, in characters.
+const MAX_MESSAGE_CHARS: usize = 200;
 
 /// Rejects request bodies that do not match a JSON Schema.
 #[non_exhaustive]
@@ -62,11 +60,11 @@ fn content_types() -> Vec<String> {
 /// The `body-validation` plugin, which validates request bodies against a JSON Schema.
 #[derive(Clone, Debug)]
 pub struct BodyValidation {
-    schema: Arc<check::CompiledSchema>,
+    schema: Arc<CompiledSchema>,
     types: MediaTypes,
     /// The accepted media types, formatted for error messages.
     accepted: String,
-    threads: Arc<Semaphore>,
+    queue: Arc<CheckQueue>,
 }
 
 #[plugin]
@@ -90,22 +88,20 @@ impl Plugin for BodyValidation {
         }
         setup.reads("", Fact::Body);
         setup.reads("", Fact::header(header::CONTENT_TYPE));
-        let validator = GuardedValidator::new(&config.body_schema, true).map_err(|error| {
+        let options = SchemaOptions::default().check_formats();
+        let schema = CompiledSchema::new(&config.body_schema, options).map_err(|error| {
             FieldError::new("/body_schema", format!("not a valid JSON Schema: {error}"))
         })?;
         if let Some(detail) = recursion_problem(&config.body_schema) {
             setup.warn_outdated("/body_schema", detail);
         }
         Ok(Self {
-            schema: Arc::new(check::CompiledSchema {
-                validator,
-                source: config.body_schema,
-            }),
+            schema: Arc::new(schema),
             types: MediaTypes::parse(&config.content_types).map_err(|(index, detail)| {
                 FieldError::new(format!("/content_types/{index}"), detail)
             })?,
             accepted: config.content_types.join(", "),
-            threads: setup.shared(|| Ok(Semaphore::new(MAX_PARALLEL_CHECKS)))?,
+            queue: setup.shared(|| Ok(CheckQueue::default()))?,
         })
     }
 
@@ -145,19 +141,34 @@ impl BodyValidation {
     }
 
     async fn check(&self, body: JsonBody) -> Result<(), Error> {
-        if body.len() <= MAX_INLINE_SIZE {
-            return check::check(&self.schema, &body, true);
+        if body.len() <= CheckQueue::MAX_INLINE_BYTES {
+            return check(&self.schema, &body);
         }
-        let permit = self.threads.clone().acquire_owned().await;
         let schema = self.schema.clone();
-        let checked = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            check::check(&schema, &body, false)
-        });
-        checked
+        self.queue
+            .run(body.len(), move || check(&schema, &body))
             .await
             .map_err(|error| Error::new(ErrorKind::Internal).with_cause(error))?
     }
+}
+
+fn check(schema: &CompiledSchema, body: &JsonBody) -> Result<(), Error> {
+    let instance = Instance::parse(body.as_bytes()).map_err(|reason| {
+        Error::new(ErrorKind::BadRequest)
+            .with_detail(format!("the body is not valid JSON: {reason}"))
+    })?;
+    let mut messages = Vec::new();
+    for error in schema.errors(&instance).into_iter().take(MAX_ERRORS) {
+        let message = match error.pointer.as_str() {
+            "" => error.message,
+            pointer => format!("{pointer}: {}", error.message),
+        };
+        messages.push(String::from_iter(message.chars().take(MAX_MESSAGE_CHARS)));
+    }
+    if messages.is_empty() {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::InvalidBody).with_detail(messages.join("; ")))
 }
 
 /// Warns about field schemas placed outside `properties`, which JSON Schema ignores as unknown

@@ -1,6 +1,7 @@
 //! Compiles an OpenAPI document into operations, and finds a request's operation by path and
 //! method.
 
+use crate::FormatChecks;
 use crate::body::BodyRules;
 use crate::document::{Document, entries, items, join};
 use crate::mock::{Mock, MockCompiler};
@@ -70,13 +71,18 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn compile(json: &str, with_mocks: bool) -> Result<Self, String> {
+    pub(crate) fn compile(
+        json: &str,
+        with_mocks: bool,
+        formats: FormatChecks,
+    ) -> Result<Self, String> {
+        crate::schema::check_schema_count(json)?;
         let root: Value = serde_json::from_str(json)
             .map_err(|error| format!("the document is not valid JSON: {error}"))?;
         let document = Document::new(&root)?;
         let mut compiler = ApiCompiler {
             document: &document,
-            schemas: SchemaCompiler::new(&document),
+            schemas: SchemaCompiler::new(&document, formats),
             shapes: ShapeCache::default(),
             mocks: with_mocks.then(MockCompiler::default),
             paths: PathTree::default(),

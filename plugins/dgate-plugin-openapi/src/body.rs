@@ -11,6 +11,7 @@ use crate::schema::{SchemaCompiler, SchemaId, Schemas};
 use crate::violation::{Violation, rejection, with_body_violation};
 use bytes::Bytes;
 use dgate_core::content::{JsonBody, is_encoded, media_type};
+use dgate_core::json_schema::Instance;
 use dgate_core::{Error, ErrorKind, Exchange, Request, query};
 use http::{HeaderMap, Version, header};
 use http_body::Body as _;
@@ -249,11 +250,13 @@ impl BodyRules {
 
 impl MediaTypeRule {
     fn check(&self, schemas: &Schemas, body: &Bytes) -> Result<(), Error> {
-        let result = match &self.format {
-            Format::Json(schema) if schemas.accepts_json(schema, body) => Ok(()),
+        let errors = match &self.format {
             Format::Json(schema) => {
-                let value = JsonBody::new(&HeaderMap::new(), body.clone()).parse();
-                schemas.check(schema, value.map_err(with_body_violation)?)
+                let instance = Instance::parse(body).map_err(|reason| {
+                    let detail = format!("the body is not valid JSON: {reason}");
+                    with_body_violation(Error::new(ErrorKind::BadRequest).with_detail(detail))
+                })?;
+                schemas.errors(schema, instance)
             }
             Format::Form(schema, form) => {
                 let text = String::from_utf8_lossy(body);
@@ -264,15 +267,22 @@ impl MediaTypeRule {
                     ));
                 }
                 // Some upstreams remove a byte order mark, which must not hide the first field.
-                form.check(schemas, schema, text.trim_start_matches('\u{feff}'))
+                match form.check(schemas, schema, text.trim_start_matches('\u{feff}')) {
+                    Ok(()) => Vec::new(),
+                    Err(value) => schemas.explain(&value),
+                }
             }
-            Format::Opaque => Ok(()),
+            Format::Opaque => Vec::new(),
         };
-        result.map_err(|value| {
-            let errors = schemas.explain(&value).into_iter();
-            let violations =
-                errors.map(|error| Violation::new("body", &error.pointer, &error.message));
-            rejection(ErrorKind::InvalidBody, &Vec::from_iter(violations))
-        })
+        if errors.is_empty() {
+            return Ok(());
+        }
+        let violations = errors
+            .iter()
+            .map(|error| Violation::new("body", &error.pointer, &error.message));
+        Err(rejection(
+            ErrorKind::InvalidBody,
+            &Vec::from_iter(violations),
+        ))
     }
 }

@@ -27,6 +27,10 @@ pub struct OpenApiConfig {
     #[serde(default = "all_parts")]
     #[schemars(extend("default" = ["parameters", "body"]))]
     pub validate: Vec<RequestPart>,
+    /// How to check strings with a `format`, such as `date-time`.
+    #[serde(default)]
+    #[schemars(extend("default" = "lenient"))]
+    pub formats: FormatChecks,
     /// Whether to reject invalid requests. If `false`, violations are only logged and counted.
     #[serde(default = "enabled")]
     pub enforce: bool,
@@ -50,6 +54,20 @@ pub enum RequestPart {
     Parameters,
     /// The body and its media type.
     Body,
+}
+
+/// How to check strings with a `format`.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FormatChecks {
+    /// Also accept what common frameworks read and write, such as a time without an offset.
+    #[default]
+    Lenient,
+    /// Accept only what the format's RFC allows.
+    Strict,
+    /// Ignore formats.
+    None,
 }
 
 /// How to handle requests that match no operation.

@@ -37,10 +37,11 @@ mod servers;
 mod shared;
 mod violation;
 
-pub use config::{OpenApiConfig, RequestPart, UnknownOperations};
+pub use config::{FormatChecks, OpenApiConfig, RequestPart, UnknownOperations};
 
 use api::Api;
 use body::BodyCheck;
+use dgate_core::json_schema::CheckQueue;
 use dgate_core::log_limit::LogRateLimit;
 use dgate_core::metrics::Counter;
 use dgate_core::plugin::{Behavior, CacheRole, Fact, RouteLookup};
@@ -55,8 +56,6 @@ use shared::NodeResources;
 use std::sync::Arc;
 use violation::{Violation, rejection, with_body_violation};
 
-/// Larger bodies are checked on another thread.
-const MAX_INLINE_SIZE: usize = 16 * 1024;
 const WARNINGS_PER_SECOND: u32 = 10;
 /// The field in the access log and in `ctx.state`.
 const OPERATION: &str = "operation";
@@ -122,7 +121,7 @@ impl Plugin for OpenApi {
         let json = config.take_document()?;
         let node = setup.shared(|| Ok(NodeResources::new()))?;
         let api = node
-            .api(&json, config.mock)
+            .api(&json, config.mock, config.formats)
             .map_err(|detail| FieldError::new("/document", detail))?;
         let base_path = config
             .base_path
@@ -354,13 +353,15 @@ impl OpenApi {
         else {
             return Ok(());
         };
-        if bytes.len() <= MAX_INLINE_SIZE {
+        if bytes.len() <= CheckQueue::MAX_INLINE_BYTES {
             return rules.check(&self.api.schemas, content, &bytes);
         }
         let api = self.api.clone();
         let rules = rules.clone();
         self.node
-            .offload(move || rules.check(&api.schemas, content, &bytes))
+            .offload(bytes.len(), move || {
+                rules.check(&api.schemas, content, &bytes)
+            })
             .await
     }
 

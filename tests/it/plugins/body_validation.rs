@@ -109,14 +109,14 @@ async fn a_wrong_schema_is_rejected_with_its_place() {
         [{"body_schema": {"properties": {"a": {"type": "text"}}}}, "/body_schema", "/properties/a/type"],
         [{"body_schema": {"properties": {"a": {"pattern": "("}}}}, "/body_schema", "/properties/a/pattern"],
         [{"body_schema": {"$ref": "other.json"}}, "/body_schema", "same schema"],
-        [{"body_schema": {"pattern": "^(?!0)"}}, "/body_schema", "lookaround"],
+        [{"body_schema": {"pattern": "a(?!0)"}}, "/body_schema", "lookaround"],
         [{"body_schema": {"$schema": "urn:mine"}}, "/body_schema", "unknown `$schema` \"urn:mine\""],
         [{"body_schema": {"items": {"format": "idn-email"}}}, null, "`idn-email` is not checked"],
     ])).await;
 }
 
 #[tokio::test]
-async fn a_deep_error_in_a_recursive_schema_is_not_explained() {
+async fn a_deep_error_in_a_recursive_schema_is_located() {
     let branch = |op: &str| json!({"type": "object", "properties": {"op": {"const": op}, "args": {"items": {"$ref": "#"}}}});
     let schema = json!({"oneOf": [branch("and"), branch("or"), {"type": "string"}]});
     let site = Site::with(json!([{"name": "body-validation", "config": {"body_schema": schema}}]));
@@ -149,7 +149,9 @@ async fn a_deep_error_in_a_recursive_schema_is_not_explained() {
         document.text()
     );
     assert!(
-        document.text().contains("does not match"),
+        document
+            .text()
+            .contains(&format!("/data{}", "/args/0".repeat(26))),
         "{}",
         document.text()
     );
@@ -340,40 +342,6 @@ async fn a_long_chain_works_in_a_file_and_is_rejected_in_new_writes() {
             text.contains(pointer) && text.contains("shorten the chain"),
             "{text}"
         );
-    }
-}
-
-#[tokio::test]
-async fn errors_of_a_recursive_all_of_have_less_detail_in_deeper_values() {
-    let branch = json!({"items": {"$ref": "#"}});
-    let schema = json!({"type": "array", "allOf": [branch, branch]});
-    let site = Site::with(json!([{"name": "body-validation", "config": {"body_schema": schema}}]));
-    let put = |path, resource| site.gateway.admin("PUT", path, Some(resource));
-    put(
-        "/api/v1/collection/default/trees",
-        json!({"schema": schema}),
-    )
-    .await;
-
-    let nested_number = |depth| (0..depth).fold(json!(1), |inner, _| json!([inner]));
-    for (value, message, has_multiple_errors) in [
-        (nested_number(6), "is not of type", true),
-        (nested_number(10), "is not of type", false),
-        // Locating the errors of these values would take 2^50 steps.
-        (nested_number(50), "does not match the schema", false),
-        (
-            json!([nested_arrays(50), 1]),
-            "does not match the schema",
-            false,
-        ),
-    ] {
-        let body = send(&site.gateway, &format!("{POST}\n\n{value}")).await;
-        let document = put("/api/v1/document/default/trees/a", json!({"data": value})).await;
-        assert_eq!((body.status, document.status), (422, 422), "{value}");
-        let detail = body.json()["detail"].to_string();
-        assert!(detail.contains(message), "{detail}");
-        assert_eq!(detail.contains("; "), has_multiple_errors, "{detail}");
-        assert!(document.text().contains(message), "{}", document.text());
     }
 }
 

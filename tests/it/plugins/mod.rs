@@ -34,6 +34,7 @@ mod openapi;
 pub(crate) mod quotas;
 mod request_transform;
 mod response_transform;
+mod schema_check;
 mod token_usage;
 mod traffic_split;
 mod trusted_values;

@@ -1,6 +1,6 @@
 //! Validates documents against their collection's JSON Schema.
 
-use dgate_core::json_schema::{GuardedValidator, can_explain, can_list_errors};
+use dgate_core::json_schema::{CompiledSchema, Instance, SchemaOptions};
 use dgate_model::resource::{Collection, Document, Key, Stored};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ pub(crate) type SchemaCache = HashMap<Key, (Arc<Stored>, Option<Arc<CollectionSc
 
 /// A collection's compiled schema.
 pub(crate) struct CollectionSchema {
-    validator: GuardedValidator,
+    schema: CompiledSchema,
 }
 
 /// A part of a document that does not match the schema.
@@ -22,43 +22,22 @@ pub(crate) struct Violation {
 impl CollectionSchema {
     /// Returns `None` if the collection has no schema.
     pub(crate) fn compile(collection: &Collection) -> Option<Self> {
-        Some(Self {
-            // The schema was validated when the collection was written.
-            validator: GuardedValidator::new(collection.schema.as_ref()?, false).ok()?,
-        })
+        let options = SchemaOptions::default().quote_values();
+        // The schema was validated when the collection was written.
+        let schema = CompiledSchema::new(collection.schema.as_ref()?, options).ok()?;
+        Some(Self { schema })
     }
 
     /// Validates a document. The result is empty if the document is valid.
-    pub(crate) fn violations(
-        &self,
-        collection: &Collection,
-        document: &Document,
-    ) -> Vec<Violation> {
+    pub(crate) fn violations(&self, document: &Document) -> Vec<Violation> {
         let name = &document.collection;
-        let data = &document.data;
-        self.validator.run(data, |validator| {
-            if validator.is_valid(data) {
-                return Vec::new();
-            }
-            let schema = collection.schema.as_ref();
-            let Some(schema) = schema.filter(|schema| can_explain(schema, data)) else {
-                return vec![Violation {
-                    pointer: "/data".to_owned(),
-                    detail: format!("does not match the schema of collection `{name}`"),
-                }];
-            };
-            let errors = if can_list_errors(schema, data) {
-                Vec::from_iter(validator.iter_errors(data))
-            } else {
-                Vec::from_iter(validator.validate(data).err())
-            };
-            errors
-                .into_iter()
-                .map(|error| Violation {
-                    pointer: format!("/data{}", error.instance_path().as_str()),
-                    detail: format!("{error} (schema of collection `{name}`)"),
-                })
-                .collect()
-        })
+        let errors = self.schema.errors(&Instance::from(&document.data));
+        errors
+            .into_iter()
+            .map(|error| Violation {
+                pointer: format!("/data{}", error.pointer),
+                detail: format!("{} (schema of collection `{name}`)", error.message),
+            })
+            .collect()
     }
 }

@@ -1,4 +1,5 @@
-//! Decides how much detail about an invalid value is worth its cost.
+//! Released functions for applications that ask the `jsonschema` library for errors. DGate itself
+//! uses `locate`, which needs no such limits.
 //!
 //! The validator caches its verdicts, but not its search for errors. If a recursive schema applies
 //! several subschemas to the same child, each nesting level multiplies the cost of that search by
@@ -18,6 +19,7 @@ const MAX_SMALL_DEPTH: usize = 10;
 const MAX_DEPTH_WITH_ALTERNATIVES: usize = 4;
 
 /// Returns whether the first validation error should be located.
+#[deprecated(note = "`CompiledSchema::errors` locates errors at a bounded cost")]
 pub fn can_explain(schema: &Value, value: &Value) -> bool {
     let may_recurse = uses_keyword(schema, &REFERENCE_KEYWORDS);
     // An error of these keywords contains the errors of every branch.
@@ -33,6 +35,7 @@ pub fn can_explain(schema: &Value, value: &Value) -> bool {
 
 /// Returns whether all errors of an [explainable](can_explain) value should be listed. Otherwise,
 /// ask only for the first, because `iter_errors` collects all errors before it returns one.
+#[deprecated(note = "`CompiledSchema::errors` locates errors at a bounded cost")]
 pub fn can_list_errors(schema: &Value, value: &Value) -> bool {
     !uses_keyword(schema, &REFERENCE_KEYWORDS)
         || is_within_limits(value, MAX_DEPTH, &mut { SMALL_VALUES })

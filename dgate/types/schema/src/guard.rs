@@ -5,7 +5,7 @@
 //! the schema's `height` at each nesting level of a value. Compiling and dropping can pass through
 //! every subschema. All three run on a `stack` that is large enough for these steps.
 
-use crate::height::height;
+use crate::height::{Extent, measure};
 use crate::stack::{REUSED_STACK_BYTES, with_stack};
 use crate::unique_items::UniqueItems;
 use crate::{Options, build, count_objects};
@@ -20,17 +20,21 @@ const STACK_PER_STEP: usize = 8 << 10;
 const STACK_PER_COMPILED_SCHEMA: usize = 4 * STACK_PER_STEP;
 /// Up to this height, the stack of a validation takes at most 1 GiB of address space.
 const MAX_HEIGHT: usize = 1024;
+/// Up to this breadth, one value takes milliseconds. Each level of subschemas that share a
+/// reference can multiply the breadth.
+pub(crate) const MAX_BREADTH: usize = 1_000_000;
 /// The JSON parser rejects deeper values.
 const MAX_PARSED_DEPTH: usize = 128;
 /// Up to this height, every parsed value fits the reused stack, so its depth is not measured.
 const MAX_ORDINARY_HEIGHT: usize = REUSED_STACK_BYTES / STACK_PER_STEP / MAX_PARSED_DEPTH;
 
-/// A compiled JSON Schema that runs on a stack that is sized for its references. Only a schema with
-/// a [`recursion_problem`] can need a larger stack than the machine provides.
+/// A validator of the `jsonschema` library that runs on a stack that is sized for its references.
+/// Only a schema with a [`recursion_problem`] can need a larger stack than the machine provides.
+/// [`CompiledSchema`](crate::CompiledSchema) also limits the work, and locates errors.
 pub struct GuardedValidator<F: Json = SerdeJson> {
     /// `None` only while the validator is dropped.
     validator: Option<Validator<F>>,
-    height: usize,
+    pub(crate) extent: Extent,
     compiler_stack_bytes: usize,
 }
 
@@ -61,12 +65,16 @@ impl<F: Json> GuardedValidator<F> {
         Self::with_options(jsonschema::options_for(), schema, formats)
     }
 
-    fn with_options(options: Options<F>, schema: &Value, formats: bool) -> Result<Self, String> {
+    pub(crate) fn with_options(
+        options: Options<F>,
+        schema: &Value,
+        formats: bool,
+    ) -> Result<Self, String> {
         let compiler_stack_bytes = compiler_stack_bytes(schema);
         with_stack(compiler_stack_bytes, || {
             Ok(Self {
                 validator: Some(build(options, schema, formats)?),
-                height: height(schema),
+                extent: measure(schema),
                 compiler_stack_bytes,
             })
         })
@@ -75,12 +83,12 @@ impl<F: Json> GuardedValidator<F> {
     /// Calls `validate`, which applies the validator to `value`. The value must not be nested
     /// deeper than `serde_json` can parse.
     pub fn run<T>(&self, value: F::Node<'_>, validate: impl FnOnce(&Validator<F>) -> T) -> T {
-        let depth = if self.height <= MAX_ORDINARY_HEIGHT {
+        let depth = if self.extent.height <= MAX_ORDINARY_HEIGHT {
             MAX_PARSED_DEPTH
         } else {
             depth::<F>(value)
         };
-        let steps = self.height.saturating_mul(depth);
+        let steps = self.extent.height.saturating_mul(depth);
         let Some(validator) = &self.validator else {
             unreachable!("only `drop` removes the validator");
         };
@@ -98,20 +106,26 @@ impl<F: Json> Drop for GuardedValidator<F> {
 impl<F: Json> fmt::Debug for GuardedValidator<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GuardedValidator")
-            .field("height", &self.height)
+            .field("height", &self.extent.height)
             .finish_non_exhaustive()
     }
 }
 
-/// Returns a message if validating a deep value against a valid schema could exhaust the memory.
-/// Only new writes are rejected: for compatibility with earlier releases, schemas from files and
-/// storage keep working.
+/// Returns a message if validating a value against a valid schema could exhaust the memory or take
+/// too long. Only new writes are rejected: for compatibility with earlier releases, schemas from
+/// files and storage keep working.
 pub fn recursion_problem(schema: &Value) -> Option<&'static str> {
-    let height = with_stack(compiler_stack_bytes(schema), || height(schema));
-    (height > MAX_HEIGHT).then_some(
-        "the schema's chains or cycles of `$ref`, `allOf` and similar keywords are so long that a \
-         deeply nested value could exhaust the memory: shorten the chain to at most 1,024 \
-         subschemas, and remove cycles",
+    let extent = with_stack(compiler_stack_bytes(schema), || measure(schema));
+    if extent.height > MAX_HEIGHT {
+        return Some(
+            "the schema's chains or cycles of `$ref`, `allOf` and similar keywords are so long \
+             that a deeply nested value could exhaust the memory: shorten the chain to at most \
+             1,024 subschemas, and remove cycles",
+        );
+    }
+    (extent.breadth > MAX_BREADTH).then_some(
+        "with its references expanded, the schema applies more than 1,000,000 subschemas to one \
+         value: remove repeated references from `allOf`, `anyOf` and `oneOf`",
     )
 }
 

@@ -1,9 +1,10 @@
 //! Measures a schema's *height*: the longest chain of subschemas that it applies to the same value,
 //! through `$ref`, `allOf` and similar keywords. For example, `{"allOf": [{"not": {}}]}` has a
-//! height of 3. `guard` derives the validator's stack size from the height.
+//! height of 3. `guard` derives the validator's stack size from the height. The *breadth* counts
+//! the subschemas of all chains that start at one subschema, and so measures the work for one value.
 
 use crate::{children, count_objects};
-use jsonschema::{Draft, ReferencingError, Registry, uri};
+use jsonschema::{Draft, ReferencingError, Registry, Uri, uri};
 use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 use std::ptr;
@@ -16,13 +17,38 @@ const DEFAULT_BASE_URI: &str = "json-schema:///";
 /// so this many passes count as one.
 const PASSES_PER_STEP: usize = 64;
 
-/// Returns the height of a valid schema, in time proportional to its size.
-pub(crate) fn height(schema: &Value) -> usize {
+/// The maximum height and breadth of a schema's subschemas.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extent {
+    pub(crate) height: usize,
+    pub(crate) breadth: usize,
+}
+
+/// Measures a valid schema, in time proportional to its size.
+pub(crate) fn measure(schema: &Value) -> Extent {
     match Graph::from_schema(schema) {
-        Ok(graph) => graph.longest_chain(),
+        Ok(graph) => graph.extent(),
         // The compiler has indexed the same schema, so this is not expected.
-        Err(_) => count_objects(schema),
+        Err(_) => Extent {
+            height: count_objects(schema),
+            breadth: count_objects(schema),
+        },
     }
+}
+
+/// Indexes a schema's `$id`s and anchors as the compiler does. Also returns the schema's URI.
+pub(crate) fn index_references(
+    root: &Value,
+) -> Result<(Registry<'_>, Uri<String>), ReferencingError> {
+    let draft = Draft::default().detect(root);
+    let resource = draft.create_resource_ref(root);
+    let base_uri = uri::from_str(resource.id().unwrap_or(DEFAULT_BASE_URI))?;
+    let registry = Registry::new()
+        .draft(draft)
+        .retrieve_known_draft_meta_schemas(true)
+        .add(base_uri.as_str(), resource)?
+        .prepare()?;
+    Ok((registry, base_uri))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -46,12 +72,7 @@ impl Graph {
     fn from_schema(root: &Value) -> Result<Self, ReferencingError> {
         let draft = Draft::default().detect(root);
         let resource = draft.create_resource_ref(root);
-        let base_uri = uri::from_str(resource.id().unwrap_or(DEFAULT_BASE_URI))?;
-        let registry = Registry::new()
-            .draft(draft)
-            .retrieve_known_draft_meta_schemas(true)
-            .add(base_uri.as_str(), resource)?
-            .prepare()?;
+        let (registry, base_uri) = index_references(root)?;
         let resolver = registry.resolver(base_uri).in_subresource(resource)?;
 
         let mut graph = Self::default();
@@ -117,17 +138,20 @@ impl Graph {
         })
     }
 
-    fn longest_chain(&self) -> usize {
+    fn extent(&self) -> Extent {
         let mut search = ChainSearch {
             successors: &self.successors,
             open: Vec::new(),
             states: vec![Progress::Unvisited; self.successors.len()],
-            longest: 1,
+            largest: Extent {
+                height: 1,
+                breadth: 1,
+            },
         };
         for vertex in 0..self.successors.len() {
             search.visit(vertex);
         }
-        search.longest
+        search.largest
     }
 }
 
@@ -136,8 +160,7 @@ enum Progress {
     Unvisited,
     /// The vertex has this position in [`ChainSearch::open`].
     Open(usize),
-    /// The vertex has this height.
-    Measured(usize),
+    Measured(Extent),
 }
 
 /// Finds the longest chain with Tarjan's algorithm for strongly connected components, so that the
@@ -148,7 +171,7 @@ struct ChainSearch<'g> {
     /// The visited vertices whose component is incomplete.
     open: Vec<usize>,
     states: Vec<Progress>,
-    longest: usize,
+    largest: Extent,
 }
 
 impl ChainSearch<'_> {
@@ -177,19 +200,22 @@ impl ChainSearch<'_> {
     /// Measures a single vertex, or all vertices of a cycle.
     fn measure(&mut self, component: &[usize]) {
         let mut height_below = 0;
+        let mut breadth = component.len();
         for &member in component {
             for &successor in &self.successors[member] {
-                if let Progress::Measured(height) = self.states[successor] {
-                    height_below = height_below.max(height);
+                if let Progress::Measured(below) = self.states[successor] {
+                    height_below = height_below.max(below.height);
+                    breadth = breadth.saturating_add(below.breadth);
                 }
             }
         }
         let passes = component.len().div_ceil(PASSES_PER_STEP);
         let height = height_below.saturating_add(component.len().saturating_mul(passes));
         for &member in component {
-            self.states[member] = Progress::Measured(height);
+            self.states[member] = Progress::Measured(Extent { height, breadth });
         }
-        self.longest = self.longest.max(height);
+        self.largest.height = self.largest.height.max(height);
+        self.largest.breadth = self.largest.breadth.max(breadth);
     }
 }
 

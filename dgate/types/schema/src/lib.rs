@@ -1,18 +1,42 @@
-//! Compiles user-supplied JSON Schemas for collections and request bodies.
+//! Checks values against user-supplied JSON Schemas: request bodies and parameters, the documents
+//! of collections, and the configuration of module plugins.
+//!
+//! [`CompiledSchema`] in `check` is the entry point. The `jsonschema` library decides whether a
+//! value is valid. This crate adds what a gateway needs around it:
+//!
+//! | Files | Purpose |
+//! | --- | --- |
+//! | `instance`, `node` | a compact form of the value, and the limit on work |
+//! | `patterns` | JavaScript's regular expressions in linear time |
+//! | `guard`, `height`, `stack` | no stack overflows |
+//! | `subschemas`, `failures`, `locate` | the location of errors, at a cost similar to the check's |
 //!
 //! This is an inner crate of `dgate`, and no public API guarantees apply to it. It depends on no
 //! other DGate crate, and `dgate-core` re-exports it. It is separate because the `jsonschema`
 //! compiler is generic: a size-optimized crate shares that code with the library, whereas a
 //! speed-optimized crate such as `dgate-core` would get a second copy.
 
+mod check;
 mod error_cost;
+mod failures;
 mod guard;
 mod height;
+mod instance;
+mod locate;
+mod node;
+mod options;
+mod patterns;
 mod stack;
+mod subschemas;
 mod unique_items;
 
+pub use check::CompiledSchema;
+#[allow(deprecated)]
 pub use error_cost::{can_explain, can_list_errors};
 pub use guard::{GuardedValidator, recursion_problem};
+pub use instance::Instance;
+pub use locate::{SchemaError, SchemaErrorKind};
+pub use options::SchemaOptions;
 pub use unique_items::are_items_unique;
 
 use jsonschema::error::ValidationErrorKind;
@@ -24,7 +48,7 @@ use std::sync::Arc;
 
 /// Compiles a JSON Schema. External references are not supported. If `formats` is true, the
 /// `format` keyword is enforced regardless of the schema's draft. A long chain of references can
-/// overflow the stack when the validator is used or dropped, so prefer [`GuardedValidator`].
+/// overflow the stack when the validator is used or dropped, so prefer [`CompiledSchema`].
 ///
 /// # Errors
 /// Returns a message with the error's location if the schema is invalid.
@@ -42,14 +66,21 @@ fn build<F: Json>(
     schema: &Value,
     formats: bool,
 ) -> Result<Validator<F>, String> {
-    // This engine takes linear time for every pattern. It rejects look-around and back references.
+    // This engine takes linear time for every pattern. It rejects lookaround and backreferences.
     let options = options.with_pattern_options(PatternOptions::regex());
     let options = if formats {
         options.should_validate_formats(true)
     } else {
         options
     };
-    options.build(schema).map_err(|error| {
+    let result = match patterns::translate_patterns(schema) {
+        // A `$ref` through a translated key of `patternProperties` resolves only in the original.
+        Some(translated) => options
+            .build(&translated)
+            .or_else(|error| options.build(schema).map_err(|_| error)),
+        None => options.build(schema),
+    };
+    result.map_err(|error| {
         let message = match error.kind() {
             ValidationErrorKind::Referencing(_)
                 if Draft::default().detect(schema) == Draft::Unknown =>

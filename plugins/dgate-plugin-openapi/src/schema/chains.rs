@@ -2,27 +2,37 @@
 //! `allOf` and similar keywords.
 //!
 //! Such a chain is a defect of the document, so it must not affect other operations. It otherwise
-//! would, because all operations share one validator, and `GuardedValidator` sizes the stack of each
-//! validation by the longest chain.
+//! would, because all operations share one validator, and the longest chain determines the stack of
+//! each validation.
 
-use super::keywords::{holds_list, holds_map, holds_schema};
-use super::{DEFINITIONS, INEXACT};
-use serde_json::{Value, json};
+use super::keywords::{applies_to_same_value, subschemas};
+use super::{referenced_definition, unknown_schema};
+use serde_json::Value;
 
 /// The maximum number of schemas in a chain.
 const MAX_HEIGHT: usize = 128;
+/// The maximum number of schemas that a reference can apply to one value. Each link of a chain can
+/// multiply that number.
+const MAX_BREADTH: usize = 1_000_000;
 
-/// Replaces the references that close a cycle or exceed the limit with a schema that accepts
+/// The length of a schema's longest chain, and the number of schemas in all of its chains.
+#[derive(Clone, Copy, Default)]
+struct Extent {
+    height: usize,
+    breadth: usize,
+}
+
+/// Replaces the references that close a cycle or exceed a limit with a schema that accepts
 /// everything. Returns the indexes of their targets.
 pub(super) fn cut_chains(definitions: &mut [Value]) -> Vec<usize> {
     let count = definitions.len();
     let mut cutter = ChainCutter {
         definitions,
-        heights: vec![None; count],
+        extents: vec![None; count],
         unlinked_definitions: Vec::new(),
     };
     for index in 0..count {
-        cutter.definition_height(index, 0);
+        cutter.measure_definition(index, 0);
     }
     cutter.unlinked_definitions
 }
@@ -30,61 +40,44 @@ pub(super) fn cut_chains(definitions: &mut [Value]) -> Vec<usize> {
 struct ChainCutter<'a> {
     /// A definition is null while it is being measured.
     definitions: &'a mut [Value],
-    heights: Vec<Option<usize>>,
+    extents: Vec<Option<Extent>>,
     unlinked_definitions: Vec<usize>,
 }
 
 impl ChainCutter<'_> {
-    /// Returns a definition's height, or `None` if it is circular or would exceed the limit at
-    /// `depth`.
-    fn definition_height(&mut self, index: usize, depth: usize) -> Option<usize> {
-        if self.heights[index].is_none() && !self.definitions[index].is_null() && depth < MAX_HEIGHT
+    /// Returns `None` if the definition is circular or would exceed a limit at `depth`.
+    fn measure_definition(&mut self, index: usize, depth: usize) -> Option<Extent> {
+        if self.extents[index].is_none() && !self.definitions[index].is_null() && depth < MAX_HEIGHT
         {
             let mut schema = self.definitions[index].take();
-            self.heights[index] = Some(self.height(&mut schema, depth));
+            self.extents[index] = Some(self.measure(&mut schema, depth));
             self.definitions[index] = schema;
         }
-        self.heights[index].filter(|height| depth + height <= MAX_HEIGHT)
+        self.extents[index]
+            .filter(|extent| depth + extent.height <= MAX_HEIGHT && extent.breadth <= MAX_BREADTH)
     }
 
-    fn height(&mut self, schema: &mut Value, depth: usize) -> usize {
-        let mut child_height = 0;
-        if let Some(target) = schema["$ref"].as_str()
-            && let Ok(index) = target.trim_start_matches(DEFINITIONS).parse()
-        {
-            child_height = self.definition_height(index, depth + 1).unwrap_or_else(|| {
-                self.unlinked_definitions.push(index);
-                *schema = json!({INEXACT: true});
-                0
-            });
+    fn measure(&mut self, schema: &mut Value, depth: usize) -> Extent {
+        let mut below = Extent::default();
+        if let Some(index) = referenced_definition(schema) {
+            below = self
+                .measure_definition(index, depth + 1)
+                .unwrap_or_else(|| {
+                    self.unlinked_definitions.push(index);
+                    *schema = unknown_schema();
+                    Extent::default()
+                });
         }
-        for child in same_value_subschemas(schema) {
-            child_height = child_height.max(self.height(child, depth + 1));
+        for (keyword, child) in subschemas(schema) {
+            if applies_to_same_value(keyword) {
+                let extent = self.measure(child, depth + 1);
+                below.height = below.height.max(extent.height);
+                below.breadth = below.breadth.saturating_add(extent.breadth);
+            }
         }
-        child_height + 1
-    }
-}
-
-fn applies_to_same_value(keyword: &str) -> bool {
-    matches!(
-        keyword,
-        "allOf" | "anyOf" | "oneOf" | "not" | "if" | "then" | "else" | "dependentSchemas"
-    )
-}
-
-fn same_value_subschemas(schema: &mut Value) -> Vec<&mut Value> {
-    let mut found = Vec::new();
-    let fields = schema.as_object_mut().into_iter().flatten();
-    for (keyword, value) in fields.filter(|(keyword, _)| applies_to_same_value(keyword)) {
-        if holds_schema(keyword) {
-            found.push(value);
-        } else if holds_list(keyword) {
-            found.extend(value.as_array_mut().into_iter().flatten());
-        } else if holds_map(keyword)
-            && let Value::Object(map) = value
-        {
-            found.extend(map.values_mut());
+        Extent {
+            height: below.height + 1,
+            breadth: below.breadth.saturating_add(1),
         }
     }
-    found
 }

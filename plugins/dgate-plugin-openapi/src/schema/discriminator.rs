@@ -8,19 +8,59 @@ use std::collections::BTreeMap;
 /// The candidate schemas for each value. The list is empty if the value's mapping is broken.
 pub(super) type Cases<'a> = BTreeMap<&'a str, Vec<&'a Value>>;
 
-/// Maps each value of the discriminator `property` to its schemas. An explicit `mapping` overrides
-/// the inferred cases.
+/// The discriminator that selects among a schema's branches or subtypes.
+pub(super) struct Discriminator<'a> {
+    pub(super) property: &'a str,
+    mapping: &'a Value,
+    /// Whether a base class of the branches declares it, as springdoc does for `@JsonSubTypes`.
+    pub(super) is_inherited: bool,
+}
+
+impl<'a> Discriminator<'a> {
+    /// Returns the schema's own discriminator, or else one that all of its branches inherit.
+    pub(super) fn find(document: &Document<'a>, schema: &'a Value) -> Option<Self> {
+        if let Some(own) = Self::from_schema(schema, false) {
+            return Some(own);
+        }
+        let subclasses = Vec::from_iter(branches(schema).filter(|branch| branch["type"] != "null"));
+        let (first, others) = subclasses.split_first()?;
+        if others.is_empty() {
+            return None;
+        }
+        let inherits = |branch: &&'a Value, base: &Value| {
+            let parts = document.with_inherited(branch);
+            parts.into_iter().any(|part| std::ptr::eq(part, base))
+        };
+        document
+            .with_inherited(first)
+            .into_iter()
+            .filter(|base| base.get("discriminator").is_some())
+            .find(|base| others.iter().all(|branch| inherits(branch, base)))
+            .and_then(|base| Self::from_schema(base, true))
+    }
+
+    fn from_schema(schema: &'a Value, is_inherited: bool) -> Option<Self> {
+        Some(Self {
+            property: schema["discriminator"]["propertyName"].as_str()?,
+            mapping: &schema["discriminator"]["mapping"],
+            is_inherited,
+        })
+    }
+}
+
+/// Maps each value of a schema's discriminator to its schemas. An explicit `mapping` overrides the
+/// inferred cases.
 pub(super) fn find_cases<'a>(
     document: &Document<'a>,
     schema: &'a Value,
-    property: &str,
+    discriminator: &Discriminator<'a>,
 ) -> Cases<'a> {
     let components = &document.root["components"]["schemas"];
     let mut cases = Cases::new();
     for branch in branches(schema) {
         // Many documents omit `mapping`, so infer the values from the branch's `const` or `enum`.
         // Use the referenced schema's name instead if it is among them, or if there are none.
-        let mut values = allowed_values(document, branch, property);
+        let mut values = allowed_values(document, branch, discriminator.property);
         let name = branch["$ref"]
             .as_str()
             .and_then(|path| path.rsplit('/').next());
@@ -43,9 +83,14 @@ pub(super) fn find_cases<'a>(
             }
         }
     }
-    for (value, mapped) in entries(&schema["discriminator"]["mapping"]) {
+    for (value, mapped) in entries(discriminator.mapping) {
         let name = mapped.as_str().unwrap_or_default();
         let target = components.get(name).or_else(|| document.lookup(name));
+        // A base class also maps the subclasses that this union does not allow.
+        let is_branch = |target| branches(schema).any(|branch| refers_to(document, branch, target));
+        if discriminator.is_inherited && !target.is_some_and(is_branch) {
+            continue;
+        }
         if target.is_none() {
             document.warn(mapped, format!("{mapped} is not in the document"));
         }

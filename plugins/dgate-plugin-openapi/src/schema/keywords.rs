@@ -38,6 +38,41 @@ pub(super) fn holds_map(keyword: &str) -> bool {
     )
 }
 
+/// Whether the keyword's schemas apply to the value itself instead of its children.
+pub(super) fn applies_to_same_value(keyword: &str) -> bool {
+    matches!(
+        keyword,
+        "allOf" | "anyOf" | "oneOf" | "not" | "if" | "then" | "else" | "dependentSchemas"
+    )
+}
+
+/// Whether the keyword can declare properties or items, which `unevaluatedProperties` and
+/// `unevaluatedItems` then allow.
+pub(super) fn may_declare_children(keyword: &str) -> bool {
+    holds_schema(keyword)
+        || holds_list(keyword)
+        || holds_map(keyword)
+        || matches!(keyword, "$dynamicRef" | "$recursiveRef" | "dependencies")
+}
+
+/// Returns a schema's direct subschemas, each with its keyword.
+pub(super) fn subschemas(schema: &mut Value) -> Vec<(&str, &mut Value)> {
+    let mut found = Vec::new();
+    for (keyword, value) in schema.as_object_mut().into_iter().flatten() {
+        let keyword = keyword.as_str();
+        if holds_schema(keyword) {
+            found.push((keyword, value));
+        } else if holds_list(keyword) {
+            let list = value.as_array_mut().into_iter().flatten();
+            found.extend(list.map(|child| (keyword, child)));
+        } else if holds_map(keyword) {
+            let map = value.as_object_mut().into_iter().flatten();
+            found.extend(map.map(|(_, child)| (keyword, child)));
+        }
+    }
+    found
+}
+
 /// Whether a keyword's value is supported. `None` if the keyword constrains nothing.
 pub(super) fn is_supported(keyword: &str, value: &Value) -> Option<bool> {
     Some(match keyword {

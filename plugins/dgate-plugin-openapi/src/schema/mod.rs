@@ -6,128 +6,91 @@
 //! it omits a constraint. `relax` then ensures that no omission causes a rejection.
 
 mod chains;
+mod count;
 mod discriminator;
-mod instance;
+mod formats;
 mod keywords;
-mod patterns;
 mod relax;
 mod translate;
 
+pub(crate) use count::check_schema_count;
 pub(crate) use translate::SchemaCompiler;
 
-use crate::document::{entries, items, join};
-use crate::violation::MAX_VIOLATIONS;
-use dgate_core::json_schema::GuardedValidator;
-use instance::{BorrowedJson, Instance};
-use jsonschema::ValidationError;
-use jsonschema::error::ValidationErrorKind;
-use serde_json::Value;
+use crate::document::join;
+use dgate_core::json_schema::{CompiledSchema, Instance, SchemaError, SchemaErrorKind};
+use serde_json::{Value, json};
 
 /// Marks a translated schema that accepts more than its source does.
 const INEXACT: &str = "x-inexact";
+/// Marks an inexact schema whose source may declare further properties or items.
+const INCOMPLETE: &str = "x-incomplete";
 /// The prefix of each translated `$ref`, which is followed by the definition's index.
 const DEFINITIONS: &str = "#/$defs/";
-/// For input with more JSON values than this, only the first error is reported, because there may
-/// be millions.
-const MAX_LISTED_VALUES: usize = 2000;
-/// For deeper input, only the first error is reported. The library collects all errors before it
-/// returns one, and each `allOf` branch of a recursive schema multiplies them at each level.
-const MAX_LISTED_DEPTH: usize = 6;
-/// The maximum nesting depth at which errors are located. With a recursive schema, the cost can
-/// double at each level.
-const MAX_EXPLAINED_DEPTH: usize = 10;
 
 /// The name of a schema among the validator's top-level properties.
 #[derive(Clone)]
 pub(crate) struct SchemaId(String);
 
 pub(crate) struct Schemas {
-    validator: GuardedValidator<BorrowedJson>,
+    compiled: CompiledSchema,
 }
 
-/// A value that has failed validation, wrapped with its schema ID.
-pub(crate) struct InvalidValue(Value);
-
-pub(crate) struct SchemaError {
-    pub(crate) pointer: String,
-    pub(crate) message: String,
+/// A value that has failed validation.
+pub(crate) struct InvalidValue {
+    schema: SchemaId,
+    value: Value,
 }
 
 impl Schemas {
+    /// Checks a value without locating its errors, for callers that try several readings of a text.
     pub(crate) fn check(&self, schema: &SchemaId, value: Value) -> Result<(), InvalidValue> {
-        if self.is_valid(schema, Instance::from(&value)) {
+        if self
+            .compiled
+            .is_valid(&Instance::from(&value).into_member(&schema.0))
+        {
             return Ok(());
         }
-        Err(InvalidValue(Value::from_iter([(schema.0.clone(), value)])))
-    }
-
-    /// The fast path for JSON text. If it returns `false`, parse the text and call [`Self::check`],
-    /// which decides.
-    pub(crate) fn accepts_json(&self, schema: &SchemaId, json: &[u8]) -> bool {
-        Instance::parse(json).is_some_and(|instance| self.is_valid(schema, instance))
-    }
-
-    fn is_valid(&self, schema: &SchemaId, instance: Instance<'_>) -> bool {
-        let wrapper = instance.wrap(&schema.0);
-        self.validator
-            .run(&wrapper, |validator| validator.is_valid(&wrapper))
+        let schema = schema.clone();
+        Err(InvalidValue { schema, value })
     }
 
     /// Describes why a value is invalid. Always returns at least one error.
-    pub(crate) fn explain(&self, InvalidValue(value): &InvalidValue) -> Vec<SchemaError> {
-        let mut errors = Vec::new();
-        if count_values(value, MAX_EXPLAINED_DEPTH).is_some() {
-            let lists_all = count_values(value, MAX_LISTED_DEPTH)
-                .is_some_and(|count| count <= MAX_LISTED_VALUES);
-            let wrapper = Instance::from(value);
-            self.validator.run(&wrapper, |validator| {
-                if lists_all {
-                    let listed = validator.iter_errors(&wrapper).take(MAX_VIOLATIONS);
-                    errors.extend(listed.map(describe));
-                } else {
-                    errors.extend(validator.validate(&wrapper).err().map(describe));
-                }
-            });
-        }
-        if errors.is_empty() {
-            errors.push(SchemaError {
-                pointer: String::new(),
-                message: "value does not match the schema".to_owned(),
-            });
-        }
+    pub(crate) fn explain(&self, invalid: &InvalidValue) -> Vec<SchemaError> {
+        self.errors(&invalid.schema, Instance::from(&invalid.value))
+    }
+
+    /// Checks a value. The list is empty if the value is valid.
+    pub(crate) fn errors<'a>(&self, schema: &'a SchemaId, value: Instance<'a>) -> Vec<SchemaError> {
+        let mut errors = self.compiled.errors(&value.into_member(&schema.0));
+        errors.iter_mut().for_each(describe_in_terms_of_document);
         errors
     }
 }
 
-/// Counts a value and its descendants. Returns `None` if it nests deeper than `depth`.
-fn count_values(value: &Value, depth: usize) -> Option<usize> {
-    let mut count = 1;
-    for child in entries(value).map(|(_, child)| child).chain(items(value)) {
-        count += count_values(child, depth.checked_sub(1)?)?;
+/// Removes the traces of the translation from an error, and points to a missing property itself.
+fn describe_in_terms_of_document(error: &mut SchemaError) {
+    let with_schema_id = error.pointer.trim_start_matches('/');
+    let start = with_schema_id.find('/').unwrap_or(with_schema_id.len());
+    error.pointer = with_schema_id[start..].to_owned();
+    match &error.kind {
+        SchemaErrorKind::MissingProperty(name) => error.pointer = join(&error.pointer, name),
+        SchemaErrorKind::Format(name) => {
+            let name = name.trim_start_matches(formats::LENIENT_PREFIX);
+            error.message = format!("value is not a \"{name}\"");
+        }
+        _ => {}
     }
-    Some(count)
 }
 
-fn describe(error: ValidationError<'_>) -> SchemaError {
-    // Remove the wrapper's schema ID from the path.
-    let path = error.instance_path().as_str().trim_start_matches('/');
-    let pointer = path.find('/').map_or("", |start| &path[start..]);
-    SchemaError {
-        pointer: match error.kind() {
-            ValidationErrorKind::Required {
-                property: Value::String(name),
-            } => join(pointer, name),
-            _ => pointer.to_owned(),
-        },
-        // The library's messages would describe the translated schema.
-        message: match error.kind() {
-            ValidationErrorKind::FalseSchema => {
-                "value matches no allowed schema, or is ambiguous".to_owned()
-            }
-            ValidationErrorKind::Not { .. } => "value has a form that is not allowed".to_owned(),
-            _ => error.masked().to_string(),
-        },
-    }
+/// Returns the translation of a schema about which nothing is known.
+fn unknown_schema() -> Value {
+    json!({INEXACT: true, INCOMPLETE: true})
+}
+
+/// Returns the index of the definition that a translated schema refers to.
+fn referenced_definition(schema: &Value) -> Option<usize> {
+    let reference = schema["$ref"].as_str()?;
+    reference.strip_prefix(DEFINITIONS)?.parse().ok()
 }
 
 /// Adds a further constraint to a translated schema.

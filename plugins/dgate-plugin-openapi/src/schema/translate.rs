@@ -4,17 +4,20 @@
 //! dropped, and their schema is marked `INEXACT` so that `relax` can adjust the keywords that
 //! depend on it.
 
-use super::keywords::{has_impossible_enum, holds_list, holds_map, holds_schema, is_supported};
-use super::{DEFINITIONS, INEXACT, SchemaId, Schemas, add_constraint};
-use super::{chains, discriminator, patterns, relax};
+use super::discriminator::{self, Discriminator};
+use super::keywords::{
+    has_impossible_enum, holds_list, holds_map, holds_schema, is_supported, may_declare_children,
+};
+use super::{DEFINITIONS, INCOMPLETE, INEXACT, SchemaId, Schemas, add_constraint, unknown_schema};
+use super::{chains, count, formats, relax};
+use crate::config::FormatChecks;
 use crate::document::{Document, NodeId, entries, items, node_id};
-use dgate_core::json_schema::{self, GuardedValidator};
+use dgate_core::json_schema::{self, CompiledSchema};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeSet, HashMap};
 
-const MAX_SCHEMAS: usize = 500_000;
-/// OpenAPI's formats that only tell code generators how to represent a value.
-const ANNOTATION_FORMATS: [&str; 5] = ["double", "float", "int32", "int64", "password"];
+/// After this many schemas, the others are counted before their translations are kept.
+const MAX_UNCOUNTED_SCHEMAS: usize = 20_000;
 
 /// What a schema's meaning depends on, besides the schema itself.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -24,6 +27,19 @@ struct Context<'a> {
     /// Whether the schema is inherited by one of its subtypes through `allOf`. Subtype selection is
     /// then skipped, because it would lead back to that subtype.
     is_base: bool,
+    /// Whether the schema is within `not` or `if`. A format is then always checked strictly,
+    /// because accepting more strings there could reject a valid request.
+    is_condition: bool,
+}
+
+impl Context<'_> {
+    /// The context of a keyword's subschema, which inherits no properties.
+    fn below(&self, keyword: &str) -> Self {
+        Self {
+            is_condition: self.is_condition || matches!(keyword, "not" | "if"),
+            ..Self::default()
+        }
+    }
 }
 
 pub(crate) struct SchemaCompiler<'a> {
@@ -34,20 +50,24 @@ pub(crate) struct SchemaCompiler<'a> {
     indexes: HashMap<(NodeId, Context<'a>), usize>,
     /// The root schema's properties, one for each parameter or body schema.
     entry_points: Map<String, Value>,
-    patterns: HashMap<&'a str, Result<Value, String>>,
-    checked_formats: HashMap<&'a str, bool>,
+    formats: FormatChecks,
+    /// The reason why each pattern is unsupported, if it is.
+    pattern_problems: HashMap<&'a str, Option<String>>,
+    /// Whether each format has a strict check.
+    known_formats: HashMap<&'a str, bool>,
     translated_count: usize,
 }
 
 impl<'a> SchemaCompiler<'a> {
-    pub(crate) fn new(document: &'a Document<'a>) -> Self {
+    pub(crate) fn new(document: &'a Document<'a>, formats: FormatChecks) -> Self {
         Self {
             document,
             sources: Vec::new(),
             indexes: HashMap::new(),
             entry_points: Map::new(),
-            patterns: HashMap::new(),
-            checked_formats: HashMap::new(),
+            formats,
+            pattern_problems: HashMap::new(),
+            known_formats: HashMap::new(),
             translated_count: 0,
         }
     }
@@ -65,18 +85,18 @@ impl<'a> SchemaCompiler<'a> {
     /// Returns the translation, which no longer needs the document.
     pub(crate) fn finish(mut self) -> Result<Translation, String> {
         let mut definitions = Vec::new();
+        let mut is_counted = false;
         while let Some((schema, context)) = self.sources.get(definitions.len()).cloned() {
             definitions.push(self.translate(schema, context));
-            if self.translated_count > MAX_SCHEMAS {
-                return Err(format!(
-                    "requests use more than {MAX_SCHEMAS} schemas: split the document"
-                ));
+            if !is_counted && self.translated_count > MAX_UNCOUNTED_SCHEMAS {
+                self.count_definitions_from(definitions.len())?;
+                is_counted = true;
             }
         }
         for index in chains::cut_chains(&mut definitions) {
             self.document.warn(
                 self.sources[index].0,
-                "a reference to it is circular or nested too deeply",
+                "a reference to it is circular, nested too deeply or repeated too often",
             );
         }
         relax::relax_all(&mut definitions);
@@ -87,6 +107,19 @@ impl<'a> SchemaCompiler<'a> {
             .collect();
         root["properties"] = self.entry_points.into();
         Ok(Translation { root })
+    }
+
+    /// Translates the remaining definitions only to count their schemas. Variants can multiply the
+    /// schemas of a small document, and rejecting it should not need the memory for all of them.
+    fn count_definitions_from(&mut self, mut index: usize) -> Result<(), String> {
+        loop {
+            count::check_count(self.translated_count)?;
+            let Some((schema, context)) = self.sources.get(index).cloned() else {
+                return Ok(());
+            };
+            self.translate(schema, context);
+            index += 1;
+        }
     }
 
     /// Returns the index of a schema's definition, queuing it for translation if it is new.
@@ -130,8 +163,11 @@ impl<'a> SchemaCompiler<'a> {
         match schema {
             Value::Object(_) => {}
             Value::Bool(_) => return schema.clone(),
-            Value::Null => out[INEXACT] = true.into(),
-            _ => self.drop_constraint(schema, "a schema must be an object", &mut out),
+            Value::Null => return unknown_schema(),
+            _ => {
+                self.document.warn(schema, "a schema must be an object");
+                return unknown_schema();
+            }
         }
         if ["required", "allOf", "anyOf", "oneOf", "properties"]
             .iter()
@@ -147,7 +183,7 @@ impl<'a> SchemaCompiler<'a> {
                 .and(self.document.target(schema))
             {
                 Some(target) => self.reference(target, context.clone()),
-                None => json!({INEXACT: true}),
+                None => unknown_schema(),
             };
         }
         if !(is_reference && self.document.is_3_0) {
@@ -173,7 +209,10 @@ impl<'a> SchemaCompiler<'a> {
             match is_supported(keyword, value) {
                 Some(true) => self.add_keyword(schema, keyword, &context, out),
                 Some(false) => {
-                    self.drop_constraint(value, "the value is invalid or unsupported", out)
+                    self.drop_constraint(value, "the value is invalid or unsupported", out);
+                    if may_declare_children(keyword) {
+                        out[INCOMPLETE] = true.into();
+                    }
                 }
                 None => {}
             }
@@ -205,8 +244,7 @@ impl<'a> SchemaCompiler<'a> {
         // OpenAPI allows no reference here, but bundlers resolve it.
         if keyword == "properties" && value["$ref"].is_string() {
             let Some(target) = self.document.resolve(value) else {
-                out[INEXACT] = true.into();
-                return;
+                return add_constraint(out, unknown_schema());
             };
             value = target;
         }
@@ -241,90 +279,136 @@ impl<'a> SchemaCompiler<'a> {
             "enum" if has_impossible_enum(schema) => {
                 self.drop_constraint(value, "none of the values has the schema's `type`", out);
             }
-            "format" => self.add_format(value, out),
-            "pattern" => match self.translate_pattern(value.as_str().unwrap_or_default()) {
-                Ok(split) if split.get(keyword).is_none() => add_constraint(out, split),
-                Ok(mut pattern_schema) => out[keyword] = pattern_schema[keyword].take(),
-                Err(cause) => self.drop_constraint(value, &cause, out),
+            "format" => self.add_format(value, context, out),
+            "pattern" => match self.pattern_problem(value.as_str().unwrap_or_default()) {
+                Some(cause) => self.drop_constraint(value, &cause, out),
+                None => out[keyword] = value.clone(),
             },
-            "patternProperties"
-                if !entries(value).all(|(name, _)| self.is_supported_verbatim(name)) =>
-            {
+            "patternProperties" if !entries(value).all(|(name, _)| is_valid_name_pattern(name)) => {
                 self.drop_constraint(value, "a pattern is invalid or unsupported", out);
+                out[INCOMPLETE] = true.into();
             }
             "then" | "else" => out[keyword] = self.translate(value, context.clone()),
-            _ if holds_schema(keyword) => out[keyword] = self.translate(value, Context::default()),
+            _ if holds_schema(keyword) => {
+                out[keyword] = self.translate(value, context.below(keyword))
+            }
             _ if holds_list(keyword) => {
                 out[keyword] = items(value)
                     .iter()
-                    .map(|item| self.translate(item, Context::default()))
+                    .map(|item| self.translate(item, context.below(keyword)))
                     .collect();
             }
             _ if holds_map(keyword) => {
                 out[keyword] = entries(value)
-                    .map(|(name, child)| (name.clone(), self.translate(child, Context::default())))
+                    .map(|(name, child)| {
+                        (name.clone(), self.translate(child, context.below(keyword)))
+                    })
                     .collect();
             }
             _ => out[keyword] = value.clone(),
         }
     }
 
-    fn translate_pattern(&mut self, pattern: &'a str) -> Result<Value, String> {
-        self.patterns
-            .entry(pattern)
-            .or_insert_with(|| patterns::translate(pattern))
-            .clone()
+    fn pattern_problem(&mut self, pattern: &'a str) -> Option<String> {
+        let problem = self.pattern_problems.entry(pattern).or_insert_with(|| {
+            if pattern.starts_with("/^") {
+                return Some(
+                    "the pattern can never match: remove the slashes around it".to_owned(),
+                );
+            }
+            let cause = json_schema::compile(&json!({"pattern": pattern}), false).err()?;
+            Some(cause.trim_start_matches("/pattern: ").to_owned())
+        });
+        problem.clone()
     }
 
-    fn is_supported_verbatim(&mut self, pattern: &'a str) -> bool {
-        self.translate_pattern(pattern)
-            .is_ok_and(|schema| schema["pattern"] == pattern)
-    }
-
-    fn add_format(&mut self, format: &'a Value, out: &mut Value) {
+    fn add_format(&mut self, format: &'a Value, context: &Context<'a>, out: &mut Value) {
         let name = format.as_str().unwrap_or_default();
-        if name == "int32" {
-            add_constraint(out, json!({"minimum": i32::MIN, "maximum": i32::MAX}));
-        }
-        if ANNOTATION_FORMATS.contains(&name) {
+        let checks = if context.is_condition {
+            FormatChecks::Strict
+        } else {
+            self.formats
+        };
+        if checks == FormatChecks::None {
             return;
         }
-        let is_checked = *self.checked_formats.entry(name).or_insert_with(|| {
-            let is_known = json_schema::unchecked_formats(&json!({"format": name})).is_empty();
-            if !is_known && !matches!(name, "binary" | "byte") {
+        if name == "int32" {
+            add_constraint(out, json!({"minimum": i32::MIN, "maximum": i32::MAX}));
+        } else if checks == FormatChecks::Lenient && formats::has_lenient_check(name) {
+            out["format"] = format!("{}{name}", formats::LENIENT_PREFIX).into();
+        } else if self.is_known_format(format) {
+            out["format"] = format.clone();
+        } else if context.is_condition && !formats::ANNOTATIONS.contains(&name) {
+            self.drop_constraint(format, "`not` or `if` depends on an unchecked format", out);
+        }
+    }
+
+    /// Returns whether a format has a strict check. Warns about formats that OpenAPI does not define.
+    fn is_known_format(&mut self, format: &'a Value) -> bool {
+        let name = format.as_str().unwrap_or_default();
+        *self.known_formats.entry(name).or_insert_with(|| {
+            let is_known = has_strict_check(name);
+            if !is_known
+                && !formats::ANNOTATIONS.contains(&name)
+                && !matches!(name, "binary" | "byte")
+            {
                 self.document.warn(
                     format,
                     format!("the format `{name}` is unknown (reported only once)"),
                 );
             }
             is_known
-        });
-        if is_checked {
-            out["format"] = format.clone();
-        } else {
-            out[INEXACT] = true.into();
+        })
+    }
+
+    /// Returns whether a valid value can match several branches of a `oneOf`, because they differ
+    /// in formats that are not checked strictly.
+    fn has_overlapping_formats(&self, one_of: &'a Value) -> bool {
+        let branches = Vec::from_iter(items(one_of));
+        let names = formats::distinguishing_formats(self.document, &branches);
+        if self.formats == FormatChecks::None {
+            return !names.is_empty();
         }
+        if let Some(name) = names.iter().find(|name| !has_strict_check(name)) {
+            let cause = format!(
+                "its branches differ in the unchecked format `{name}`, so a value may match \
+                 more than one"
+            );
+            self.document.warn(one_of, cause);
+            return true;
+        }
+        self.formats == FormatChecks::Lenient && names.into_iter().any(formats::has_lenient_check)
     }
 
     /// Translates `oneOf`, `anyOf` and `discriminator`.
     fn add_unions(&mut self, schema: &'a Value, context: &Context<'a>, out: &mut Value) {
+        let discriminator = Discriminator::find(self.document, schema);
         let mut choices = Vec::new();
         for keyword in ["oneOf", "anyOf"] {
             let branches = Vec::from_iter(items(&schema[keyword]));
-            if !branches.is_empty() {
-                choices.push(self.translate_union(keyword, &branches, context));
+            if branches.is_empty() {
+                continue;
             }
+            let is_exclusive = keyword == "oneOf"
+                && match &discriminator {
+                    // Subclasses overlap, and the document may omit the values that select them.
+                    Some(discriminator) => !discriminator.is_inherited,
+                    None => !self.has_overlapping_formats(&schema[keyword]),
+                };
+            let keyword = if is_exclusive { "oneOf" } else { "anyOf" };
+            choices.push(self.translate_union(keyword, &branches, context));
         }
-        let Some(property) = schema["discriminator"]["propertyName"].as_str() else {
+        let Some(discriminator) = discriminator else {
             return choices
                 .into_iter()
                 .for_each(|choice| add_constraint(out, choice));
         };
+        let property = discriminator.property;
         let has_value = |values: Vec<&str>| {
             let properties = json!({property: {"enum": values}});
             json!({"type": "object", "required": [property], "properties": properties})
         };
-        let cases = discriminator::find_cases(self.document, schema, property);
+        let cases = discriminator::find_cases(self.document, schema, &discriminator);
         for (value, branches) in &cases {
             if !branches.iter().any(|branch| std::ptr::eq(*branch, schema)) {
                 let selected = self.translate_union("anyOf", branches, context);
@@ -360,18 +444,23 @@ impl<'a> SchemaCompiler<'a> {
         let allows_null = non_null_branches.len() < branches.len();
         let choice = match non_null_branches.len() {
             0 if allows_null => json!({"type": "null"}),
-            0 => json!({INEXACT: true}),
+            0 => unknown_schema(),
             1 => non_null_branches.remove(0),
-            // Inside `if`, the validator does not collect the errors of every branch, which takes
-            // exponential time with a recursive schema.
-            _ => json!({"if": {keyword: non_null_branches}, "else": false}),
+            _ => json!({keyword: non_null_branches}),
         };
         if allows_null { or_null(choice) } else { choice }
     }
 }
 
-/// Makes a schema nullable. Uses `if` and `else` because `anyOf` would hide the location of errors
-/// inside the value.
+fn has_strict_check(format: &str) -> bool {
+    json_schema::unchecked_formats(&json!({"format": format})).is_empty()
+}
+
+fn is_valid_name_pattern(pattern: &str) -> bool {
+    json_schema::compile(&json!({"patternProperties": {pattern: {}}}), false).is_ok()
+}
+
+/// Makes a schema nullable.
 fn or_null(schema: Value) -> Value {
     let mut out = json!({"if": {"type": "null"}});
     out["else"] = schema;
@@ -386,7 +475,7 @@ pub(crate) struct Translation {
 impl Translation {
     pub(crate) fn compile(self) -> Result<Schemas, String> {
         Ok(Schemas {
-            validator: GuardedValidator::for_representation(&self.root, true)?,
+            compiled: CompiledSchema::new(&self.root, formats::schema_options())?,
         })
     }
 }

@@ -123,8 +123,11 @@ async fn rejects_invalid_entries_and_schemas() {
             plugin("module/m", json!({"txet": "a"})),
             "did you mean `text`",
         ),
-        (plugin("module/m", json!({"even": 3})), "multipleOf"),
-        (plugin("module/m", json!({"link": "no url"})), "link/format"),
+        (plugin("module/m", json!({"even": 3})), "multiple of 2"),
+        (
+            plugin("module/m", json!({"link": "no url"})),
+            "`link`: value is not a",
+        ),
         (json!("module/other"), "module `other` does not exist"),
         (json!("m"), "write `module/m`"),
     ] {

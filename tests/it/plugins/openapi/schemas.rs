@@ -10,6 +10,10 @@ fn named(name: &str) -> Value {
 
 /// Each row has a schema, valid bodies and invalid bodies.
 async fn check(components: Value, rows: Value) {
+    check_with_formats("lenient", components, rows).await;
+}
+
+async fn check_with_formats(formats: &str, components: Value, rows: Value) {
     let mut api = document(json!({}));
     api["components"]["schemas"] = components;
     let mut requests = Vec::new();
@@ -21,7 +25,7 @@ async fn check(components: Value, rows: Value) {
             }
         }
     }
-    site(json!({"document": api}))
+    site(json!({"document": api, "formats": formats}))
         .assert_responses(requests.into())
         .await;
 }
@@ -74,6 +78,184 @@ async fn a_discriminator_selects_the_schema() {
 }
 
 #[tokio::test]
+async fn the_discriminator_of_a_base_class_selects_among_its_subclasses() {
+    let child = |base, field: &str| json!({"allOf": [named(base), {"properties": {field: {"type": "integer"}}}]});
+    let components = json!({
+        "Pet": {"required": ["kind"], "discriminator": {"propertyName": "kind", "mapping": {"kitten": "Cat", "fish": "Fish"}}},
+        "Cat": child("Pet", "lives"),
+        "Dog": child("Pet", "bones"),
+        "Fish": child("Pet", "fins"),
+        "Lion": child("Cat", "cubs"),
+    });
+    check(components, json!([
+        // The application may know names that the document omits, such as `dog`.
+        [{"oneOf": [named("Cat"), named("Dog")]}, [{"kind": "kitten"}, {"kind": "Dog", "lives": "x"}, {"kind": "dog"}], [{}, {"kind": "kitten", "lives": "x"}, {"kind": "Dog", "bones": "x"}]],
+        [{"oneOf": [named("Cat"), named("Dog")]}, [], [{"kind": "fish", "lives": "x", "bones": "x"}]],
+        [{"oneOf": [named("Pet"), named("Cat"), named("Lion")]}, [{"kind": "Pet"}, {"kind": "Lion", "cubs": 2}], [{"kind": "Lion", "cubs": "x"}, {"kind": "Lion", "lives": "x"}]],
+        [{"items": {"oneOf": [named("Cat"), named("Dog"), {"type": "null"}]}}, [[{"kind": "Cat"}, null]], [[{"kind": "Cat", "lives": "x"}]]],
+    ])).await;
+}
+
+/// Each row has a format, its standard values, further values that frameworks use, and other strings.
+fn format_samples() -> Value {
+    json!([
+        [
+            "date-time",
+            ["2026-05-01T09:30:00Z", "2024-02-29t23:59:60.5z"],
+            [
+                "2026-05-01T09:30:00.123456",
+                "2026-05-01T09:30:00.503+0000",
+                "2026-05-01 09:30:00 +02",
+                "2026-05-01T09:30",
+                "2026-05-01",
+                "20260501T093000Z",
+                "2026-05-01T09:30:00+02:00[Europe/Paris]"
+            ],
+            [
+                "",
+                "yesterday",
+                "2026-02-30T09:30:00Z",
+                "2026-05-01T25:00:00Z",
+                "2026-05-01T",
+                "01/05/2026"
+            ]
+        ],
+        [
+            "date",
+            ["2026-05-01"],
+            ["2026-5-1", "2026-05-01T00:00:00.000Z"],
+            ["2026-13-01", "2026-02-29", "2026-05", "é2026-05"]
+        ],
+        [
+            "time",
+            ["09:30:00Z", "09:30:00.5+02:00"],
+            ["09:30:00", "9:30", "09:30:00+0200"],
+            ["noon", "24:30:00", "09:61:00", "09:30:00\n"]
+        ],
+        [
+            "duration",
+            ["P1DT2H", "P2W"],
+            [
+                "PT1H30S",
+                "PT0.5S",
+                "-P1D",
+                "PT-6H3M",
+                "3 01:30:00",
+                "3 days, 1:30:00",
+                "1.02:03:04",
+                "1h30m"
+            ],
+            ["", "P", "PT", "P1H", "a while"]
+        ],
+        [
+            "email",
+            ["ann@example.com", "\"a b\"@example.com", "ann@[127.0.0.1]"],
+            ["jörg@bücher.example", ""],
+            [
+                "ann",
+                "ann@",
+                "@example.com",
+                "a b@example.com",
+                "a@@example.com"
+            ]
+        ],
+        [
+            "uri",
+            ["https://example.com/a?b#c", "urn:isbn:1"],
+            [
+                "https://bücher.example/größe",
+                "https://example.com/?a[b]=c|{d}",
+                "/media/a.png",
+                "example.com/a",
+                ""
+            ],
+            ["no url", "tea", "://a", "https://a\nb"]
+        ],
+        ["uri-reference", ["../a"], ["#/paths/~1{id}"], ["a\nb"]],
+        [
+            "uuid",
+            ["123e4567-e89b-12d3-a456-426614174000"],
+            [
+                "123e4567e89b12d3a456426614174000",
+                "{123e4567-e89b-12d3-a456-426614174000}"
+            ],
+            ["123", "z23e4567e89b12d3a456426614174000"]
+        ],
+        [
+            "hostname",
+            ["example.com"],
+            ["my_host", "bücher.example"],
+            ["", "a b", "a..b"]
+        ],
+        ["ipv6", ["::1"], ["fe80::1%eth0"], ["1.2.3.4"]],
+        ["ipv4", ["127.0.0.1"], [], ["256.0.0.1"]],
+    ])
+}
+
+#[tokio::test]
+async fn formats_are_lenient_strict_or_ignored() {
+    // The number of the samples' columns that each setting accepts.
+    for (formats, accepted) in [("strict", 1), ("lenient", 2), ("none", 3)] {
+        let samples = format_samples();
+        let rows = samples.as_array().unwrap().iter().map(|row| {
+            let (valid, invalid) = row.as_array().unwrap()[1..].split_at(accepted);
+            let values = |lists: &[Value]| {
+                Value::from_iter(
+                    lists
+                        .iter()
+                        .flat_map(|list| list.as_array().unwrap().clone()),
+                )
+            };
+            json!([{"format": row[0]}, values(valid), values(invalid)])
+        });
+        check_with_formats(formats, json!({}), rows.collect()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_format_that_is_not_strict_rejects_nothing_that_a_strict_one_accepts() {
+    let at = |format| json!({"properties": {"at": {"type": "string", "format": format}}});
+    let components = json!({"Id": {"format": "uuid"}});
+    for formats in ["lenient", "none"] {
+        check_with_formats(formats, components.clone(), json!([
+            [{"oneOf": [{"format": "date"}, {"format": "date-time"}]}, ["2026-05-01"], []],
+            [{"oneOf": [at("date"), at("date-time")]}, [{"at": "2026-05-01"}], [{"at": 1}]],
+            [{"oneOf": [at("byte"), at("uri")]}, [{"at": "https://example.com"}], []],
+            [{"oneOf": [{"format": "uri"}, {"maxLength": 0}]}, [""], []],
+            [{"not": named("Id")}, ["123e4567e89b12d3a456426614174000"], ["123e4567-e89b-12d3-a456-426614174000"]],
+            [{"if": {"format": "date"}, "then": {"maxLength": 1}}, ["2026-05-01T09:30:00Z"], ["2026-05-01"]],
+        ])).await;
+    }
+}
+
+#[tokio::test]
+async fn an_unchecked_value_does_not_open_a_closed_schema() {
+    let closed = |field: Value| {
+        let user = json!({"required": ["field"], "properties": {"field": field}});
+        let schema = json!({"allOf": [user], "unevaluatedProperties": false});
+        json!([schema, [{"field": "a"}], [{"field": "a", "is_admin": true}]])
+    };
+    let fields = [
+        json!({"format": "byte"}),
+        json!({"format": "binary"}),
+        json!({"format": "phone"}),
+        json!({"pattern": "a(?!b)"}),
+        json!({"readOnly": true}),
+        named("Missing"),
+    ];
+    check(json!({}), Value::from_iter(fields.map(closed))).await;
+}
+
+#[tokio::test]
+async fn an_unchecked_format_keeps_the_branches_of_one_of_exclusive() {
+    let upload = json!({"required": ["data"], "properties": {"data": {"format": "byte"}}});
+    let link = json!({"required": ["url"], "properties": {"url": {"format": "uri"}}});
+    check(json!({}), json!([
+        [{"oneOf": [upload, link]}, [{"data": "QUJD"}], [{"data": "QUJD", "url": "https://example.com"}]],
+    ])).await;
+}
+
+#[tokio::test]
 async fn a_part_that_cannot_be_checked_rejects_nothing() {
     let components = json!({
         "Odd": {"type": "string", "pattern": "a(?!b)"},
@@ -101,6 +283,8 @@ async fn mistakes_are_reported_with_their_location() {
         [with(json!({"type": "text"})), null, "#/paths/~1a/post/requestBody/content/application~1json/schema/type"],
         [with(json!({"pattern": "a(?!b)"})), null, "lookaround"],
         [with(json!({"format": "phone"})), null, "`phone`"],
+        [with(json!({"not": {"format": "byte"}})), null, "depends on an unchecked format"],
+        [with(json!({"oneOf": [{"format": "byte"}, {"format": "uri"}]})), null, "may match more than one"],
         [with(json!({"$ref": "other.yaml"})), null, "other.yaml"],
         [{"document": "swagger: '2.0'"}, "/document", "Swagger 2"],
         [{"document": "openapi.yaml"}, "/document", "document=@FILE"],
@@ -108,6 +292,21 @@ async fn mistakes_are_reported_with_their_location() {
         [{"document_file": "openapi.yaml"}, "/document_file", "only in files"],
         [{"document": "openapi: 3.1.0", "publish": "a.json"}, "/publish", "starts with `/`"],
     ])).await;
+}
+
+#[tokio::test]
+async fn only_request_schemas_count_towards_the_limit() {
+    let many = json!({"prefixItems": vec![json!({}); 500_001]});
+    let config = |used: &str| {
+        let mut api = document(json!({"/a": post(named(used))}));
+        api["components"]["schemas"] = json!({"Many": many, "One": {"type": "text"}});
+        json!({"document": api.to_string()})
+    };
+    let rows = json!([
+        [config("Many"), "/document", "more than 500000 schemas"],
+        [config("One"), null, "One/type"],
+    ]);
+    assert_diagnostics("openapi", rows).await;
 }
 
 #[tokio::test]
@@ -158,6 +357,7 @@ async fn ambiguous_json_is_rejected_even_if_the_schema_accepts_everything() {
         (r#"[{"a": 1, "b": 1, "\u0061": 1}]"#.to_owned(), 400),
         (r#"{"$serde_json::private::RawValue": "1"}"#.to_owned(), 400),
         ("{} {}".to_owned(), 400),
+        (r#"{"text": "Tea \ud83c"}"#.to_owned(), 200),
         ("\u{feff}{}".to_owned(), 200),
         (nested(127), 200),
         (nested(129), 400),

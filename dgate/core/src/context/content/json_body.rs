@@ -106,6 +106,11 @@ impl JsonBody {
         self.bytes.is_empty()
     }
 
+    /// The body as it was received.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Parses the body, ignoring a byte order mark.
     ///
     /// # Errors

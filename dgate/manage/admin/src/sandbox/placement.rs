@@ -9,7 +9,6 @@ use dgate_api::messages::TrialMode;
 use dgate_js::JsModule;
 use dgate_model::resource::{Kind, Module, Spec, State};
 use serde_json::{Value as Json, json};
-use std::collections::BTreeSet;
 
 /// The options from the request. If `config` is set, `mode` is `plugin`.
 pub(crate) struct ModeOptions {
@@ -85,7 +84,7 @@ fn validate_config(module: &JsModule, config: &Json) -> ApiResult<Json> {
         .plugin_schema()
         .map_err(|detail| ApiError::invalid_at("/module/source", detail))?;
     let config = schema.with_defaults(config);
-    let mut errors = schema.validate(&config, "", &BTreeSet::new());
+    let mut errors = schema.validate(&config, "");
     // A test run cannot read secrets, so it cannot validate values that reference them.
     errors.retain(|error| {
         let text = config.pointer(&error.pointer).and_then(Json::as_str);

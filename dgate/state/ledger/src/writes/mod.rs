@@ -325,7 +325,7 @@ impl<'a> Writes<'a> {
         let Some(validator) = validator else {
             return Some(ttl);
         };
-        let violations = validator.violations(collection, document);
+        let violations = validator.violations(document);
         if violations.is_empty() {
             return Some(ttl);
         }

@@ -1,15 +1,16 @@
 //! The `configSchema` export of a module: a JSON Schema for the `config` of its plugin entries.
 
-use dgate_core::json_schema;
-use dgate_model::config::{Diagnostic, Node, Span, validate_hiding};
-use dgate_model::input::drop_nulls;
+use dgate_core::json_schema::{CompiledSchema, Instance, SchemaErrorKind, SchemaOptions};
+use dgate_model::config::{
+    Diagnostic, Node, Span, schema_at_with_items, unknown_field_in, with_own_formats,
+};
+use dgate_model::input::{drop_nulls, join, steps};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value as Json, json};
-use std::collections::BTreeSet;
 use std::sync::{LazyLock, OnceLock};
 
-/// Limits for a schema with its references expanded. Validation blocks other changes, so its time
-/// must be bounded.
+/// Limits for a schema with its references expanded. Forms, the command line and the search for
+/// secret fields follow every reference.
 const MAX_VALUES: usize = 10_000;
 const MAX_DEPTH: usize = 32;
 
@@ -36,22 +37,17 @@ impl ExportedSchema {
     }
 }
 
-/// Returns the first violation in a configuration at a JSON pointer.
-type FullCheck = Box<dyn Fn(&Json, &str) -> Option<Diagnostic> + Send + Sync>;
-
 /// A valid schema.
 pub struct ConfigSchema {
     json: Json,
-    /// Covers the keywords that the validator for native plugins ignores, such as `multipleOf`.
-    full_check: FullCheck,
+    compiled: CompiledSchema,
 }
 
 impl ConfigSchema {
     /// The schema of a module that exports none.
     pub(crate) fn any_object() -> &'static Self {
-        static ANY: LazyLock<ConfigSchema> = LazyLock::new(|| ConfigSchema {
-            json: json!({"type": "object"}),
-            full_check: Box::new(|_, _| None),
+        static ANY: LazyLock<ConfigSchema> = LazyLock::new(|| {
+            ConfigSchema::compile(json!({"type": "object"})).expect("the schema is valid")
         });
         &ANY
     }
@@ -64,18 +60,9 @@ impl ConfigSchema {
         }
         let mut remaining = MAX_VALUES;
         check_size(&json, &json, 0, &mut remaining)?;
-        let validator = json_schema::compile(&json, true)?;
-        let full_check: FullCheck = Box::new(move |config, prefix| {
-            // The library's message would quote the value, which may be a secret.
-            let error = validator.validate(config).err()?;
-            let pointer = format!("{prefix}{}", error.instance_path().as_str());
-            let detail = format!(
-                "does not satisfy `{}` in `configSchema`",
-                error.schema_path().as_str()
-            );
-            Some(Diagnostic::new(pointer, Span::NONE, detail))
-        });
-        Ok(Self { json, full_check })
+        let options = with_own_formats(SchemaOptions::default().check_formats());
+        let compiled = CompiledSchema::new(&json, options)?;
+        Ok(Self { json, compiled })
     }
 
     /// The schema as the module exports it.
@@ -99,19 +86,29 @@ impl ConfigSchema {
         config
     }
 
-    /// Validates a configuration at the JSON pointer `prefix`. Errors do not quote the values at
-    /// the `hidden` pointers.
-    pub fn validate(
-        &self,
-        config: &Json,
-        prefix: &str,
-        hidden: &BTreeSet<String>,
-    ) -> Vec<Diagnostic> {
-        let mut errors = validate_hiding(&Node::from_json(config), &self.json, prefix, hidden);
-        if errors.is_empty() {
-            errors.extend((self.full_check)(config, prefix));
+    /// Validates a configuration at the JSON pointer `prefix`. Errors quote no values, because
+    /// they may be secrets.
+    pub fn validate(&self, config: &Json, prefix: &str) -> Vec<Diagnostic> {
+        let mut diagnostics = Vec::new();
+        for error in self.compiled.errors(&Instance::from(config)) {
+            let pointer = format!("{prefix}{}", error.pointer);
+            // These two errors read as they do for native plugins.
+            match error.kind {
+                SchemaErrorKind::MissingProperty(name) => {
+                    let detail = format!("missing field `{name}`");
+                    diagnostics.push(Diagnostic::new(join(&pointer, &name), Span::NONE, detail));
+                }
+                SchemaErrorKind::UnexpectedProperties(names) => {
+                    let path = Vec::from_iter(steps(&error.pointer));
+                    let object = schema_at_with_items(&self.json, &path).unwrap_or(&Json::Null);
+                    for name in names {
+                        diagnostics.push(unknown_field_in(&name, object, &self.json, &pointer));
+                    }
+                }
+                _ => diagnostics.push(Diagnostic::new(pointer, Span::NONE, error.message)),
+            }
         }
-        errors
+        diagnostics
     }
 }
 

@@ -11,7 +11,6 @@ use dgate_core::internal::plugin::DeclaredCredential;
 use dgate_core::{FieldError, HookSet};
 use dgate_model::config::PluginUse;
 use serde_json::Value as Json;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl JsModule {
@@ -29,7 +28,7 @@ impl JsModule {
             .plugin_schema()
             .map_err(|detail| FieldError::new("", detail))?;
         let config = schema.with_defaults(&config);
-        if let Some(error) = schema.validate(&config, "", &BTreeSet::new()).first() {
+        if let Some(error) = schema.validate(&config, "").first() {
             let detail = format!(
                 "module `{}`: config{}: {}",
                 self.0.meta.name, error.pointer, error.detail

@@ -92,7 +92,7 @@ impl Compilation<'_> {
         };
         let pointer = format!("/plugins/{index}/config");
         let config = schema.with_defaults(&usage.config);
-        let errors = schema.validate(&config, &pointer, &resolved.hidden);
+        let errors = schema.validate(&config, &pointer);
         if !errors.is_empty() {
             self.report_config_errors(owner, usage, errors);
             return None;

@@ -3,7 +3,7 @@
 use super::declared::Declared;
 use super::{default_namespace, field_error, is_default};
 use crate::input::{Diagnostic, NAME, Node};
-use dgate_core::json_schema::{GuardedValidator, recursion_problem};
+use dgate_core::json_schema::{CompiledSchema, SchemaOptions, recursion_problem};
 use dgate_core::units::Duration;
 use jsonschema::Validator;
 use schemars::JsonSchema;
@@ -80,7 +80,7 @@ impl Collection {
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
         let mut found = Vec::new();
         if let Some(schema) = &self.schema
-            && let Err(error) = GuardedValidator::new(schema, false)
+            && let Err(error) = CompiledSchema::new(schema, SchemaOptions::default())
         {
             let detail = format!("is not a valid JSON Schema: {error}");
             found.push(field_error(node, prefix, "schema", detail));

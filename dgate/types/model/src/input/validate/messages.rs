@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 use std::str::FromStr;
 
+use dgate_core::json_schema::SchemaOptions;
 use dgate_core::units::{
     DURATION_FORMAT, Duration, SIZE_FORMAT, STATUS_FORMAT, Size, Statuses, UnitError,
 };
@@ -45,6 +46,22 @@ pub(super) fn format_error(format: &str, text: &str) -> Option<String> {
 
 /// The JSON Schema format for timestamps.
 pub(crate) const TIME_FORMAT: &str = "date-time";
+
+/// Adds DGate's own formats, such as `dgate-duration`, to the options of a user-supplied schema.
+pub fn with_own_formats(mut options: SchemaOptions) -> SchemaOptions {
+    for format in [
+        DURATION_FORMAT,
+        LISTEN_FORMAT,
+        NAME_SERVER_FORMAT,
+        NETWORK_FORMAT,
+        SIZE_FORMAT,
+        SOCKET_FORMAT,
+        STATUS_FORMAT,
+    ] {
+        options = options.with_format(format, move |text| format_error(format, text).is_none());
+    }
+    options
+}
 
 /// Parses a time in the format of RFC 3339 and converts it to UTC.
 ///

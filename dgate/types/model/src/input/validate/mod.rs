@@ -51,9 +51,9 @@ pub use keywords::{NAME, is_name};
 use keywords::{check_count, check_number, check_string, equals, has_type, matches};
 pub use lenient::drop_nulls;
 pub(crate) use lenient::needs_coercion;
-pub use messages::nearest;
 pub(crate) use messages::{TIME_FORMAT, parse_time};
 use messages::{describe, literals, name_list, unknown_value};
+pub use messages::{nearest, with_own_formats};
 
 /// Validates `node` against `schema` and returns all errors, with pointers relative to `node`. The
 /// result is empty if the node is valid.
@@ -555,6 +555,22 @@ fn type_names(rules: &Map<String, Json>) -> &[Json] {
         Some(one) => std::slice::from_ref(one),
         None => &[],
     }
+}
+
+/// The error for an unknown field of the value at `pointer`, which is described by `schema`, a part
+/// of `root`.
+pub fn unknown_field_in(name: &str, schema: &Json, root: &Json, pointer: &str) -> Diagnostic {
+    let mut known = BTreeSet::new();
+    if let Some(rules) = schema.as_object() {
+        Validator::new(root).collect_field_names(rules, 0, &mut known);
+    }
+    // Another branch of the schema may declare the field.
+    known.remove(name);
+    let key = Key {
+        text: name.into(),
+        span: Span::NONE,
+    };
+    unknown_field(&key, known.into_iter().collect(), pointer)
 }
 
 /// The error for an unknown field.
