@@ -31,6 +31,8 @@ use std::sync::Arc;
 const MAX_ERRORS: usize = 5;
 /// Maximum length of each error message, in characters.
 const MAX_MESSAGE_CHARS: usize = 200;
+/// Maximum length of each error's JSON pointer, in characters.
+const MAX_POINTER_CHARS: usize = 1000;
 
 /// Rejects request bodies that do not match a JSON Schema.
 #[non_exhaustive]
@@ -157,18 +159,23 @@ fn check(schema: &CompiledSchema, body: &JsonBody) -> Result<(), Error> {
         Error::new(ErrorKind::BadRequest)
             .with_detail(format!("the body is not valid JSON: {reason}"))
     })?;
-    let mut messages = Vec::new();
+    let mut details = Vec::new();
+    let mut errors = Vec::new();
     for error in schema.errors(&instance).into_iter().take(MAX_ERRORS) {
-        let message = match error.pointer.as_str() {
-            "" => error.message,
-            pointer => format!("{pointer}: {}", error.message),
-        };
-        messages.push(String::from_iter(message.chars().take(MAX_MESSAGE_CHARS)));
+        let pointer = String::from_iter(error.pointer.chars().take(MAX_POINTER_CHARS));
+        let message = String::from_iter(error.message.chars().take(MAX_MESSAGE_CHARS));
+        errors.push(serde_json::json!({"in": "body", "name": pointer, "message": message}));
+        details.push(match pointer.as_str() {
+            "" => message,
+            _ => format!("{pointer}: {message}"),
+        });
     }
-    if messages.is_empty() {
+    if errors.is_empty() {
         return Ok(());
     }
-    Err(Error::new(ErrorKind::InvalidBody).with_detail(messages.join("; ")))
+    Err(Error::new(ErrorKind::InvalidBody)
+        .with_detail(details.join("; "))
+        .with_errors(errors))
 }
 
 /// Warns about field schemas placed outside `properties`, which JSON Schema ignores as unknown

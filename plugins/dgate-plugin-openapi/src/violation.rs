@@ -4,7 +4,9 @@ use dgate_core::{Error, ErrorKind};
 use serde_json::json;
 
 pub(crate) const MAX_VIOLATIONS: usize = 10;
-const MAX_CHARS: usize = 200;
+const MAX_MESSAGE_CHARS: usize = 200;
+/// The name is a JSON pointer for a body, which can have 128 levels.
+const MAX_NAME_CHARS: usize = 1000;
 
 /// An item of `errors` in the problem document.
 #[derive(Clone)]
@@ -18,8 +20,8 @@ impl Violation {
     pub(crate) fn new(location: &'static str, name: &str, message: &str) -> Self {
         Self {
             location,
-            name: name.chars().take(MAX_CHARS).collect(),
-            message: message.chars().take(MAX_CHARS).collect(),
+            name: name.chars().take(MAX_NAME_CHARS).collect(),
+            message: message.chars().take(MAX_MESSAGE_CHARS).collect(),
         }
     }
 }

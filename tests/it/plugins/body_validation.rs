@@ -52,6 +52,7 @@ async fn only_bodies_that_match_reach_the_upstream() {
     )
     .await
     .json();
+    assert_eq!(problem["errors"][1]["name"], "/note", "{problem}");
     let detail = problem["detail"].as_str().unwrap();
     assert!(
         detail.contains("/name: ") && detail.contains("/note: ") && !detail.contains("sec"),

@@ -175,7 +175,8 @@ async fn concurrent_checks_are_limited_by_their_size() {
 /// Checks that all four users accept `valid` as the property `a`, and locate the error in `invalid`.
 async fn assert_all_users_agree(property: Value, valid: Value, invalid: Value) {
     let schema = json!({"properties": {"a": property}});
-    let operation = json!({"requestBody": {"content": {"application/json": {"schema": schema}}}});
+    let body = json!({"content": {"application/json": {"schema": schema}}});
+    let operation = json!({"requestBody": body, "responses": {"200": {"description": "OK"}}});
     let document = json!({"openapi": "3.1.0", "paths": {"/openapi": {"post": operation}}});
     let mock = json!({"name": "mock", "config": {"body": "ok"}});
     let source =
@@ -185,7 +186,7 @@ async fn assert_all_users_agree(property: Value, valid: Value, invalid: Value) {
         "modules": [{"name": "m", "source": source}],
         "routes": [
             {"name": "body", "paths": ["/body"], "plugins": [{"name": "body-validation", "config": {"body_schema": schema}}, mock]},
-            {"name": "openapi", "paths": ["/openapi"], "plugins": [{"name": "openapi", "config": {"document": document}}, mock]},
+            {"name": "openapi", "paths": ["/openapi"], "plugins": [{"name": "openapi", "config": {"document": document, "mock": true}}]},
         ],
     }));
     for (value, is_valid) in [(valid, true), (invalid, false)] {
