@@ -50,14 +50,14 @@ impl ChainCutter<'_> {
         if self.extents[index].is_none() && !self.definitions[index].is_null() && depth < MAX_HEIGHT
         {
             let mut schema = self.definitions[index].take();
-            self.extents[index] = Some(self.measure(&mut schema, depth));
+            self.extents[index] = Some(self.measure_schema(&mut schema, depth));
             self.definitions[index] = schema;
         }
         self.extents[index]
             .filter(|extent| depth + extent.height <= MAX_HEIGHT && extent.breadth <= MAX_BREADTH)
     }
 
-    fn measure(&mut self, schema: &mut Value, depth: usize) -> Extent {
+    fn measure_schema(&mut self, schema: &mut Value, depth: usize) -> Extent {
         let mut below = Extent::default();
         if let Some(index) = referenced_definition(schema) {
             below = self
@@ -70,7 +70,7 @@ impl ChainCutter<'_> {
         }
         for (keyword, child) in subschemas(schema) {
             if applies_to_same_value(keyword) {
-                let extent = self.measure(child, depth + 1);
+                let extent = self.measure_schema(child, depth + 1);
                 below.height = below.height.max(extent.height);
                 below.breadth = below.breadth.saturating_add(extent.breadth);
             }
