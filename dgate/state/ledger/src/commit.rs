@@ -221,14 +221,12 @@ impl Ledger {
         after: &State,
     ) -> Result<(), LedgerError> {
         // Resource records are read only at the next startup, so an in-memory ledger skips them.
-        // Module records are still needed, because they hold references to the stored sources.
+        // Module records are still needed, because only they provide the contents of assets.
         if self.is_in_memory && key.kind != Kind::Module {
             return Ok(());
         }
         let store_key = layout::resource(key);
-        if key.kind == Kind::Module
-            && let Some(bytes) = self.store.get(&store_key)?
-        {
+        if let Some(bytes) = self.store.get(&store_key)? {
             let old: Record =
                 serde_json::from_slice(&bytes).map_err(|e| Unreadable::new(key, e))?;
             sources.release(&old);

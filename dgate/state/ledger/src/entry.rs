@@ -89,7 +89,7 @@ struct SerializedFile {
 
 impl Entry {
     /// The one-letter tags of all entry kinds. The cluster's own commands use `r` and `n`.
-    pub const KINDS: &str = "ciopuhwgfkbsatv";
+    pub const KINDS: &str = "ciopuhwgfkbsatvx";
 
     /// The tag for entries that require storage format 4.
     pub const FORMAT_4: char = FORMAT_4;
@@ -102,6 +102,10 @@ impl Entry {
 
     /// The tag for features that require release 3.4.
     pub const RELEASE_3_4: char = 'v';
+
+    /// The tag of the releases after 3.4. No entry has it, but it tells a leader that a member
+    /// supports their snapshot format.
+    pub const AFTER_3_4: char = 'x';
 
     /// The tag for a restore that includes the backup's identity.
     pub const RESTORE: char = 'b';

@@ -71,6 +71,7 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
     (Field("spec"), BackedUp),
     (Field("sealed"), BackedUp),
     (Field("source"), BackedUp),
+    (Field("values"), BackedUp),
     (Field("expires_at"), BackedUp),
     (Field("owner"), BackedUp),
     (Field("file"), BackedUp),

@@ -8,7 +8,7 @@ use dgate_model::resource::{Key, Kind};
 
 /// The format version of the types in [`record`](super::record). [`migrate`](super::migrate)
 /// converts older formats.
-pub(super) const FORMAT: u32 = 2;
+pub(super) const FORMAT: u32 = 3;
 
 /// The ledger's metadata, including the format version and sequence numbers.
 pub(super) const META: &[u8] = b"meta";
@@ -35,7 +35,7 @@ pub(super) fn rollout(id: u64) -> String {
     format!("{ROLLOUTS}{id:020}")
 }
 
-/// The key of a module's source code.
+/// The key of a module's source code, an asset or a large value.
 pub(super) fn source(hash: &str) -> Vec<u8> {
     [SOURCES, hash].concat().into_bytes()
 }
@@ -80,11 +80,6 @@ pub(super) fn resource(key: &Key) -> Vec<u8> {
     let namespace = &key.namespace;
     let name = &key.name;
     format!("{RESOURCES}{kind}/{namespace}\0{name}").into_bytes()
-}
-
-/// The common prefix of all modules.
-pub(super) fn modules() -> Vec<u8> {
-    format!("{RESOURCES}{}/", Kind::Module.singular()).into_bytes()
 }
 
 /// The inverse of [`resource`].

@@ -10,10 +10,10 @@
 //! from the store.
 //!
 //! An entry carries its own timestamps, author, hashes and generated keys, and applying it again
-//! has no effect. Module sources and assets are content-addressed, so resources and revisions refer
-//! to them by hash. When a commit deletes too many documents for one small batch, it writes a
-//! tombstone instead. Readers skip tombstoned documents, and a background thread removes them
-//! (`removal.rs`).
+//! has no effect. Module sources, assets and large values are content-addressed, so resources and
+//! revisions refer to them by hash (`sources.rs`). When a commit deletes too many documents for one
+//! small batch, it writes a tombstone instead. Readers skip tombstoned documents, and a background
+//! thread removes them (`removal.rs`).
 //!
 //! - **Plugin records** are documents in the `plugins.dgate.internal` namespace, which is not
 //!   itself a resource. Each commit notifies their watchers (`plugin_records.rs`). Automatic
@@ -289,21 +289,21 @@ impl Ledger {
     fn load(&self) -> Result<State, LedgerError> {
         let meta = self.inner.lock().meta.clone();
         let mut state = State::with_keys(self.keys(&meta)?);
-        // Defer modules, because loading their sources reads the store, which is not allowed during
-        // a scan.
-        let mut modules = Vec::new();
+        // Defer records with separately stored parts, because the store cannot be read during a
+        // scan.
+        let mut deferred = Vec::new();
         self.scan(RESOURCES.as_bytes(), &mut |key, bytes| {
             let key = layout::resource_key(key)
                 .ok_or_else(|| Unreadable::new("resource", "its key has an unknown format"))?;
             let record: Record =
                 serde_json::from_slice(bytes).map_err(|e| Unreadable::new(&key, e))?;
-            if key.kind == Kind::Module {
-                modules.push((key, record));
+            if key.kind == Kind::Module || !record.values.is_empty() {
+                deferred.push((key, record));
                 return Ok(());
             }
             self.load_resource(&mut state, &key, record)
         })?;
-        for (key, record) in modules {
+        for (key, record) in deferred {
             self.load_resource(&mut state, &key, record)?;
         }
         self.backfill_authors(&mut state);
@@ -355,7 +355,8 @@ impl Ledger {
         key: &Key,
         mut record: Record,
     ) -> Result<dgate_model::resource::Spec, LedgerError> {
-        sources::load_source(&*self.store, &mut record)?;
+        sources::load_source(&self.store, &mut record)?;
+        sources::load_values(&self.store, &mut record)?;
         Ok(self.codec.spec(key, record)?)
     }
 

@@ -1,11 +1,13 @@
 //! Migrates a store from an older format.
 //!
-//! Format 1 embeds a module's source in every record of that module, including the history. The
-//! migration first updates the format number, so that older releases reject a partially converted
-//! store. It then converts the history page by page, and the modules in one batch. An interrupted
-//! migration resumes at the next startup.
+//! Format 1 embeds a module's source in every record of that module, including the history, and
+//! formats 1 and 2 do the same with large values. The migration first updates the format number, so
+//! that older releases reject a partially converted store. It then converts the records page by
+//! page, each in one batch with its reference counts. An interrupted migration resumes at the next
+//! startup, and records that it has not reached remain readable.
 
 use super::layout::FORMAT;
+use super::pages::Records;
 use super::record::Record;
 use super::revisions::ChangeRecord;
 use super::sources::Sources;
@@ -14,12 +16,12 @@ use dgate_store::Batch;
 
 const LOG_TARGET: &str = "dgate::ledger::migrate";
 
-/// How many bytes of records to convert per batch, because the history may not fit in memory.
-const PAGE: usize = 16 << 20;
+/// Converts a stored record, or returns `None` to leave it unchanged.
+type Convert = fn(&[u8], &mut Sources<'_>) -> Option<Vec<u8>>;
 
 impl Ledger {
     pub(super) fn migrate(&self) -> Result<(), LedgerError> {
-        let mut meta = self.inner.lock().meta.clone();
+        let meta = self.inner.lock().meta.clone();
         if meta.format == FORMAT && !meta.migrating {
             return Ok(());
         }
@@ -32,71 +34,72 @@ impl Ledger {
             to = FORMAT,
             "migrating the storage to the format of this release"
         );
-        meta.format = FORMAT;
-        meta.migrating = true;
+        match self.convert_store() {
+            // A gateway must start on a full disk, because only then can data be deleted. Each
+            // commit stores the new format number along with its own records.
+            Err(LedgerError::Store(error)) if error.is_write_rejection() && meta.format > 1 => {
+                tracing::warn!(target: LOG_TARGET, %error, "the migration of the storage is incomplete, and continues at the next startup");
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    fn convert_store(&self) -> Result<(), LedgerError> {
+        let mut inner = self.inner.lock();
+        inner.meta.format = FORMAT;
+        inner.meta.migrating = true;
         let mut batch = Batch::new();
-        batch.put(layout::META, to_bytes(&meta));
+        batch.put(layout::META, to_bytes(&inner.meta));
         self.store.write(batch)?;
-        // Records whose source is already stored separately are left unchanged.
-        let mut from = layout::change(0, 0);
-        let end = layout::changes_end();
-        loop {
+
+        self.convert_records(layout::CHANGES, migrated_change)?;
+        self.convert_records(layout::RESOURCES, migrated_resource)?;
+
+        inner.meta.migrating = false;
+        let mut batch = Batch::new();
+        batch.put(layout::META, to_bytes(&inner.meta));
+        self.store.write(batch)?;
+        Ok(self.store.sync()?)
+    }
+
+    /// Converts the records with a prefix in pages, because the history may not fit in memory.
+    fn convert_records(&self, prefix: &str, convert: Convert) -> Result<(), LedgerError> {
+        let end = layout::prefix_end(prefix.as_bytes());
+        let mut next = Some(prefix.as_bytes().to_vec());
+        while let Some(from) = next {
+            let page = self.store.page(&from, &end)?;
             let mut sources = Sources::new(&*self.store);
             let mut batch = Batch::new();
-            let mut bytes = 0;
-            let mut next = None;
-            self.store.scan(&from, Some(&end), &mut |key, record| {
-                if bytes > PAGE {
-                    next = Some(key.to_vec());
-                    return false;
-                }
-                bytes += record.len();
-                if let Some(migrated) = migrated_change(record, &mut sources) {
+            for (key, record) in page.records {
+                if let Some(migrated) = convert(&record, &mut sources) {
                     batch.put(key, migrated);
                 }
-                true
-            })?;
+            }
             sources.write(&mut batch)?;
             if !batch.is_empty() {
                 self.store.write(batch)?;
+                // The store reuses the space of the old records only after a sync.
+                self.store.sync()?;
             }
-            match next {
-                Some(next) => from = next,
-                None => break,
-            }
+            next = page.next;
         }
-        let mut sources = Sources::new(&*self.store);
-        let mut batch = Batch::new();
-        let modules = layout::modules();
-        self.scan(&modules, &mut |key, record| {
-            if let Some(migrated) = migrated_module(record, &mut sources) {
-                batch.put(key, migrated);
-            }
-            Ok(())
-        })?;
-        sources.write(&mut batch)?;
-        meta.migrating = false;
-        batch.put(layout::META, to_bytes(&meta));
-        self.store.write(batch)?;
-        self.store.sync()?;
-        self.inner.lock().meta = meta;
         Ok(())
     }
 }
 
-/// Converts a module record. A corrupt record is skipped here and reported when it is loaded.
-fn migrated_module(bytes: &[u8], sources: &mut Sources<'_>) -> Option<Vec<u8>> {
+/// Converts a resource record. A corrupt record is skipped here and reported when it is loaded.
+fn migrated_resource(bytes: &[u8], sources: &mut Sources<'_>) -> Option<Vec<u8>> {
     let mut record: Record = serde_json::from_slice(bytes).ok()?;
-    sources.extract(&mut record);
-    record.source.is_some().then(|| to_bytes(&record))
+    let has_changed = sources.extract_embedded(&mut record);
+    has_changed.then(|| to_bytes(&record))
 }
 
 fn migrated_change(bytes: &[u8], sources: &mut Sources<'_>) -> Option<Vec<u8>> {
     let mut change: ChangeRecord = serde_json::from_slice(bytes).ok()?;
-    let mut any = false;
+    let mut has_changed = false;
     for record in change.records_mut() {
-        sources.extract(record);
-        any |= record.source.is_some();
+        has_changed |= sources.extract_embedded(record);
     }
-    any.then(|| to_bytes(&change))
+    has_changed.then(|| to_bytes(&change))
 }

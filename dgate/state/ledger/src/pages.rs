@@ -23,9 +23,19 @@ pub(super) struct Page {
 pub(super) trait Records {
     /// Reads the first page of the key range `from..end`.
     fn page(&self, from: &[u8], end: &[u8]) -> Result<Page, StoreError>;
+
+    /// Reads the value of one key.
+    fn record(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let mut page = self.page(key, &[key, b"\0"].concat())?;
+        Ok(page.records.pop_front().map(|(_, value)| value))
+    }
 }
 
 impl Records for Arc<dyn Store> {
+    fn record(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.get(key)
+    }
+
     fn page(&self, from: &[u8], end: &[u8]) -> Result<Page, StoreError> {
         let mut records = VecDeque::new();
         let mut next = None;

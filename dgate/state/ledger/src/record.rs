@@ -9,6 +9,7 @@ use dgate_model::resource::{FileDigest, Key, ManualChange, Owner, Ownership, Spe
 use dgate_store::Sealer;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use time::OffsetDateTime;
 
@@ -60,6 +61,9 @@ pub(super) struct Record {
     /// The hash of a module's source, which is stored separately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) source: Option<String>,
+    /// The storage names of the large values, indexed by JSON pointer. They are `null` in `spec`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) values: BTreeMap<String, String>,
     /// The digest from the configuration file, if it declares the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) file: Option<FileDigest>,
@@ -148,6 +152,7 @@ impl Codec {
             spec: stored.spec.to_json(),
             sealed,
             source: None,
+            values: BTreeMap::new(),
             file: stored.file.clone(),
             owner: stored.owner.clone(),
             updated_by: stored.updated_by.clone(),

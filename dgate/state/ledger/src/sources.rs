@@ -1,12 +1,14 @@
-//! Content-addressed storage for module sources and assets. Each is stored once under its hash, and
-//! reference-counted by the modules and revisions that use it.
+//! Content-addressed storage for the large parts of resources: module sources, assets, and large
+//! values such as a plugin's OpenAPI document. Each is stored once under its hash, and
+//! reference-counted by the resources and revisions that use it.
 //!
-//! An asset is stored as a base64-encoded source, so state transfers need no separate record type
-//! for assets.
+//! An asset is stored as a base64-encoded source and a value as a JSON source, so state transfers
+//! need no separate record types for them.
 
+use super::pages::Records;
 use super::record::Record;
 use super::{LedgerError, Unreadable, layout};
-use data_encoding::BASE64;
+use data_encoding::{BASE64, HEXLOWER};
 use dgate_model::resource::Spec;
 use dgate_store::{Batch, Store};
 use serde_json::Value as Json;
@@ -16,6 +18,12 @@ use std::sync::Arc;
 
 /// The field of a module that is stored separately.
 const FIELD: &str = "source";
+
+/// The size of its JSON, in bytes, from which a value is stored separately.
+const LARGE_VALUE_BYTES: usize = 4 << 10;
+
+/// The prefix of a value's storage name.
+const VALUE_PREFIX: &str = "value/";
 
 /// Accumulates a batch's changes to sources and their reference counts.
 pub(super) struct Sources<'a> {
@@ -39,27 +47,33 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Replaces the source in a new record with its hash, and increments the reference counts.
+    /// Replaces the source and the large values in a new record with their hashes, and increments
+    /// the reference counts.
     pub(super) fn extract(&mut self, record: &mut Record) {
         self.count_assets(record, 1);
-        let Some(Json::String(text)) = record.spec.as_object_mut().and_then(|s| s.remove(FIELD))
-        else {
-            return;
-        };
-        let digest = Sha256::digest(text.as_bytes());
-        let hash = data_encoding::HEXLOWER.encode(&digest);
-        let change = self.changes.entry(hash.clone()).or_default();
-        change.reference_delta += 1;
-        change.text = Some(text);
-        record.source = Some(hash);
+        self.extract_embedded(record);
+    }
+
+    /// Like [`Self::extract`], but for a stored record, whose existing references are already
+    /// counted. Returns whether the record has changed.
+    pub(super) fn extract_embedded(&mut self, record: &mut Record) -> bool {
+        let source = take_source(record);
+        let values = take_large_values(record);
+        let has_changed = source.is_some() || !values.is_empty();
+        for Extracted { name, text } in source.into_iter().chain(values) {
+            let change = self.changes.entry(name).or_default();
+            change.reference_delta += 1;
+            change.text = Some(text);
+        }
+        has_changed
     }
 
     /// Decrements the reference counts for a record that will be deleted or replaced.
     pub(super) fn release(&mut self, record: &Record) {
         self.count_assets(record, -1);
-        if let Some(hash) = &record.source {
+        for name in record.source.iter().chain(record.values.values()) {
             self.changes
-                .entry(hash.clone())
+                .entry(name.clone())
                 .or_default()
                 .reference_delta -= 1;
         }
@@ -118,17 +132,93 @@ pub(super) fn count(stored: Option<Vec<u8>>) -> Result<u64, Unreadable> {
     count.map_err(|_| Unreadable::new("source reference count", "not 8 bytes"))
 }
 
+/// A part of a record that is stored separately.
+pub(super) struct Extracted {
+    pub(super) name: String,
+    pub(super) text: String,
+}
+
+fn hash(text: &str) -> String {
+    HEXLOWER.encode(&Sha256::digest(text))
+}
+
+/// Replaces a module's source with its hash.
+pub(super) fn take_source(record: &mut Record) -> Option<Extracted> {
+    let Json::String(text) = record.spec.as_object_mut()?.remove(FIELD)? else {
+        return None;
+    };
+    let name = hash(&text);
+    record.source = Some(name.clone());
+    Some(Extracted { name, text })
+}
+
+/// Replaces each large field of a resource, or of a plugin's configuration, with `null`, and
+/// records its storage name. Each field is separate, so that changing one setting of a plugin does
+/// not store its other settings again.
+pub(super) fn take_large_values(record: &mut Record) -> Vec<Extracted> {
+    let mut extracted = Vec::new();
+    let mut take_if_large = |parent: &str, field: &str, value: &mut Json| {
+        let text = value.to_string();
+        if text.len() < LARGE_VALUE_BYTES {
+            return;
+        }
+        let name = format!("{VALUE_PREFIX}{}", hash(&text));
+        let token = field.replace('~', "~0").replace('/', "~1");
+        record
+            .values
+            .insert(format!("{parent}/{token}"), name.clone());
+        *value = Json::Null;
+        extracted.push(Extracted { name, text });
+    };
+    for (field, value) in record.spec.as_object_mut().into_iter().flatten() {
+        match (field.as_str(), value) {
+            // The list of assets must stay in the record, because it contains counted references.
+            (FIELD | "assets", _) => {}
+            ("plugins", Json::Array(plugins)) => {
+                for (index, plugin) in plugins.iter_mut().enumerate() {
+                    let parent = format!("/plugins/{index}/config");
+                    let config = plugin.get_mut("config").and_then(Json::as_object_mut);
+                    for (setting, value) in config.into_iter().flatten() {
+                        take_if_large(&parent, setting, value);
+                    }
+                }
+            }
+            (field, value) => take_if_large("", field, value),
+        }
+    }
+    extracted
+}
+
+/// Returns whether a storage name is that of a large value.
+pub(super) fn is_value(name: &str) -> bool {
+    name.starts_with(VALUE_PREFIX)
+}
+
+fn read(records: &dyn Records, name: &str) -> Result<Vec<u8>, LedgerError> {
+    let bytes = records.record(&layout::source(name))?;
+    Ok(bytes.ok_or_else(|| Unreadable::new(format!("source {name}"), "it is missing"))?)
+}
+
 /// Loads a module's source into its record.
-pub(super) fn load_source(store: &dyn Store, record: &mut Record) -> Result<(), LedgerError> {
-    let Some(hash) = record.source.take() else {
+pub(super) fn load_source(records: &dyn Records, record: &mut Record) -> Result<(), LedgerError> {
+    let Some(name) = record.source.take() else {
         return Ok(());
     };
-    let bytes = store
-        .get(&layout::source(&hash))?
-        .ok_or_else(|| Unreadable::new(format!("source {hash}"), "it is missing"))?;
-    let text =
-        String::from_utf8(bytes).map_err(|e| Unreadable::new(format!("source {hash}"), e))?;
+    let text = String::from_utf8(read(records, &name)?)
+        .map_err(|e| Unreadable::new(format!("source {name}"), e))?;
     record.spec[FIELD] = text.into();
+    Ok(())
+}
+
+/// Loads the large values into their record.
+pub(super) fn load_values(records: &dyn Records, record: &mut Record) -> Result<(), LedgerError> {
+    for (pointer, name) in std::mem::take(&mut record.values) {
+        let unreadable = |why: &str| Unreadable::new(format!("source {name}"), why);
+        let place = record.spec.pointer_mut(&pointer);
+        let place = place.ok_or_else(|| unreadable("its resource lacks the field"))?;
+        *place =
+            serde_json::from_slice(&read(records, &name)?).map_err(|_| unreadable("not JSON"))?;
+    }
     Ok(())
 }
 

@@ -107,8 +107,10 @@ async fn all_that_is_stored_is_backed_up_or_declared_throwaway() {
     let file = json!({"collections": [{"name": "c"}], "documents": [{"collection": "c", "id": "declared", "data": 1}]});
     let old = single_node(&file).await;
     let route = |body| json!({"name": "r", "paths": ["/"], "plugins": [{"name": "cache"}, {"name": "mock", "config": {"body": body}}]});
+    let large_mock = json!({"name": "mock", "config": {"body": "x".repeat(5000)}});
+    let large_route = json!({"name": "large", "paths": ["/large"], "plugins": [large_mock]});
     let files = json!({
-        "routes": [route("live")],
+        "routes": [route("live"), large_route],
         "secrets": [{"name": "token", "data": "hush"}],
         "modules": [{"name": "m", "source": "export const requestHandler = () => new Response('');"}],
         "documents": [{"collection": "c", "id": "owned", "data": 2, "expires_at": "2099-01-01T00:00:00Z"}],

@@ -90,7 +90,7 @@ impl Ledger {
         let end = last
             .checked_add(1)
             .map_or_else(layout::changes_end, |next| layout::change(next, 0));
-        // A commit could remove the source of a module between the two reads.
+        // A commit could remove a source between the two reads.
         let _no_commit = self.inner.lock();
         let mut found: Vec<(u64, ChangeRecord)> = Vec::new();
         self.visit_changes(&layout::change(first, 0), &end, &mut |id, record| {

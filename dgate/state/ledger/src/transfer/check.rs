@@ -1,6 +1,6 @@
 //! Parses and validates a state snapshot from another cluster node before it is installed.
 
-use super::{Line, Section, VERSION};
+use super::{EMBEDDED_VALUES, Line, SHARED_VALUES, Section};
 use crate::record::DocumentRecord;
 use crate::{Ledger, LedgerError, Unreadable, layout};
 use dgate_model::config::Node;
@@ -25,7 +25,9 @@ impl LineParser {
         let line: Line = serde_json::from_str(text).map_err(unreadable)?;
         let in_order = match (&line, line.key()) {
             _ if self.complete => false,
-            (Line::State { version, .. }, _) if *version != VERSION => {
+            (Line::State { version, .. }, _)
+                if ![EMBEDDED_VALUES, SHARED_VALUES].contains(version) =>
+            {
                 return Err(unreadable("unsupported format version"));
             }
             (Line::State { .. }, _) => self.count == 0,

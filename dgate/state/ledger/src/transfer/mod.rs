@@ -6,14 +6,19 @@
 //! The lines have a fixed order: metadata, resources and rollouts, followed by documents,
 //! revisions, changes and sources, each in key order. `check` validates a snapshot, and `replace`
 //! installs it.
+//!
+//! Each node counts the references to [large values](super::sources) itself, because the releases
+//! up to 3.4 do not store them separately.
 
 mod check;
 mod replace;
+#[cfg(test)]
+mod tests;
 
 use super::pages::{Pages, Records};
 use super::record::seal_context;
 use super::revisions::ChangeRecord;
-use super::{Ledger, LedgerError, Revision, Unreadable, layout, sources, to_bytes};
+use super::{Entry, Ledger, LedgerError, Revision, Unreadable, layout, sources, to_bytes};
 use dgate_model::resource::rollout::Rollout;
 use dgate_model::resource::{FileDigest, ManualChange, Owner};
 use dgate_store::Batch;
@@ -24,7 +29,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 
-const VERSION: u32 = 1;
+/// The snapshot version that all releases read. Each change contains its large values.
+const EMBEDDED_VALUES: u32 = 1;
+
+/// The snapshot version in which changes refer to large values, so that each is sent once.
+const SHARED_VALUES: u32 = 2;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -67,7 +76,7 @@ enum Line {
         number: Vec<u8>,
         record: Box<ChangeRecord>,
     },
-    /// A module source with its reference count.
+    /// A module source, an asset or a large value, with its reference count.
     Source {
         hash: String,
         text: String,
@@ -128,6 +137,18 @@ impl Ledger {
     /// Streams a point-in-time snapshot while writes continue. The first line is the snapshot's
     /// position in the cluster log. `write` can return `false` to stop early.
     pub fn copy(&self, write: &mut dyn FnMut(&str) -> bool) -> Result<(), LedgerError> {
+        let version = match self.log() {
+            Some(log) if log.all_members_support(Entry::AFTER_3_4) => SHARED_VALUES,
+            _ => EMBEDDED_VALUES,
+        };
+        self.copy_as(version, write)
+    }
+
+    fn copy_as(
+        &self,
+        version: u32,
+        write: &mut dyn FnMut(&str) -> bool,
+    ) -> Result<(), LedgerError> {
         // Remove most tombstoned documents before taking the lock, which blocks writers.
         self.remove_deleted(Duration::MAX);
         let mut inner = self.inner.lock();
@@ -148,7 +169,7 @@ impl Ledger {
         };
         let digest_key = self.codec.open("meta/digest_key", &meta.digest_key)?;
         let mut proceed = line(&Line::State {
-            version: VERSION,
+            version,
             revision: state.revision(),
             applied: meta.applied,
             oldest: meta.oldest,
@@ -171,7 +192,7 @@ impl Ledger {
         for rollout in state.rollouts().values() {
             proceed = proceed && line(&Line::Rollout(Box::new(Rollout::clone(rollout))));
         }
-        if proceed && self.copy_records(&view, &mut line)? {
+        if proceed && self.copy_records(&view, version, &mut line)? {
             line(&Line::End { lines: lines.get() });
         }
         Ok(())
@@ -181,12 +202,23 @@ impl Ledger {
     fn copy_records(
         &self,
         records: &dyn Records,
+        version: u32,
         line: &mut dyn FnMut(&Line) -> bool,
     ) -> Result<bool, LedgerError> {
         for section in Section::ALL {
             let mut pages = Pages::new(records, section.prefix());
             while let Some((key, value)) = pages.next_if(|_| true)? {
-                if !line(&self.encode_line(records, section, &key, &value)?) {
+                let mut next = self.encode_line(records, section, &key, &value)?;
+                if version == EMBEDDED_VALUES {
+                    match &mut next {
+                        Line::Change { record, .. } => record
+                            .records_mut()
+                            .try_for_each(|record| sources::load_values(records, record))?,
+                        Line::Source { hash, .. } if sources::is_value(hash) => continue,
+                        _ => {}
+                    }
+                }
+                if !line(&next) {
                     return Ok(false);
                 }
             }
@@ -219,12 +251,11 @@ impl Ledger {
             }
             Section::Sources => {
                 let hash = text(&key[layout::SOURCES.len()..]);
-                let count =
-                    Pages::new(records, layout::source_ref_count(&hash)).next_if(|_| true)?;
+                let count = records.record(&layout::source_ref_count(&hash))?;
                 Line::Source {
                     hash,
                     text: text(value),
-                    records: sources::count(count.map(|(_, bytes)| bytes))?,
+                    records: sources::count(count)?,
                 }
             }
         })

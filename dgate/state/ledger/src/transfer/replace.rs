@@ -8,12 +8,12 @@
 use super::check::{LineParser, index_keys, parse_spec, unreadable};
 use super::{Line, Section, convert_sensitive};
 use crate::pages::{PAGE, Pages, Record};
-use crate::record::Meta;
-use crate::sources::Sources;
+use crate::record::{self, Meta};
+use crate::sources::{self, Extracted};
 use crate::{Ledger, LedgerError, layout, to_bytes};
 use dgate_model::resource::State;
 use dgate_store::{Batch, Store};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -118,7 +118,8 @@ impl Ledger {
                     let mut record = self.codec.record(stored);
                     // Discard the source, which arrives on its own line with a reference count that
                     // includes this record.
-                    Sources::new(&*self.store).extract(&mut record);
+                    sources::take_source(&mut record);
+                    merge.extract_values(&mut record)?;
                     merge
                         .final_batch
                         .put(layout::resource(&key), to_bytes(&record));
@@ -135,7 +136,14 @@ impl Ledger {
                 convert_sensitive(&mut record, |context, text| {
                     Ok(self.codec.seal(context, text))
                 })?;
+                for record in record.records_mut() {
+                    merge.extract_values(record)?;
+                }
                 Some(to_bytes(&record))
+            }
+            Line::Source { hash, text, .. } if sources::is_value(&hash) => {
+                let is_used = merge.value_references.contains_key(&hash);
+                is_used.then(|| text.into_bytes())
             }
             Line::Source {
                 hash,
@@ -167,6 +175,8 @@ struct Merge<'a> {
     batches: u64,
     /// The final batch, which is committed together with the new configuration.
     final_batch: Batch,
+    /// The reference counts of the new state's large values, by storage name.
+    value_references: BTreeMap<String, u64>,
 }
 
 impl<'a> Merge<'a> {
@@ -180,7 +190,21 @@ impl<'a> Merge<'a> {
             deleted: 0,
             batches: 0,
             final_batch: Batch::new(),
+            value_references: BTreeMap::new(),
         }
+    }
+
+    /// Stores the large values that a record embeds, and counts all its references to values.
+    fn extract_values(&mut self, record: &mut record::Record) -> Result<(), LedgerError> {
+        for Extracted { name, text } in sources::take_large_values(record) {
+            if !self.value_references.contains_key(&name) {
+                self.batch.put(layout::source(&name), text);
+            }
+        }
+        for name in record.values.values() {
+            *self.value_references.entry(name.clone()).or_default() += 1;
+        }
+        self.write_if_full()
     }
 
     /// Returns whether the merge handles keys with this prefix. The expiry index is updated along
@@ -217,7 +241,10 @@ impl<'a> Merge<'a> {
             match pages.next_if(|old| end.is_none_or(|end| (section, old) < end))? {
                 // Defer deleting sources, because the old configuration may still need them.
                 Some((key, _)) if section == Section::Sources => {
-                    self.final_batch.delete(key);
+                    let name = String::from_utf8_lossy(&key[layout::SOURCES.len()..]);
+                    if !self.value_references.contains_key(&*name) {
+                        self.final_batch.delete(key);
+                    }
                 }
                 Some(old) => {
                     self.delete_indexes(section, &old)?;
@@ -257,6 +284,10 @@ impl<'a> Merge<'a> {
     fn finish(mut self) -> Result<Batch, LedgerError> {
         self.delete_before(None)?;
         self.store.write(self.batch)?;
+        for (name, count) in self.value_references {
+            self.final_batch
+                .put(layout::source_ref_count(&name), count.to_be_bytes());
+        }
         Ok(self.final_batch)
     }
 }
