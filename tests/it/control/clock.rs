@@ -108,7 +108,7 @@ pub(crate) async fn create_expiring(gateway: &Process) {
     api(gateway, "POST", "rollout", rollout).await;
 }
 
-/// Checks what [`create_expiring`] has created, after a write that sweeps.
+/// Checks what [`create_expiring`] has created, after another write.
 pub(crate) async fn nothing_has_expired(gateway: &Process) {
     put_session(gateway, "another").await;
     let first = api(
@@ -171,9 +171,9 @@ async fn a_start_with_a_clock_that_is_ahead_deletes_no_documents() {
     api(&gateway, "POST", "apply", resources).await;
     put_session(&gateway, "first").await;
     // The second start must not trust the time of the first one.
-    for _ in 0..2 {
+    for seconds in [HOUR, HOUR, 2 * 365 * 24 * HOUR] {
         let dir = gateway.kill();
-        shift_clock(&dir, HOUR);
+        shift_clock(&dir, seconds);
         gateway = serve_again(dir);
         put_session(&gateway, "another").await;
     }

@@ -105,6 +105,14 @@ impl OtherBuilds {
 }
 
 impl Cluster {
+    /// Returns whether all members, running or not, support a kind of command.
+    pub(super) fn all_members_support(&self, kind: char) -> bool {
+        let members = self.members();
+        members
+            .nodes()
+            .all(|(_, member)| member.commands.contains(kind))
+    }
+
     /// Checks that a new member supports every feature in the cluster state, which it could not
     /// compile otherwise.
     pub(super) async fn check_supports_state(

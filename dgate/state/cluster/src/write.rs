@@ -140,10 +140,7 @@ impl Log for ClusterLog {
     }
 
     fn all_members_support(&self, kind: char) -> bool {
-        let members = self.0.cluster().members();
-        members
-            .nodes()
-            .all(|(_, member)| member.commands.contains(kind))
+        self.0.cluster().all_members_support(kind)
     }
 
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection> {
@@ -379,6 +376,7 @@ impl Cluster {
             return WriteOutcome::NoQuorum;
         }
         entry.stamp();
+        entry.agree_on_sweep(self.all_members_support(Entry::AFTER_3_4));
         let Ok((command, entry)) =
             tasks::blocking_if_large(bytes, move || (Command::change(&id, &entry), entry)).await
         else {

@@ -357,6 +357,10 @@ impl Control {
         options: &Options,
         inspect: &mut dyn FnMut(&Snapshot),
     ) -> Result<Applied, Rejection> {
+        // An application may use a control plane without a gateway, which would start the sweep.
+        if !options.dry_run {
+            self.ledger.start_sweeping();
+        }
         let entry = Entry::now(change, options.clone());
         if entry.changes_only_documents() {
             return write_documents(&self.ledger, entry);

@@ -72,5 +72,6 @@ fn without_documents(entry: &Entry) -> Entry {
         },
         options: entry.options.clone(),
         position: None,
+        sweep_until: None,
     }
 }

@@ -6,19 +6,13 @@
 //! deletions that follow it.
 
 use super::command::{Action, Command, RolloutCommand};
-use super::commit::NoOpPolicy;
-use super::record::millis;
-use super::{ChangeSet, Entry, Ledger, Op, Options, Rejection, layout};
+use super::{Entry, Ledger, Op, Rejection};
 use dgate_model::resource::{Document, Key, Spec, is_plugin_record};
 use dgate_store::{Priority, StoreError};
 use std::time::{Duration, Instant};
-use time::OffsetDateTime;
 
-/// How long one change may spend freeing space. The next change continues the work.
-const MAX_SWEEP_TIME: Duration = Duration::from_secs(1);
-
-/// An upper bound on the space that one commit needs to delete expired documents.
-const SWEEP_BYTES: u64 = 4 << 20;
+/// How long one change may spend reclaiming space. The next change continues the work.
+const MAX_RECLAIM_TIME: Duration = Duration::from_secs(1);
 
 impl Entry {
     /// Returns whether the entry only deletes data or stops a rollout. Such entries may use the
@@ -62,8 +56,8 @@ impl Entry {
 }
 
 impl Ledger {
-    /// Checks that there is enough space for an entry, deleting expired documents if necessary.
-    /// This call blocks.
+    /// Checks that there is enough space for an entry, and reclaims the space of deleted data if
+    /// necessary. This call blocks.
     ///
     /// # Errors
     /// Returns [`Rejection::Storage`] if the disk is full or the quota is exceeded.
@@ -74,8 +68,7 @@ impl Ledger {
             return Ok(());
         }
         let documents = entry.written_documents();
-        let deadline = Instant::now() + MAX_SWEEP_TIME;
-        self.delete_expired_separately(entry.at, deadline);
+        let deadline = Instant::now() + MAX_RECLAIM_TIME;
         while let Some(space_error) = self.space_error(&documents) {
             // Exempt restores from the quota: the same data may take more space in another store,
             // but a backup must be restorable under the same quota.
@@ -84,34 +77,13 @@ impl Ledger {
                     .space_error(&[])
                     .map_or(Ok(()), |full| Err(full.into()));
             }
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            let freed_space = !remaining.is_zero()
-                && (self.delete_expired(entry.at, remaining) || self.store.reclaim());
+            let freed_space = Instant::now() < deadline && self.store.reclaim();
             if !freed_space {
                 self.store.report_rejected_write(&space_error);
                 return Err(space_error.into());
             }
         }
         Ok(())
-    }
-
-    /// Deletes expired documents in separate commits, which may use the reserved space, if the disk
-    /// is nearly full.
-    ///
-    /// Every commit also deletes expired documents, and could otherwise fail for that reason alone.
-    /// Clusters do not need this, because all their commits may use the reserve.
-    fn delete_expired_separately(&self, now: OffsetDateTime, deadline: Instant) {
-        if self.log().is_some() {
-            return;
-        }
-        while let Err(StoreError::Full { .. }) =
-            self.store.check_free_space(SWEEP_BYTES, Priority::Normal)
-        {
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            if remaining.is_zero() || !self.delete_expired(now, remaining) {
-                return;
-            }
-        }
     }
 
     /// Returns the disk space or quota error that writing these documents would cause. Other
@@ -151,40 +123,6 @@ impl Ledger {
         documents.iter().all(|(key, size)| {
             matches!(self.document(key), Ok(Some(old)) if old.data.len() as u64 >= *size)
         })
-    }
-
-    /// Commits an empty change to delete one batch of expired documents. Returns whether any were
-    /// deleted.
-    fn delete_expired(&self, now: OffsetDateTime, time_limit: Duration) -> bool {
-        let Some(first) = self.first_expired(now) else {
-            return false;
-        };
-        let entry = Entry::now(ChangeSet::default(), Options::default());
-        let swept = match self.log() {
-            Some(log) => log.propose(entry).map(drop),
-            None => self
-                .plan(entry)
-                .and_then(|planned| self.commit_with(planned, NoOpPolicy::Write))
-                .and_then(|_| self.sync()),
-        };
-        self.remove_deleted(time_limit);
-        swept.is_ok() && self.first_expired(now) != Some(first)
-    }
-
-    /// Returns the first expiry index key that a sweep at `now` would delete.
-    fn first_expired(&self, now: OffsetDateTime) -> Option<Vec<u8>> {
-        // A single node delays its sweeps after startup.
-        let limit = match self.log() {
-            Some(_) => millis(now),
-            None => self.sweep_delay.limit(now),
-        };
-        let (from, end) = layout::expiries_until(limit.saturating_sub(1));
-        let mut first = None;
-        let scanned = self.store.scan(&from, Some(&end), &mut |key, _| {
-            first = Some(key.to_vec());
-            false
-        });
-        scanned.ok().and(first)
     }
 }
 

@@ -2,7 +2,7 @@
 //! in one atomic batch.
 //!
 //! Every changeset gets a sequence number, but only one that modifies configuration resources
-//! creates a *revision* in the history. Each commit also deletes some expired documents.
+//! creates a *revision* in the history.
 
 use super::dry_run::DryRun;
 use super::record::{Record, millis};
@@ -10,20 +10,13 @@ use super::revisions::NewRevision;
 use super::sources::Sources;
 use super::writes::Writes;
 use super::{
-    Applied, Ledger, LedgerError, PlannedChange, Rejection, Revision, Unreadable, layout, to_bytes,
+    Applied, Ledger, LedgerError, PlannedChange, Rejection, Revision, Unreadable, clock, layout,
+    to_bytes,
 };
 use dgate_model::resource::{Key, Kind, State};
 use dgate_store::Batch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// How to commit an entry that changes nothing.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum NoOpPolicy {
-    Skip,
-    /// Commits anyway, to delete expired documents.
-    Write,
-}
 
 impl Ledger {
     /// Commits a change that was planned on [`Self::committed`]. A dry run only checks it.
@@ -35,18 +28,10 @@ impl Ledger {
     // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub fn commit(&self, planned: PlannedChange) -> Result<Applied, Rejection> {
-        self.commit_with(planned, NoOpPolicy::Skip)
-    }
-
-    /// Like `commit`, but `on_no_op` decides whether an entry that changes nothing is written.
-    pub(super) fn commit_with(
-        &self,
-        planned: PlannedChange,
-        on_no_op: NoOpPolicy,
-    ) -> Result<Applied, Rejection> {
         let mut inner = self.inner.lock();
         let write_guard = self.removal.pause()?;
         let entry = planned.entry;
+        let sweep_cutoff = entry.sweep_cutoff();
         let mut warnings = planned.still_needed;
         let options = &entry.options;
         let is_manual = entry.applying_owner().is_none();
@@ -89,7 +74,7 @@ impl Ledger {
         let file = file.filter(|new| *new != inner.file || inner.meta.former_file.is_some());
         let changes_nothing =
             applied.changes.is_empty() && file.is_none() && Arc::ptr_eq(&before, &after);
-        let may_skip = entry.index.is_none() && on_no_op == NoOpPolicy::Skip;
+        let may_skip = entry.index.is_none() && sweep_cutoff.is_none();
         if options.dry_run || (changes_nothing && may_skip) {
             let dry_run = options.dry_run.then(|| DryRun {
                 before: before.clone(),
@@ -163,13 +148,18 @@ impl Ledger {
         }
         self.write_rollouts(&mut batch, &before, &after);
         writes.write(&mut batch);
-        // Replicas must expire the same documents, so they use only the entry's timestamp.
-        let has_replicas = entry.index.is_some();
-        meta.swept_until = (!has_replicas).then(|| self.sweep_delay.limit(entry.at));
-        let sweep_limit = meta.swept_until.unwrap_or(millis(entry.at));
-        let mut tombstoned = self.sweep(&mut batch, &writes, sweep_limit)?;
+        let mut tombstoned = match sweep_cutoff {
+            Some(cutoff) => self.sweep(&mut batch, &writes, cutoff)?,
+            None => Vec::new(),
+        };
         tombstoned.extend(writes.tombstoned);
         sources.write(&mut batch)?;
+        // `Ledger::apply` reads no clock, because it promises identical stores.
+        if entry.index.is_none() || is_replicated {
+            let mut cutoff = self.cutoff.lock();
+            cutoff.advance(millis(clock::now()));
+            cutoff.save(&mut meta);
+        }
         batch.put(layout::META, to_bytes(&meta));
         if let Some(position) = entry.position {
             batch.put(layout::POSITION, position);

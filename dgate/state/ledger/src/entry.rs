@@ -34,6 +34,8 @@ pub struct Entry {
     pub options: Options,
     /// The entry's position in the cluster log, which is stored atomically with the result.
     pub position: Option<Vec<u8>>,
+    /// The cutoff for deleting expired documents, as a Unix timestamp in milliseconds.
+    pub sweep_until: Option<u64>,
 }
 
 /// The serialized form of an entry.
@@ -52,6 +54,8 @@ struct SerializedEntry {
     increment: Option<(String, Increment)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pieces: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sweep_until: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -104,7 +108,7 @@ impl Entry {
     pub const RELEASE_3_4: char = 'v';
 
     /// The tag of the releases after 3.4. No entry has it, but it tells a leader that a member
-    /// supports their snapshot format.
+    /// supports their snapshot format and [`Self::sweep_until`].
     pub const AFTER_3_4: char = 'x';
 
     /// The tag for a restore that includes the backup's identity.
@@ -237,6 +241,7 @@ impl Entry {
             change,
             options,
             position: None,
+            sweep_until: None,
         }
     }
 
@@ -312,6 +317,7 @@ impl Entry {
                 Command::Assemble(ids) => ids.clone(),
                 _ => Vec::new(),
             },
+            sweep_until: self.sweep_until,
         })
     }
 
@@ -354,6 +360,7 @@ impl Entry {
             },
             options,
             position: None,
+            sweep_until: serialized.sweep_until,
         })
     }
 }

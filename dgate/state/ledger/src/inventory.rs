@@ -64,6 +64,8 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
     (MetaField("digest_key"), BackedUp),
     (MetaField("format"), NODE),
     (MetaField("migrating"), NODE),
+    (MetaField("swept_until"), NODE),
+    (MetaField("unconfirmed_time"), NODE),
     (MetaField("declared"), OWN_FILE),
     (MetaField("revision"), HISTORY),
     (MetaField("applied"), HISTORY),

@@ -19,6 +19,8 @@
 //!   itself a resource. Each commit notifies their watchers (`plugin_records.rs`). Automatic
 //!   certificates use the same mechanism, and records that contain keys are encrypted
 //!   (`sealed_records.rs`).
+//! - **Expired documents** are hidden from readers, and deleted by entries that a timer commits
+//!   (`sweep`).
 //! - **A rollout** is part of the state, and each action on it is an entry (`rollouts`). A state
 //!   transition adds an event to an outbox in the rollout's record (`notifications.rs`). A thread
 //!   on the leader posts the event and removes it with another entry.
@@ -101,6 +103,7 @@ use parking_lot::Mutex;
 use record::{Meta, Record};
 use removal::Removal;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use time::OffsetDateTime;
 use view::ViewableStore;
@@ -123,7 +126,10 @@ pub struct Ledger {
     /// Number of stored revisions.
     history: u64,
     revision_at_start: u64,
-    sweep_delay: sweep::SweepDelay,
+    applied_at_start: u64,
+    /// The time up to which expired documents may be deleted.
+    cutoff: Mutex<sweep::Cutoff>,
+    is_sweeping: AtomicBool,
     run_id: u32,
     needs_old_keys: bool,
     is_in_memory: bool,
@@ -254,7 +260,9 @@ impl Ledger {
             codec,
             history: history.max(1),
             revision_at_start: meta.revision,
-            sweep_delay: sweep::SweepDelay::new(meta.swept_until),
+            applied_at_start: meta.applied,
+            cutoff: Mutex::new(sweep::Cutoff::from_meta(&meta)),
+            is_sweeping: AtomicBool::new(false),
             run_id: getrandom::u32().map_err(|e| LedgerError::Random(e.to_string()))?,
             needs_old_keys: false,
             is_in_memory: false,
@@ -472,6 +480,7 @@ impl Ledger {
             change,
             options: options.clone(),
             position: None,
+            sweep_until: None,
         };
         match self.plan(entry).and_then(|planned| self.commit(planned)) {
             Ok(applied) => {

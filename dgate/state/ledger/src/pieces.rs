@@ -161,6 +161,7 @@ pub fn assemble(ledger: &Ledger, final_entry: Entry) -> Result<Entry, Rejection>
         index: final_entry.index,
         at: final_entry.at,
         position: final_entry.position,
+        sweep_until: final_entry.sweep_until,
         ..assembled.ok_or_else(incomplete)?
     })
 }

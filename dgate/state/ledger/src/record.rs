@@ -36,13 +36,23 @@ pub(super) struct Meta {
     pub(super) oldest: u64,
     /// The serialized and encrypted [`KeyRing`](dgate_model::resource::KeyRing).
     pub(super) digest_key: String,
-    /// The cutoff of the last expiry sweep, as a Unix timestamp in milliseconds. Unset in a
-    /// replicated ledger.
+    /// The cutoff for the expiry sweep at the last commit, as a Unix timestamp in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) swept_until: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) unconfirmed_time: Option<UnconfirmedTime>,
     /// Legacy data from format 1, which is removed when the configuration file is first applied.
     #[serde(rename = "declared", skip_serializing_if = "Option::is_none")]
     pub(super) former_file: Option<FormerFile>,
+}
+
+/// A clock reading that is too far ahead for the expiry sweep to trust it yet.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct UnconfirmedTime {
+    /// A Unix timestamp in milliseconds.
+    pub(super) time: u64,
+    /// The milliseconds for which the gateway has run since the reading.
+    pub(super) waited: u64,
 }
 
 /// A resource with its metadata.

@@ -10,7 +10,6 @@ use dgate::control::{Applied, ChangeSet, Codec, Ledger, Options, Rejection};
 use dgate::resource::{Key, Kind, read_bundle};
 use dgate::store::{Batch, MemoryStore, Store, StoreError, Visit};
 use dgate_ledger::Entry;
-use dgate_store::Priority;
 use dgate_tests::client::{DEADLINE, poll_until};
 
 use super::*;
@@ -22,8 +21,6 @@ struct Watched {
     store: MemoryStore,
     largest: AtomicUsize,
     stalled: AtomicBool,
-    /// Whether the disk has room only for small writes.
-    nearly_full: AtomicBool,
 }
 
 impl Store for Watched {
@@ -53,14 +50,6 @@ impl Store for Watched {
         self.largest.fetch_max(bytes.sum(), Relaxed);
         self.store.write(batch)
     }
-    fn check_free_space(&self, needed: u64, _: Priority) -> Result<(), StoreError> {
-        let free = 100_000;
-        if self.nearly_full.load(Relaxed) && needed > free {
-            let path = "/data".into();
-            return Err(StoreError::Full { path, free, needed });
-        }
-        Ok(())
-    }
     fn sync(&self) -> Result<(), StoreError> {
         self.store.sync()
     }
@@ -69,13 +58,13 @@ impl Store for Watched {
     }
 }
 
-struct Copy(Arc<Watched>, Ledger);
+struct Copy(Arc<Watched>, Arc<Ledger>);
 
 impl Copy {
     fn open(store: Arc<Watched>) -> Self {
         Self(
             store.clone(),
-            Ledger::open(store, Codec::default(), 10).unwrap(),
+            Arc::new(Ledger::open(store, Codec::default(), 10).unwrap()),
         )
     }
 
@@ -169,17 +158,25 @@ async fn deletes_collections_and_namespaces_in_small_batches() {
 }
 
 #[tokio::test]
-async fn a_small_write_needs_no_room_for_the_deletion_of_expired_documents() {
-    for (nearly_full, left) in [(true, 1), (false, 101)] {
-        let copy = Copy::filled(100, false);
-        copy.0.nearly_full.store(nearly_full, Relaxed);
-        let bundle = Node::from_json(&json!({"documents": [item("col2", 1)]}));
-        let change = ChangeSet::bundle(read_bundle(&bundle).unwrap());
-        let entry = Entry::now(change, Options::default());
-        copy.1.admit(&entry).unwrap();
-        copy.settled().await;
-        assert_eq!(copy.keys("document/").len(), left);
-    }
+async fn a_write_deletes_no_expired_documents() {
+    let copy = Copy::filled(100, false);
+    let bundle = Node::from_json(&json!({"documents": [item("col2", 1)]}));
+    let change = ChangeSet::bundle(read_bundle(&bundle).unwrap());
+    let planned = copy.1.plan(Entry::now(change, Options::default()));
+    copy.1.commit(planned.unwrap()).unwrap();
+    assert_eq!(copy.keys("document/").len(), 102);
+}
+
+#[tokio::test]
+async fn expired_documents_are_deleted_in_small_batches_without_any_write() {
+    let copy = Copy::filled(600, false);
+    copy.1.start_sweeping();
+    poll_until(DEADLINE, "the sweep", async || {
+        copy.keys("expiry/").is_empty()
+    })
+    .await;
+    copy.settled().await;
+    assert_eq!(copy.keys("document/"), [b"document/n\0col2\x00000"]);
 }
 
 #[tokio::test]

@@ -53,13 +53,15 @@ struct RoundMonitor {
 }
 
 impl Control {
-    /// Enables automatic rollout progression. A cluster node must attach its log first.
+    /// Enables automatic rollout progression and the deletion of expired documents. A cluster node
+    /// must attach its log first.
     // Internal API for `dgate-gateway` and `dgate-program`.
     #[doc(hidden)]
     pub fn supervise_rollouts(self: &Arc<Self>) {
         self.supervision.lock().control = Arc::downgrade(self);
         self.wake_supervisor();
         self.send_notifications();
+        self.ledger.start_sweeping();
     }
 
     pub(crate) fn wake_supervisor(&self) {

@@ -46,6 +46,9 @@ enum Line {
         /// The oldest revision of the history.
         oldest: u64,
         digest_key: String,
+        /// The sender's cutoff for the expiry sweep.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        swept_until: Option<u64>,
     },
     Resource {
         kind: String,
@@ -174,6 +177,7 @@ impl Ledger {
             applied: meta.applied,
             oldest: meta.oldest,
             digest_key,
+            swept_until: meta.swept_until,
         });
         for (key, stored) in state.all() {
             proceed = proceed

@@ -10,6 +10,7 @@ use super::{Line, Section, convert_sensitive};
 use crate::pages::{PAGE, Pages, Record};
 use crate::record::{self, Meta};
 use crate::sources::{self, Extracted};
+use crate::sweep::Cutoff;
 use crate::{Ledger, LedgerError, layout, to_bytes};
 use dgate_model::resource::State;
 use dgate_store::{Batch, Store};
@@ -43,6 +44,7 @@ impl Ledger {
             applied,
             oldest,
             digest_key,
+            swept_until,
             ..
         }) = lines.next().transpose()?
         else {
@@ -53,6 +55,8 @@ impl Ledger {
             applied,
             oldest,
             digest_key: self.codec.seal("meta/digest_key", &digest_key),
+            swept_until,
+            unconfirmed_time: None,
             former_file: None,
             ..inner.meta.clone()
         };
@@ -80,6 +84,7 @@ impl Ledger {
         self.store.write(batch)?;
         self.store.sync()?;
         self.backfill_authors(&mut state);
+        *self.cutoff.lock() = Cutoff::from_meta(&meta);
         inner.meta = meta;
         inner.validators.clear();
         let state = Arc::new(state);

@@ -1,55 +1,44 @@
-//! The expiry sweep, which deletes a bounded number of expired documents in each commit.
+//! The expiry sweep. A *sweep* is an entry that deletes a bounded number of the documents that
+//! expired before its [cutoff]. The [timer] commits sweeps until no such document remains.
 //!
 //! All cluster nodes must delete the same documents. A later entry can have an earlier timestamp,
-//! so a document that remained on only some nodes would become live again there.
+//! so a document that remained on only some nodes would become live again there. The releases up
+//! to 3.4 sweep with every entry, up to its timestamp, so a replicated entry still does that unless
+//! its leader has set [`Entry::sweep_until`].
+
+mod cutoff;
+mod timer;
+
+pub(super) use cutoff::Cutoff;
 
 use super::record::{DocumentRecord, millis};
 use super::removal::{self, RemovalBatch};
 use super::writes::DocumentChanges;
-use super::{Ledger, LedgerError, layout};
-use dgate_core::internal::clock::SETTLE_TIME;
+use super::{Entry, Ledger, LedgerError, layout};
 use dgate_store::Batch;
-use std::time::{Duration, Instant};
-use time::OffsetDateTime;
 
-/// Maximum number of expired documents that each commit deletes.
+/// Maximum number of expired documents that one sweep deletes.
 const MAX_DELETIONS: usize = 256;
 
-/// The maximum lag of the sweep cutoff. Without this limit, a gateway that only ever runs briefly
-/// would never catch up.
-const MAX_DELAY_MILLIS: u64 = 25 * 60 * 60 * 1000;
+/// The cutoff of an entry that deletes no expired documents.
+const NO_SWEEP: u64 = 0;
 
-/// Protects documents from a wrong clock at startup. A gateway cannot distinguish an hour of
-/// downtime from a clock that is an hour fast, which would delete documents early. Until
-/// `SETTLE_TIME` has passed, the sweep therefore uses the last stored cutoff plus the uptime
-/// instead of the wall clock.
-pub(super) struct SweepDelay {
-    /// The cutoff of the last sweep before startup.
-    last_cutoff: Option<u64>,
-    started: Instant,
-}
-
-impl SweepDelay {
-    pub(super) fn new(last_cutoff: Option<u64>) -> Self {
-        Self {
-            last_cutoff,
-            started: Instant::now(),
-        }
+impl Entry {
+    /// Sets the cutoff for replication. If some member would ignore it, the entry must sweep as it
+    /// does in that member's release.
+    pub fn agree_on_sweep(&mut self, do_all_members_read_cutoff: bool) {
+        let cutoff = self.sweep_until.unwrap_or(NO_SWEEP);
+        self.sweep_until = do_all_members_read_cutoff.then_some(cutoff);
     }
 
-    /// Returns the cutoff as a Unix timestamp in milliseconds. Only documents that expired earlier
-    /// may be deleted.
-    pub(super) fn limit(&self, now: OffsetDateTime) -> u64 {
-        self.limit_after(self.started.elapsed(), millis(now))
-    }
-
-    fn limit_after(&self, uptime: Duration, now: u64) -> u64 {
-        match self.last_cutoff {
-            Some(last_cutoff) if uptime < SETTLE_TIME => {
-                let earliest_possible_now = last_cutoff.saturating_add(uptime.as_millis() as u64);
-                earliest_possible_now.clamp(now.saturating_sub(MAX_DELAY_MILLIS), now)
-            }
-            _ => now,
+    /// Returns the Unix timestamp in milliseconds before which this entry deletes expired
+    /// documents, or `None` if it deletes none.
+    pub(super) fn sweep_cutoff(&self) -> Option<u64> {
+        let has_replicas = self.index.is_some();
+        match self.sweep_until {
+            Some(NO_SWEEP) => None,
+            Some(cutoff) => Some(cutoff.min(millis(self.at))),
+            None => has_replicas.then(|| millis(self.at)),
         }
     }
 }
@@ -137,23 +126,23 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{ChangeSet, Options};
 
     #[test]
-    fn sweeps_are_delayed_only_after_a_restart_and_within_limits() {
-        const HOUR: u64 = 3_600_000;
-        let now = 1000 * HOUR;
-        let second = Duration::from_secs(1);
-        for (last_cutoff, uptime, expected) in [
-            (None, second, now),
-            (Some(now - HOUR), second, now - HOUR + 1000),
-            (Some(now - HOUR), SETTLE_TIME, now),
-            (Some(now - 100 * HOUR), second, now - 25 * HOUR),
-            (Some(now + HOUR), second, now),
-        ] {
-            assert_eq!(
-                SweepDelay::new(last_cutoff).limit_after(uptime, now),
-                expected
-            );
-        }
+    fn ordinary_entries_sweep_only_while_a_member_runs_an_older_release() {
+        let replicated = |sweep_until, are_all_upgraded| {
+            let mut entry = Entry::now(ChangeSet::default(), Options::default());
+            entry.at = time::OffsetDateTime::from_unix_timestamp(9).unwrap();
+            entry.sweep_until = sweep_until;
+            entry.agree_on_sweep(are_all_upgraded);
+            let mut received = Entry::from_bytes(&entry.to_bytes()).unwrap();
+            received.index = Some(1);
+            received.sweep_cutoff()
+        };
+        assert_eq!(replicated(None, true), None);
+        assert_eq!(replicated(Some(5000), true), Some(5000));
+        assert_eq!(replicated(Some(20_000), true), Some(9000));
+        assert_eq!(replicated(None, false), Some(9000));
+        assert_eq!(replicated(Some(5000), false), Some(9000));
     }
 }
