@@ -5,6 +5,7 @@ use super::Shared;
 use super::auth::{Caller, caller};
 use super::problem::ApiError;
 use dgate_control::{Applied, ChangeSet, Control, Op, Options, Rejection};
+use dgate_ledger::Entry;
 
 /// If `is_consistent` is set, waits until this node has applied every change that the cluster has
 /// acknowledged.
@@ -35,6 +36,13 @@ pub(super) async fn commit(
         scope: caller.scope(),
         ..options
     };
+    let entry = Entry::now(change, options);
+    if entry.changes_only_documents() {
+        return write_documents(shared, entry).await;
+    }
+    let Entry {
+        change, options, ..
+    } = entry;
     let control = shared.gateway.control().clone();
     run_blocking(move || {
         let state = control.state();
@@ -47,6 +55,12 @@ pub(super) async fn commit(
         redacted(&caller, control.apply(change, &options)).map_err(ApiError::from)
     })
     .await
+}
+
+/// Applies an entry that changes only documents. It waits in a queue, not on a thread of its own.
+pub(super) async fn write_documents(shared: &Shared, entry: Entry) -> Result<Applied, ApiError> {
+    let result = shared.gateway.control().write_documents(entry).await;
+    Ok(redacted(&caller(), result.ok_or_else(interrupted)?)?)
 }
 
 /// Changes the state on a blocking thread, because compilation takes time.
@@ -101,6 +115,10 @@ where
 {
     match dgate_model::blocking::spawn_blocking(work).await {
         Ok(result) => result.map_err(ApiError::from),
-        Err(_) => Err(ApiError::internal("the call failed: see the log")),
+        Err(_) => Err(interrupted()),
     }
+}
+
+fn interrupted() -> ApiError {
+    ApiError::internal("the call failed: see the log")
 }

@@ -76,7 +76,6 @@ mod tests;
 mod trace_samples;
 mod usage;
 mod withheld;
-#[cfg(feature = "js")]
 mod write_queue;
 mod writer;
 
@@ -120,6 +119,8 @@ pub struct Control {
     traces: Traces,
     conditions: dgate_core::condition::ConditionRegistry,
     writer: Mutex<Writer>,
+    /// The Admin API's document writes. Modules have their own queue, so they cannot fill this one.
+    document_writes: write_queue::WriteQueue,
     snapshot: Arc<ArcSwap<Snapshot>>,
     /// The `sequence` of the current snapshot.
     active_sequence: Mutex<u64>,
@@ -371,20 +372,10 @@ impl Control {
         Ok(applied)
     }
 
-    /// Increments a counter document. Blocks the thread.
-    pub fn increment_by(
-        &self,
-        author: String,
-        key: dgate_model::resource::Key,
-        increment: dgate_model::resource::Increment,
-        options: Options,
-    ) -> Result<Applied, Rejection> {
-        let command = dgate_ledger::Command::Increment(Box::new((key, increment)));
-        let change = ChangeSet {
-            author,
-            ..ChangeSet::default()
-        };
-        write_documents(&self.ledger, Entry::with_command(command, change, options))
+    /// Applies an entry that changes only documents, and occupies no thread while it waits. Returns
+    /// `None` if the write was interrupted, so that its outcome is unknown.
+    pub async fn write_documents(&self, entry: Entry) -> Option<Result<Applied, Rejection>> {
+        self.document_writes.write(entry).await
     }
 
     /// Opens a ledger without serving its state. The configuration file can then repair the state
@@ -399,6 +390,7 @@ impl Control {
             traces: Traces::default(),
             conditions: compiler.plugin_host.conditions.clone(),
             revisions: watch::Sender::new(ledger.published().revision()),
+            document_writes: write_queue::WriteQueue::new(ledger.clone()),
             ledger,
             writer: Mutex::new(Writer::new(compiler, empty.clone())),
             snapshot: Arc::new(ArcSwap::new(empty)),

@@ -1,7 +1,7 @@
 //! Gives modules access to the control plane: documents for `dgate/state`, secrets for
 //! `dgate/secrets`.
 
-use super::write_queue::{WriteError, WriteQueue};
+use super::write_queue::WriteQueue;
 use super::{
     Applied, ChangeSet, DocumentQuery, Ledger, LedgerError, Options, Rejection, StoredDocument,
 };
@@ -16,6 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
+/// The capacity of the write queue: 16,384 small writes, or 256 MiB.
+const QUEUE_UNITS: usize = 16_384;
+const UNIT_BYTES: usize = 16 << 10;
+
 /// The maximum number of concurrent consistent reads, each of which queries the leader. Further
 /// reads wait.
 const MAX_CONSISTENT_READS: usize = 256;
@@ -25,6 +29,7 @@ const MAX_CONSISTENT_READS: usize = 256;
 pub struct ModuleStores {
     ledger: Arc<Ledger>,
     writes: Arc<WriteQueue>,
+    write_capacity: Arc<Semaphore>,
     consistent_reads: Arc<Semaphore>,
 }
 
@@ -35,6 +40,7 @@ impl ModuleStores {
         Self {
             ledger,
             writes,
+            write_capacity: Arc::new(Semaphore::new(QUEUE_UNITS)),
             consistent_reads,
         }
     }
@@ -94,7 +100,19 @@ impl ModuleStores {
     }
 
     async fn commit(&self, entry: Entry, bytes: usize) -> Result<Applied, StateFailure> {
-        self.writes.write(entry, bytes).await.map_err(write_failure)
+        self.enqueue(entry, bytes).await.map_err(write_failure)
+    }
+
+    /// Writes an entry with `bytes` of data, unless too many writes are waiting.
+    async fn enqueue(&self, entry: Entry, bytes: usize) -> Result<Applied, WriteError> {
+        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
+        let Ok(_queued) = self.write_capacity.try_acquire_many(units.max(1)) else {
+            return Err(WriteError::QueueFull);
+        };
+        let result = self.writes.write(entry).await;
+        result
+            .ok_or(WriteError::Interrupted)?
+            .map_err(WriteError::Rejected)
     }
 }
 
@@ -149,7 +167,7 @@ impl DocumentStore for ModuleStores {
     ) -> Result<(), StateFailure> {
         self.require_collection_for_write(path).await?;
         let entry = Entry::now(ChangeSet::delete(path.key()), options_for(condition));
-        match self.writes.write(entry, 0).await {
+        match self.enqueue(entry, 0).await {
             Ok(_) | Err(WriteError::Rejected(Rejection::NotFound(_))) => Ok(()),
             Err(error) => Err(write_failure(error)),
         }
@@ -240,6 +258,13 @@ fn options_for(condition: Precondition) -> Options {
         if_document_revision: condition.revision,
         ..Options::default()
     }
+}
+
+enum WriteError {
+    QueueFull,
+    Rejected(Rejection),
+    /// The write's task panicked or was stopped, so the outcome is unknown.
+    Interrupted,
 }
 
 fn write_failure(error: WriteError) -> StateFailure {

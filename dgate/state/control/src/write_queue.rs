@@ -1,93 +1,156 @@
-//! A bounded queue for document writes from modules.
+//! A queue for document writes. A pending write occupies no thread: two blocking threads commit
+//! all waiting writes in groups, and sync the disk once per group.
 //!
-//! A write uses a blocking thread only for the local disk, never to wait for a quorum. A slow disk
-//! or a lost quorum therefore cannot exhaust the pool, which password checks and DNS also need.
+//! These threads wait only for the local disk, never for a quorum. A slow disk or a lost quorum
+//! therefore cannot exhaust the blocking pool, which password checks and DNS also need.
 
-use super::{Applied, Ledger, Rejection, write_documents};
+use super::{Applied, Ledger, Rejection};
+use dgate_core::BoxFuture;
 use dgate_ledger::Entry;
 use dgate_model::blocking::spawn_blocking;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::future::ready;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// The capacity of the queue: 16,384 small writes, or 256 MiB.
-const QUEUE_UNITS: usize = 16_384;
-const UNIT_BYTES: usize = 16 << 10;
-
-/// Maximum number of writes in progress. The others wait in the queue.
+/// Maximum number of writes in progress. The others wait for their turn.
 const MAX_ACTIVE: usize = 256;
 
-/// Maximum number of blocking threads.
-const MAX_THREADS: usize = 64;
+/// Maximum number of writes that share a sync.
+const MAX_GROUP: usize = 64;
 
-pub(super) enum WriteError {
-    QueueFull,
-    Rejected(Rejection),
-    /// The write's task panicked or was stopped, so the outcome is unknown.
-    Interrupted,
+/// Commits are serialized, so one thread commits while the other waits for the disk.
+const MAX_THREADS: usize = 2;
+
+/// The result of a write, which in a cluster may still need a quorum.
+type Completion = BoxFuture<Result<Applied, Rejection>>;
+
+struct PendingWrite {
+    entry: Entry,
+    reply: oneshot::Sender<Completion>,
+}
+
+#[derive(Default)]
+struct Backlog {
+    writes: VecDeque<PendingWrite>,
+    threads: usize,
 }
 
 pub(super) struct WriteQueue {
     ledger: Arc<Ledger>,
-    capacity: Semaphore,
     active: Arc<Semaphore>,
-    threads: Semaphore,
+    backlog: Arc<Mutex<Backlog>>,
 }
 
 impl WriteQueue {
     pub(super) fn new(ledger: Arc<Ledger>) -> Self {
         Self {
             ledger,
-            capacity: Semaphore::new(QUEUE_UNITS),
             active: Arc::new(Semaphore::new(MAX_ACTIVE)),
-            threads: Semaphore::new(MAX_THREADS),
+            backlog: Arc::default(),
         }
     }
 
-    /// Writes an entry with `bytes` of data. Dropping the future cancels only a queued write.
-    pub(super) async fn write(
-        self: &Arc<Self>,
-        entry: Entry,
-        bytes: usize,
-    ) -> Result<Applied, WriteError> {
-        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
-        let Ok(_queued) = self.capacity.try_acquire_many(units.max(1)) else {
-            return Err(WriteError::QueueFull);
-        };
-        let permit = self.active.clone().acquire_owned().await;
-        let queue = self.clone();
-        let task = tokio::spawn(async move {
-            let _permit = permit;
-            queue.commit(entry).await
-        });
-        task.await.unwrap_or(Err(WriteError::Interrupted))
+    /// Writes an entry. Returns `None` if the write panicked or was stopped, so that its outcome is
+    /// unknown. Dropping the future cancels only a write that is not in progress yet.
+    pub(super) async fn write(&self, entry: Entry) -> Option<Result<Applied, Rejection>> {
+        let permit = self.active.clone().acquire_owned().await.ok()?;
+        let completion = self.enqueue(entry);
+        tokio::spawn(complete(completion, permit)).await.ok()?
     }
 
-    async fn commit(&self, entry: Entry) -> Result<Applied, WriteError> {
-        let ledger = self.ledger.clone();
-        match ledger.log().cloned() {
-            Some(log) if !entry.options.dry_run => {
-                let started = self.run_blocking(move || {
-                    ledger.admit(&entry)?;
-                    Ok(log.start_proposal(entry))
-                });
-                let proposal = started.await?;
-                proposal.await.map_err(WriteError::Rejected)
+    fn enqueue(&self, entry: Entry) -> oneshot::Receiver<Completion> {
+        let (reply, completion) = oneshot::channel();
+        let mut backlog = self.backlog.lock();
+        backlog.writes.push_back(PendingWrite { entry, reply });
+        if backlog.threads < MAX_THREADS {
+            backlog.threads += 1;
+            drop(backlog);
+            let thread = WriterThread {
+                ledger: self.ledger.clone(),
+                backlog: self.backlog.clone(),
+                has_finished: false,
+            };
+            // The work continues without its handle.
+            drop(spawn_blocking(move || thread.run()));
+        }
+        completion
+    }
+}
+
+/// Waits for a write, which counts as in progress until then.
+async fn complete(
+    completion: oneshot::Receiver<Completion>,
+    _permit: OwnedSemaphorePermit,
+) -> Option<Result<Applied, Rejection>> {
+    Some(completion.await.ok()?.await)
+}
+
+/// One of the threads that [`Backlog::threads`] counts.
+struct WriterThread {
+    ledger: Arc<Ledger>,
+    backlog: Arc<Mutex<Backlog>>,
+    has_finished: bool,
+}
+
+impl WriterThread {
+    fn run(mut self) {
+        loop {
+            let mut backlog = self.backlog.lock();
+            if backlog.writes.is_empty() {
+                backlog.threads -= 1;
+                self.has_finished = true;
+                return;
             }
-            _ => {
-                self.run_blocking(move || write_documents(&ledger, entry))
-                    .await
+            let count = backlog.writes.len().min(MAX_GROUP);
+            let group = backlog.writes.drain(..count).collect();
+            drop(backlog);
+            write_group(&self.ledger, group);
+        }
+    }
+}
+
+impl Drop for WriterThread {
+    /// After a panic, or if the runtime stopped first, no write may wait for this thread.
+    fn drop(&mut self) {
+        if self.has_finished {
+            return;
+        }
+        let mut backlog = self.backlog.lock();
+        backlog.threads -= 1;
+        if backlog.threads == 0 {
+            backlog.writes.clear();
+        }
+    }
+}
+
+fn write_group(ledger: &Ledger, group: Vec<PendingWrite>) {
+    let finish = |reply: oneshot::Sender<Completion>, result: Result<Applied, Rejection>| {
+        let _ = reply.send(Box::pin(ready(result)));
+    };
+    let mut unsynced = Vec::new();
+    for PendingWrite { entry, reply } in group {
+        let dry_run = entry.options.dry_run;
+        if let Err(rejection) = ledger.admit(&entry) {
+            finish(reply, Err(rejection));
+        } else if !dry_run && let Some(log) = ledger.log() {
+            let _ = reply.send(log.start_proposal(entry));
+        } else {
+            match ledger
+                .plan(entry)
+                .and_then(|planned| ledger.commit(planned))
+            {
+                Ok(applied) if !dry_run => unsynced.push((reply, applied)),
+                result => finish(reply, result),
             }
         }
     }
-
-    async fn run_blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> Result<T, Rejection> + Send + 'static,
-    ) -> Result<T, WriteError> {
-        let _permit = self.threads.acquire().await;
-        match spawn_blocking(work).await {
-            Ok(result) => result.map_err(WriteError::Rejected),
-            Err(_) => Err(WriteError::Interrupted),
-        }
+    // An error cannot be cloned, so after a failure each write gets its own from the failed store.
+    let mut is_durable = false;
+    for (reply, applied) in unsynced {
+        let synced = if is_durable { Ok(()) } else { ledger.sync() };
+        is_durable = synced.is_ok();
+        finish(reply, synced.map(|()| applied));
     }
 }

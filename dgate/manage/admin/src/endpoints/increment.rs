@@ -2,13 +2,14 @@
 
 use super::resources::{document_key, not_found_error, precondition_options};
 use crate::auth::{author, caller};
-use crate::blocking::run_change;
+use crate::blocking::write_documents;
 use crate::call::{ApiResult, Call, dry_run_response, json_response};
 use crate::etag::EntityTags;
 use crate::problem::ApiError;
 use axum::response::IntoResponse;
 use dgate_api::messages::{Incremented, WriteQuery};
-use dgate_control::Options;
+use dgate_control::{ChangeSet, Options};
+use dgate_ledger::{Command, Entry};
 use dgate_model::resource::{Increment, document_id_error};
 use http::header;
 
@@ -31,12 +32,13 @@ pub(super) async fn increment(call: Call<WriteQuery>) -> ApiResult {
         scope: caller().scope(),
         ..precondition_options(&call.shared, &key, &call.head.headers)?
     };
-    let counter = key.clone();
-    let author = author();
-    let applied = run_change(&call.shared, move |control| {
-        control.increment_by(author, counter, increment, options)
-    })
-    .await?;
+    let command = Command::Increment(Box::new((key.clone(), increment)));
+    let change = ChangeSet {
+        author: author(),
+        ..ChangeSet::default()
+    };
+    let entry = Entry::with_command(command, change, options);
+    let applied = write_documents(&call.shared, entry).await?;
     if call.query.dry_run {
         return Ok(dry_run_response(&applied));
     }
