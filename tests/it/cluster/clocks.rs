@@ -97,3 +97,21 @@ async fn a_node_that_restarts_an_hour_ahead_deletes_nothing_while_another_one_is
     let after = put_session(&corrected, "after").await;
     assert!(during[..19] <= after[..19], "{during} {after}");
 }
+
+#[tokio::test]
+async fn a_start_of_all_nodes_with_a_wrong_year_deletes_no_documents() {
+    let mut nodes = cluster_with_clocks([0, 0, 0]).await;
+    let sessions = json!({"ttl": "30m"});
+    change(&nodes[0], "collection/default/sessions", sessions).await;
+    put_session(&nodes[0], "first").await;
+    for seconds in [2 * 365 * 24 * HOUR, 0] {
+        let dirs: Vec<_> = nodes.into_iter().map(Process::kill).collect();
+        dirs.iter().for_each(|dir| shift_clock(dir, seconds));
+        nodes = dirs.into_iter().map(|dir| dir.serve(&[])).collect();
+        put_session(&nodes[0], "another").await;
+    }
+    let path = "document/default/sessions/first?consistent=true";
+    for node in &nodes {
+        assert_eq!(call_with_retry(node, "GET", path, None).await.status, 200);
+    }
+}

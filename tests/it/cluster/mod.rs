@@ -10,6 +10,7 @@ mod counters;
 mod disk_reset;
 #[cfg(target_os = "linux")]
 mod drain;
+mod expiry;
 mod faults;
 mod files;
 mod forming;

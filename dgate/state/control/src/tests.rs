@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use crate::Control;
-use dgate_ledger::{Applied, ChangeSet, Codec, Ledger, Op, Options, Rejection};
+use dgate_ledger::{Applied, ChangeSet, Codec, Command, Entry, Ledger, Op, Options, Rejection};
 use dgate_model::config::Node;
-use dgate_model::resource::{Key, Kind, Spec, read_bundle};
+use dgate_model::resource::{Increment, Key, Kind, Spec, read_bundle};
 use dgate_snapshot::{Compiler, Globals};
 use dgate_store::{Batch, MemoryStore, Store, StoreError, Visit};
 use serde_json::{Value, json};
@@ -356,7 +356,7 @@ fn a_restore_fails_if_one_of_its_consumers_changes_before_the_commit() {
     ] {
         let control = Control::new(Compiler::new(Arc::default(), Globals::default())).unwrap();
         control.apply(backup.clone(), &Options::default()).unwrap();
-        let mut entry = dgate_ledger::Entry::now(backup.clone(), restore.clone());
+        let mut entry = Entry::now(backup.clone(), restore.clone());
         crate::CredentialCheck::begin(control.ledger(), &mut entry).unwrap();
         control.apply(concurrent, &Options::default()).unwrap();
         match control.commit_entry(entry, None, &mut |_| {}) {
@@ -366,5 +366,45 @@ fn a_restore_fails_if_one_of_its_consumers_changes_before_the_commit() {
                 "{error}"
             ),
         }
+    }
+}
+
+/// Increments one counter concurrently through the write queue.
+async fn increment_concurrently(control: &Control, count: usize) -> Vec<Result<i64, Rejection>> {
+    let increment = async |_| {
+        let counter = (Key::document("n", "col", "hits"), Increment::default());
+        let command = Command::Increment(Box::new(counter));
+        let entry = Entry::with_command(command, ChangeSet::default(), Options::default());
+        let result = control.write_documents(entry).await.unwrap();
+        result.map(|applied| applied.counter.unwrap())
+    };
+    futures_util::future::join_all((0..count).map(increment)).await
+}
+
+#[tokio::test]
+async fn queued_writes_are_applied_once_and_fail_if_their_sync_fails() {
+    let store = Arc::new(FaultyStore {
+        store: MemoryStore::new(),
+        read_only: AtomicBool::new(false),
+        broken: AtomicBool::new(false),
+    });
+    let ledger = Ledger::open(store.clone(), Codec::default(), 10).unwrap();
+    let compiler = Compiler::new(Arc::default(), Globals::default());
+    let control = Control::open(compiler, Arc::new(ledger)).unwrap();
+    let resources =
+        json!({"namespaces": [{"name": "n"}], "collections": [{"namespace": "n", "name": "col"}]});
+    control
+        .apply(bundle(resources), &Options::default())
+        .unwrap();
+
+    let results = increment_concurrently(&control, 1000).await;
+    let mut values: Vec<_> = results.into_iter().map(Result::unwrap).collect();
+    values.sort_unstable();
+    assert_eq!(values, Vec::from_iter(1..=1000));
+
+    store.broken.store(true, Relaxed);
+    for result in increment_concurrently(&control, 100).await {
+        let has_failed = matches!(result, Err(Rejection::Storage(StoreError::Failed { .. })));
+        assert!(has_failed, "{result:?}");
     }
 }

@@ -1,0 +1,45 @@
+//! Tests that the leader deletes expired documents on all nodes.
+
+use super::*;
+use dgate::store::{SledStore, Store};
+
+fn stored_prices(node: Process) -> usize {
+    let dir = node.kill();
+    let store = SledStore::open(&dir.path().join("data"), DEADLINE).unwrap();
+    let mut count = 0;
+    let mut visit = |key: &[u8], _: &[u8]| {
+        count += usize::from(key.starts_with(b"document/default\0prices\0"));
+        true
+    };
+    store.scan(b"", None, &mut visit).unwrap();
+    count
+}
+
+#[tokio::test]
+async fn imported_documents_leave_all_disks_when_they_expire() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let second = learner(&first, &free_address()).await;
+    change(&first, "collection/default/notes", json!({})).await;
+    change(&first, "collection/default/prices", json!({"ttl": "100ms"})).await;
+    // A document's `revision` counts all changesets, so it reveals those that no client has sent.
+    let count_other_changesets = async || {
+        let path = "document/default/notes/probe/increment";
+        let probe = call_with_retry(&first, "POST", path, None).await.json();
+        probe["revision"].as_u64().unwrap() - probe["version"].as_u64().unwrap()
+    };
+    let before = count_other_changesets().await;
+
+    let price = |id: u32| json!({"collection": "prices", "id": id.to_string(), "data": id});
+    let bundle = json!({"documents": Vec::from_iter((0..600).map(price))});
+    let imported = call_with_retry(&second, "POST", "apply", Some(bundle)).await;
+    assert_eq!(imported.status, 200, "{}", imported.text());
+    poll_until(DEADLINE, "the import and three sweeps", async || {
+        count_other_changesets().await >= before + 4
+    })
+    .await;
+
+    // A configuration change makes both nodes sync their disks.
+    change(&second, "namespace/synced", json!({})).await;
+    change(&first, "namespace/synced-again", json!({})).await;
+    assert_eq!([stored_prices(second), stored_prices(first)], [0, 0]);
+}
