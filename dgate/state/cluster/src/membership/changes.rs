@@ -511,8 +511,9 @@ impl Cluster {
             .map_err(write_failure)
     }
 
-    /// Runs the leader's periodic maintenance: steps down if the disk is unwritable, completes
-    /// interrupted membership changes, and maintains the expected number of voters.
+    /// Runs the leader's periodic maintenance: steps down if the disk is unwritable or the voters
+    /// cannot reach it, completes interrupted membership changes, and maintains the expected number
+    /// of voters.
     pub(crate) async fn maintain_as_leader(&self) {
         let Some(_guard) = self.member_changes.try_lock() else {
             return;
@@ -522,6 +523,10 @@ impl Cluster {
         }
         if !self.is_leader() || !self.has_quorum() {
             return;
+        }
+        if self.is_unreachable_for_majority() {
+            tracing::warn!(target: LOG_TARGET, "most voters cannot reach this leader, so it steps down: check the firewall and `cluster.advertise`");
+            return self.step_down().await;
         }
         let members = self.members();
         let retired = self
@@ -543,6 +548,16 @@ impl Cluster {
         {
             let _ = timeout(CHANGE_TIMEOUT, self.adjust_voters(expect)).await;
         }
+    }
+
+    /// Returns whether most voters cannot forward changes to this leader, and could elect another
+    /// one. They do not start an election themselves, because they still receive its heartbeats.
+    fn is_unreachable_for_majority(&self) -> bool {
+        let voters: Vec<u64> = self.members().voter_ids().collect();
+        let cut_off = voters
+            .iter()
+            .filter(|id| self.statuses.reaches_quorum_without_this_node(**id));
+        2 * cut_off.count() > voters.len()
     }
 
     pub(crate) fn has_caught_up(&self, id: u64) -> bool {

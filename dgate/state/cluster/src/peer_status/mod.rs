@@ -218,6 +218,18 @@ impl PeerStatuses {
         })
     }
 
+    /// Returns whether a member reaches a quorum but not this node. A single report may predate the
+    /// repair of the network, so it must have lasted for a polling interval.
+    pub(crate) fn reaches_quorum_without_this_node(&self, id: u64) -> bool {
+        let Some(view) = self.get(id) else {
+            return false;
+        };
+        let are_calls_failing = view
+            .calls_failing_since
+            .is_some_and(|since| since.elapsed() > POLL_INTERVAL);
+        are_calls_failing && view.last_status().is_some_and(|status| !status.no_majority)
+    }
+
     /// Records whether the leader lists this node among the members that it cannot reach.
     fn update_leader_reachability(&self, own_id: u64) {
         let views = self.views.lock();

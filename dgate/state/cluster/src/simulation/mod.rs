@@ -20,6 +20,7 @@ pub(super) mod network;
 pub(super) mod runtime;
 pub(super) mod scheduler;
 mod shutdown;
+mod unreachable_leader;
 mod world;
 
 use clients::Clients;
