@@ -16,6 +16,10 @@ const MAX_STEPS: usize = 10_000;
 /// share.
 const MODULE_PLUGINS: &str = "plugin:module/NAME";
 
+/// The term for patterns such as lookaheads in a collection's schema. Each node validates documents
+/// itself, so a node that read them differently would store other documents.
+const JAVASCRIPT_PATTERNS: &str = "collection.schema=JavaScript patterns";
+
 /// The plugins, fields and enum values that a node supports. Each is a *term*:
 ///
 /// | Term | Meaning |
@@ -40,6 +44,7 @@ impl Vocabulary {
             all.add_plugin(plugin.name(), plugin.schema());
         }
         all.0.insert(MODULE_PLUGINS.to_owned());
+        all.0.insert(JAVASCRIPT_PATTERNS.to_owned());
         all
     }
 
@@ -77,6 +82,14 @@ impl Vocabulary {
     pub(super) fn used_by(&self, spec: &Spec) -> Vec<&str> {
         let mut used = Vec::new();
         self.collect(spec.key().kind.singular(), &spec.to_json(), &mut used);
+        if let Spec::Collection(collection) = spec
+            && collection
+                .schema
+                .as_ref()
+                .is_some_and(dgate_schema::may_need_translation)
+        {
+            used.push(JAVASCRIPT_PATTERNS);
+        }
         for plugin in dgate_ledger::declared_plugins(spec) {
             if plugin.module().is_some() {
                 used.push(MODULE_PLUGINS);

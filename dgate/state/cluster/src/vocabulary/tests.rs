@@ -35,6 +35,21 @@ fn rejection(own: &Vocabularies, commands: &str, mut service: Value) -> Option<S
 }
 
 #[test]
+fn an_older_member_gets_no_collection_with_a_lookahead() {
+    let own = Vocabularies::new(&Registry::default());
+    let member = Member {
+        commands: RELEASES[2].to_owned(),
+        ..Member::default()
+    };
+    for (pattern, is_accepted) in [("^a", true), ("^(?!a)", false)] {
+        let collection = json!({"name": "c", "schema": {"pattern": pattern}});
+        let spec = Spec::stored(Kind::Collection, &Node::from_json(&collection)).unwrap();
+        let result = own.check((2, &member), [&spec].into_iter(), None);
+        assert_eq!(result.is_ok(), is_accepted, "{pattern}");
+    }
+}
+
+#[test]
 fn each_release_gets_only_the_fields_that_it_knows() {
     let mut plugins = Registry::default();
     plugins.add_defaults(with_custom_plugin());
