@@ -161,6 +161,23 @@ impl ErrorKind {
         chain(Some(error)).find_map(|link| link.downcast_ref().map(Error::kind))
     }
 
+    /// Classifies the error of a response body.
+    ///
+    /// An [`Error`] in the chain of causes keeps its kind. An error of hyper or h2 comes from an
+    /// application's own HTTP client, and is an [`UpstreamReset`](Self::UpstreamReset). Any other
+    /// error is classified as in [`Error::classify`].
+    pub fn of_response_body(error: &(dyn std::error::Error + 'static)) -> Self {
+        if let Some(classified) = body_causes(error).find_map(|link| link.downcast_ref::<Error>()) {
+            return classified.kind();
+        }
+        if body_causes(error).any(|link| link.is::<hyper::Error>() || link.is::<h2::Error>()) {
+            return Self::UpstreamReset;
+        }
+        body_causes(error)
+            .find_map(Self::from_foreign)
+            .unwrap_or(Self::Internal)
+    }
+
     /// Returns whether the upstream received the request but did not respond.
     pub(crate) fn is_unanswered(self) -> bool {
         matches!(self, Self::UpstreamReset | Self::UpstreamTimeout)
@@ -187,6 +204,27 @@ pub(crate) fn chain<'a>(
     first: Option<&'a (dyn std::error::Error + 'static)>,
 ) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
     std::iter::successors(first, |&link| link.source())
+}
+
+/// Like [`chain`], but includes the payload of an `io::Error`, which its `source` skips. A body's
+/// error becomes such a payload when the body passes through an `AsyncRead`, as in compression.
+fn body_causes<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error), |&link| {
+        match link.downcast_ref::<std::io::Error>() {
+            Some(io_error) => io_error.get_ref().map(|payload| payload as _),
+            None => link.source(),
+        }
+    })
+}
+
+/// Removes the wrappers that each [`Body`](crate::Body) adds to the error of its inner body.
+fn unwrap_body_error(error: axum_core::Error) -> BoxError {
+    match error.into_inner().downcast::<axum_core::Error>() {
+        Ok(wrapped) => unwrap_body_error(*wrapped),
+        Err(original) => original,
+    }
 }
 
 /// Calls `work`, converting any panic into an [`ErrorKind::Internal`] error.
@@ -523,6 +561,49 @@ impl Error {
     /// Returns whether a retry could succeed, assuming that the request is safe to send twice.
     pub fn retryable(&self) -> bool {
         self.unsent() || self.0.kind.is_unanswered()
+    }
+}
+
+// Used by `dgate-js`.
+#[doc(hidden)]
+impl Error {
+    /// Classifies the error of a request body. An [`Error`], such as an exceeded limit, is returned
+    /// unchanged. An unknown error comes from an application's own server, when a client
+    /// disconnects.
+    #[cold]
+    pub fn from_request_body(error: axum_core::Error) -> Self {
+        let error = unwrap_body_error(error);
+        let is_too_large = |link| ErrorKind::from_foreign(link) == Some(ErrorKind::BodyTooLarge);
+        if ErrorKind::of(&*error).is_some() || chain(Some(&*error)).any(is_too_large) {
+            return Self::classify(error);
+        }
+        Self::new(ErrorKind::BadRequest)
+            .with_detail("the request body ended early or is malformed")
+            .with_cause(error)
+    }
+
+    /// Classifies the error of a response body as [`ErrorKind::of_response_body`] does. An
+    /// [`Error`] is returned unchanged.
+    #[cold]
+    pub fn from_response_body(error: axum_core::Error) -> Self {
+        match unwrap_body_error(error).downcast::<Self>() {
+            Ok(classified) => *classified,
+            Err(other) => Self::new(ErrorKind::of_response_body(&*other)).with_cause(other),
+        }
+    }
+
+    /// Copies the error for another reader of the body that has failed. The causes become a string.
+    pub fn duplicate(&self) -> Self {
+        Self(Box::new(Inner {
+            detail: self.0.detail.clone(),
+            page: self.0.page.clone(),
+            errors: self.0.errors.clone(),
+            headers: self.0.headers.clone(),
+            upstream: self.0.upstream.clone(),
+            plugin: self.0.plugin.clone(),
+            cause: self.cause_text().map(BoxError::from),
+            ..*self.0
+        }))
     }
 }
 

@@ -165,7 +165,7 @@ impl StatusOnErrorBody {
     }
 
     fn fail(&self, error: axum_core::Error) -> NextFrame {
-        let kind = ErrorKind::of(&error).unwrap_or(ErrorKind::UpstreamReset);
+        let kind = ErrorKind::of_response_body(&error);
         let mut trailers = HeaderMap::new();
         add_status(&mut trailers, kind.status(), kind.title());
         let is_inside_message = self.messages.is_partly_sent()

@@ -274,7 +274,7 @@ async fn send(
                     && let Some(frame) = body.frame().await
                 {
                     let frame = frame.map_err(|cause| {
-                        let kind = ErrorKind::of(&cause).unwrap_or(ErrorKind::UpstreamReset);
+                        let kind = ErrorKind::of_response_body(&cause);
                         Error::new(kind).with_cause(cause)
                     })?;
                     outcome.append_body(copies, frame.data_ref().map_or(&[][..], |data| data));

@@ -179,9 +179,7 @@ impl http_body::Body for OriginalBody {
                     outcome.append_body(&copy.copies, data);
                 }
                 Some(Err(cause)) => {
-                    outcome.record_body_failure(
-                        ErrorKind::of(cause).unwrap_or(ErrorKind::UpstreamReset),
-                    );
+                    outcome.record_body_failure(ErrorKind::of_response_body(cause));
                     this.remaining = Some(0);
                 }
                 None => this.remaining = Some(0),

@@ -2,7 +2,6 @@
 //! sends it with `Content-Length`. WSGI and CGI applications would otherwise treat a chunked body
 //! as empty.
 
-use super::client::{BodyError, request_body_error};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response, patient};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
@@ -49,8 +48,7 @@ impl RequestBuffer {
             owner: self,
         };
         while let Some(frame) = body.frame().await {
-            let frame =
-                frame.map_err(|error| request_body_error(BodyError::classify(&error), error))?;
+            let frame = frame.map_err(Error::from_request_body)?;
             if let Some(data) = frame.data_ref() {
                 buffered.append(data)?;
             }

@@ -797,10 +797,12 @@ impl http_body::Body for Recorded {
                     && let Some(pending) = &mut self.pending
                 {
                     pending.record.record_grpc_status(trailers);
+                    // Trailers are the last frame, even if the body does not report its end.
+                    self.end(None);
                 }
             }
             Some(Err(cause)) => {
-                let kind = ErrorKind::of(cause).unwrap_or(ErrorKind::UpstreamReset);
+                let kind = ErrorKind::of_response_body(cause);
                 if let Some(pending) = &self.pending {
                     let record = &pending.record;
                     record.log_failure(pending.status, |failure| {

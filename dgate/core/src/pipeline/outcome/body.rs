@@ -105,7 +105,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
             Poll::Ready(Some(Ok(frame))) => self.end(frame.trailers_ref()),
             Poll::Ready(None) => self.end(None),
             Poll::Ready(Some(Err(error))) => {
-                self.record_body_failure(ErrorKind::of(error).unwrap_or(ErrorKind::UpstreamReset));
+                self.record_body_failure(ErrorKind::of_response_body(error));
             }
         }
         true
@@ -135,6 +135,8 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
             ending: OutcomeKind::BrokenResponse(self.head_status),
             responsible_party: match kind.origin() {
                 Origin::Upstream => ResponsibleParty::Upstream,
+                // As in `Error::blames_inside`, an unclassified error comes from the inner service.
+                Origin::Gateway if kind == ErrorKind::Internal => ResponsibleParty::Upstream,
                 Origin::Client => ResponsibleParty::Client,
                 Origin::Gateway | Origin::Module => ResponsibleParty::Gateway,
             },

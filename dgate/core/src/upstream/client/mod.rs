@@ -45,9 +45,7 @@ pub(super) use resolve::LOOKUP_TIMEOUT;
 pub(super) use send::Sender;
 pub(super) use stage::{StageCell, StageReportGuard};
 pub(super) use tls::Tls;
-pub(super) use transfer::{
-    BodyError, HeadReceived, TransferContext, UpstreamReply, request_body_error,
-};
+pub(super) use transfer::{HeadReceived, TransferContext, UpstreamReply};
 pub(super) use tunnel::tunnel;
 pub(super) use websocket_log::WebSocketLog;
 

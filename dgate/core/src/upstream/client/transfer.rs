@@ -2,8 +2,8 @@
 //! body's idle timer.
 
 use super::connect::Stream;
-use crate::body::{Body, BoxError, Response, Upload};
-use crate::error::{Error, ErrorKind, chain};
+use crate::body::{Body, Response, Upload};
+use crate::error::{Error, ErrorKind};
 use crate::exchange::{Connection, Exchange};
 use crate::upstream::hop::{self, Via};
 use bytes::Bytes;
@@ -127,43 +127,6 @@ impl TransferContext<'_> {
             client.send_interim(status, response.headers());
         }
     }
-}
-
-/// The kind and client-facing message of a request body error.
-pub(crate) struct BodyError {
-    kind: ErrorKind,
-    detail: String,
-}
-
-impl BodyError {
-    /// Uses an [`Error`] from the source chain, such as an exceeded limit, and otherwise assumes a
-    /// client disconnect.
-    pub(crate) fn classify(error: &(dyn std::error::Error + 'static)) -> Self {
-        for link in chain(Some(error)) {
-            if let Some(gateway_error) = link.downcast_ref::<Error>() {
-                return Self {
-                    kind: gateway_error.kind(),
-                    detail: gateway_error.detail().to_owned(),
-                };
-            }
-            if let Some(kind @ ErrorKind::BodyTooLarge) = ErrorKind::from_foreign(link) {
-                return Self {
-                    kind,
-                    detail: kind.title().to_owned(),
-                };
-            }
-        }
-        Self {
-            kind: ErrorKind::BadRequest,
-            detail: "the request body ended early or is malformed".to_owned(),
-        }
-    }
-}
-
-pub(crate) fn request_body_error(error: BodyError, cause: impl Into<BoxError>) -> Error {
-    Error::new(error.kind)
-        .with_detail(error.detail)
-        .with_cause(cause)
 }
 
 /// Enforces a maximum time without a frame in either direction. The timer is created on the first

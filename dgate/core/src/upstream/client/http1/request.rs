@@ -3,7 +3,6 @@
 
 use super::super::connect::Stream;
 use super::super::outgoing::OutgoingRequest;
-use super::super::transfer::{BodyError, request_body_error};
 use crate::body::Body;
 use crate::buffer::put_header;
 use crate::error::{Error, ErrorKind};
@@ -191,9 +190,7 @@ impl RequestWriter {
         &mut self,
         frame: Option<Result<Frame<Bytes>, axum_core::Error>>,
     ) -> Result<(), Error> {
-        let frame = frame
-            .transpose()
-            .map_err(|error| request_body_error(BodyError::classify(&error), error))?;
+        let frame = frame.transpose().map_err(Error::from_request_body)?;
         match (frame.map(Frame::into_data), self.remaining) {
             (Some(Ok(data)), _) if data.is_empty() => {}
             (Some(Ok(data)), Some(remaining)) if data.len() as u64 <= remaining => {

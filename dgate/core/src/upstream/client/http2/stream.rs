@@ -14,8 +14,7 @@ use crate::upstream::client::early_response::{
     self, HeldResponseEnd, PendingUpload, ResponseEndGuard,
 };
 use crate::upstream::client::transfer::{
-    BodyError, Failure, HeadReceived, IdleTimer, TransferContext, UnprocessedReason, UpstreamReply,
-    request_body_error,
+    Failure, HeadReceived, IdleTimer, TransferContext, UnprocessedReason, UpstreamReply,
 };
 use bytes::Bytes;
 use h2::{Reason, RecvStream, SendStream};
@@ -94,12 +93,7 @@ pub(in crate::upstream::client) async fn send(
         Ok(Err(error)) => return Err(classify_stream_error(error, slot, upload)),
         // Dropping the stream resets it. Before the head is written, `send_reset` would wait behind
         // the queued data.
-        Err(error) => {
-            return Err(Failure::Failed(request_body_error(
-                BodyError::classify(&error),
-                error,
-            )));
-        }
+        Err(error) => return Err(Failure::Failed(Error::from_request_body(error))),
     };
     let now = Instant::now();
     slot.connection.usage.has_response.store(true, Relaxed);
@@ -252,9 +246,8 @@ struct Upload {
 impl PendingUpload for Upload {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Err(error) = ready!(self.poll(cx)) {
-            // A normal end would make the body look complete.
-            self.stream.send_reset(Reason::CANCEL);
             tracing::debug!(%error, "a request body ended early");
+            self.abort();
         }
         Poll::Ready(())
     }
@@ -317,6 +310,11 @@ impl Upload {
         Poll::Ready(Ok(()))
     }
 
+    /// Resets the stream after the body has failed, because a normal end would look complete.
+    fn abort(&mut self) {
+        self.stream.send_reset(Reason::CANCEL);
+    }
+
     fn queue_frame(&mut self, frame: Frame<Bytes>) {
         match frame.into_data() {
             Ok(data) if data.is_empty() => {}
@@ -350,23 +348,38 @@ impl Upload {
 }
 
 /// An upload that runs concurrently with the response. Dropping this value cancels it.
-struct BackgroundUpload(oneshot::Sender<(ResponseEndGuard, Slot)>);
+struct BackgroundUpload {
+    finished: oneshot::Sender<(ResponseEndGuard, Slot)>,
+    /// The error of the request body. The resulting reset also fails the response, which must not
+    /// look like a failure of the upstream.
+    failure: oneshot::Receiver<Error>,
+}
 
 impl BackgroundUpload {
     fn start(mut upload: Upload, idle: Option<Duration>) -> Self {
         upload.replay.discard();
         let (sender, receiver) = oneshot::channel::<(ResponseEndGuard, Slot)>();
+        let (report_failure, failure) = oneshot::channel();
         tokio::spawn(async move {
             let finished = tokio::select! {
                 biased;
                 finished = receiver => finished,
-                () = poll_fn(|cx| upload.poll_send(cx)) => return,
+                sent = poll_fn(|cx| upload.poll(cx)) => {
+                    if let Err(error) = sent {
+                        let _ = report_failure.send(Error::from_request_body(error));
+                        upload.abort();
+                    }
+                    return;
+                }
             };
             if let Ok((end_guard, _slot)) = finished {
                 early_response::finish(&mut upload, &mut Some(end_guard), idle).await;
             }
         });
-        Self(sender)
+        Self {
+            finished: sender,
+            failure,
+        }
     }
 
     /// Lets the upload outlive the response, and holds back the `last` response frame in the
@@ -375,7 +388,7 @@ impl BackgroundUpload {
         let (end_guard, delayed_end) = HeldResponseEnd::new(last);
         // If the upload has already ended, the send fails and drops `end_guard`, which releases the
         // frame.
-        let _ = self.0.send((end_guard, slot));
+        let _ = self.finished.send((end_guard, slot));
         delayed_end
     }
 }
@@ -395,6 +408,17 @@ struct ResponseBody {
 }
 
 impl ResponseBody {
+    /// Returns the error of the request body if that has reset the stream.
+    #[cold]
+    fn classify(&mut self, error: h2::Error) -> Error {
+        if let Some((Some(upload), _)) = &mut self.resources
+            && let Ok(upload_error) = upload.failure.try_recv()
+        {
+            return upload_error;
+        }
+        Error::new(ErrorKind::UpstreamReset).with_cause(error)
+    }
+
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         while let Some(data) = ready!(self.stream.poll_data(cx)?) {
             // The data is forwarded immediately, so its flow control capacity can be released.
@@ -444,15 +468,10 @@ impl http_body::Body for ResponseBody {
             self.end = Some(rest.finish(slot, next.and_then(Result::ok)));
             return self.poll_frame(cx);
         }
+        let next = next.map(|frame| frame.map_err(|error| self.classify(error).into()));
         if ended {
             self.resources = None;
         }
-        let next = next.map(|frame| {
-            frame.map_err(|error| {
-                let error = Error::new(ErrorKind::UpstreamReset).with_cause(error);
-                error.into()
-            })
-        });
         Poll::Ready(next)
     }
 
