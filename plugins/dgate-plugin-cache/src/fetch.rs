@@ -87,10 +87,6 @@ fn buffer_time(draft: &EntryDraft) -> Duration {
     MAX_BUFFER_TIME
 }
 
-fn broken_body_kind(error: &BoxError) -> ErrorKind {
-    ErrorKind::of(&**error).unwrap_or(ErrorKind::UpstreamReset)
-}
-
 fn has_other_etag(entry: &Entry, headers: &HeaderMap) -> bool {
     match (entry.head.get(&header::ETAG), headers.get(header::ETAG)) {
         (Some(stored), Some(received)) => !etags_match(stored.as_bytes(), received.as_bytes()),
@@ -569,7 +565,7 @@ impl Fetch {
         directives: &Directives,
         error: BoxError,
     ) -> Result<Response, BoxError> {
-        let kind = broken_body_kind(&error);
+        let kind = ErrorKind::of_response_body(&*error);
         let failure = Failure::Error(kind);
         self.fail(failure);
         match self.stale_fallback(directives) {
@@ -716,7 +712,11 @@ impl Fetch {
             }
             FillStop::Broken(error) => self.replace_broken_body(&directives, error),
             stop => {
-                let body = fill.stream(stop, move |fill, stop| self.finish(draft, fill, stop));
+                let flight = self.flight.take();
+                let body = fill.stream(stop, flight, move |fill, stop, flight| {
+                    self.flight = flight;
+                    self.finish(draft, fill, stop);
+                });
                 report_miss(Response::from_parts(head, body), "")
             }
         }
@@ -757,7 +757,9 @@ impl Fetch {
         match stop {
             FillStop::Complete => drop(self.store(draft, fill.data(), OnceLock::new())),
             // Keep the stale entry, which remains useful until a later attempt succeeds.
-            FillStop::Broken(error) => self.fail(Failure::Error(broken_body_kind(error))),
+            FillStop::Broken(error) => {
+                self.fail(Failure::Error(ErrorKind::of_response_body(&**error)))
+            }
             FillStop::OverBudget(_) => {
                 self.explain_not_stored("too many bodies are being buffered")
             }

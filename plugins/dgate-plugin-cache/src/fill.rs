@@ -1,11 +1,14 @@
 //! Buffers a response body for the cache while streaming it to the client, so that a slow client
 //! does not delay the cache fill.
 
+use crate::flights::Flight;
 use bytes::Bytes;
 use dgate_core::{Body, BoxError};
+use futures_util::future::{Either, select};
 use futures_util::stream;
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, StreamBody};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -113,14 +116,19 @@ impl Fill {
     }
 
     /// Returns a streaming body for the client. After [`FillStop::TimedOut`], a task continues
-    /// reading. `on_stop` runs before the client receives the end of the body.
+    /// reading. `on_stop` runs before the client receives the end of the body, and gets the flight.
+    ///
+    /// If the client disconnects, the flight ends, so that a waiting request takes over. A body
+    /// with a known length is still stored. Any other body is cancelled, because it may be endless.
     pub(crate) fn stream(
         mut self,
         mut stop: FillStop,
-        on_stop: impl FnOnce(&Self, &FillStop) + Send + 'static,
+        mut flight: Option<Flight>,
+        on_stop: impl FnOnce(&Self, &FillStop, Option<Flight>) + Send + 'static,
     ) -> Body {
         // The body size limit also bounds the channel.
         let (parts, receiver) = mpsc::unbounded_channel();
+        let client = parts.clone();
         let send = move |part| drop(parts.send(part));
         let data = |data: Bytes| BodyMessage::Frame(Ok(Frame::data(data)));
         if !self.data.is_empty() {
@@ -132,6 +140,7 @@ impl Fill {
             let mut remaining = self.body.size_hint().exact();
             let mut last_chunk = None;
             if matches!(stop, FillStop::TimedOut) {
+                let has_length = remaining.is_some();
                 let forward = |chunk: &Bytes| {
                     remaining =
                         remaining.map(|remaining| remaining.saturating_sub(chunk.len() as u64));
@@ -140,9 +149,17 @@ impl Fill {
                         _ => send(data(Bytes::copy_from_slice(chunk))),
                     }
                 };
-                stop = self.read(Instant::now() + MAX_FILL_TIME, forward).await;
+                let reading = pin!(self.read(Instant::now() + MAX_FILL_TIME, forward));
+                stop = match select(reading, pin!(client.closed())).await {
+                    Either::Left((stop, _)) => stop,
+                    Either::Right(((), reading)) if has_length => {
+                        flight = None;
+                        reading.await
+                    }
+                    Either::Right(_) => return,
+                };
             }
-            on_stop(&self, &stop);
+            on_stop(&self, &stop, flight);
             if let Some(last_chunk) = last_chunk {
                 send(data(last_chunk));
             }
