@@ -23,7 +23,19 @@ const COPIES = {
   "next-pipe": handler(PIPE),
   "next-buffer": handler(BUFFER),
 };
+/** Reads a second call to its end after the client's call. Its status is the opposite one. */
+const withSideCall = (options) => `export async function requestHandler(ctx) {
+  const response = await ctx.next(ctx.request.clone());
+  const body = await response.bytes();
+  const side = new Request(ctx.request);
+  side.headers.set("x-status", side.headers.get("x-status") === "0" ? "8" : "0");
+  await (await ctx.next(side)).bytes();
+  return new Response(body, ${options});
+}`;
 const SOURCES = {
+  side: withSideCall("response"),
+  "side-copy": withSideCall("new Response(null, response)"),
+  "side-headers": withSideCall("{ headers: response.headers }"),
   ...COPIES,
   own: modifier(
     `new Response(await response.bytes(), { headers: { "content-type": "application/grpc", "grpc-status": "7" } })`,
@@ -92,6 +104,16 @@ for (const name of [...Object.keys(COPIES), "all"]) {
     ]);
   });
 }
+
+test("a side call does not change the status of the response that is returned", async () => {
+  for (const name of ["side", "side-copy"]) {
+    for (const status of ["0", "15"]) assert.deepEqual(await call(name, status), { body: MESSAGE, status, cost: "3" });
+  }
+});
+
+test("a response without a known source gets the status of a call that has failed", async () => {
+  assert.equal((await call("side-headers", "15")).status, "15");
+});
 
 test("a module's own status replaces the trailers", async () => {
   assert.deepEqual(await call("own", "0"), { body: MESSAGE, status: "7", cost: undefined });

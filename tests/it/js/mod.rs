@@ -7,6 +7,8 @@ mod assets;
 mod background;
 mod bindings;
 mod bodies;
+mod body_failures;
+mod body_owners;
 mod causes;
 mod chosen_services;
 mod chunks;

@@ -9,6 +9,7 @@ mod layers;
 mod outcomes;
 mod routing;
 mod selection;
+mod streams;
 
 use super::request;
 use axum::response::IntoResponse;

@@ -9,10 +9,12 @@ use super::body_buffer::{BODY_CONSUMED_MESSAGE, BodyCursor, BodySource, BodyStar
 use super::budget::BufferBudget;
 use super::coding::Coding;
 use super::json::{self, from_json};
-use super::read_to_end::{ReadAs, collect, outcome, read_error};
+use super::read_failure::read_failure;
+use super::read_to_end::{ReadAs, collect, outcome};
 use super::streams::{self, Sink, StreamSource, start_read};
 use crate::engine::channel::Channel;
 use crate::engine::glue::Glue;
+use crate::engine::grpc_trailers::BodyTrailers;
 use crate::engine::operation::{OperationError, Outcome};
 use crate::engine::raw::{self, MemoryCharge, native};
 use crate::engine::text::{Text, coerced, decoded, text};
@@ -186,6 +188,18 @@ impl<'js> BodyCell<'js> {
             Content::Bytes(counted) => Ok(raw::bytes_array(ctx, &counted.bytes)?.into_value()),
             _ => Ok(Value::new_undefined(ctx.clone())),
         }
+    }
+
+    /// Makes the running call an owner of a received body.
+    pub(super) fn share_with_current_call(&self, vm: &Vm<'js>) {
+        if let Some(call) = &*vm.current.borrow() {
+            call.own_body(self.origin.lease());
+        }
+    }
+
+    /// Returns the trailers of a received body. Call this before the body is read.
+    pub(super) fn trailers(&self) -> Option<Arc<BodyTrailers>> {
+        self.origin.trailers()
     }
 
     /// Sets the `AbortSignal` that cancels reads of the body.
@@ -390,27 +404,20 @@ impl<'js> BodyCell<'js> {
     ) -> Result<Promise<'js>> {
         let call = vm.call(ctx, "reading a body")?;
         let budget = BufferBudget::current(ctx, vm);
-        let is_upload = matches!(
-            cursor.source(),
-            BodySource::Request | BodySource::HandlerRequest
-        );
-        let limit = if is_upload {
+        let source = cursor.source();
+        let limit = if source.is_upload() {
             call.exchange().max_buffered_body()
         } else {
             u64::MAX
         };
         let owner = call.clone();
+        // Other requests may await the same promise, so the read can outlive its request.
+        let lease = cursor.lease();
         let mut work = Box::pin(async move {
+            let _lease = lease;
             match collect(&owner, cursor, budget, limit).await {
                 Ok(bytes) => outcome(read_as, bytes),
-                Err(error) => {
-                    let js_error = read_error(&error);
-                    // An oversized response is the module's error, not the client's.
-                    if is_upload || error.kind() != dgate_core::ErrorKind::BodyTooLarge {
-                        owner.errors.lock().push(error);
-                    }
-                    Outcome::Fail(js_error)
-                }
+                Err(error) => read_failure(&owner, source, error),
             }
         });
         // Poll once, because a small body often arrives with the headers. Otherwise the invocation
@@ -454,8 +461,11 @@ impl<'js> BodyCell<'js> {
                     .or_else(|| self.origin.rewind());
                 let cursor =
                     cursor.ok_or_else(|| Exception::throw_type(ctx, BODY_CONSUMED_MESSAGE))?;
-                cursor.enable_buffering(&BufferBudget::current(ctx, &*vm(ctx)?));
-                return Ok(Self::native(cursor, self.signal.clone()));
+                let vm = vm(ctx)?;
+                cursor.enable_buffering(&BufferBudget::current(ctx, &vm));
+                let clone = Self::native(cursor, self.signal.clone());
+                clone.share_with_current_call(&vm);
+                return Ok(clone);
             }
             _ => {}
         }

@@ -5,17 +5,23 @@
 //! slowest and the fastest cursor, which preserves the body's length, content coding and trailers.
 //! Buffered frames count towards a [`BufferBudget`]. A body that no module reads is forwarded
 //! without buffering.
+//!
+//! A cursor that JavaScript holds does not keep the body open: see `engine/body_owners.rs`.
 
 use super::budget::{BufferBudget, BufferReservation};
 use super::coding::Coding;
+use crate::engine::body_owners::{BodyLease, LeasedBody, RequestBodies};
+use crate::engine::grpc_trailers::{BodyProgress, BodyTrailers};
+use crate::engine::module_info::ModuleInfo;
 use bytes::Bytes;
 use dgate_core::layer::body_limit::check_buffered;
-use dgate_core::{Body, BoxError, Error, ErrorKind};
+use dgate_core::{Body, BoxError, Error, ErrorKind, Exchange};
 use http::HeaderMap;
 use http_body::{Body as _, Frame, SizeHint};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
@@ -56,6 +62,20 @@ impl UnreadBody {
 /// The error message for a body that was already consumed.
 pub(super) const BODY_CONSUMED_MESSAGE: &str = "the body has been read or sent: call clone() first, or create a new Request or Response with a different body";
 
+/// The most data that is read from a response before it is cancelled.
+const MAX_DRAINED_BYTES: u64 = 64 * 1024;
+
+/// The cause of the error that the readers of a cancelled body get.
+#[derive(Debug, thiserror::Error)]
+#[error("the request that received this body has ended: read the body in `ctx.waitUntil`")]
+pub(super) struct BodyCancelled;
+
+fn cancelled_error() -> BoxError {
+    Error::new(ErrorKind::Module)
+        .with_cause(BodyCancelled)
+        .into()
+}
+
 /// Where a body comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BodySource {
@@ -71,6 +91,21 @@ pub(crate) enum BodySource {
     Service(u32),
     /// Bytes that the module created.
     Constructed,
+}
+
+impl BodySource {
+    /// Whether this is the body of the client's request.
+    pub(super) fn is_upload(self) -> bool {
+        matches!(self, Self::Request | Self::HandlerRequest)
+    }
+}
+
+/// A body's buffer, and the number of its owners.
+struct SharedBody {
+    buffer: Mutex<SharedBodyBuffer>,
+    /// Counts each [`BodyLease`], each sending cursor, and the [`BodyBackup`]. It is outside the
+    /// lock, because dropping the source under that lock can drop an exchange with its leases.
+    leases: AtomicU32,
 }
 
 /// The underlying body, and the frames that at least one reader still needs.
@@ -92,12 +127,17 @@ struct SharedBodyBuffer {
     /// The wakers of all waiting cursors, because the source wakes only the last one that polled
     /// it.
     wakers: Vec<Waker>,
+    /// Set for a gRPC response that a module has accessed.
+    trailers: Option<Arc<BodyTrailers>>,
 }
 
 enum Input {
     Open(Body),
     Ended,
-    Failed(ErrorKind),
+    Failed(Error),
+    /// The gateway has taken the body out of the buffer, to send it directly.
+    Taken,
+    Cancelled,
 }
 
 struct BufferedFrame {
@@ -197,7 +237,12 @@ impl SharedBodyBuffer {
         let body = match &mut self.input {
             Input::Open(body) => body,
             Input::Ended => return Poll::Ready(Ok(())),
-            Input::Failed(kind) => return Poll::Ready(Err(Error::new(*kind).into())),
+            Input::Failed(error) => return Poll::Ready(Err(error.duplicate().into())),
+            Input::Taken => {
+                let error = Error::new(ErrorKind::Module).with_cause(BODY_CONSUMED_MESSAGE);
+                return Poll::Ready(Err(error.into()));
+            }
+            Input::Cancelled => return Poll::Ready(Err(cancelled_error())),
         };
         self.wakers.retain(|waker| !waker.will_wake(cx.waker()));
         let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
@@ -210,13 +255,64 @@ impl SharedBodyBuffer {
         self.wake();
         match frame {
             None => {}
-            Some(Ok(frame)) => self.store(frame, is_retained),
+            Some(Ok(frame)) => {
+                if let Some(trailers) = frame.trailers_ref() {
+                    self.record_progress(|| BodyProgress::Ended(trailers.clone()));
+                    self.input = Input::Ended;
+                } else {
+                    self.record_progress(|| BodyProgress::Started);
+                }
+                self.store(frame, is_retained);
+            }
             Some(Err(error)) => {
-                self.input = Input::Failed(ErrorKind::of(&error).unwrap_or(ErrorKind::Internal));
-                return Poll::Ready(Err(error.into_inner()));
+                self.record_progress(|| BodyProgress::Started);
+                let error = self.classify(error);
+                let copy = error.duplicate();
+                self.input = Input::Failed(error);
+                return Poll::Ready(Err(copy.into()));
             }
         }
         Poll::Ready(Ok(()))
+    }
+
+    fn record_progress(&self, progress: impl FnOnce() -> BodyProgress) {
+        if let Some(trailers) = &self.trailers {
+            trailers.set(progress());
+        }
+    }
+
+    /// Gives the source's error the kind that it would have without the module.
+    #[cold]
+    fn classify(&self, error: axum_core::Error) -> Error {
+        if self.source.is_upload() {
+            return Error::from_request_body(error);
+        }
+        Error::from_response_body(error)
+    }
+
+    /// Drops the source, and fails its readers. A small response that has already arrived is read
+    /// instead, so that its connection is reused, and a module can keep it for later requests.
+    #[cold]
+    fn cancel(&mut self) {
+        // A body may start a timer when it is polled.
+        if !self.source.is_upload() && tokio::runtime::Handle::try_current().is_ok() {
+            let limit = self.length + MAX_DRAINED_BYTES;
+            let mut noop_cx = Context::from_waker(Waker::noop());
+            while self.is_open() && self.length < limit {
+                let length = self.length;
+                if self.poll_source(&mut noop_cx, true).is_pending() || self.length == length {
+                    break;
+                }
+            }
+        }
+        if self.is_open() {
+            self.input = Input::Cancelled;
+            self.retains_all = false;
+            while !self.frames.is_empty() {
+                self.drop_first();
+            }
+            self.wake();
+        }
     }
 
     fn store(&mut self, frame: Frame<Bytes>, is_retained: bool) {
@@ -261,46 +357,88 @@ impl SharedBodyBuffer {
     fn has_ended(&self) -> bool {
         matches!(self.input, Input::Ended)
     }
+
+    fn is_open(&self) -> bool {
+        matches!(self.input, Input::Open(_))
+    }
+}
+
+impl SharedBody {
+    fn lock(&self) -> MutexGuard<'_, SharedBodyBuffer> {
+        self.buffer.lock()
+    }
+
+    /// Creates a lease, unless the body has ended.
+    fn lease(self: &Arc<Self>) -> Option<BodyLease> {
+        let buffer = self.lock();
+        if !buffer.is_open() {
+            return None;
+        }
+        self.leases.fetch_add(1, SeqCst);
+        Some(BodyLease::new(Arc::<Self>::downgrade(self)))
+    }
+}
+
+impl LeasedBody for SharedBody {
+    fn is_open(&self) -> bool {
+        self.lock().is_open()
+    }
+
+    fn release(&self) {
+        if self.leases.fetch_sub(1, SeqCst) > 1 {
+            return;
+        }
+        let mut buffer = self.lock();
+        // Another thread may have taken a lease in the meantime.
+        if buffer.is_open() && self.leases.load(SeqCst) == 0 {
+            buffer.cancel();
+        }
+    }
 }
 
 /// One reader of a native body. A clone continues at the same position.
 pub(crate) struct BodyCursor {
-    buffer: Arc<Mutex<SharedBodyBuffer>>,
+    buffer: Arc<SharedBody>,
     /// Copied from the buffer, so that it can be read without locking.
     source: BodySource,
     /// The sequence number of the next frame.
     position: usize,
     /// The number of bytes read so far.
     offset: u64,
-    /// Whether this cursor was handed to the gateway for sending.
+    /// Whether this cursor was handed to the gateway for sending. It then counts as a lease.
     is_sending: bool,
 }
 
 impl BodyCursor {
     fn new(input: Input, source: BodySource) -> Self {
+        let has_backup = !matches!(
+            source,
+            BodySource::Fetched | BodySource::Service(_) | BodySource::Constructed
+        );
         Self::start(
-            Arc::new(Mutex::new(SharedBodyBuffer {
-                input,
-                source,
-                coding: None,
-                frames: VecDeque::new(),
-                first_frame: 0,
-                cursors_at_end: 1,
-                length: 0,
-                retains_all: !matches!(
+            Arc::new(SharedBody {
+                leases: AtomicU32::new(has_backup.into()),
+                buffer: Mutex::new(SharedBodyBuffer {
+                    input,
                     source,
-                    BodySource::Fetched | BodySource::Service(_) | BodySource::Constructed
-                ),
-                reservation: None,
-                wakers: Vec::new(),
-            })),
+                    coding: None,
+                    frames: VecDeque::new(),
+                    first_frame: 0,
+                    cursors_at_end: 1,
+                    length: 0,
+                    retains_all: has_backup,
+                    reservation: None,
+                    wakers: Vec::new(),
+                    trailers: None,
+                }),
+            }),
             source,
         )
     }
 
     /// Creates a cursor at the first frame. The caller must already have registered it in the
     /// buffer.
-    fn start(buffer: Arc<Mutex<SharedBodyBuffer>>, source: BodySource) -> Self {
+    fn start(buffer: Arc<SharedBody>, source: BodySource) -> Self {
         Self {
             buffer,
             source,
@@ -311,7 +449,7 @@ impl BodyCursor {
     }
 
     /// Wraps a `fetch` or `ctx.next` response body. Returns `None` if it is empty.
-    pub(super) fn fetched(body: Body, source: BodySource) -> Option<Self> {
+    pub(crate) fn fetched(body: Body, source: BodySource) -> Option<Self> {
         (!body.is_end_stream()).then(|| Self::new(Input::Open(body), source))
     }
 
@@ -349,6 +487,11 @@ impl BodyCursor {
             .reservation
             .as_ref()
             .map_or(0, BufferReservation::size)
+    }
+
+    /// Keeps the body open. Returns `None` if it has ended.
+    pub(super) fn lease(&self) -> Option<BodyLease> {
+        self.buffer.lease()
     }
 
     pub(crate) fn origin(&self) -> BodyStart {
@@ -402,9 +545,10 @@ impl BodyCursor {
             .reservation
             .as_ref()
             .map(BufferReservation::windows);
-        let (error_kind, windows) = match self.source() {
-            BodySource::Request | BodySource::HandlerRequest => (ErrorKind::BadRequest, windows),
-            _ => (ErrorKind::UpstreamProtocol, None),
+        let (error_kind, windows) = if self.source.is_upload() {
+            (ErrorKind::BadRequest, windows)
+        } else {
+            (ErrorKind::UpstreamProtocol, None)
         };
         coding.decode(body(self), error_kind, windows)
     }
@@ -423,10 +567,11 @@ impl BodyCursor {
             && let Input::Open(body) = &mut buffer.input
         {
             let body = std::mem::take(body);
-            buffer.input = Input::Failed(ErrorKind::Module);
+            buffer.input = Input::Taken;
             buffer.retains_all = false;
             return body;
         }
+        self.buffer.leases.fetch_add(1, SeqCst);
         drop(buffer);
         self.is_sending = true;
         Body::new(self)
@@ -438,6 +583,7 @@ impl Clone for BodyCursor {
         self.buffer.lock().add_cursor(self.position);
         Self {
             buffer: self.buffer.clone(),
+            is_sending: false,
             ..*self
         }
     }
@@ -448,6 +594,11 @@ impl Drop for BodyCursor {
         let mut buffer = self.buffer.lock();
         buffer.remove_cursor(self.position);
         buffer.wake();
+        drop(buffer);
+        // If this is the last reference, dropping it also drops the source.
+        if self.is_sending && Arc::strong_count(&self.buffer) > 1 {
+            self.buffer.release();
+        }
     }
 }
 
@@ -466,6 +617,9 @@ impl http_body::Body for BodyCursor {
             std::task::ready!(buffer.poll_source(cx, false))?;
         }
         let Some(index) = this.position.checked_sub(buffer.first_frame) else {
+            if matches!(buffer.input, Input::Cancelled) {
+                return Poll::Ready(Some(Err(cancelled_error())));
+            }
             let cause = "the unread part of a cloned body exceeded `limits.memory`";
             let error = Error::new(ErrorKind::ModuleLimit).with_cause(cause);
             return Poll::Ready(Some(Err(error.into())));
@@ -505,14 +659,29 @@ impl http_body::Body for BodyCursor {
 /// A weak handle for rewinding a body, so that a request stored in a global does not keep its body
 /// alive after the hook.
 #[derive(Clone, Default)]
-pub(crate) struct BodyStart(Weak<Mutex<SharedBodyBuffer>>);
+pub(crate) struct BodyStart(Weak<SharedBody>);
 
 impl BodyStart {
     /// Returns a handle to the body if it is still being received.
     pub(super) fn receiver_if_incomplete(&self) -> Option<BodyReceiver> {
         let buffer = self.0.upgrade()?;
-        let is_open = matches!(buffer.lock().input, Input::Open(_));
+        let is_open = buffer.lock().is_open();
         is_open.then(|| BodyReceiver(buffer))
+    }
+
+    /// Like [`BodyCursor::lease`].
+    pub(super) fn lease(&self) -> Option<BodyLease> {
+        self.0.upgrade()?.lease()
+    }
+
+    /// Returns the body's trailers. Call this before the body is read.
+    pub(super) fn trailers(&self) -> Option<Arc<BodyTrailers>> {
+        let shared = self.0.upgrade()?;
+        let mut buffer = shared.lock();
+        if buffer.source.is_upload() {
+            return None;
+        }
+        Some(buffer.trailers.get_or_insert_default().clone())
     }
 
     /// Creates a cursor at the start of the body, if a [`BodyBackup`] still retains all frames.
@@ -532,7 +701,7 @@ impl BodyStart {
 /// Receives a body on behalf of its readers. It keeps the buffer alive, so a failure stays visible
 /// after the reader that encountered it is dropped.
 #[derive(Clone)]
-pub(super) struct BodyReceiver(Arc<Mutex<SharedBodyBuffer>>);
+pub(super) struct BodyReceiver(Arc<SharedBody>);
 
 impl BodyReceiver {
     /// Receives the rest of the body for its readers, if any remain. While `limit` bytes are
@@ -544,7 +713,7 @@ impl BodyReceiver {
         limit: u64,
     ) -> Poll<Result<(), BoxError>> {
         let mut buffer = self.0.lock();
-        while matches!(buffer.input, Input::Open(_)) && buffer.has_readers() {
+        while buffer.is_open() && buffer.has_readers() {
             let reservation = buffer
                 .reservation
                 .get_or_insert_with(|| budget.new_reservation());
@@ -557,13 +726,11 @@ impl BodyReceiver {
         Poll::Ready(Ok(()))
     }
 
-    /// Returns the kind of error that interrupted the body, if any.
-    pub(super) fn failure(&self) -> Option<ErrorKind> {
-        match self.0.lock().input {
-            // `BodyCursor::into_body` sets `ErrorKind::Module` when it takes the source out of the
-            // buffer.
-            Input::Failed(ErrorKind::Module) | Input::Open(_) | Input::Ended => None,
-            Input::Failed(kind) => Some(kind),
+    /// Returns the error that interrupted the body, if any.
+    pub(super) fn failure(&self) -> Option<Error> {
+        match &self.0.lock().input {
+            Input::Failed(error) => Some(error.duplicate()),
+            Input::Open(_) | Input::Ended | Input::Taken | Input::Cancelled => None,
         }
     }
 }
@@ -576,40 +743,65 @@ impl Drop for BodyReceiver {
     }
 }
 
-/// Retains the data that a hook reads from a proxied body until the hook ends.
-pub(crate) struct BodyBackup(Option<Arc<Mutex<SharedBodyBuffer>>>);
+/// Owns a proxied body until its hook ends, and retains the data that the hook reads.
+pub(crate) struct BodyBackup<'a> {
+    buffer: Option<Arc<SharedBody>>,
+    exchange: &'a Exchange,
+    module: &'a ModuleInfo,
+}
 
-impl BodyBackup {
+impl<'a> BodyBackup<'a> {
     /// Returns a cursor for JavaScript, or `None` for an empty body, together with the backup.
-    pub(crate) fn split(body: Body, source: BodySource) -> (Option<BodyCursor>, Self) {
+    pub(crate) fn split(
+        exchange: &'a Exchange,
+        module: &'a ModuleInfo,
+        body: Body,
+        source: BodySource,
+    ) -> (Option<BodyCursor>, Self) {
         let cursor = (!body.is_end_stream()).then(|| BodyCursor::new(Input::Open(body), source));
-        let backup = Self(cursor.as_ref().map(|cursor| cursor.buffer.clone()));
-        (cursor, backup)
+        let buffer = cursor.as_ref().map(|cursor| cursor.buffer.clone());
+        (
+            cursor,
+            Self {
+                buffer,
+                exchange,
+                module,
+            },
+        )
     }
 
     /// Whether anything has been read from the body.
     pub(crate) fn was_read(&self) -> bool {
-        self.0
+        self.buffer
             .as_ref()
             .is_some_and(|buffer| buffer.lock().length > 0)
     }
 
     /// The whole body, if it is still available.
     pub(crate) fn take(self) -> Option<Body> {
-        match &self.0 {
-            None => Some(Body::empty()),
-            Some(buffer) if matches!(buffer.lock().input, Input::Failed(_)) => None,
-            Some(buffer) => BodyStart(Arc::downgrade(buffer))
-                .rewind()
-                .map(BodyCursor::into_body),
+        let Some(buffer) = &self.buffer else {
+            return Some(Body::empty());
+        };
+        if !matches!(buffer.lock().input, Input::Open(_) | Input::Ended) {
+            return None;
         }
+        let cursor = BodyStart(Arc::downgrade(buffer)).rewind()?;
+        Some(cursor.into_body())
     }
 }
 
-impl Drop for BodyBackup {
+impl Drop for BodyBackup<'_> {
     fn drop(&mut self) {
-        if let Some(buffer) = &self.0 {
-            buffer.lock().release_backup();
+        let Some(shared) = &self.buffer else {
+            return;
+        };
+        let mut buffer = shared.lock();
+        buffer.release_backup();
+        // Without readers, the body is dropped together with the buffer.
+        if buffer.is_open() && buffer.has_readers() {
+            drop(buffer);
+            let lease = BodyLease::new(Arc::<SharedBody>::downgrade(shared));
+            RequestBodies::adopt(self.exchange, self.module, lease);
         }
     }
 }

@@ -14,6 +14,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 /// them.
 const SMALL_BODY_BYTES: usize = 64 * 1024;
 
+/// The cause of the error for a body that is larger than the whole budget.
+#[derive(Debug, thiserror::Error)]
+#[error("the body exceeds `limits.memory`")]
+pub(super) struct OverBudget;
+
 /// An engine's count of buffered bytes, and the limit for it.
 #[derive(Clone)]
 pub(super) struct BufferBudget {
@@ -123,9 +128,9 @@ impl BufferReservation {
     pub(super) fn check(&self, additional: usize) -> Result<(), Error> {
         let limit = self.budget.limit;
         if self.size + additional > limit {
-            return Err(Error::new(ErrorKind::BodyTooLarge).with_detail(
-                "the body is larger than the memory limit of the module that reads it",
-            ));
+            return Err(Error::new(ErrorKind::BodyTooLarge)
+                .with_detail("the body is larger than the memory limit of the module that reads it")
+                .with_cause(OverBudget));
         }
         let extra = if self.size <= SMALL_BODY_BYTES {
             limit / 4

@@ -1,10 +1,14 @@
 //! Appends the `grpc-status` trailers to a gRPC response whose body a module has replaced.
 //!
+//! The trailers come from the response that the new one was created from, as in
+//! `new Response(body, response)`, so other calls of the same hook cannot affect them. Only if that
+//! source is unknown or unread are they selected from all the responses that the hook has read.
+//!
 //! The trailers of other protocols are not copied, because they may be checksums of the old body.
 
 use super::body_buffer::BodySource;
 use crate::engine::call::Call;
-use crate::engine::grpc_trailers::GrpcTrailers;
+use crate::engine::grpc_trailers::{BodyProgress, BodyTrailers, FallbackTrailers};
 use bytes::Bytes;
 use dgate_core::grpc::{MESSAGE, STATUS, Variant};
 use dgate_core::{Body, Response};
@@ -22,17 +26,21 @@ pub(super) fn record_trailers(call: &Call, source: BodySource, trailers: &Header
     if !trailers.contains_key(STATUS) {
         return;
     }
-    let received = call.grpc_trailers.get_or_init(Arc::default);
-    let destination = match source {
-        BodySource::Response | BodySource::Service(_) => &received.from_service,
-        BodySource::Fetched => &received.from_fetch,
+    let is_from_service = match source {
+        BodySource::Response | BodySource::Service(_) => true,
+        BodySource::Fetched => false,
         BodySource::Request | BodySource::HandlerRequest | BodySource::Constructed => return,
     };
-    *destination.lock() = Some(trailers.clone());
+    let fallback = call.grpc_trailers.get_or_init(Arc::default);
+    fallback.offer(trailers, is_from_service);
 }
 
 /// Adds trailers to a response whose body the hook has created, if it is a gRPC response.
-pub(super) fn add_trailers(call: &Call, response: &mut Response) {
+pub(super) fn add_trailers(
+    call: &Call,
+    source: Option<Arc<BodyTrailers>>,
+    response: &mut Response,
+) {
     if response.status() != StatusCode::OK
         || Variant::from_headers(response.headers()) != Some(Variant::Native)
     {
@@ -47,7 +55,8 @@ pub(super) fn add_trailers(call: &Call, response: &mut Response) {
     *response.body_mut() = Body::new(BodyWithStatus {
         messages: Some(messages),
         header_status,
-        received: call.grpc_trailers.get_or_init(Arc::default).clone(),
+        source,
+        fallback: call.grpc_trailers.get_or_init(Arc::default).clone(),
     });
 }
 
@@ -71,7 +80,21 @@ struct BodyWithStatus {
     /// `None` after the last message, or after an error.
     messages: Option<Body>,
     header_status: Option<HeaderMap>,
-    received: Arc<GrpcTrailers>,
+    source: Option<Arc<BodyTrailers>>,
+    fallback: Arc<FallbackTrailers>,
+}
+
+impl BodyWithStatus {
+    fn take_trailers(&mut self) -> Option<HeaderMap> {
+        if self.header_status.is_some() {
+            return self.header_status.take();
+        }
+        match self.source.as_deref().map(BodyTrailers::progress) {
+            Some(BodyProgress::Ended(trailers)) => Some(trailers),
+            Some(BodyProgress::Started) => None,
+            Some(BodyProgress::Unread) | None => self.fallback.get(),
+        }
+    }
 }
 
 impl http_body::Body for BodyWithStatus {
@@ -89,10 +112,7 @@ impl http_body::Body for BodyWithStatus {
         let last = match ready!(Pin::new(messages).poll_frame(cx)) {
             Some(Ok(frame)) => return Poll::Ready(Some(Ok(frame))),
             Some(Err(error)) => Some(Err(error)),
-            None => {
-                let trailers = this.header_status.take().or_else(|| this.received.take());
-                trailers.map(Frame::trailers).map(Ok)
-            }
+            None => this.take_trailers().map(Frame::trailers).map(Ok),
         };
         this.messages = None;
         Poll::Ready(last)

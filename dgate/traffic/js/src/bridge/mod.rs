@@ -28,6 +28,7 @@ pub(super) mod next;
 mod object_builder;
 pub(super) mod operation;
 mod prototype;
+mod read_failure;
 mod read_to_end;
 pub(super) mod request;
 pub(super) mod response;

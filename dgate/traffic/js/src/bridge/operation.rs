@@ -29,8 +29,15 @@ pub(crate) struct UndecodedResponse(pub(crate) dgate_core::Response);
 impl FetchResponse {
     fn into_value<'js>(self, ctx: &Ctx<'js>, source: BodySource) -> Result<Value<'js>> {
         let response = Response::fetched(self.response, self.url, self.redirected, source);
-        instance(&*vm(ctx)?, |glue| &glue.response, response).map(Class::into_value)
+        received(ctx, response)
     }
+}
+
+/// Creates the object for a received response, whose body belongs to the running call.
+fn received<'js>(ctx: &Ctx<'js>, response: Response<'js>) -> Result<Value<'js>> {
+    let vm = vm(ctx)?;
+    response.body.share_with_current_call(&vm);
+    instance(&vm, |glue| &glue.response, response).map(Class::into_value)
 }
 
 impl IntoObject for FetchResponse {
@@ -48,8 +55,7 @@ impl IntoObject for ServiceResponse {
 
 impl IntoObject for UndecodedResponse {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        let response = Response::undecoded(self.0);
-        instance(&*vm(ctx)?, |glue| &glue.response, response).map(Class::into_value)
+        received(ctx, Response::undecoded(self.0))
     }
 }
 

@@ -4,7 +4,7 @@ use super::body_buffer::BodyCursor;
 use super::budget::BufferBudget;
 use super::grpc::record_trailers;
 use crate::engine::call::Call;
-use crate::engine::operation::{OperationError, Outcome};
+use crate::engine::operation::Outcome;
 use crate::engine::text::decoded;
 use bytes::{Bytes, BytesMut};
 use dgate_core::Error;
@@ -53,7 +53,7 @@ pub(super) async fn collect(
     while !body.is_end_stream()
         && let Some(frame) = body.frame().await
     {
-        let frame = frame.map_err(|e| Error::classify(e.into()))?;
+        let frame = frame.map_err(Error::from_response_body)?;
         if let Some(trailers) = frame.trailers_ref() {
             record_trailers(call, start.source(), trailers);
         }
@@ -66,13 +66,6 @@ pub(super) async fn collect(
         collected.extend_from_slice(&data);
     }
     Ok(collected.freeze())
-}
-
-pub(super) fn read_error(error: &Error) -> OperationError {
-    OperationError {
-        code: Some(error.code()),
-        ..OperationError::type_error(format!("reading the body failed: {}", error.detail()))
-    }
 }
 
 pub(super) fn outcome(read_as: ReadAs, bytes: Bytes) -> Outcome {

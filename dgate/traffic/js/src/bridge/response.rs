@@ -13,12 +13,14 @@ use super::read_to_end::ReadAs;
 use super::request::invalid_url_message;
 use super::shared_headers::SharedHeaders;
 use super::{dropped_headers, grpc};
+use crate::engine::grpc_trailers::BodyTrailers;
 use crate::engine::raw;
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::{coerced, text};
 use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::Body;
+use dgate_core::grpc::is_grpc;
 use http::StatusCode;
 use http::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION,
@@ -49,6 +51,9 @@ pub struct Response<'js> {
     /// Whether `Content-Encoding` was marked as original. See `coding.rs`.
     #[qjs(skip_trace)]
     has_original_encoding: bool,
+    /// The trailers of the gRPC response that this one is, or was created from.
+    #[qjs(skip_trace)]
+    trailers: Option<Arc<BodyTrailers>>,
 }
 
 /// The origin of a response.
@@ -182,6 +187,7 @@ impl<'js> Response<'js> {
         }
         let body = response.body.take(ctx)?;
         let headers = response.headers.share();
+        let trailers = response.trailers.take();
         drop(response);
         drop(this);
         let headers = Arc::unwrap_or_clone(headers);
@@ -189,7 +195,7 @@ impl<'js> Response<'js> {
         let is_new_body = !matches!(body, OutgoingBody::Native(_) | OutgoingBody::Decoded(_));
         let mut native_response = message::response(ctx, vm, negotiation, status, headers, body)?;
         if is_new_body && let Some(call) = &*vm.current.borrow() {
-            grpc::add_trailers(call, &mut native_response);
+            grpc::add_trailers(call, trailers, &mut native_response);
         }
         Ok(native_response)
     }
@@ -202,6 +208,29 @@ impl<'js> Response<'js> {
         *response.headers_mut() = self.headers.with(Clone::clone);
         remove_framing(response.headers_mut());
         response
+    }
+
+    /// Starts to follow the trailers of a gRPC response. This is done on the first access to the
+    /// body, so that other hooks do not pay for it.
+    fn follow_trailers(&mut self) {
+        if self.trailers.is_none() && self.headers.with(is_grpc) {
+            self.trailers = self.body.trailers();
+        }
+    }
+
+    /// Takes over the trailers of a new gRPC response's source. That is the received body that it
+    /// contains, or else the `Response` that was passed as its options.
+    fn inherit_trailers(&mut self, options: &Value<'js>) {
+        let Some(source) = as_response(options) else {
+            return;
+        };
+        self.follow_trailers();
+        if self.trailers.is_none()
+            && let Ok(mut source) = source.try_borrow_mut()
+        {
+            source.follow_trailers();
+            self.trailers = source.trailers.clone();
+        }
     }
 
     fn checked_status(&self, ctx: &Ctx<'js>) -> Result<StatusCode> {
@@ -218,6 +247,7 @@ impl<'js> Response<'js> {
             socket: None,
             kind: ResponseKind::Constructed,
             has_original_encoding: false,
+            trailers: None,
         }
     }
 
@@ -355,6 +385,7 @@ impl<'js> Response<'js> {
     /// `text()`, `json()`, `arrayBuffer()` and `bytes()`
     fn read(call: &NativeCall<'_, 'js>, read_as: ReadAs) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
+        this.follow_trailers();
         let promise = this.body.read(call.ctx(), read_as)?;
         Ok(NativeReturn::shared(&promise))
     }
@@ -400,6 +431,7 @@ impl<'js> Response<'js> {
 
     fn get_body(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
+        this.follow_trailers();
         Ok(NativeReturn::shared(&this.body.stream(call.ctx())?))
     }
 
@@ -419,13 +451,16 @@ impl<'js> Response<'js> {
         body: Opt<Value<'js>>,
         init: Opt<Value<'js>>,
     ) -> Result<Self> {
-        let mut response = Self::init(&ctx, init)?;
+        let mut response = Self::init(&ctx, Opt(init.0.clone()))?;
         if let Some(body) = &body.0
             && !body.is_null()
             && !body.is_undefined()
         {
             let (body, kind) = BodyCell::init(&ctx, body)?;
             response.set_body(&ctx, body, kind)?;
+        }
+        if let Some(options) = &init.0 {
+            response.inherit_trailers(options);
         }
         Ok(response)
     }
@@ -530,9 +565,11 @@ impl<'js> Response<'js> {
             ),
             kind => (self.reason.clone(), kind.clone()),
         };
+        self.follow_trailers();
         Ok(Self {
             reason,
             kind,
+            trailers: self.trailers.clone(),
             ..Self::from_parts(
                 self.status,
                 self.headers.with(Clone::clone),

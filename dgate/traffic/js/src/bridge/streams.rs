@@ -4,9 +4,10 @@
 use super::body_buffer::{BODY_CONSUMED_MESSAGE, BodyCursor, BodySource, BodyStart, SharedCursor};
 use super::budget::BufferBudget;
 use super::grpc::record_trailers;
-use super::read_to_end::read_error;
+use super::read_failure::read_failure;
 use crate::engine::call::{Call, Wait};
 use crate::engine::channel::Channel;
+use crate::engine::exception::thrown;
 use crate::engine::operation::Outcome;
 use crate::engine::raw;
 use crate::engine::text::Text;
@@ -19,7 +20,7 @@ use futures_util::task::AtomicWaker;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use rquickjs::class::Trace;
-use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Promise, Result, Value};
+use rquickjs::{CaughtError, Class, Ctx, Exception, JsLifetime, Object, Promise, Result, Value};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -56,6 +57,9 @@ struct OpenBody {
     source: BodySource,
     /// The kind of wait that a read causes, if a separate timeout covers it.
     wait_kind: Option<WaitKind>,
+    start: BodyStart,
+    /// The ID of the call that made the last read, and so owns the body.
+    reader: Option<u64>,
 }
 
 /// Starts a read for the current invocation. An abort of the signal ends it and rejects the promise
@@ -83,11 +87,7 @@ pub(super) fn start_read<'js>(
 /// Decompresses the body. The route's `max_body` is applied again, because the router counted only
 /// the compressed bytes.
 fn decoded(cursor: BodyCursor, call: &Call) -> std::result::Result<Body, Error> {
-    let is_upload = matches!(
-        cursor.source(),
-        BodySource::Request | BodySource::HandlerRequest
-    );
-    if !is_upload || cursor.coding().is_none() {
+    if !cursor.source().is_upload() || cursor.coding().is_none() {
         return Ok(cursor.read());
     }
     let limit = call.exchange().route().and_then(|route| route.max_body);
@@ -101,6 +101,7 @@ fn decoded(cursor: BodyCursor, call: &Call) -> std::result::Result<Body, Error> 
 
 fn open(cursor: BodyCursor, call: &Call) -> std::result::Result<OpenBody, Error> {
     let source = cursor.source();
+    let start = cursor.origin();
     let body = decoded(cursor, call)?;
     let (decoded, wait_kind) = match source {
         BodySource::Service(_) | BodySource::Response => (body, Some(WaitKind::ServiceChunk)),
@@ -114,6 +115,8 @@ fn open(cursor: BodyCursor, call: &Call) -> std::result::Result<OpenBody, Error>
         decoded,
         source,
         wait_kind,
+        start,
+        reader: None,
     })
 }
 
@@ -137,6 +140,9 @@ impl<'js> StreamSource<'js> {
                 open(cursor, &call).map_err(|error| Exception::throw_type(&ctx, error.detail()))?
             }
         };
+        if body.reader.replace(call.id) != Some(call.id) {
+            call.own_body(body.start.lease());
+        }
         let rest = self.rest.clone();
         let owner = call.clone();
         let work = async move {
@@ -157,10 +163,7 @@ impl<'js> StreamSource<'js> {
                     None => return Outcome::Null,
                     Some(Ok(frame)) => frame,
                     Some(Err(error)) => {
-                        let error = Error::classify(error.into());
-                        let fail = read_error(&error);
-                        owner.errors.lock().push(error);
-                        return Outcome::Fail(fail);
+                        return read_failure(&owner, body.source, Error::from_response_body(error));
                     }
                 };
                 if let Some(trailers) = frame.trailers_ref() {
@@ -264,13 +267,31 @@ impl Sink {
         self.channel.end(Ok(()));
     }
 
-    /// Ends the body with an error, so that the receiver knows that it is incomplete.
-    pub(crate) fn abort(&self, ctx: Ctx<'_>, reason: Text) -> Result<()> {
+    /// Ends the body with the stream's exception, so that the receiver knows that the body is
+    /// incomplete. `message` is the exception as a string. Returns whether the module is at fault.
+    pub(crate) fn abort<'js>(
+        &self,
+        ctx: Ctx<'js>,
+        exception: Value<'js>,
+        message: Text,
+    ) -> Result<bool> {
+        let thrown = thrown(&ctx, CaughtError::Value(exception));
+        // The receiver has cancelled the stream, or the call has ended.
+        if thrown.is_abort() && self.channel.is_closed() {
+            self.channel.end(Err(ErrorKind::ClientClosed.into()));
+            return Ok(false);
+        }
+        if let Some(owner) = self.owner.upgrade()
+            && let Some(error) = owner.external_cause(&thrown)
+        {
+            self.channel.end(Err(error));
+            return Ok(false);
+        }
         // The cause appears in logs and traces.
-        let cause = vm(&ctx)?.without_secrets(&reason.0).into_owned();
+        let cause = vm(&ctx)?.without_secrets(&message.0).into_owned();
         let error = Error::new(ErrorKind::Module).with_cause(cause);
         self.channel.end(Err(error));
-        Ok(())
+        Ok(true)
     }
 }
 

@@ -84,21 +84,14 @@ impl PendingUpload {
                 break;
             }
         }
-        if let Some(kind) = body.failure() {
-            return Err(Error::new(kind));
+        if let Some(error) = body.failure() {
+            return Err(error);
         }
         if let Some(exceeded) = call.exceeded.get() {
             let detail = call.module.limit_message(*exceeded);
             return Err(Error::new(ErrorKind::ModuleLimit).with_private_detail(detail));
         }
-        let mut errors = call.errors.lock();
-        match errors
-            .iter()
-            .position(|error| error.kind() == ErrorKind::BodyTooLarge)
-        {
-            Some(position) => Err(errors.swap_remove(position)),
-            None => Ok(()),
-        }
+        call.oversized_upload.lock().take().map_or(Ok(()), Err)
     }
 }
 

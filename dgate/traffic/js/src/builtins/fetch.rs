@@ -17,6 +17,7 @@ use crate::bridge::response::Response;
 use crate::bridge::validators::restore_if_match;
 use crate::bridge::{dropped_headers, framing, next};
 use crate::engine::call::Call;
+use crate::engine::gateway_error::GatewayException;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::operation::{OperationError, Outcome, rejected};
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
@@ -30,9 +31,10 @@ use dgate_core::{Body, BoxError, BoxFuture, Error, Target};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode, Uri};
 use http_body::Body as _;
+use http_body_util::BodyExt;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Object, Promise, Result, Value};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use url::Url;
 
 const LOG_TARGET: &str = "dgate::js::builtins::fetch";
@@ -161,7 +163,8 @@ fn prepare_fetch<'js>(
             upgrade = client.zip(Some(protocol));
         }
     }
-    let (body, bytes) = outgoing.body.replayable(ctx, vm)?;
+    let (mut body, bytes) = outgoing.body.replayable(ctx, vm)?;
+    let body_failure = bytes.is_none().then(|| watch_for_failure(&mut body));
     let work = RunningFetch {
         owner: call.clone(),
         mode,
@@ -170,11 +173,24 @@ fn prepare_fetch<'js>(
         headers: outgoing.headers,
         body,
         bytes,
+        body_failure,
         redirect: outgoing.redirect,
         upgrade,
         socket,
     };
     Ok((call, work))
+}
+
+/// Returns a slot that receives the error of a streaming request body.
+fn watch_for_failure(body: &mut Body) -> Arc<OnceLock<Error>> {
+    let failure = Arc::new(OnceLock::new());
+    let slot = failure.clone();
+    *body = Body::new(std::mem::take(body).map_err(move |error| {
+        let error = Error::from_request_body(error);
+        slot.get_or_init(|| error.duplicate());
+        error
+    }));
+    failure
 }
 
 /// The API through which a module sends a request.
@@ -197,6 +213,8 @@ struct RunningFetch {
     body: Body,
     /// A copy of the body, if it can be sent again.
     bytes: Option<Bytes>,
+    /// Receives the error of a streaming body.
+    body_failure: Option<Arc<OnceLock<Error>>>,
     redirect: Redirect,
     upgrade: Option<(WeakExchange, HeaderValue)>,
     /// Set if the module itself receives the WebSocket, instead of the connection being tunnelled
@@ -230,7 +248,7 @@ impl RunningFetch {
             };
             let response = match result {
                 Ok(response) => response,
-                Err(error) => return Outcome::Fail(error),
+                Err(error) => return self.failure(error),
             };
             if response.status() == StatusCode::SWITCHING_PROTOCOLS
                 && let Some(socket) = self.socket.take()
@@ -270,6 +288,16 @@ impl RunningFetch {
             if let Err(error) = self.follow(response.status(), &location) {
                 return Outcome::Fail(error);
             }
+        }
+    }
+
+    /// Returns the result of a request that has failed. If its body is the reason, the exception
+    /// carries the body's error, because a client's broken upload is not the module's fault.
+    #[cold]
+    fn failure(&self, error: OperationError) -> Outcome {
+        match self.body_failure.as_deref().and_then(OnceLock::get) {
+            Some(cause) => GatewayException::new(error.message, cause.duplicate()).into(),
+            None => Outcome::Fail(error),
         }
     }
 

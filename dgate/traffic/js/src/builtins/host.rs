@@ -121,9 +121,15 @@ fn background_ended<'js>(
         } else {
             WAIT_UNTIL
         };
-        call.module.count_failure(&exchange, work);
+        // The work is incomplete, but a broken body or a disconnect is not the module's failure.
+        let level = if call.external_cause(&thrown).is_some() {
+            "warn"
+        } else {
+            call.module.count_failure(&exchange, work);
+            "error"
+        };
         call.module
-            .log_uncaught(&exchange, "error", &format!("{work}: {text}"));
+            .log_uncaught(&exchange, level, &format!("{work}: {text}"));
     }
     Ok(())
 }

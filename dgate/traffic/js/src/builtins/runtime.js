@@ -154,7 +154,7 @@ export const pump = async (from, sink) => {
     await stopped;
     sink.close();
   } catch (error) {
-    sink.abort(String(error));
-    throw error;
+    const isModuleFailure = sink.abort(error, String(error));
+    if (isModuleFailure) throw error;
   }
 };

@@ -4,10 +4,11 @@
 //! The `invocation` module drives a call through one or more *entries*, which are synchronous runs
 //! of JavaScript in the engine.
 
+use super::body_owners::{BodyLease, CallBodies, RequestBodies};
 use super::channel::Channel;
-use super::failure::{Failure, Limit};
+use super::failure::{Failure, Limit, Thrown};
 use super::forwarding::Forwarding;
-use super::grpc_trailers::GrpcTrailers;
+use super::grpc_trailers::FallbackTrailers;
 use super::hook::Hook;
 use super::metrics::CALLBACK;
 use super::module_info::ModuleInfo;
@@ -58,14 +59,14 @@ pub(crate) struct Call {
     pub(crate) interrupted: OnceLock<String>,
     /// Whether the invocation has ended, so that no new operations may start.
     pub(crate) closed: AtomicBool,
-    /// Errors from reading bodies. If the hook fails with one of them, the original error kind is
-    /// preserved.
-    pub(crate) errors: Mutex<Vec<Error>>,
+    pub(crate) bodies: CallBodies,
+    /// Set if the client's upload was too large to be read.
+    pub(crate) oversized_upload: Mutex<Option<Error>>,
     /// Number of background operations after the response: `waitUntil` and streams that are being
     /// sent.
     pub(crate) background: AtomicU32,
     /// Shared with the body of a gRPC response, which may outlive the call.
-    pub(crate) grpc_trailers: OnceLock<Arc<GrpcTrailers>>,
+    pub(crate) grpc_trailers: OnceLock<Arc<FallbackTrailers>>,
     /// The streams that are being sent.
     streams: Mutex<Vec<Arc<Channel>>>,
     /// Number of pending operations that are never kept alive for other invocations, such as
@@ -159,7 +160,8 @@ impl Call {
             exceeded: OnceLock::new(),
             interrupted: OnceLock::new(),
             closed: AtomicBool::new(false),
-            errors: Mutex::default(),
+            bodies: CallBodies::default(),
+            oversized_upload: Mutex::default(),
             background: AtomicU32::new(0),
             grpc_trailers: OnceLock::new(),
             streams: Mutex::default(),
@@ -230,6 +232,36 @@ impl Call {
             let forwarding = self.forwarding.lock().take();
             drop(forwarding);
         }
+        if !self.bodies.is_empty() {
+            self.pass_bodies_to_request();
+        }
+    }
+
+    /// Keeps a body open for this call and its request.
+    pub(crate) fn own_body(&self, lease: Option<BodyLease>) {
+        if let Some(lease) = lease
+            && !self.closed.load(Relaxed)
+        {
+            self.bodies.add(lease);
+        }
+    }
+
+    /// Leaves the call's open bodies to its request.
+    pub(crate) fn pass_bodies_to_request(&self) {
+        for lease in self.bodies.take_open() {
+            RequestBodies::adopt(&self.exchange(), &self.module, lease);
+        }
+    }
+
+    /// Returns the error that an exception reports, if the module has not caused it: the failure of
+    /// a body, or a cancellation after the client has disconnected.
+    #[cold]
+    pub(crate) fn external_cause(&self, thrown: &Thrown) -> Option<Error> {
+        if let Some(error) = &thrown.gateway_error {
+            return Some(error.duplicate());
+        }
+        let is_disconnect = thrown.is_abort() && *self.exchange().client_left().borrow();
+        is_disconnect.then(|| ErrorKind::ClientClosed.into())
     }
 
     /// Explains why a closed call cannot start new work. `which` is an optional clause after the
@@ -280,7 +312,6 @@ impl Call {
     /// CPU time used.
     pub(super) fn end_callback(&self, is_ok: bool) -> Duration {
         self.fetches.store(0, Relaxed);
-        self.errors.lock().clear();
         let spent = Duration::from_nanos(self.cpu_time_nanos.swap(0, Relaxed));
         if !spent.is_zero() && !self.exchange().is_shadow() {
             self.module.metrics.record_callback(is_ok, spent);
@@ -380,7 +411,7 @@ impl Call {
     /// Registers a stream that is being sent. It ends with the invocation at the latest.
     pub(crate) fn add_stream(&self, stream: Arc<Channel>) {
         let mut streams = self.streams.lock();
-        streams.retain(|known| !known.is_closed());
+        streams.retain(|known| !known.is_closed() || known.is_cancelling());
         streams.push(stream);
     }
 
@@ -388,6 +419,13 @@ impl Call {
     pub(crate) fn open_streams(&self) -> usize {
         let streams = self.streams.lock();
         streams.iter().filter(|stream| !stream.is_closed()).count()
+    }
+
+    /// Whether `waitUntil` work is pending, or a stream still has its receiver.
+    pub(crate) fn has_wanted_work(&self) -> bool {
+        let streams = self.streams.lock();
+        let cancelling = streams.iter().filter(|stream| stream.is_cancelling());
+        self.background.load(Relaxed) as usize > cancelling.count()
     }
 
     /// Whether the invocation has an open WebSocket to its client.
@@ -431,14 +469,10 @@ impl Call {
             self.exchange().note_refusal(reason.clone());
             return rejection.to_error(hook, reason.clone());
         }
-        // If the hook failed with a body read error, return the original error.
         if let Failure::Thrown(thrown) = &failure
-            && !thrown.code.is_empty()
+            && let Some(error) = self.external_cause(thrown)
         {
-            let mut errors = self.errors.lock();
-            if let Some(at) = errors.iter().position(|e| e.code() == thrown.code) {
-                return errors.swap_remove(at);
-            }
+            return error;
         }
         let module = &self.module;
         let hook = hook.name();

@@ -86,6 +86,12 @@ impl Channel {
         wake(&mut state.watcher);
     }
 
+    /// Whether the receiver was dropped, and the stream has not finished its cancellation.
+    pub(crate) fn is_cancelling(&self) -> bool {
+        let state = self.0.lock();
+        state.receiver_dropped && state.end.is_none() && !state.is_socket
+    }
+
     /// Whether the body has ended or the receiver was dropped.
     pub(crate) fn is_closed(&self) -> bool {
         let state = self.0.lock();

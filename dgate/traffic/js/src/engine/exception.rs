@@ -2,6 +2,7 @@
 
 use super::causes::{self, property, redact_and_truncate, strip_message};
 use super::failure::{Failure, Limit, Thrown};
+use super::gateway_error;
 use super::rejection::Rejection;
 use super::text::{Text, text};
 use super::vm::vm;
@@ -52,9 +53,9 @@ pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
         name: field("name"),
         stack: strip_message(&field("stack"), &message).to_owned(),
         message,
-        code: field("code"),
         causes: String::new(),
         rejection: rejection(object),
+        gateway_error: gateway_error::carried_by(object),
     };
     if thrown.name.is_empty() {
         thrown.name = "Error".to_owned();

@@ -3,6 +3,8 @@
 
 use super::hook::Hook;
 use super::rejection::Rejection;
+use dgate_core::Error;
+use std::sync::Arc;
 
 /// The reason why running JavaScript failed.
 #[derive(Clone, Debug)]
@@ -39,11 +41,20 @@ pub(crate) struct Thrown {
     pub(crate) name: String,
     pub(crate) message: String,
     pub(crate) stack: String,
-    pub(crate) code: String,
     /// Nested errors, formatted by `causes.rs`.
     pub(crate) causes: String,
     /// Set for an `HttpError`.
     pub(crate) rejection: Option<Rejection>,
+    /// Set if the exception reports a failure that the module has not caused. See
+    /// `gateway_error.rs`.
+    pub(crate) gateway_error: Option<Arc<Error>>,
+}
+
+impl Thrown {
+    /// Whether this is the exception with which the web APIs report a cancellation.
+    pub(crate) fn is_abort(&self) -> bool {
+        self.name == "AbortError"
+    }
 }
 
 /// A resource limit on a module invocation.

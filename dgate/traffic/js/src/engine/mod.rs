@@ -9,12 +9,14 @@
 //! - Per engine: `vm`, `glue` and `resources`.
 //! - Per hook invocation: `call`, `forwarding`, `operation`, `waits`, `channel`, `failure` and
 //!   `exception`.
+//! - Received bodies: `body_owners`, `gateway_error` and `grpc_trailers`.
 //! - CPU limits and scheduling: `clock`, `watchdog`, `queue`, `pausable` and `long_calls`.
 //! - Value conversion: `text`, `header_strings`, `json`, `json_reader`, `keys` and `shapes`.
 //! - `regexp` speeds up frequently used regular expressions.
 //! - `raw` contains all `unsafe` code.
 
 pub(super) mod application_store;
+pub(super) mod body_owners;
 pub(super) mod cache;
 pub(super) mod call;
 pub(super) mod call_site;
@@ -30,6 +32,7 @@ pub(super) mod env;
 pub(super) mod exception;
 pub(super) mod failure;
 pub(super) mod forwarding;
+pub(super) mod gateway_error;
 pub(super) mod glue;
 pub(super) mod grpc_trailers;
 pub(super) mod header_strings;

@@ -90,8 +90,12 @@ impl JsModule {
             }
         }
         // The backup keeps the data that the hook reads, so that the upstream still receives it.
-        let (cursor, _backup) =
-            BodyBackup::split(std::mem::take(req.body_mut()), BodySource::Request);
+        let (cursor, _backup) = BodyBackup::split(
+            ctx,
+            &self.0.meta,
+            std::mem::take(req.body_mut()),
+            BodySource::Request,
+        );
         let headers = std::mem::take(req.headers_mut());
         let arguments = Arguments {
             hook: Hook::Authenticate,

@@ -27,7 +27,7 @@ impl JsModule {
     ) -> BoxFuture<'a, Flow<Response>> {
         let (mut parts, body) = req.into_parts();
         // The backup keeps the data that the hook reads, until the hook has ended.
-        let (body, backup) = BodyBackup::split(body, BodySource::HandlerRequest);
+        let (body, backup) = BodyBackup::split(ctx, &self.0.meta, body, BodySource::HandlerRequest);
         let body_start = body.as_ref().map(BodyCursor::origin);
         let notable = SpecialHeaderFlags::from(&parts.headers);
         let negotiation = Negotiation::new(&parts.method, &parts.headers, notable);
@@ -89,7 +89,7 @@ impl JsModule {
         &self,
         ctx: &Exchange,
         error: Error,
-        backup: BodyBackup,
+        backup: BodyBackup<'_>,
         next: Option<Box<Next>>,
     ) -> Flow<Response> {
         ReceivedResponses::after_failure(ctx, &self.0.meta);

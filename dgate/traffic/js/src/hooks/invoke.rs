@@ -246,10 +246,12 @@ struct HookRun {
 }
 
 impl HookRun {
-    /// Whether the hook worked as intended, which includes rejecting the request.
-    fn is_ok<T>(self, result: &Result<T, Failure>) -> bool {
+    /// Whether the hook worked as intended, which includes rejecting the request, and passing on
+    /// the failure of a body or a disconnect.
+    fn is_ok<T>(self, call: &Call, result: &Result<T, Failure>) -> bool {
         match result {
             Ok(_) => true,
+            Err(Failure::Thrown(thrown)) if call.external_cause(thrown).is_some() => true,
             Err(failure) => failure.rejection(self.hook).is_some(),
         }
     }
@@ -266,7 +268,7 @@ impl HookRun {
         result: Result<T, Failure>,
         duration: Duration,
     ) -> Result<T, Error> {
-        self.count(call, self.is_ok(&result), duration);
+        self.count(call, self.is_ok(call, &result), duration);
         result.map_err(|failure| call.error(self.hook, failure))
     }
 
@@ -292,8 +294,9 @@ impl HookRun {
 
     /// Like [`Self::end`], but also finishes the invocation. The call is cloned only on failure.
     fn finish<T>(self, invocation: Invocation, result: Result<T, Failure>) -> Result<T, Error> {
-        self.count(invocation.call(), self.is_ok(&result), invocation.age());
-        let result = result.map_err(|failure| (invocation.call().clone(), failure));
+        let call = invocation.call();
+        self.count(call, self.is_ok(call, &result), invocation.age());
+        let result = result.map_err(|failure| (call.clone(), failure));
         invocation.finish_hook(self.hook);
         result.map_err(|(call, failure)| call.error(self.hook, failure))
     }

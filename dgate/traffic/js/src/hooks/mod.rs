@@ -146,8 +146,12 @@ impl JsModule {
             self.save_head(ctx, req, notable, true);
         }
         let negotiation = Negotiation::new(req.method(), req.headers(), notable);
-        let (cursor, backup) =
-            BodyBackup::split(std::mem::take(req.body_mut()), BodySource::Request);
+        let (cursor, backup) = BodyBackup::split(
+            ctx,
+            &self.0.meta,
+            std::mem::take(req.body_mut()),
+            BodySource::Request,
+        );
         let body_start = cursor.as_ref().map(BodyCursor::origin);
         let has_body = body_start.is_some();
         let headers = std::mem::take(req.headers_mut());
@@ -218,8 +222,12 @@ impl InPlaceModifiers for JsModule {
             .continues_on_error()
             .then(|| Box::new(res.headers().clone()));
         let negotiation = negotiation.with_response(ctx, &self.0.meta, res.status(), res.headers());
-        let (cursor, backup) =
-            BodyBackup::split(std::mem::take(res.body_mut()), BodySource::Response);
+        let (cursor, backup) = BodyBackup::split(
+            ctx,
+            &self.0.meta,
+            std::mem::take(res.body_mut()),
+            BodySource::Response,
+        );
         let arguments = Arguments {
             hook: Hook::ResponseModifier,
             request,

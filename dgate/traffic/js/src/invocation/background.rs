@@ -17,6 +17,7 @@
 use super::instance::EngineInstance;
 use super::operations::Operations;
 use super::{Invocation, Stage, close};
+use crate::engine::body_owners::RequestBodies;
 use crate::engine::call::{Call, Role};
 use crate::engine::code::Hook;
 use crate::engine::failure::{Failure, Limit};
@@ -88,7 +89,24 @@ impl Invocation {
         if self.call.background.load(Relaxed) > 0 || self.has_work_for_active_request() {
             self.shadow_work = Shadow::background(&self.call.exchange());
         }
+        if self.call.background.load(Relaxed) > 0 || self.stage == Stage::Running {
+            let bodies = RequestBodies::for_module(&self.call.exchange(), &self.call.module);
+            self.request_bodies = Some(bodies);
+        }
         self.take(Stage::Background)
+    }
+
+    /// Whether this invocation keeps bodies open only for its request, and not for its own work.
+    fn has_unwanted_bodies(&self) -> bool {
+        let has_bodies = self.request_bodies.is_some() || !self.call.bodies.is_empty();
+        has_bodies && !self.call.has_wanted_work()
+    }
+
+    /// Stops keeping bodies open, even though operations are pending. These may be reads from a
+    /// silent upstream, which end only when the body is cancelled.
+    fn release_bodies(&mut self) {
+        self.call.pass_bodies_to_request();
+        self.request_bodies = None;
     }
 
     /// Continues until the remaining operations are no longer needed.
@@ -98,6 +116,9 @@ impl Invocation {
         let mut none_awaited = pin!(occupancy.none_awaited.notified());
         let exchange = self.call.exchange().into_owned();
         let mut request_ended = pin!(exchange.ended());
+        // Bodies that arrive later, for example for a promise that other requests share, stay open
+        // until the invocation ends.
+        let mut has_released_bodies = false;
         let entry = |this: &mut Self| this.enter(|_, _, _| Ok(None::<()>));
         loop {
             let must_queue = poll_fn(|cx| {
@@ -107,6 +128,13 @@ impl Invocation {
                             self.stop_awaiting();
                         }
                         return Poll::Ready(end.map(|_| true));
+                    }
+                    if !has_released_bodies
+                        && self.has_unwanted_bodies()
+                        && (exchange.has_ended() || request_ended.as_mut().poll(cx).is_ready())
+                    {
+                        has_released_bodies = true;
+                        self.release_bodies();
                     }
                     if self.call.background.load(Relaxed) > 0 {
                         return Poll::Pending;
@@ -195,6 +223,10 @@ impl Invocation {
 
     /// Cancels all remaining operations.
     fn end(&mut self) {
+        if self.finished_hook.is_none() && !self.call.exchange().is_tracked() {
+            // No later hook can use the bodies of a scheduled job.
+            self.call.bodies.take_open().for_each(drop);
+        }
         close(&self.call);
         if self.engine.resources.socket_lifetime == SocketLifetime::PerRequest {
             self.engine.resources.close_sockets_opened_by(&self.call);

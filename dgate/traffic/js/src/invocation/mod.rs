@@ -22,6 +22,7 @@ mod queued;
 mod wall;
 
 use crate::bridge::response::as_response;
+use crate::engine::body_owners::RequestBodies;
 use crate::engine::call::{Call, Role};
 use crate::engine::code::Hook;
 use crate::engine::failure::{Failure, Limit};
@@ -80,6 +81,8 @@ pub(crate) struct Invocation {
     _exchange: Option<Exchange>,
     /// Makes a shadow request wait for `waitUntil` work.
     shadow_work: Option<Background>,
+    /// Keeps the request's bodies open for background work.
+    request_bodies: Option<RequestBodies>,
     stage: Stage,
     /// The hook that finished, if it belongs to a request that may still be active.
     finished_hook: Option<Hook>,
@@ -138,6 +141,7 @@ impl Invocation {
             _exchange: call.upgrade_weak_exchange(),
             call,
             shadow_work: None,
+            request_bodies: None,
             stage,
             finished_hook: None,
             is_awaited: false,
@@ -347,6 +351,7 @@ impl Invocation {
             call: self.call.clone(),
             _exchange: self.call.upgrade_weak_exchange(),
             shadow_work: self.shadow_work.take(),
+            request_bodies: self.request_bodies.take(),
             stage,
             finished_hook: self.finished_hook,
             is_awaited: std::mem::replace(&mut self.is_awaited, false),

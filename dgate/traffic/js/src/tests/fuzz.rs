@@ -6,7 +6,7 @@
 
 use super::{call_handler, compiled, exchange, module, text};
 use crate::JsModule;
-use crate::bridge::body_buffer::{BodyBackup, BodySource};
+use crate::bridge::body_buffer::{BodyCursor, BodySource};
 use crate::bridge::context::Context as JsContext;
 use crate::bridge::incoming::{Incoming, RequestHead};
 use crate::bridge::response::Response as JsResponse;
@@ -76,7 +76,7 @@ fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Va
     while ctx.execute_pending_job() {}
     let native: Object = native.result().unwrap()?;
     let headers = || http::HeaderMap::from_iter([(http::header::COOKIE, "a=b".parse().unwrap())]);
-    let body = || BodyBackup::split(Body::from("some text"), BodySource::Request).0;
+    let body = || BodyCursor::fetched(Body::from("some text"), BodySource::Request);
     let uri = "/a?b=c".parse().unwrap();
     let head = RequestHead {
         method: http::Method::POST,

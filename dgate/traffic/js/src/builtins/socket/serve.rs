@@ -11,8 +11,9 @@ use crate::bridge::framing::{self, set_header};
 use crate::bridge::response::socket_function;
 use crate::engine::call::Call;
 use crate::engine::channel::Channel;
+use crate::engine::gateway_error::GatewayException;
 use crate::engine::module_info::ModuleInfo;
-use crate::engine::operation::{OperationError, Outcome};
+use crate::engine::operation::Outcome;
 use crate::engine::vm::Vm;
 use crate::engine::websockets::SocketReservation;
 use dgate_core::internal::exchange::CompletionHooks;
@@ -57,12 +58,12 @@ pub(crate) fn serve<'js>(
     }
     let Some(key) = key else {
         let detail = "A WebSocket handshake needs Sec-WebSocket-Key and Sec-WebSocket-Version: 13";
-        return Err(reject(ctx, &call, ErrorKind::BadRequest, detail));
+        return Err(reject(ctx, ErrorKind::BadRequest, detail));
     };
     let module = &call.module;
     let Some(permit) = module.count_socket() else {
         let detail = "The module has reached its limit of WebSockets";
-        return Err(reject(ctx, &call, ErrorKind::Overloaded, detail));
+        return Err(reject(ctx, ErrorKind::Overloaded, detail));
     };
     let handle: Option<Class<Handle>> = socket_function(ctx, "handleOf")?.call((socket,))?;
     let end = handle.map(|handle| handle.borrow().end.clone());
@@ -104,17 +105,8 @@ fn valid_key(request: &HeaderMap) -> Option<&HeaderValue> {
 }
 
 /// Fails the hook with an error that produces the HTTP status for `kind`.
-fn reject(ctx: &Ctx<'_>, call: &Call, kind: ErrorKind, detail: &'static str) -> rquickjs::Error {
-    let error = Error::new(kind).with_detail(detail);
-    let thrown = OperationError {
-        code: Some(error.code()),
-        ..OperationError::type_error(detail)
-    };
-    call.errors.lock().push(error);
-    match thrown.value(ctx) {
-        Ok(value) => ctx.throw(value),
-        Err(error) => error,
-    }
+fn reject(ctx: &Ctx<'_>, kind: ErrorKind, detail: &'static str) -> rquickjs::Error {
+    GatewayException::new(detail.to_owned(), Error::new(kind).with_detail(detail)).throw(ctx)
 }
 
 /// Keeps the invocation alive until the socket closes, in the same way as a streaming response.

@@ -1,0 +1,40 @@
+//! Converts the error of a native body to the exception that its JavaScript reader gets.
+
+use super::body_buffer::{BodyCancelled, BodySource};
+use super::budget::OverBudget;
+use crate::engine::call::Call;
+use crate::engine::gateway_error::GatewayException;
+use crate::engine::operation::{IntoObject, OperationError, Outcome, throw_dom};
+use dgate_core::{Error, ErrorKind};
+use rquickjs::{Ctx, Result, Value};
+
+/// Returns the result of a read that has failed with `error`.
+#[cold]
+pub(super) fn read_failure(call: &Call, source: BodySource, error: Error) -> Outcome {
+    if has_cause::<BodyCancelled>(&error) {
+        return Outcome::Object(Box::new(BodyCancelled));
+    }
+    let message = format!("reading the body failed: {}", error.detail());
+    if !source.is_upload() && has_cause::<OverBudget>(&error) {
+        // An oversized response is the module's error, not the client's.
+        return Outcome::Fail(OperationError {
+            code: Some(error.code()),
+            ..OperationError::type_error(message)
+        });
+    }
+    if source.is_upload() && error.kind() == ErrorKind::BodyTooLarge {
+        *call.oversized_upload.lock() = Some(error.duplicate());
+    }
+    GatewayException::new(message, error).into()
+}
+
+fn has_cause<E: std::error::Error + 'static>(error: &Error) -> bool {
+    let mut causes = std::iter::successors(std::error::Error::source(error), |e| e.source());
+    causes.any(|cause| cause.is::<E>())
+}
+
+impl IntoObject for BodyCancelled {
+    fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        Err(throw_dom(ctx, "AbortError", &self.to_string()))
+    }
+}

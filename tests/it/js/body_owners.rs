@@ -1,0 +1,220 @@
+//! Tests of how long a received body stays open. The modules keep their objects in global
+//! variables, so the garbage collector cannot release anything.
+
+use super::{gateway, loopback_permissions, modules_bundle};
+use dgate_tests::client::{Conn, get, poll_until, start_get};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::RawUpstream;
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// Shorter than the `wall` limit, which would also end a module's reads.
+const WAIT_LIMIT: Duration = Duration::from_secs(20);
+
+const START: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n";
+
+/// Sends `first`, and then waits for a permit of `finish` before it sends `-last`.
+struct PausedUpstream {
+    server: RawUpstream,
+    finish: Arc<Semaphore>,
+    /// Gets a permit for each response that the gateway cancels.
+    cancelled: Arc<Semaphore>,
+}
+
+impl PausedUpstream {
+    fn start() -> Self {
+        let finish = Arc::new(Semaphore::new(0));
+        let cancelled = Arc::new(Semaphore::new(0));
+        let shared = (finish.clone(), cancelled.clone());
+        let server = RawUpstream::start(move |mut conn| {
+            let (finish, cancelled) = shared.clone();
+            async move {
+                conn.read_head().await?;
+                conn.write(START).await?;
+                tokio::select! {
+                    _ = conn.hold() => cancelled.add_permits(1),
+                    _ = finish.acquire() => conn.write("5\r\n-last\r\n0\r\n\r\n").await?,
+                }
+                Ok(())
+            }
+        });
+        Self {
+            server,
+            finish,
+            cancelled,
+        }
+    }
+
+    /// A gateway whose module finds this upstream in `UP`, and behind `ctx.next()`.
+    fn gateway(&self, source: &str) -> TestGateway {
+        let url = self.server.url();
+        let source = format!("const UP = '{url}', kept = []; {source}");
+        gateway(&[("m", &source, loopback_permissions())], Some(&url))
+    }
+
+    async fn expect_cancelled(&self, case: &str) {
+        let permit = timeout(WAIT_LIMIT, self.cancelled.acquire()).await;
+        permit.expect(case).unwrap().forget();
+    }
+}
+
+async fn start_stream(gateway: &TestGateway) -> Conn {
+    let mut client = start_get(gateway.addr(), "/m/").await;
+    client.read_head().await;
+    assert_eq!(client.read_exact(10).await, b"5\r\nfirst\r\n");
+    client
+}
+
+async fn expect_result(gateway: &TestGateway, expected: &str) {
+    poll_until(WAIT_LIMIT, expected, async || {
+        get(gateway.addr(), "/m/?result").await.text() == expected
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn unused_bodies_are_cancelled_when_their_request_ends() {
+    for source in [
+        "export async function requestHandler() { kept.push(await fetch(UP)); return 'done'; }",
+        "export async function requestHandler() { kept.push((await fetch(UP)).clone()); return 'done'; }",
+        "export async function requestHandler(ctx) { kept.push(await ctx.next()); throw new Error('no'); }",
+        "export async function requestModifier() { kept.push(await fetch(UP)); return new Response('done'); }",
+        "export function responseModifier(ctx) { kept.push(ctx); return new Response('done'); }",
+    ] {
+        let upstream = PausedUpstream::start();
+        let gateway = upstream.gateway(source);
+        get(gateway.addr(), "/m/").await;
+        upstream.expect_cancelled(source).await;
+    }
+}
+
+/// The second client keeps the engine busy, which prolongs the operations of ended requests.
+#[tokio::test]
+async fn a_disconnect_cancels_only_its_own_silent_upstream() {
+    for source in [
+        "export async function responseModifier(ctx) {
+            const reader = ctx.response.body.getReader();
+            await reader.read();
+            reader.releaseLock();
+            kept.push(ctx);
+        }",
+        "export async function requestHandler() {
+            const { body } = await fetch(UP);
+            return new Response(ReadableStream.from((async function* () { yield* body; })()));
+        }",
+        "export async function requestHandler() {
+            const reader = (await fetch(UP)).body.getReader(), { readable, writable } = new TransformStream();
+            const writer = writable.getWriter();
+            (async () => {
+                for (let read; !(read = await reader.read()).done; ) await writer.write(read.value);
+                await writer.close();
+            })();
+            return new Response(readable);
+        }",
+    ] {
+        let upstream = PausedUpstream::start();
+        let gateway = upstream.gateway(source);
+        let mut staying = start_stream(&gateway).await;
+        start_stream(&gateway).await.reset();
+        upstream.expect_cancelled(source).await;
+        upstream.finish.add_permits(1);
+        assert_eq!(staying.read_exact(15).await, b"5\r\n-last\r\n0\r\n\r\n");
+    }
+}
+
+#[tokio::test]
+async fn a_generator_runs_its_finally_block_after_a_disconnect() {
+    let upstream = PausedUpstream::start();
+    let gateway = upstream.gateway(
+        "let result = 'running';
+        async function* relay(body) { try { yield* body; } finally { result = 'cleaned up'; } }
+        export async function requestHandler(ctx) {
+            return ctx.query.has('result') ? result : new Response(ReadableStream.from(relay((await ctx.next()).body)));
+        }",
+    );
+    start_stream(&gateway).await.reset();
+    expect_result(&gateway, "cleaned up").await;
+}
+
+#[tokio::test]
+async fn a_later_request_cannot_read_a_cancelled_body() {
+    let upstream = PausedUpstream::start();
+    let gateway = upstream.gateway(
+        "export async function requestHandler(ctx) {
+            if (ctx.query.has('result')) return kept[0].text().catch(String);
+            return kept.push(await fetch(UP));
+        }",
+    );
+    get(gateway.addr(), "/m/").await;
+    upstream.expect_cancelled("the first request").await;
+    assert_eq!(
+        get(gateway.addr(), "/m/?result").await.text(),
+        "AbortError: the request that received this body has ended: read the body in `ctx.waitUntil`"
+    );
+}
+
+#[tokio::test]
+async fn a_small_response_that_has_arrived_stays_readable() {
+    let upstream = RawUpstream::with_response("HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nkeys");
+    let source = "let cached;
+        export async function requestHandler(ctx) {
+            if (cached) return cached.clone().text();
+            cached = await fetch(ctx.query.get('up'));
+            return 'fetched';
+        }";
+    let gateway = gateway(&[("m", source, loopback_permissions())], None);
+    get(gateway.addr(), &format!("/m/?up={}", upstream.url())).await;
+    for _ in 0..2 {
+        assert_eq!(get(gateway.addr(), "/m/").await.text(), "keys");
+    }
+}
+
+/// In each case, the body is first read after the request that has fetched it has ended.
+#[tokio::test]
+async fn later_hooks_and_background_work_keep_a_body_open() {
+    const EARLIER_HOOK: &str = "let result = 'unread', start;
+        const started = new Promise((resolve) => { start = resolve; });
+        const read = async (ctx) => { await started; result = await ctx.state.response.text(); };
+        export async function requestModifier(ctx) {
+            if (ctx.query.has('result')) { start(); return new Response(result); }
+            ctx.state.response = await fetch(UP);
+        }";
+    for later_hook in [
+        "export function requestHandler(ctx) { ctx.waitUntil(read(ctx)); return 'done'; }",
+        "export const requestHandler = () => 'done';
+        export async function requestComplete(ctx) { if (ctx.state.response) await read(ctx); }",
+    ] {
+        let upstream = PausedUpstream::start();
+        let source = format!(
+            "const UP = '{}'; {EARLIER_HOOK} {later_hook}",
+            upstream.server.url()
+        );
+        let mut bundle = modules_bundle(&[("m", &source, loopback_permissions())], None);
+        bundle["routes"][0] = json!({"name": "m", "paths": ["/m/**"], "plugins": ["module/m"]});
+        let gateway = TestGateway::configured(bundle, json!({"proxy": {"workers": 1}}));
+        assert_eq!(get(gateway.addr(), "/m/").await.text(), "done");
+        expect_result(&gateway, "unread").await;
+        upstream.finish.add_permits(1);
+        expect_result(&gateway, "first-last").await;
+    }
+}
+
+#[tokio::test]
+async fn a_shared_response_stays_open_for_each_request_that_has_cloned_it() {
+    let upstream = PausedUpstream::start();
+    let gateway = upstream.gateway(
+        "let shared;
+        export const requestHandler = async () => (await (shared ??= fetch(UP))).clone();",
+    );
+    let first = start_stream(&gateway).await;
+    let second = start_stream(&gateway).await;
+    first.reset();
+    let third = start_stream(&gateway).await;
+    second.reset();
+    third.reset();
+    upstream.expect_cancelled("the last client").await;
+    assert_eq!(upstream.server.connections(), 1);
+}
