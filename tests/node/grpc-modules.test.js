@@ -36,6 +36,8 @@ const SOURCES = {
   side: withSideCall("response"),
   "side-copy": withSideCall("new Response(null, response)"),
   "side-headers": withSideCall("{ headers: response.headers }"),
+  "side-headers-copy": withSideCall("{ headers: new Headers(response.headers) }"),
+  "side-unknown": withSideCall(`{ headers: { "content-type": "application/grpc" } }`),
   ...COPIES,
   own: modifier(
     `new Response(await response.bytes(), { headers: { "content-type": "application/grpc", "grpc-status": "7" } })`,
@@ -106,13 +108,13 @@ for (const name of [...Object.keys(COPIES), "all"]) {
 }
 
 test("a side call does not change the status of the response that is returned", async () => {
-  for (const name of ["side", "side-copy"]) {
+  for (const name of ["side", "side-copy", "side-headers", "side-headers-copy"]) {
     for (const status of ["0", "15"]) assert.deepEqual(await call(name, status), { body: MESSAGE, status, cost: "3" });
   }
 });
 
 test("a response without a known source gets the status of a call that has failed", async () => {
-  assert.equal((await call("side-headers", "15")).status, "15");
+  assert.equal((await call("side-unknown", "15")).status, "15");
 });
 
 test("a module's own status replaces the trailers", async () => {

@@ -712,11 +712,7 @@ impl Fetch {
             }
             FillStop::Broken(error) => self.replace_broken_body(&directives, error),
             stop => {
-                let flight = self.flight.take();
-                let body = fill.stream(stop, flight, move |fill, stop, flight| {
-                    self.flight = flight;
-                    self.finish(draft, fill, stop);
-                });
+                let body = fill.stream(stop, move |fill, stop| self.finish(draft, fill, stop));
                 report_miss(Response::from_parts(head, body), "")
             }
         }

@@ -1,7 +1,6 @@
 //! Buffers a response body for the cache while streaming it to the client, so that a slow client
 //! does not delay the cache fill.
 
-use crate::flights::Flight;
 use bytes::Bytes;
 use dgate_core::{Body, BoxError};
 use futures_util::future::{Either, select};
@@ -10,12 +9,16 @@ use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, StreamBody};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// A body that takes longer is not stored.
 pub(crate) const MAX_FILL_TIME: Duration = Duration::from_secs(60);
+
+/// A body whose client has disconnected is cancelled if no data arrives in an interval of this length.
+const ABANDONED_PAUSE: Duration = Duration::from_secs(1);
 
 /// Bytes per body that are exempt from the memory budget, so that large, slow downloads cannot
 /// prevent small responses from being cached.
@@ -116,15 +119,14 @@ impl Fill {
     }
 
     /// Returns a streaming body for the client. After [`FillStop::TimedOut`], a task continues
-    /// reading. `on_stop` runs before the client receives the end of the body, and gets the flight.
+    /// reading. `on_stop` runs before the client receives the end of the body.
     ///
-    /// If the client disconnects, the flight ends, so that a waiting request takes over. A body
-    /// with a known length is still stored. Any other body is cancelled, because it may be endless.
+    /// If the client disconnects, a body with a known length is still stored, unless it stalls. Any
+    /// other body is cancelled, because it may be endless. A waiting request then takes over.
     pub(crate) fn stream(
         mut self,
         mut stop: FillStop,
-        mut flight: Option<Flight>,
-        on_stop: impl FnOnce(&Self, &FillStop, Option<Flight>) + Send + 'static,
+        on_stop: impl FnOnce(&Self, &FillStop) + Send + 'static,
     ) -> Body {
         // The body size limit also bounds the channel.
         let (parts, receiver) = mpsc::unbounded_channel();
@@ -141,7 +143,9 @@ impl Fill {
             let mut last_chunk = None;
             if matches!(stop, FillStop::TimedOut) {
                 let has_length = remaining.is_some();
+                let has_progressed = AtomicBool::new(true);
                 let forward = |chunk: &Bytes| {
+                    has_progressed.store(true, Relaxed);
                     remaining =
                         remaining.map(|remaining| remaining.saturating_sub(chunk.len() as u64));
                     match remaining {
@@ -150,16 +154,18 @@ impl Fill {
                     }
                 };
                 let reading = pin!(self.read(Instant::now() + MAX_FILL_TIME, forward));
-                stop = match select(reading, pin!(client.closed())).await {
-                    Either::Left((stop, _)) => stop,
-                    Either::Right(((), reading)) if has_length => {
-                        flight = None;
-                        reading.await
+                let abandoned = pin!(async {
+                    client.closed().await;
+                    while has_length && has_progressed.swap(false, Relaxed) {
+                        sleep(ABANDONED_PAUSE).await;
                     }
+                });
+                stop = match select(reading, abandoned).await {
+                    Either::Left((stop, _)) => stop,
                     Either::Right(_) => return,
                 };
             }
-            on_stop(&self, &stop, flight);
+            on_stop(&self, &stop);
             if let Some(last_chunk) = last_chunk {
                 send(data(last_chunk));
             }

@@ -298,41 +298,31 @@ async fn a_refresh_that_breaks_late_leaves_the_expired_response_for_errors() {
     assert_eq!(send(&gateway, "GET /").await.text(), "old");
 }
 
-/// Starts a response with this framing header and first chunk, and disconnects the first client.
-/// The second client must get the same start without waiting for the first response. Returns how
-/// many responses the gateway has cancelled by then.
-async fn take_over_a_silent_body(framing: &'static str, start: &'static str) -> usize {
-    let cancelled = Arc::new(Semaphore::new(0));
-    let own = cancelled.clone();
-    let upstream = RawUpstream::start(move |mut conn| {
-        let cancelled = own.clone();
-        async move {
-            conn.read_head().await?;
-            conn.write(format!("{HEAD}{framing}\r\n\r\n{start}"))
-                .await?;
-            drop(conn.hold().await);
-            cancelled.add_permits(1);
-            Ok(())
+/// The second client gets its data only after the gateway has cancelled the first response.
+#[tokio::test]
+async fn an_abandoned_silent_body_is_cancelled_and_holds_up_nobody() {
+    for (framing, start) in [
+        ("Transfer-Encoding: chunked", "1\r\na\r\n"),
+        ("Content-Length: 2", "a"),
+    ] {
+        let single = Arc::new(Semaphore::new(1));
+        let upstream = RawUpstream::start(move |mut conn| {
+            let single = single.clone();
+            async move {
+                let _permit = single.acquire().await;
+                conn.read_head().await?;
+                conn.write(format!("{HEAD}{framing}\r\n\r\n{start}"))
+                    .await?;
+                conn.hold().await
+            }
+        });
+        let gateway = cached(upstream.url());
+        for _ in 0..2 {
+            let mut client = Conn::open(gateway.addr()).await;
+            client.send(GET).await;
+            client.read_head().await;
+            assert_eq!(client.read_exact(start.len()).await, start.as_bytes());
+            client.reset();
         }
-    });
-    let gateway = cached(upstream.url());
-    for _ in 0..2 {
-        let mut client = Conn::open(gateway.addr()).await;
-        client.send(GET).await;
-        client.read_head().await;
-        assert_eq!(client.read_exact(start.len()).await, start.as_bytes());
-        client.reset();
     }
-    cancelled.available_permits()
-}
-
-#[tokio::test]
-async fn an_abandoned_stream_is_cancelled_and_holds_up_nobody() {
-    let cancelled = take_over_a_silent_body("Transfer-Encoding: chunked", "1\r\na\r\n").await;
-    assert!(cancelled >= 1);
-}
-
-#[tokio::test]
-async fn an_abandoned_download_continues_and_holds_up_nobody() {
-    assert_eq!(take_over_a_silent_body("Content-Length: 2", "a").await, 0);
 }

@@ -163,14 +163,15 @@ impl ErrorKind {
 
     /// Classifies the error of a response body.
     ///
-    /// An [`Error`] in the chain of causes keeps its kind. An error of hyper or h2 comes from an
-    /// application's own HTTP client, and is an [`UpstreamReset`](Self::UpstreamReset). Any other
-    /// error is classified as in [`Error::classify`].
+    /// An [`Error`] in the chain of causes keeps its kind. An error of hyper or h2, or a broken
+    /// connection, comes from an application's own client and is an
+    /// [`UpstreamReset`](Self::UpstreamReset). Any other error is classified as in
+    /// [`Error::classify`].
     pub fn of_response_body(error: &(dyn std::error::Error + 'static)) -> Self {
         if let Some(classified) = body_causes(error).find_map(|link| link.downcast_ref::<Error>()) {
             return classified.kind();
         }
-        if body_causes(error).any(|link| link.is::<hyper::Error>() || link.is::<h2::Error>()) {
+        if body_causes(error).any(is_transport_error) {
             return Self::UpstreamReset;
         }
         body_causes(error)
@@ -217,6 +218,18 @@ fn body_causes<'a>(
             None => link.source(),
         }
     })
+}
+
+/// Whether an error reports a broken connection or HTTP stream.
+fn is_transport_error(error: &(dyn std::error::Error + 'static)) -> bool {
+    use std::io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    match error.downcast_ref::<std::io::Error>() {
+        Some(error) => matches!(
+            error.kind(),
+            BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+        ),
+        None => error.is::<hyper::Error>() || error.is::<h2::Error>(),
+    }
 }
 
 /// Removes the wrappers that each [`Body`](crate::Body) adds to the error of its inner body.

@@ -308,7 +308,11 @@ async fn an_upstream_that_fails_cancels_a_silent_upload() {
 #[tokio::test]
 async fn an_unknown_error_of_a_body_is_not_blamed_on_an_upstream() {
     let reset = || Error::new(ErrorKind::UpstreamReset);
-    let errors: [(BoxError, _); 3] = [
+    let errors: [(BoxError, _); 4] = [
+        (
+            std::io::Error::from(std::io::ErrorKind::ConnectionReset).into(),
+            ErrorKind::UpstreamReset,
+        ),
         ("the disk is full".into(), ErrorKind::Internal),
         (
             std::io::Error::other(reset()).into(),

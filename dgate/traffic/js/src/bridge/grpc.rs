@@ -1,8 +1,9 @@
 //! Appends the `grpc-status` trailers to a gRPC response whose body a module has replaced.
 //!
 //! The trailers come from the response that the new one was created from, as in
-//! `new Response(body, response)`, so other calls of the same hook cannot affect them. Only if that
-//! source is unknown or unread are they selected from all the responses that the hook has read.
+//! `new Response(body, response)` or with its `Headers`, so other calls of the same hook cannot
+//! affect them. Only if that source is unknown or unread are they selected from all the responses
+//! that the hook has read.
 //!
 //! The trailers of other protocols are not copied, because they may be checksums of the old body.
 

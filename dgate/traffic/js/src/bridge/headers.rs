@@ -7,6 +7,7 @@ use super::dropped_headers::may_be_dropped;
 use super::framing::is_framing;
 use super::prototype::Prototype;
 use super::shared_headers::{CowHeaderMap, Framing, SharedHeaders};
+use crate::engine::grpc_trailers::BodyTrailers;
 use crate::engine::raw::light::{FirstItems, OwnedJsValue};
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::raw::{self, with_bytes};
@@ -38,6 +39,15 @@ pub struct Headers {
     /// Incremented on every change, so that iterators can detect modification.
     #[qjs(skip_trace)]
     version: u32,
+    /// The trailers of the gRPC response that these headers were taken from.
+    #[qjs(skip_trace)]
+    pub(super) trailers: Option<Arc<BodyTrailers>>,
+}
+
+/// Returns the trailers that belong to `init`, if it is the `Headers` of a gRPC response.
+pub(super) fn trailers_of(init: &Value<'_>) -> Option<Arc<BodyTrailers>> {
+    let headers = downcast::<Headers>(init.as_object()?)?;
+    headers.try_borrow().ok()?.trailers.clone()
 }
 
 impl Headers {
@@ -155,12 +165,14 @@ impl Headers {
     #[qjs(constructor)]
     pub(crate) fn new<'js>(ctx: Ctx<'js>, _: RequireNew, init: Opt<Value<'js>>) -> Result<Self> {
         let init = init.0.filter(|init| !init.is_undefined());
+        let trailers = init.as_ref().and_then(trailers_of);
         let map = init.map(|init| to_header_map(&ctx, &init)).transpose()?;
         Ok(Self {
             map: CowHeaderMap::Owned(map.unwrap_or_default()),
             framing: None,
             original: None,
             version: 0,
+            trailers,
         })
     }
 

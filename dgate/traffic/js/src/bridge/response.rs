@@ -5,7 +5,7 @@ use super::body_buffer::{BodyCursor, BodySource};
 use super::class::{Init, RequireNew, downcast, instance};
 use super::coding::Coding;
 use super::framing::remove_framing;
-use super::headers::{HeadersCell, to_header_map};
+use super::headers::{HeadersCell, to_header_map, trailers_of};
 use super::json::to_json;
 use super::message::{self, Negotiation, ReceivedResponses, is_bodiless};
 use super::prototype::Prototype;
@@ -215,21 +215,34 @@ impl<'js> Response<'js> {
     fn follow_trailers(&mut self) {
         if self.trailers.is_none() && self.headers.with(is_grpc) {
             self.trailers = self.body.trailers();
+            self.share_trailers_with_headers();
         }
     }
 
-    /// Takes over the trailers of a new gRPC response's source. That is the received body that it
-    /// contains, or else the `Response` that was passed as its options.
+    /// Lets a response that is created with these headers find the trailers.
+    fn share_trailers_with_headers(&self) {
+        if self.trailers.is_some()
+            && let HeadersCell::Object(headers) = &self.headers
+            && let Ok(mut headers) = headers.try_borrow_mut()
+        {
+            headers.trailers.clone_from(&self.trailers);
+        }
+    }
+
+    /// Takes over the trailers of the `Response` that was passed as the options of this one, even
+    /// if its body has not been accessed yet.
     fn inherit_trailers(&mut self, options: &Value<'js>) {
-        let Some(source) = as_response(options) else {
-            return;
-        };
-        self.follow_trailers();
-        if self.trailers.is_none()
+        if let Some(source) = as_response(options)
             && let Ok(mut source) = source.try_borrow_mut()
         {
             source.follow_trailers();
-            self.trailers = source.trailers.clone();
+            self.trailers.clone_from(&source.trailers);
+        }
+        // A received body has its own trailers.
+        if self.trailers.is_some()
+            && let Some(trailers) = self.body.trailers()
+        {
+            self.trailers = Some(trailers);
         }
     }
 
@@ -301,6 +314,7 @@ impl<'js> Response<'js> {
         }
         if let Some(headers) = init.get("headers")? {
             response.headers = HeadersCell::new(to_header_map(ctx, &headers)?);
+            response.trailers = trailers_of(&headers);
         }
         Ok(response)
     }
@@ -437,7 +451,9 @@ impl<'js> Response<'js> {
 
     fn get_headers(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
-        Ok(NativeReturn::shared(this.headers.object(call.ctx())?))
+        let headers = NativeReturn::shared(this.headers.object(call.ctx())?);
+        this.share_trailers_with_headers();
+        Ok(headers)
     }
 }
 

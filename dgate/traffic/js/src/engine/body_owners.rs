@@ -15,6 +15,7 @@
 use super::module_info::ModuleInfo;
 use dgate_core::Exchange;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::CompletionHooks;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -137,7 +138,7 @@ impl RequestBodies {
     pub(crate) fn adopt(exchange: &Exchange, module: &ModuleInfo, lease: BodyLease) {
         let bodies = Self::for_module(exchange, module);
         bodies.0.lock().add(lease);
-        if !exchange.has_completed() {
+        if !CompletionHooks::have_finished(exchange) {
             bodies.hold_for_request(exchange, module);
         }
     }
@@ -163,7 +164,7 @@ impl RequestBodies {
     async fn hold_until_completed(self, exchange: Exchange) {
         exchange.ended().await;
         let mut interval = FIRST_CHECK;
-        while !exchange.has_completed() {
+        while !CompletionHooks::have_finished(&exchange) {
             tokio::time::sleep(interval).await;
             interval = LONGEST_CHECK.min(interval * 2);
         }

@@ -35,12 +35,13 @@ impl BodyTrailers {
 #[derive(Default)]
 pub(crate) struct FallbackTrailers(Mutex<Option<(Precedence, HeaderMap)>>);
 
-/// A failure ranks highest, so that a successful side call cannot make a failed call look complete.
+/// The service outranks `fetch`, which is usually a side call. Between equal sources a failure wins,
+/// so that a successful side call cannot make a failed call look complete.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 enum Precedence {
     Fetch,
-    Service,
     FailedFetch,
+    Service,
     FailedService,
 }
 
