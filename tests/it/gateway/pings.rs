@@ -51,6 +51,32 @@ async fn a_ping_is_one_line_between_two_events() {
     assert_eq!(pinged("gzip", &["a\n\n", "b"]).await, "a\n\nb");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_stream_for_the_libraries_of_gemini_gets_no_pings() {
+    for (path, expected) in [
+        ("/v1beta/models/m:streamGenerateContent?alt=sse", "data"),
+        ("/v1/projects/p/models/m%3AstreamGenerateContent", "data"),
+        ("/v1beta/interactions", ":\ndata"),
+    ] {
+        let service = Pipeline::handler(|_: Exchange| async {
+            let late = stream::once(async {
+                tokio::time::sleep(Duration::from_secs(15)).await;
+                Ok::<_, Infallible>("data")
+            });
+            (
+                [("content-type", "text/event-stream")],
+                Body::from_stream(late),
+            )
+        });
+        let layer = PingLayer::new(Duration::from_secs(10));
+        let stack = service.layer(layer.clone()).layer(layer);
+        let request = http::Request::post(path).body(Body::empty()).unwrap();
+        let response = stack.answer(request).await.unwrap();
+        let body = response.into_body().collect().await.unwrap().to_bytes();
+        assert_eq!(body, expected, "{path}");
+    }
+}
+
 #[tokio::test]
 async fn a_silent_stream_gets_pings_until_idle_ends_it() {
     let passes_on = "export async function requestHandler(ctx: Context) {

@@ -44,8 +44,8 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Keeps an idle `text/event-stream` response alive by sending comments between events. Compressed
-/// streams are left unchanged. If a stack contains several ping layers, only the outermost one
-/// sends pings.
+/// streams and those of Gemini's `:streamGenerateContent` are left unchanged. If a stack contains
+/// several ping layers, only the outermost one sends pings.
 #[derive(Clone, Debug)]
 pub struct PingLayer {
     intervals: Intervals,
@@ -138,6 +138,9 @@ impl Answer for Ping {
         if !self.layer.asks_for_plain_streams {
             ctx.locals().insert(HasOuterLayer);
         }
+        if is_gemini_stream(req.uri().path()) {
+            return self.inner.answer_in(ctx, req);
+        }
         let future = self.inner.answer_in(ctx.clone(), req);
         let intervals = self.layer.intervals.clone();
         Box::pin(async move {
@@ -158,6 +161,17 @@ fn may_return_event_stream(req: &Request) -> bool {
     let lists = req.headers().get_all(header::ACCEPT).iter();
     let mut accepted = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
     req.method() == Method::POST || accepted.any(is_event_stream_type)
+}
+
+/// Google's client libraries do not skip comments in these streams: the one for Python raises an
+/// error, and the one for JavaScript drops the next event.
+fn is_gemini_stream(path: &str) -> bool {
+    let Some(model) = path.strip_suffix("streamGenerateContent") else {
+        return false;
+    };
+    [":", "%3A", "%3a"]
+        .iter()
+        .any(|colon| model.ends_with(colon))
 }
 
 fn is_event_stream_type(media_type: &[u8]) -> bool {
