@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
-import { sign } from "@octokit/webhooks-methods";
+import { sign, verify } from "@octokit/webhooks-methods";
 import { Webhook } from "standardwebhooks";
 import Stripe from "stripe";
 import { converge, leaderOf, startCluster, until } from "./cluster.js";
@@ -60,6 +60,29 @@ const signers = {
   }),
 };
 
+signers.svix = async (...args) => {
+  const headers = Object.entries(await signers.standard(...args));
+  return Object.fromEntries(headers.map(([name, value]) => [name.replace("webhook-", "svix-"), value]));
+};
+
+/** Each throws unless the provider's library accepts the request, with a signature of at most five minutes. */
+const verifiers = {
+  github: async ({ headers, body }, secret) =>
+    assert.ok(await verify(secret, body.toString(), headers["x-hub-signature-256"])),
+  stripe: ({ headers, body }, secret) => Stripe.webhooks.constructEvent(body, headers["stripe-signature"], secret),
+  standard: ({ headers, body }, secret) => new Webhook(secret).verify(body, headers),
+  svix({ headers, body }, secret) {
+    const renamed = ["id", "timestamp", "signature"].map((name) => [`webhook-${name}`, headers[`svix-${name}`]]);
+    new Webhook(secret).verify(body, Object.fromEntries(renamed));
+  },
+};
+
+async function documents(gateway, collection) {
+  return (await gateway.api("GET", `document?namespace=default&collection=${collection}`)).items;
+}
+
+const deliveredIds = (service) => service.requests.map(({ headers }) => headers["x-relay-event-id"]);
+
 async function post(gateway, id, headers, body = payload(id)) {
   headers ??= await signers.github(id);
   const response = await fetch(`${gateway.proxy}/hooks?shop=1`, { method: "POST", headers, body });
@@ -67,12 +90,12 @@ async function post(gateway, id, headers, body = payload(id)) {
   return response.status;
 }
 
-test("each provider's events are verified, survive a restart, and arrive unchanged", async (t) => {
+test("each provider's events are verified, survive a restart, and arrive with their bytes and a valid signature", async (t) => {
   const service = await recordingService(t);
   const { gateway, run } = await relay(t, service.url);
-  const sent = new Map();
   for (const [id, signer] of Object.entries(signers)) {
-    await gateway.api("PATCH", "route/default/hooks", { modules: [{ name: "hooks", env: { PROVIDER: id } }] });
+    const env = { PROVIDER: id === "svix" ? "standard" : id };
+    await gateway.api("PATCH", "route/default/hooks", { modules: [{ name: "hooks", env }] });
     const headers = await signer(id);
     assert.equal(await post(gateway, id, {}), 401);
     assert.equal(await post(gateway, id, await signer(id, OTHER_SECRET)), 401);
@@ -82,16 +105,106 @@ test("each provider's events are verified, survive a restart, and arrive unchang
     }
     assert.equal(await post(gateway, id, { ...headers, cookie: "a=1" }), 202);
     assert.equal(await post(gateway, id, await signer(id)), 200);
-    sent.set(id, headers);
   }
   await gateway.restart();
   await Promise.all([run(), run()]);
-  assert.equal(service.requests.length, 3, "overlapping runs deliver each event once");
+  assert.equal(service.requests.length, 4, "overlapping runs deliver each event once");
   for (const { url, headers, body } of service.requests) {
     const id = String(headers["x-relay-event-id"]);
     assert.deepEqual([url, body.toString(), headers.cookie], ["/hooks?shop=1", payload(id), undefined]);
-    assert.deepEqual({ ...headers, ...sent.get(id) }, { ...headers });
+    assert.equal(headers["x-github-event"], id === "github" ? "push" : undefined);
+    await verifiers[id]({ headers, body }, SECRET);
   }
+});
+
+test("events that the template of 3.4 stored a day ago are signed again, and follow a renamed service", async (t) => {
+  const service = await recordingService(t);
+  const { gateway, run } = await relay(t, service.url);
+  const receivedAt = Date.now() - 86_400_000;
+  async function store(id, provider, secret, service) {
+    const headers = Object.entries(await signers[provider](id, secret, new Date(receivedAt)));
+    const base64 = Buffer.from(payload(id)).toString("base64");
+    const data = { id, service, url: "http://localhost/hooks", headers, base64, receivedAt, attempts: 3 };
+    await gateway.api("PUT", `document/default/hooks-queue/${receivedAt}-${id}`, { data });
+  }
+  await store("github", "github", SECRET, "hooks");
+  await store("stripe", "stripe", SECRET, "hooks");
+  await store("standard", "standard", SECRET, "typo");
+  // The module does not have the secret of this event's route, so it must not pass the event off as its own.
+  await store("foreign", "stripe", OTHER_SECRET, "typo");
+  await run();
+  assert.deepEqual(deliveredIds(service).sort(), ["github", "standard", "stripe"]);
+  for (const request of service.requests) await verifiers[request.headers["x-relay-event-id"]](request, SECRET);
+});
+
+for (const provider of ["github", "stripe", "standard"]) {
+  test(`an event from ${provider} is accepted after the secret was replaced during an outage`, async (t) => {
+    let status = 503;
+    const service = await recordingService(t, () => status);
+    const { gateway, dgate, run } = await relay(t, service.url, { PROVIDER: provider });
+    assert.equal(await post(gateway, "a", await signers[provider]("a")), 202);
+    await run();
+    await gateway.api("PATCH", "module/default/hooks", { env: { SECRET: OTHER_SECRET } });
+    status = 200;
+    await dgate("put document hooks-replay/a data=now");
+    await run();
+    await verifiers[provider](service.requests[1], OTHER_SECRET);
+  });
+}
+
+test("during a rotation, the service can verify with either secret", async (t) => {
+  const service = await recordingService(t);
+  const { gateway, run } = await relay(t, service.url, { PROVIDER: "stripe", PREVIOUS_SECRET: OTHER_SECRET });
+  assert.equal(await post(gateway, "a", await signers.stripe("a")), 202);
+  await run();
+  for (const secret of [SECRET, OTHER_SECRET]) verifiers.stripe(service.requests[0], secret);
+});
+
+test("a named sender has its own secret, and a correction of its service applies to stored events", async (t) => {
+  const usual = await recordingService(t);
+  const billing = await recordingService(t);
+  const env = { SHOP_PROVIDER: "stripe", SHOP_SECRET: OTHER_SECRET, SHOP_SERVICE: "hooks" };
+  const { gateway, dgate, run } = await relay(t, usual.url, env);
+  await dgate(`put service billing urls=${billing.url}`);
+  await gateway.api("PATCH", "route/default/hooks", { modules: [{ name: "hooks", env: { SENDER: "SHOP" } }] });
+  assert.equal(await post(gateway, "a", await signers.stripe("a")), 401);
+  assert.equal(await post(gateway, "a", await signers.stripe("a", OTHER_SECRET)), 202);
+  await gateway.api("PATCH", "module/default/hooks", { env: { SHOP_SERVICE: "billing" } });
+  assert.equal(await post(gateway, "a", await signers.stripe("a", OTHER_SECRET)), 200);
+  await run();
+  assert.deepEqual([deliveredIds(usual), deliveredIds(billing)], [[], ["a"]]);
+  verifiers.stripe(billing.requests[0], OTHER_SECRET);
+});
+
+test("a route's own secret and service still apply to its events", async (t) => {
+  const usual = await recordingService(t);
+  const billing = await recordingService(t);
+  const { gateway, dgate, run } = await relay(t, usual.url);
+  await dgate(`put service billing urls=${billing.url}`);
+  const env = { SECRET: OTHER_SECRET, SERVICE: "billing" };
+  await gateway.api("PATCH", "route/default/hooks", { modules: [{ name: "hooks", env }] });
+  assert.equal(await post(gateway, "a", await signers.github("a", OTHER_SECRET)), 202);
+  await run();
+  assert.deepEqual(deliveredIds(usual), []);
+  await verifiers.github(billing.requests[0], OTHER_SECRET);
+});
+
+test("an operator retries waiting events now, and each keeps one scheduled attempt", async (t) => {
+  const service = await recordingService(t, () => 503);
+  const { gateway, dgate, run } = await relay(t, service.url);
+  const inAnHour = Date.now() + 3_600_000;
+  for (let n = 10; n < 50; n++) {
+    const data = { id: `e${n}`, service: "hooks", url: "http://localhost/", headers: [], base64: "", attempts: 20 };
+    await gateway.api("PUT", `document/default/hooks-queue/${inAnHour}-${n}`, { data });
+  }
+  for (const id of ["e49", "e4"]) await dgate(`put document hooks-replay/${id} data=now`);
+  await run();
+  assert.deepEqual(deliveredIds(service), ["e49"]);
+  await dgate("put document hooks-replay/all data=now");
+  await until("every retry", () => run().then(() => service.requests.length >= 41));
+  const attempts = (await documents(gateway, "hooks-queue")).map(({ data }) => data.attempts);
+  assert.deepEqual(attempts.sort(), [...Array(39).fill(21), 22]);
+  assert.deepEqual(await documents(gateway, "hooks-replay"), []);
 });
 
 test("an operator lists and replays dead letters", async (t) => {
@@ -101,10 +214,15 @@ test("an operator lists and replays dead letters", async (t) => {
   for (const id of ["a", "b", "c"]) assert.equal(await post(gateway, id), 202);
   await run();
   const dead = async () => (await dgate("list documents --collection hooks-dead")).match(/\b0\d{8}\b/g) ?? [];
+  const table = await dgate("list documents --collection hooks-dead --columns id,data.id,data.received,data.lastError");
+  assert.match(table, /^0\d{8} +b +\d{4}-\S+ +status 500 from the service hooks$/m);
   status = 200;
+  await dgate("put document hooks-replay/b data=now");
+  await run();
+  assert.deepEqual(deliveredIds(service).slice(3), ["b"]);
   await dgate(`put document hooks-replay/${(await dead())[0]} data=now`);
   await run();
-  assert.equal((await dead()).length, 2);
+  assert.equal((await dead()).length, 1);
   await dgate("put document hooks-replay/all data=now");
   await run();
   assert.deepEqual([await dead(), service.requests.length], [[], 6]);
@@ -119,7 +237,7 @@ test("an event stays in the backlog while the dead letters are full", async (t) 
   const { gateway, run } = await relay(t, service.url, { MAX_ATTEMPTS: "1", MAX_DEAD_LETTERS: "2" });
   for (const id of ["a", "b", "c"]) assert.equal(await post(gateway, id), 202);
   await run();
-  const size = async (name) => (await gateway.api("GET", `document?namespace=default&collection=${name}`)).items.length;
+  const size = async (name) => (await documents(gateway, name)).length;
   assert.deepEqual([await size("hooks-dead"), await size("hooks-queue")], [2, 1]);
 });
 

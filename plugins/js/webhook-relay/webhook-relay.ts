@@ -3,13 +3,15 @@
 //
 //   WEBHOOK_SECRET=… dgate apply -f webhook-relay.yaml
 //
-// There are no transactions, so an event is always written to its new location before it is deleted from the old one. A crash can therefore duplicate an event, but never lose it.
+// There are no transactions, so an event is always written to its new location before it is deleted from the old one.
+// A crash can therefore duplicate an event, but never lose it.
 
+import { env as currentEnv } from "cloudflare:workers";
 import { Buffer } from "node:buffer";
 import { type Context, type Duration, HttpError } from "dgate";
 import { createHash, createHmac, timingSafeEqual } from "dgate/crypto";
 import { count, observe, setGauge } from "dgate/metrics";
-import { collection, isPersistent, type StateError } from "dgate/state";
+import { type Collection, collection, isPersistent, type StateError } from "dgate/state";
 
 interface Env {
   PROVIDER: string;
@@ -17,14 +19,23 @@ interface Env {
   /** Also accepted, during a key rotation. */
   PREVIOUS_SECRET?: string;
   SERVICE: string;
+  /** Set on a route. With `SENDER: SHOP`, the four settings above are `SHOP_PROVIDER`, `SHOP_SECRET` and so on. */
+  SENDER?: string;
   MAX_BACKLOG?: string;
   MAX_ATTEMPTS?: string;
   MAX_DEAD_LETTERS?: string;
+  [setting: string]: string | undefined;
 }
 
 interface StoredEvent {
   /** The provider's ID. */
   id: string;
+  /**
+   * The name of the sender whose current settings apply to each attempt. Absent if the route had its own secret or
+   * service, or if an earlier version of this module stored the event.
+   */
+  sender?: string;
+  /** The service at the time of receipt, for an event without a `sender`. */
   service: string;
   url: string;
   headers: [string, string][];
@@ -32,6 +43,18 @@ interface StoredEvent {
   receivedAt: number;
   attempts: number;
   lastError?: string;
+  lastAttemptAt?: number;
+  /** `receivedAt` for people who list events. */
+  received?: string;
+}
+
+/** An operator writes any value. The job replaces it with this if the search needs several runs. */
+interface ReplayProgress {
+  startedAt: number;
+  /** The index in `REPLAY_SOURCES`. */
+  source: number;
+  cursor: string | null;
+  replayed: number;
 }
 
 /** In Base64 and with its headers, an event must fit into a 1 MiB document. */
@@ -47,41 +70,88 @@ const CONCURRENCY = 16;
 /** These two keep a run within the module's `limits`. */
 const MAX_RUN_MS = 10_000;
 const MAX_BATCHES = 300;
+/** The part of a run that replays may take, so that deliveries continue meanwhile. */
+const MAX_REPLAY_MS = 4000;
 
 /** IDs start with the due time, so finding the next events does not depend on the backlog's size. */
 const queue = collection<StoredEvent>("webhook-relay-queue");
 const deadLetters = collection<StoredEvent>("webhook-relay-dead");
-const replayRequests = collection("webhook-relay-replay");
+const replayRequests = collection<Partial<ReplayProgress> | null>("webhook-relay-replay");
 /** The `backlog` and `dead` counters, and the expiring `seen:` and `lease:` markers. */
 const state = collection<number>("webhook-relay-state");
 
 export default { fetch: receive, scheduled: deliverDueEvents } satisfies ExportedHandler<Env>;
+
+// Senders
+
+/** A source of webhooks, and their destination. */
+interface Sender {
+  /** Empty for the default sender. */
+  name: string;
+  provider?: string;
+  /** The current secret comes first. */
+  secrets: string[];
+  service: string;
+}
+
+/** The settings without those of any route, which is what the delivery job gets. */
+const moduleEnv = { ...currentEnv } as Env;
+
+/** Returns undefined if `env` lacks the sender's secret or service. */
+function readSender(env: Env, name: string): Sender | undefined {
+  const prefix = name ? `${name}_` : "";
+  const secret = env[`${prefix}SECRET`];
+  const previousSecret = env[`${prefix}PREVIOUS_SECRET`];
+  const service = env[`${prefix}SERVICE`] ?? env.SERVICE;
+  if (!secret || !service) return undefined;
+  const secrets = previousSecret ? [secret, previousSecret] : [secret];
+  return { name, provider: env[`${prefix}PROVIDER`] ?? env.PROVIDER, secrets, service };
+}
+
+function allSenders(env: Env): Sender[] {
+  const settings = Object.keys(env).filter((key) => /(^|_)SECRET$/.test(key) && !key.endsWith("PREVIOUS_SECRET"));
+  return settings.flatMap((key) => readSender(env, key.replace(/_?SECRET$/, "")) ?? []);
+}
 
 // Signatures
 
 interface Provider {
   /** The headers that the service receives, besides `Content-Type` and `User-Agent`. */
   eventHeaders: RegExp;
-  verify(headers: Headers, body: Uint8Array, secret: string): boolean;
+  isFresh(headers: Headers): boolean;
+  /** Checks the signature, whatever its age. */
+  isSignedWith(headers: Headers, body: Uint8Array, secret: string): boolean;
+  /** Replaces the signature with one that is valid now. */
+  sign(headers: Headers, body: Uint8Array, secrets: string[]): void;
   eventId(headers: Headers, body: Uint8Array): unknown;
 }
 
-const PROVIDERS: Record<string, Provider | undefined> = {
+const PROVIDERS: Record<string, Provider> = {
   github: {
     eventHeaders: /^x-(github|hub)-/,
-    verify(headers, body, secret) {
-      const expected = createHmac("sha256", secret).update(body).digest("hex");
-      return constantTimeEquals(headers.get("x-hub-signature-256") ?? "", `sha256=${expected}`);
+    isFresh: () => true,
+    isSignedWith: (headers, body, secret) =>
+      constantTimeEquals(headers.get("x-hub-signature-256") ?? "", githubSignature("sha256", body, secret)),
+    sign(headers, body, secrets) {
+      // There is room for only one signature, and it never expires, so it stays until its secret is retired.
+      if (secrets.some((secret) => this.isSignedWith(headers, body, secret))) return;
+      headers.set("x-hub-signature-256", githubSignature("sha256", body, secrets[0]));
+      if (headers.has("x-hub-signature")) headers.set("x-hub-signature", githubSignature("sha1", body, secrets[0]));
     },
     eventId: (headers) => headers.get("x-github-delivery"),
   },
   stripe: {
     eventHeaders: /^stripe-/,
-    verify(headers, body, secret) {
-      const fields = (headers.get("stripe-signature") ?? "").split(",");
-      const time = fields.find((field) => field.startsWith("t="))?.slice(2);
-      const expected = createHmac("sha256", secret).update(`${time}.`).update(body).digest("hex");
-      return isRecent(time) && fields.some((field) => constantTimeEquals(field, `v1=${expected}`));
+    isFresh: (headers) => isRecent(stripeHeader(headers).time),
+    isSignedWith(headers, body, secret) {
+      const { time, fields } = stripeHeader(headers);
+      const expected = stripeSignature(time, body, secret);
+      return fields.some((field) => constantTimeEquals(field, expected));
+    },
+    sign(headers, body, secrets) {
+      const time = currentSeconds();
+      const signatures = secrets.map((secret) => stripeSignature(time, body, secret));
+      headers.set("stripe-signature", [`t=${time}`, ...signatures].join(","));
     },
     eventId(_, body) {
       try {
@@ -92,22 +162,59 @@ const PROVIDERS: Record<string, Provider | undefined> = {
     },
   },
   standard: {
-    eventHeaders: /^webhook-/,
-    verify(headers, body, secret) {
-      const key = Buffer.from(secret.replace(/^whsec_/, ""), "base64");
-      if (key.length === 0) throw new Error("a Standard Webhooks secret must be `whsec_` followed by Base64");
-      const time = headers.get("webhook-timestamp");
-      const prefix = `${headers.get("webhook-id")}.${time}.`;
-      const expected = createHmac("sha256", key).update(prefix).update(body).digest("base64");
-      const signatures = (headers.get("webhook-signature") ?? "").split(" ");
-      return isRecent(time) && signatures.some((signature) => constantTimeEquals(signature, `v1,${expected}`));
+    eventHeaders: /^(webhook|svix)-/,
+    isFresh: (headers) => isRecent(standardHeaders(headers).time),
+    isSignedWith(headers, body, secret) {
+      const { id, time, signatures } = standardHeaders(headers);
+      const expected = standardSignature(id, time, body, secret);
+      return signatures.some((signature) => constantTimeEquals(signature, expected));
     },
-    eventId: (headers) => headers.get("webhook-id"),
+    sign(headers, body, secrets) {
+      const { id } = standardHeaders(headers);
+      const time = currentSeconds();
+      const signatures = secrets.map((secret) => standardSignature(id, time, body, secret));
+      for (const prefix of headers.has("svix-signature") ? ["webhook", "svix"] : ["webhook"]) {
+        headers.set(`${prefix}-id`, id);
+        headers.set(`${prefix}-timestamp`, time);
+        headers.set(`${prefix}-signature`, signatures.join(" "));
+      }
+    },
+    eventId: (headers) => standardHeaders(headers).id,
   },
 };
 
-function isRecent(seconds: string | null | undefined): boolean {
-  return /^\d+$/.test(seconds ?? "") && Math.abs(Date.now() / 1000 - Number(seconds)) <= SIGNATURE_TOLERANCE_SECONDS;
+function githubSignature(algorithm: "sha1" | "sha256", body: Uint8Array, secret: string): string {
+  return `${algorithm}=${createHmac(algorithm, secret).update(body).digest("hex")}`;
+}
+
+function stripeHeader(headers: Headers): { time: string; fields: string[] } {
+  const fields = (headers.get("stripe-signature") ?? "").split(",");
+  return { time: fields.find((field) => field.startsWith("t="))?.slice(2) ?? "", fields };
+}
+
+function stripeSignature(time: string, body: Uint8Array, secret: string): string {
+  return `v1=${createHmac("sha256", secret).update(`${time}.`).update(body).digest("hex")}`;
+}
+
+/** Svix uses the same scheme with its own header names. */
+function standardHeaders(headers: Headers): { id: string; time: string; signatures: string[] } {
+  const prefix = headers.has("webhook-signature") ? "webhook" : "svix";
+  const value = (name: string) => headers.get(`${prefix}-${name}`) ?? "";
+  return { id: value("id"), time: value("timestamp"), signatures: value("signature").split(" ") };
+}
+
+function standardSignature(id: string, time: string, body: Uint8Array, secret: string): string {
+  const key = Buffer.from(secret.replace(/^whsec_/, ""), "base64");
+  if (key.length === 0) throw new Error("a Standard Webhooks secret must be `whsec_` followed by Base64");
+  return `v1,${createHmac("sha256", key).update(`${id}.${time}.`).update(body).digest("base64")}`;
+}
+
+function currentSeconds(): string {
+  return String(Math.floor(Date.now() / 1000));
+}
+
+function isRecent(seconds: string): boolean {
+  return /^\d+$/.test(seconds) && Math.abs(Date.now() / 1000 - Number(seconds)) <= SIGNATURE_TOLERANCE_SECONDS;
 }
 
 function constantTimeEquals(given: string, expected: string): boolean {
@@ -118,6 +225,7 @@ function constantTimeEquals(given: string, expected: string): boolean {
 // Receiving
 
 let hasCheckedStorage = false;
+let hasWarnedOfRouteSettings = false;
 
 async function receive(request: Request, env: Env): Promise<Response> {
   if (!hasCheckedStorage && !isPersistent()) {
@@ -140,14 +248,16 @@ async function receive(request: Request, env: Env): Promise<Response> {
 }
 
 async function readEvent(request: Request, env: Env): Promise<StoredEvent> {
-  const provider = PROVIDERS[env.PROVIDER];
-  if (!provider) throw new Error(`env.PROVIDER must be one of ${Object.keys(PROVIDERS).join(", ")}`);
-  if (!env.SECRET || !env.SERVICE) throw new Error("set env.SECRET and env.SERVICE");
+  const sender = readSender(env, env.SENDER ?? "");
+  const prefix = env.SENDER ? `${env.SENDER}_` : "";
+  if (!sender) throw new Error(`set env.${prefix}SECRET and env.${prefix}SERVICE`);
+  const provider = PROVIDERS[sender.provider ?? ""];
+  if (!provider) throw new Error(`env.${prefix}PROVIDER must be one of ${Object.keys(PROVIDERS).join(", ")}`);
 
   const body = new Uint8Array(await request.arrayBuffer());
   if (body.length > MAX_BODY_BYTES) throw rejection(413, "too_large", `the limit is ${MAX_BODY_BYTES} bytes`);
-  const secrets = [env.SECRET, env.PREVIOUS_SECRET];
-  if (!secrets.some((secret) => secret && provider.verify(request.headers, body, secret))) {
+  const isSigned = sender.secrets.some((secret) => provider.isSignedWith(request.headers, body, secret));
+  if (!isSigned || !provider.isFresh(request.headers)) {
     throw rejection(401, "bad_signature", "the signature is missing, invalid or expired");
   }
   const id = provider.eventId(request.headers, body);
@@ -156,15 +266,39 @@ async function readEvent(request: Request, env: Env): Promise<StoredEvent> {
   const headers = [...request.headers].filter(
     ([name]) => name === "content-type" || name === "user-agent" || provider.eventHeaders.test(name),
   );
-  const base64 = Buffer.from(body).toString("base64");
-  return { id, service: env.SERVICE, url: request.url, headers, base64, receivedAt: Date.now(), attempts: 0 };
+  const now = new Date();
+  return {
+    id,
+    sender: isKnownToJob(sender) ? sender.name : undefined,
+    service: sender.service,
+    url: request.url,
+    headers,
+    base64: Buffer.from(body).toString("base64"),
+    receivedAt: now.getTime(),
+    received: now.toISOString(),
+    attempts: 0,
+  };
+}
+
+/** Whether the delivery job can look up the sender's secret and service, which it cannot if the route sets them. */
+function isKnownToJob(sender: Sender): boolean {
+  const known = readSender(moduleEnv, sender.name);
+  if (known?.service === sender.service && known.secrets[0] === sender.secrets[0]) return true;
+  if (!hasWarnedOfRouteSettings) {
+    console.warn(
+      "deliveries cannot follow a SECRET or SERVICE in a route's `env`: set `SENDER: NAME` on the route, and NAME_SECRET and NAME_SERVICE on the module",
+    );
+  }
+  hasWarnedOfRouteSettings = true;
+  return false;
 }
 
 /** Returns false for a duplicate. The marker is written last, so it proves that the event is stored. */
 async function storeOnce(event: StoredEvent, maxBacklog: number): Promise<boolean> {
-  const identity = `${event.service} ${new URL(event.url).pathname} ${event.id}`;
-  const marker = `seen:${createHash("sha256").update(identity).digest("hex")}`;
-  if (await state.get(marker)) return false;
+  // Earlier versions of this module identified every event by its service.
+  const serviceMarker = seenMarker(event.service, event);
+  const marker = event.sender === undefined ? serviceMarker : seenMarker(`sender:${event.sender}`, event);
+  if ((await state.get(marker)) || (await state.get(serviceMarker))) return false;
   const backlog = await state.get("backlog");
   if (backlog && backlog.data >= maxBacklog) throw rejection(503, "backlog_full", "too many events are waiting");
 
@@ -175,6 +309,11 @@ async function storeOnce(event: StoredEvent, maxBacklog: number): Promise<boolea
   }
   await adjustBacklog(1);
   return true;
+}
+
+function seenMarker(scope: string, event: StoredEvent): string {
+  const identity = `${scope} ${new URL(event.url).pathname} ${event.id}`;
+  return `seen:${createHash("sha256").update(identity).digest("hex")}`;
 }
 
 function rejection(status: number, result: string, detail: string): HttpError {
@@ -197,13 +336,13 @@ async function deliverDueEvents(_: ScheduledController, env: Env, ctx: Context):
     deadLetters: integerSetting(env, "MAX_DEAD_LETTERS", 10_000),
   };
   const deadline = Date.now() + MAX_RUN_MS;
-  await replayDeadLetters();
+  await handleReplayRequests(Date.now() + MAX_REPLAY_MS);
 
   let cursor: string | null = null;
   for (let batch = 0; batch < MAX_BATCHES && Date.now() < deadline; batch++) {
     const page = await queue.list({ limit: CONCURRENCY, cursor });
     const due = page.items.filter(({ id }) => Number.parseInt(id, 10) <= Date.now());
-    const outcomes = await allFinished(due.map(({ id }) => attempt(id, limits, ctx)));
+    const outcomes = await allFinished(due.map(({ id }) => attempt(id, limits, env, ctx)));
     await adjustBacklog(-outcomes.filter((outcome) => outcome === "delivered" || outcome === "dead").length);
     // If a whole batch fails, the service is probably down, so the rest can wait for the next run.
     if (!page.next || due.length < page.items.length || outcomes.every((outcome) => outcome === "retry")) break;
@@ -218,15 +357,20 @@ async function allFinished<T>(work: Promise<T>[]): Promise<T[]> {
   return Promise.all(work);
 }
 
-async function attempt(key: string, limits: Limits, ctx: Context): Promise<Outcome> {
-  // Runs can overlap in a cluster. The lease is never released, because a retry gets a new key.
-  if (!(await createMarker(`lease:${key}`, LEASE))) return "skipped";
+/** Returns a waiting event, unless another run has taken it. Runs can overlap in a cluster. */
+async function lease(key: string): Promise<StoredEvent | undefined> {
+  // The lease is never released, because a retry gets a new key.
+  if (!(await createMarker(`lease:${key}`, LEASE))) return undefined;
   // After its write, this node sees everything that an earlier holder of the lease has done.
-  const stored = await queue.get(key);
+  return (await queue.get(key))?.data;
+}
+
+async function attempt(key: string, limits: Limits, env: Env, ctx: Context): Promise<Outcome> {
+  const stored = await lease(key);
   if (!stored) return "skipped";
 
-  const event = { ...stored.data, attempts: stored.data.attempts + 1 };
-  event.lastError = await send(event, ctx);
+  const event = { ...stored, attempts: stored.attempts + 1, lastAttemptAt: Date.now() };
+  event.lastError = await send(event, env, ctx).catch(String);
   let outcome: Outcome;
   if (event.lastError === undefined) {
     outcome = "delivered";
@@ -237,34 +381,53 @@ async function attempt(key: string, limits: Limits, ctx: Context): Promise<Outco
   } else {
     outcome = "retry";
     const backoff = Math.min(FIRST_RETRY_MS * 2 ** (event.attempts - 1), MAX_RETRY_MS);
-    await enqueue(event, backoff * (0.75 + Math.random() / 4));
+    const delayMs = backoff * (0.75 + Math.random() / 4);
+    await enqueue(event, delayMs);
+    const next = `attempt ${event.attempts + 1} follows in ${Math.round(delayMs / 1000)} s`;
+    console.warn(`cannot deliver event ${event.id}: ${event.lastError}; ${next}`);
   }
   await queue.delete(key);
   count("webhook_attempts", 1, { result: outcome });
   return outcome;
 }
 
-/** Returns the error, unless the service has accepted the event. */
-async function send(event: StoredEvent, ctx: Context): Promise<string | undefined> {
-  try {
-    const response = await ctx.next(event.url, {
-      service: event.service,
-      method: "POST",
-      headers: [...event.headers, ["x-relay-event-id", event.id], ["x-relay-attempt", String(event.attempts)]],
-      body: Buffer.from(event.base64, "base64"),
-      signal: AbortSignal.timeout(DELIVERY_TIMEOUT_MS),
-    });
+/** Signs and sends the event. Returns the error, unless the service has accepted the event. */
+async function send(event: StoredEvent, env: Env, ctx: Context): Promise<string | undefined> {
+  const body = Buffer.from(event.base64, "base64");
+  const headers = new Headers(event.headers);
+  headers.set("x-relay-event-id", event.id);
+  headers.set("x-relay-attempt", String(event.attempts));
+
+  const provider = Object.values(PROVIDERS).find(({ eventHeaders }) =>
+    event.headers.some(([name]) => eventHeaders.test(name)),
+  );
+  const namedSender = event.sender === undefined ? undefined : readSender(env, event.sender);
+  const sender =
+    namedSender ??
+    allSenders(env).find(({ secrets }) => secrets.some((secret) => provider?.isSignedWith(headers, body, secret)));
+  if (sender) provider?.sign(headers, body, sender.secrets);
+
+  async function post(service: string): Promise<string | undefined> {
+    const signal = AbortSignal.timeout(DELIVERY_TIMEOUT_MS);
+    const response = await ctx.next(event.url, { service, method: "POST", headers, body, signal });
     // Reading to the end lets the connection be reused. Only the status decides the outcome.
     await response.body?.pipeTo(new WritableStream()).catch(() => {});
-    return response.ok ? undefined : `status ${response.status}`;
+    return response.ok ? undefined : `status ${response.status} from the service ${service}`;
+  }
+
+  if (namedSender) return post(namedSender.service);
+  try {
+    return await post(event.service);
   } catch (error) {
-    console.warn(`cannot deliver event ${event.id}: ${error}`);
-    return String(error);
+    // `ctx.next` throws a TypeError if the service does not exist. Other services may belong to the event's route.
+    if (error instanceof TypeError && sender) return post(sender.service);
+    throw error;
   }
 }
 
 /**
- * Returns false if the next ID is in use. Dead letters cycle through `capacity` IDs, which bounds them without a count that an operator's deletions would invalidate.
+ * Returns false if the next ID is in use. Dead letters cycle through `capacity` IDs, which bounds them without a count
+ * that an operator's deletions would invalidate.
  */
 async function storeDeadLetter(event: StoredEvent, capacity: number): Promise<boolean> {
   const id = String((await state.increment("dead")) % capacity).padStart(9, "0");
@@ -276,20 +439,70 @@ async function storeDeadLetter(event: StoredEvent, capacity: number): Promise<bo
   return true;
 }
 
-/** The ID of a replay request is the ID of a dead letter, or `all`. */
-async function replayDeadLetters(): Promise<void> {
-  const requests = await replayRequests.list({ limit: CONCURRENCY });
-  for (const { id } of requests.items) {
-    const letters = await deadLetters.list({ prefix: id === "all" ? "" : id, revision: true });
-    if (letters.items.length === 0) console.warn(`cannot replay \`${id}\`: no dead letter matches`);
-    for (const letter of letters.items) {
-      await enqueue({ ...letter.data, attempts: 0 }, 0);
+// Replays
+
+type StoredDocument = Awaited<ReturnType<typeof queue.list>>["items"][number];
+
+interface ReplaySource {
+  events: Collection<StoredEvent>;
+  /** Moves an event to the front of the queue. */
+  replay(document: StoredDocument): Promise<void>;
+}
+
+/** Waiting events come first, because replayed dead letters join them. */
+const REPLAY_SOURCES: ReplaySource[] = [
+  {
+    events: queue,
+    async replay({ id }) {
+      if (Number.parseInt(id, 10) <= Date.now()) return;
+      const event = await lease(id);
+      if (!event) return;
+      await enqueue(event, 0);
+      await queue.delete(id);
+    },
+  },
+  {
+    events: deadLetters,
+    async replay({ id, data, revision }) {
+      await enqueue({ ...data, attempts: 0 }, 0);
       // An overlapping run may have reused the ID.
-      await unlessConflict(deadLetters.delete(letter.id, { if_revision: letter.revision }));
+      await unlessConflict(deadLetters.delete(id, { if_revision: revision }));
+      await adjustBacklog(1);
+    },
+  },
+];
+
+/** The ID of a replay request is the ID of an event, the ID of a dead letter, or `all`. */
+async function handleReplayRequests(deadline: number): Promise<void> {
+  const requests = await replayRequests.list({ limit: CONCURRENCY, revision: true });
+  for (const { id, data, revision } of requests.items) {
+    const start = { startedAt: Date.now(), source: 0, cursor: null, replayed: 0 };
+    const progress = data?.startedAt ? { ...start, ...data } : start;
+    while (progress.source < REPLAY_SOURCES.length && Date.now() < deadline) await replayPage(id, progress);
+    // A conflict means that the operator has repeated the request, which then starts again.
+    if (progress.source < REPLAY_SOURCES.length) {
+      await unlessConflict(replayRequests.put(id, progress, { if_revision: revision }));
+      return;
     }
-    await adjustBacklog(letters.items.length);
-    if (!letters.next) await replayRequests.delete(id);
+    if (progress.replayed === 0) console.warn(`cannot replay \`${id}\`: no undelivered event matches`);
+    else console.info(`replaying \`${id}\`, which matches ${progress.replayed} of the undelivered events`);
+    await unlessConflict(replayRequests.delete(id, { if_revision: revision }));
   }
+}
+
+/** Replays the matching events of the next page, and advances `progress`. Pages are small because events are large. */
+async function replayPage(wanted: string, progress: ReplayProgress): Promise<void> {
+  const source = REPLAY_SOURCES[progress.source];
+  const page = await source.events.list({ limit: CONCURRENCY, cursor: progress.cursor, revision: true });
+  const matches = page.items.filter(({ id, data }) => {
+    // An event that has failed again since the request must not be replayed in a loop.
+    const isAlreadyRetried = (data.lastAttemptAt ?? 0) >= progress.startedAt;
+    return !isAlreadyRetried && ["all", id, data.id].includes(wanted);
+  });
+  await allFinished(matches.map((document) => source.replay(document)));
+  progress.replayed += matches.length;
+  progress.cursor = page.next;
+  if (!page.next) progress.source++;
 }
 
 // Storage
@@ -330,7 +543,7 @@ async function recountBacklog(): Promise<void> {
   setGauge("webhook_backlog", backlog);
 }
 
-function integerSetting(env: Env, name: keyof Env, fallback: number): number {
+function integerSetting(env: Env, name: string, fallback: number): number {
   const value = Number(env[name] ?? fallback);
   if (!Number.isInteger(value) || value < 1) throw new Error(`env.${name} must be a positive integer`);
   return value;

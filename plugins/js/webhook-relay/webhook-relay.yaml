@@ -1,7 +1,9 @@
 # Deploy with `dgate apply -f webhook-relay.yaml`, on a gateway that has `storage`.
 #
-#   dgate list documents --collection webhook-relay-dead    # list the dead letters
-#   dgate put document webhook-relay-replay/all data=now    # replay them
+# List the dead letters, and deliver all undelivered events now:
+#
+#   dgate list documents --collection webhook-relay-dead --columns id,data.id,data.received,data.lastError
+#   dgate put document webhook-relay-replay/all data=now
 
 secrets:
   - { name: webhook-relay, data: "${WEBHOOK_SECRET:?the signing secret from your webhook provider}" }
@@ -25,7 +27,7 @@ modules:
       net: []
       state: [webhook-relay-queue, webhook-relay-dead, webhook-relay-replay, webhook-relay-state]
     env:
-      PROVIDER: github # or stripe, or standard
+      PROVIDER: github # or stripe, or standard (also for Svix)
       SECRET: { secret: webhook-relay }
       SERVICE: webhook-relay
 
