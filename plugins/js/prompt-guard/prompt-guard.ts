@@ -1,8 +1,28 @@
-// Rejects prompts that match a pattern, and redacts patterns in language model responses, including streamed responses.
+// Rejects prompts that match a pattern. It can also redact patterns in a model's responses, including streamed ones.
+//
+//   plugins:
+//     - { name: module/prompt-guard, config: { redact_responses: true } }
 
-import type { Context } from "dgate";
+import type { ConfigSchema, Context } from "dgate";
 import { eventStream, events, type ServerEvent } from "dgate/events";
 import { count } from "dgate/metrics";
+
+export const configSchema = {
+  description: "Rejects prompts that match a pattern.",
+  type: "object",
+  properties: {
+    redact_responses: {
+      type: "boolean",
+      default: false,
+      description: "Replaces email addresses and card numbers in responses. Every stream event then costs CPU time.",
+    },
+  },
+  additionalProperties: false,
+} satisfies ConfigSchema;
+
+interface Config {
+  redact_responses: boolean;
+}
 
 /** A request that matches one of these patterns is rejected. The rule's name appears in the error, the log and the metrics. */
 const BLOCKED_PATTERNS: Record<string, RegExp> = {
@@ -10,10 +30,20 @@ const BLOCKED_PATTERNS: Record<string, RegExp> = {
   private_key: /-----BEGIN [A-Z ]*PRIVATE KEY-----/,
 };
 
-/** `character` matches every character that can occur in a match. Streams buffer a trailing run of these characters, because a match may span chunks. */
+/** Code uses `@` too, in `git@github.com`, `react@19.0.0-rc.next` and `logo@2x.png`. */
+const NOT_AN_ADDRESS = /(?<=(?:^|[^\w.%+-])git@)|v?\d+\.(?:\d|x\b)|\dx\.(?:avif|gif|jpe?g|png|svg|webp)\b/;
+const DOMAIN = /(?:[a-z\d-]+\.)+[a-z][a-z\d-]+/;
+const EMAIL = new RegExp(`[\\w.%+-]{1,64}@(?!${NOT_AN_ADDRESS.source})${DOMAIN.source}`, "gi");
+/** Sixteen digits that are not the fraction of a decimal number. */
+const CARD = /\b(?<!\d\.)\d{4}([ -]?\d{4}){3}\b/g;
+
+/**
+ * `character` matches every character that a pattern examines. Streams buffer a trailing run of these characters,
+ * because a match may span chunks.
+ */
 const REDACTIONS = [
-  { pattern: /[\w.%+-]{1,64}@[a-z\d-]+(\.[a-z\d-]+)+/gi, character: /[\w.%+@-]/, replacement: "[email]" },
-  { pattern: /\b\d{4}([ -]?\d{4}){3}\b/g, character: /[\d -]/, replacement: "[card]" },
+  { pattern: EMAIL, character: /[\w.%+@-]/, replacement: "[email]" },
+  { pattern: CARD, character: /[\d .-]/, replacement: "[card]" },
 ];
 /** The maximum length of a match that is reliably detected in a stream. */
 const MAX_MATCH_LENGTH = 256;
@@ -28,13 +58,15 @@ const CONTAINER_FIELD =
 /** The types of tool calls and tool results. */
 const TOOL_TYPE = /tool|function|mcp_|_call/;
 
-export async function requestHandler(ctx: Context): Promise<Response> {
+export async function requestHandler(ctx: Context<Config | undefined>): Promise<Response> {
   const { request } = ctx;
+  // A route's `modules` have no `config`, and always redact.
+  const redacts = ctx.config?.redact_responses ?? true;
   if (request.headers.has("upgrade"))
     return errorResponse(400, "invalid_body", "Prompts in a WebSocket cannot be checked.");
   // A partial response cannot be checked.
-  request.headers.delete("range");
-  if (request.body === null) return redactResponse(await ctx.next(), false);
+  if (redacts) request.headers.delete("range");
+  if (request.body === null) return redacts ? redactResponse(await ctx.next(), false) : ctx.next();
 
   const body = await readObject(request);
   if (!body)
@@ -45,7 +77,10 @@ export async function requestHandler(ctx: Context): Promise<Response> {
     .normalize("NFKC")
     .replace(/\p{Cf}/gu, "");
   const rule = Object.keys(BLOCKED_PATTERNS).find((name) => prompt.search(BLOCKED_PATTERNS[name]) >= 0);
-  if (rule === undefined) return redactResponse(await ctx.next(withBody(request, body)), usesStructuredOutput(body));
+  if (rule === undefined) {
+    const response = await ctx.next(withBody(request, body));
+    return redacts ? redactResponse(response, usesStructuredOutput(body)) : response;
+  }
   ctx.log.refused_by = rule;
   count("prompts_refused", 1, { rule });
   return errorResponse(400, "prompt_refused", `The prompt was rejected by the rule \`${rule}\`.`);
