@@ -90,16 +90,23 @@ async function followModels(t, { block, folder, open, run, serve, stop }) {
     response.setHeader("content-type", "application/json").end(JSON.stringify({ model: "gpt-5", usage }));
   });
   open("docs/start/models.md");
+  await run(block("--template models"));
   folder.write({ "dgate.yaml": block("hide_client").replaceAll(/https:\/\/api\.\w+\.com/g, provider) });
   const keys = await run(`${block("openssl")} echo "export ANN_KEY=$ANN_KEY BOB_KEY=$BOB_KEY"`);
   const variables = `${keys} export OPENAI_KEY=for-openai ANTHROPIC_KEY=for-anthropic\n`;
   await serve(variables + block("dgate serve"));
   const chat = keys + block("When is tea?");
+  for (const path of ["chat/completions", "responses", "embeddings", "messages"]) {
+    assert.match(await run(chat.replace("chat/completions", path).replace("gpt-5", "gpt-5-pro")), /model_not_found/);
+  }
+  const message = chat.replace("chat/completions", "messages").replace("gpt-5", "claude-sonnet-4-5");
   assert.match(await run(chat), /1500000/);
-  assert.match(await run(chat.replace("chat/completions", "messages")), /cost=15/);
+  assert.match(await run(message), /cost=15/);
   assert.match(await run(chat), /rate_limit_error/);
+  assert.doesNotMatch(await run(message.replace("v1/messages", "v1/messages/count_tokens")), /rate_limit_error/);
   assert.deepEqual(seen, [
     ["Bearer for-openai", undefined],
+    [undefined, "for-anthropic"],
     [undefined, "for-anthropic"],
   ]);
   await stop();

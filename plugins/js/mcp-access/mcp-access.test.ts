@@ -1,7 +1,8 @@
 import { eventStream, events } from "dgate/events";
 import { expect, gateway, test, upstream } from "dgate/test";
 
-const TOOLS = { support: ["search", "get_*"], admins: ["*"] };
+const TOOLS = { support: ["search", "get_*"], admins: ["*"], "scope:tickets:write": ["delete"] };
+const ORIGIN = "https://app.example.com";
 const PAGES = [["search", "delete"], ["drop"], ["get_ticket"]];
 const JSON_TYPE = { "content-type": "application/json" };
 
@@ -24,13 +25,12 @@ const FORMATS: Record<string, (text: string) => Response> = {
   },
 };
 
-function setUp(groups: string[], format = FORMATS.json) {
+function setUp(groups: string[], format = FORMATS.json, metadata = {}) {
   const server = upstream(async (request) => format(page(JSON.parse((await request.text()) || "{}").params?.cursor)));
   const gw = gateway({
-    modules: ["./mcp-access"],
-    env: { TOOLS: { json: TOOLS } },
+    plugins: [{ name: "module/mcp-access", config: { tools: TOOLS, origins: [ORIGIN] } }],
     service: server,
-    consumer: { name: "ann", groups },
+    consumer: { name: "ann", groups, metadata },
   });
   const post = (message: object | string, headers = {}) => {
     const body = typeof message === "string" ? message : JSON.stringify(message);
@@ -68,7 +68,9 @@ test("a resumed stream is filtered too", async () => {
 
 test("an unparsable tool list is not forwarded", async () => {
   const { post } = setUp(["support"], (text) => new Response(`${text}${text}`));
-  expect((await post({ id: 1, method: "tools/list" })).status).toBe(502);
+  const response = await post({ id: 1, method: "tools/list" });
+  expect(response.status).toBe(502);
+  expect(await response.json()).toMatchObject({ id: 1, error: { code: -32603 } });
 });
 
 test.each([0, "a"])("a rejected call gets an error with its id %j, and the next call works", async (id) => {
@@ -110,4 +112,71 @@ test("a disguised tool call never reaches the server", async () => {
   await post('{"id":12345678901234567890,"method":"tools/call","params":{"name":"delete","name":"search"}}');
   const bodies = await Promise.all(server.requests.map((request) => request.text()));
   expect(bodies).toEqual(['{"id":12345678901234567890,"method":"tools/call","params":{"name":"search"}}']);
+});
+
+const VERSIONED = { _meta: { "io.modelcontextprotocol/protocolVersion": "2026-07-28" } };
+
+test.each([
+  [call("search", 7), { "mcp-name": "other" }, -32020],
+  [call("search", 7), { "mcp-name": "=?base64?b3RoZXI=?=" }, -32020],
+  [call("search", 7), { "mcp-method": "ping" }, -32020],
+  [{ id: 7, method: "prompts/get", params: { name: "a" } }, { "mcp-name": "b" }, -32020],
+  [{ id: 7, method: "resources/read", params: { uri: "file:///a" } }, { "mcp-name": "file:///b" }, -32020],
+  [{ id: 7, method: "ping", params: VERSIONED }, { "mcp-protocol-version": "2025-11-25" }, -32020],
+  [{ id: 7, method: "Tools/Call" }, {}, -32600],
+])("%j with the headers %j gets its ID and the code %d", async (message, headers, code) => {
+  const response = await setUp(["admins"]).post(message, headers);
+  expect(response.status).toBe(400);
+  expect(await response.json()).toMatchObject({ id: 7, error: { code } });
+});
+
+test("an error repeats a 64-bit ID exactly", async () => {
+  const response = await setUp([]).post('{"id":12345678901234567890,"method":"ping"}', { "mcp-method": "other" });
+  expect(await response.text()).toContain('"id":12345678901234567890,');
+});
+
+test.each([
+  ["{", -32700],
+  ['[{"id":1,"method":"ping"}]', -32600],
+  ['{"id":{},"method":1}', -32600],
+])("%s has no readable ID, and gets the code %d", async (body, code) => {
+  expect(await (await setUp([]).post(body)).json()).toMatchObject({ id: null, error: { code } });
+});
+
+test("only the listed origins reach the server, with any method", async () => {
+  const { gw, post, server } = setUp(["admins"]);
+  for (const origin of ["https://other.example.com", `${ORIGIN}.example.net`, `${ORIGIN}, ${ORIGIN}`, "null", ""]) {
+    expect((await post(call("search"), { origin })).status).toBe(403);
+    for (const method of ["GET", "DELETE"]) {
+      expect((await gw.fetch("/mcp", { method, headers: { origin } })).status).toBe(403);
+    }
+  }
+  expect(server.requests).toHaveLength(0);
+  expect((await post(call("search"), { origin: ORIGIN })).status).toBe(200);
+});
+
+test.each([
+  [{ scope: "openid tickets:write" }, ["delete"]],
+  [{ scp: ["tickets:write"] }, ["delete"]],
+  [{ scope: "tickets:writer admins" }, []],
+])("the claims %j grant the tools %j", async (claims, names) => {
+  const response = await setUp([], FORMATS.json, claims).post({ id: 1, method: "tools/list" });
+  expect((await readResult(response)).tools).toEqual(names.map((name) => ({ name })));
+});
+
+test.each([{ tools: { support: ["*_ticket"] } }, { tools: TOOLS, origins: [`${ORIGIN}/`] }, { tool: TOOLS }])(
+  "the configuration %j is rejected",
+  async (config) => {
+    await expect(gateway({ plugins: [{ name: "module/mcp-access", config }] }).fetch("/")).rejects.toThrow("config");
+  },
+);
+
+test("in a route's `modules`, the tools come from `env`", async () => {
+  const gw = gateway({
+    modules: ["./mcp-access"],
+    env: { TOOLS: { json: TOOLS } },
+    service: upstream(() => FORMATS.json(page())),
+    consumer: { name: "ann", groups: ["support"] },
+  });
+  expect((await readResult(await gw.fetch("/mcp"))).tools).toEqual([{ name: "search" }]);
 });

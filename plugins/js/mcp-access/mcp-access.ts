@@ -1,72 +1,155 @@
-// Controls which consumer groups can list and call each tool of an MCP server. The module inspects the body, because clients that use older protocol revisions send no `Mcp-Name` header.
+// Controls who can list and call each tool of an MCP server. List it after authentication:
+//
+//   plugins:
+//     - name: module/mcp-access
+//       config:
+//         tools: { support: [search, "get_*"], "scope:tickets:write": ["*"] }
+//
+// The module inspects the body, because clients that use older protocol revisions send no `Mcp-Name` header.
 
-import type { Context } from "dgate";
+import { Buffer } from "node:buffer";
+import type { ConfigSchema, Context } from "dgate";
 import { eventStream, events, type ServerEvent } from "dgate/events";
 import { count } from "dgate/metrics";
 
-/** The type of `env.TOOLS`: the allowed tools by group. A name that ends with `*` is a prefix. */
-type Tools = Record<string, string[]>;
+export const configSchema = {
+  description: "Controls who can list and call each tool of an MCP server.",
+  type: "object",
+  properties: {
+    tools: {
+      type: "object",
+      description: "The allowed tools for each consumer group, or for each OAuth scope as scope:NAME.",
+      additionalProperties: {
+        type: "array",
+        items: { type: "string", pattern: "^[^*]*[*]?$", "x-expect": "a tool's name, or a prefix followed by *" },
+      },
+    },
+    origins: {
+      type: "array",
+      items: {
+        type: "string",
+        pattern: "^[a-z][a-z0-9+.-]*://[^A-Z/?#*]+$",
+        "x-expect": "an origin in lower case without a path, such as https://app.example.com",
+      },
+      default: [],
+      description: "The web pages that may call the server. Clients that send no Origin header are not affected.",
+    },
+  },
+  required: ["tools"],
+  additionalProperties: false,
+} satisfies ConfigSchema;
+
+interface Config {
+  tools: Record<string, string[]>;
+  origins: string[];
+}
+
+type Message = Record<string, any>;
 type IsAllowed = (tool: unknown) => boolean;
 
 const MESSAGE_KEYS = ["jsonrpc", "id", "method", "params", "result", "error"];
+/** For each method, the parameter that `Mcp-Name` repeats. */
+const NAME_PARAMETERS = new Map([
+  ["tools/call", "name"],
+  ["prompts/get", "name"],
+  ["resources/read", "uri"],
+]);
 /** JSON-RPC error codes. */
+const PARSE_ERROR = -32700;
 const INVALID_REQUEST = -32600;
 const INVALID_PARAMS = -32602;
 const INTERNAL_ERROR = -32603;
+const HEADER_MISMATCH = -32020;
 
-export async function requestHandler(ctx: Context): Promise<Response> {
+export async function requestHandler(ctx: Context<Config | undefined>): Promise<Response> {
   const { request } = ctx;
-  const isAllowed = toolFilter(ctx);
-  if (request.headers.has("upgrade")) return invalidRequest("WebSockets are not supported");
+  const config = readConfig(ctx);
+  const origin = request.headers.get("origin");
+  if (origin !== null && !config.origins.includes(origin)) {
+    // MCP specifies this error without an ID.
+    return rpcError(403, undefined, INVALID_REQUEST, "Forbidden: this Origin is not in the gateway's `origins`");
+  }
+  const isAllowed = toolFilter(config, ctx.consumer);
+  if (request.headers.has("upgrade")) return invalidRequest(null, "WebSockets are not supported");
   if (request.method !== "POST") {
-    if (request.body !== null) return invalidRequest("only POST can have a body");
+    if (request.body !== null) return invalidRequest(null, "only POST can have a body");
     // The stream of a GET can carry the response to an earlier `tools/list`.
-    return filterResponse(await ctx.next(), isAllowed);
+    return filterResponse(await ctx.next(), null, isAllowed);
   }
 
-  const message = await readObject(request);
-  if (!message) return invalidRequest("the body must be one JSON-RPC message, not a batch");
-  const problem = findAmbiguity(message, request.headers);
-  if (problem) return invalidRequest(problem);
+  const message = await readMessage(request);
+  if (message instanceof Response) return message;
+  const id = requestId(message);
+  const problem = findAmbiguity(message);
+  if (problem) return invalidRequest(id, problem);
+  const header = findMismatchedHeader(message, request.headers);
+  if (header) return rpcError(400, id, HEADER_MISMATCH, `Header mismatch: ${header} differs from the body`);
   if (message.method === "tools/call") {
     const tool = message.params?.name;
     ctx.log.tool = tool;
     if (!isAllowed(tool)) {
       count("tool_calls_refused");
       // Clients end their session on any status other than 200.
-      return rpcError(200, message.id, INVALID_PARAMS, `Unknown tool: ${JSON.stringify(tool)}`);
+      return rpcError(200, id, INVALID_PARAMS, `Unknown tool: ${JSON.stringify(tool)}`);
     }
   }
   const response = await ctx.next(withBody(request, message));
-  return message.method === "tools/list" ? filterResponse(response, isAllowed) : response;
+  return message.method === "tools/list" ? filterResponse(response, id, isAllowed) : response;
 }
 
-function toolFilter(ctx: Context): IsAllowed {
-  const tools: Tools | undefined = ctx.env.TOOLS;
-  if (typeof tools !== "object") throw new Error("the module needs `TOOLS: {json: …}` in `env`");
-  const groups = ctx.consumer?.groups ?? [];
-  const names = Object.entries(tools).flatMap(([group, names]) => (groups.includes(group) ? names : []));
+/** In a route's `modules`, there is no `config`, so the tools come from `env`. */
+function readConfig(ctx: Context<Config | undefined>): Config {
+  if (ctx.config) return ctx.config;
+  const tools: Config["tools"] | undefined = ctx.env.TOOLS;
+  if (typeof tools !== "object") throw new Error("list the module in `plugins`, with `tools` in its `config`");
+  return { tools, origins: [] };
+}
+
+function toolFilter({ tools }: Config, consumer: Context["consumer"]): IsAllowed {
+  const roles = [...(consumer?.groups ?? []), ...scopesIn(consumer?.metadata).map((scope) => `scope:${scope}`)];
+  const names = Object.entries(tools).flatMap(([role, names]) => (roles.includes(role) ? names : []));
   return (tool) =>
     typeof tool === "string" &&
     names.some((name) => (name.endsWith("*") ? tool.startsWith(name.slice(0, -1)) : tool === name));
 }
 
-/** Returns an error message if a server could interpret the call differently from this module, because some servers ignore case or trust the headers. */
-function findAmbiguity(message: Record<string, any>, headers: Headers): string | undefined {
+/** Authorization servers use `scope` or `scp`, either as a list or as a string with spaces. */
+function scopesIn(claims: any): string[] {
+  const values = [claims?.scope, claims?.scp].flat().filter((value) => typeof value === "string");
+  return values.flatMap((value) => value.split(" "));
+}
+
+/** The ID for an error response, or null if the message has no valid one. */
+function requestId({ id }: Message): unknown {
+  return typeof id === "string" || typeof id === "number" || id?.rawJSON !== undefined ? id : null;
+}
+
+/** Returns an error message if a server that ignores case could interpret the call differently from this module. */
+function findAmbiguity(message: Message): string | undefined {
   const { method = "", params } = message;
   if (Object.keys(message).some((key) => !MESSAGE_KEYS.includes(key))) return "the message has an unknown key";
   if (typeof method !== "string" || !/^[\w/.$-]*$/.test(method)) return "invalid `method`";
   if (/^tools\//i.test(method) && method !== "tools/call" && method !== "tools/list") return "unknown method for tools";
-  if ((headers.get("mcp-method") ?? method) !== method) return "Mcp-Method differs from the body";
   if (method !== "tools/call") return undefined;
-  if (Object.keys(params ?? {}).some((key) => key !== "name" && key.toLowerCase() === "name"))
-    return "invalid key in `params`";
-  const name = String(params?.name);
-  const encoded = `=?base64?${btoa(String.fromCharCode(...new TextEncoder().encode(name.slice(0, 1024))))}?=`;
-  return [null, name, encoded].includes(headers.get("mcp-name")) ? undefined : "Mcp-Name differs from the body";
+  const hasOtherName = Object.keys(params ?? {}).some((key) => key !== "name" && key.toLowerCase() === "name");
+  return hasOtherName ? "invalid key in `params`" : undefined;
 }
 
-async function filterResponse(response: Response, isAllowed: IsAllowed): Promise<Response> {
+/** Returns the name of a header that contradicts the body, because some servers trust the headers. */
+function findMismatchedHeader({ method = "", params }: Message, headers: Headers): string | undefined {
+  if ((headers.get("mcp-method") ?? method) !== method) return "Mcp-Method";
+  const version = params?._meta?.["io.modelcontextprotocol/protocolVersion"];
+  if (version !== undefined && (headers.get("mcp-protocol-version") ?? version) !== version) {
+    return "MCP-Protocol-Version";
+  }
+  const parameter = NAME_PARAMETERS.get(method);
+  if (parameter === undefined) return undefined;
+  const name = String(params?.[parameter]);
+  const encoded = `=?base64?${Buffer.from(name).toString("base64")}?=`;
+  return [null, name, encoded].includes(headers.get("mcp-name")) ? undefined : "Mcp-Name";
+}
+
+async function filterResponse(response: Response, id: unknown, isAllowed: IsAllowed): Promise<Response> {
   if (!response.ok || response.body === null) return response;
   response.headers.set("cache-control", "private, no-store");
   if (response.headers.get("content-type")?.toLowerCase().startsWith("text/event-stream")) {
@@ -78,7 +161,7 @@ async function filterResponse(response: Response, isAllowed: IsAllowed): Promise
   try {
     return new Response(text && filterMessage(text, isAllowed), response);
   } catch {
-    return rpcError(502, null, INTERNAL_ERROR, "The response of the MCP server is neither JSON nor an event stream");
+    return rpcError(502, id, INTERNAL_ERROR, "The response of the MCP server is neither JSON nor an event stream");
   }
 }
 
@@ -101,12 +184,12 @@ function filterMessage(text: string, isAllowed: IsAllowed): string {
   return JSON.stringify(parsed);
 }
 
-function invalidRequest(problem: string): Response {
-  return rpcError(400, null, INVALID_REQUEST, `Invalid request: ${problem}`);
+function invalidRequest(id: unknown, problem: string): Response {
+  return rpcError(400, id, INVALID_REQUEST, `Invalid request: ${problem}`);
 }
 
 function rpcError(status: number, id: unknown, code: number, message: string): Response {
-  const body = JSON.stringify({ jsonrpc: "2.0", id: id ?? null, error: { code, message } });
+  const body = JSON.stringify({ jsonrpc: "2.0", id, error: { code, message } });
   return new Response(body, { status, headers: { "content-type": "application/json" } });
 }
 
@@ -115,14 +198,18 @@ function keepDigits(_key: string, value: unknown, { source }: { source: string }
   return typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value;
 }
 
-/** Parses the request body as a JSON object. Returns undefined for any other body. */
-async function readObject(request: Request): Promise<Record<string, any> | undefined> {
-  if (!request.headers.get("content-type")?.toLowerCase().startsWith("application/json")) return undefined;
+/** Parses the request body as one message. Returns the error response for any other body. */
+async function readMessage(request: Request): Promise<Message | Response> {
+  if (!request.headers.get("content-type")?.toLowerCase().startsWith("application/json")) {
+    return invalidRequest(null, "Content-Type must be application/json");
+  }
   const text = await request.text();
   try {
-    return text.trimStart().startsWith("{") ? JSON.parse(text, keepDigits) : undefined;
+    const message = JSON.parse(text, keepDigits);
+    const isObject = text.trimStart().startsWith("{");
+    return isObject ? message : invalidRequest(null, "the body must be one JSON-RPC message, not a batch");
   } catch {
-    return undefined;
+    return rpcError(400, null, PARSE_ERROR, "Parse error: the body is not valid JSON");
   }
 }
 

@@ -1,5 +1,5 @@
 import { events } from "dgate/events";
-import { expect, gateway, test, type Upstream, upstream } from "dgate/test";
+import { expect, type GatewayOptions, gateway, test, type Upstream, upstream } from "dgate/test";
 
 const MODELS = {
   open: {
@@ -21,8 +21,7 @@ function setUp(
   groups: string[] = [],
 ) {
   const gw = gateway({
-    modules: ["./models"],
-    env: { MODELS: { json: MODELS } },
+    plugins: [{ name: "module/models", config: { models: MODELS } }],
     services: { first: { urls: [first], timeouts: { idle: "500ms" } }, second },
     consumer: { name: "ann", groups },
   });
@@ -43,18 +42,21 @@ function openStream(
   return new Response(new ReadableStream({ start }), STREAM);
 }
 
-test.each([429, 500, 503])("after %d, the next provider gets the whole body and its own model", async (status) => {
-  const first = upstream(() => new Response("busy", { status, headers: { "x-first": "1" } }));
-  const { gw, post, second } = setUp(first);
-  const response = await post('{"model":"open","seed":12345678901234567890}');
-  expect([await response.text(), response.headers.get("x-first")]).toEqual([contentEvent("second"), null]);
-  expect(await first.requests[0].text()).toBe('{"model":"one","seed":12345678901234567890}');
-  expect(await second.requests[0].text()).toBe('{"model":"two","seed":12345678901234567890}');
-  expect(gw.logFields).toEqual({ requested_model: "open" });
-  expect(gw.counted("model_fallbacks", { service: "first" })).toBe(1);
-});
+test.each([401, 402, 403, 408, 429, 500, 503])(
+  "after %d, the next provider gets the whole body and its own model",
+  async (status) => {
+    const first = upstream(() => new Response("busy", { status, headers: { "x-first": "1" } }));
+    const { gw, post, second } = setUp(first);
+    const response = await post('{"model":"open","seed":12345678901234567890}');
+    expect([await response.text(), response.headers.get("x-first")]).toEqual([contentEvent("second"), null]);
+    expect(await first.requests[0].text()).toBe('{"model":"one","seed":12345678901234567890}');
+    expect(await second.requests[0].text()).toBe('{"model":"two","seed":12345678901234567890}');
+    expect(gw.logFields).toEqual({ requested_model: "open" });
+    expect(gw.counted("model_fallbacks", { service: "first" })).toBe(1);
+  },
+);
 
-test.each([400, 401, 402])("%d passes unchanged", async (status) => {
+test.each([400, 404, 422])("%d passes unchanged", async (status) => {
   const { post, second } = setUp(upstream(() => new Response("why", { status })));
   const response = await post();
   expect([response.status, await response.text(), second.requests.length]).toEqual([status, "why", 0]);
@@ -115,7 +117,7 @@ test.each([
 
 test("a name is found however a library encodes it", async () => {
   const MODELS = { "@cf/llava:13b": { providers: [{ service: "first", model: "llava" }] } };
-  const gw = gateway({ modules: ["./models"], env: { MODELS: { json: MODELS } } });
+  const gw = gateway({ plugins: [{ name: "module/models", config: { models: MODELS } }] });
   for (const name of ["@cf%2Fllava:13b", "%40cf%2fllava%3A13b", "@cf/llava:13b"]) {
     expect((await gw.fetch(`/v1/models/${name}`)).status).toBe(200);
   }
@@ -140,4 +142,159 @@ test("no other model or endpoint reaches a provider", async () => {
   }
   await post('{"model":"big","model":"open"}');
   expect(await Promise.all(first.requests.map((request) => request.text()))).toEqual(['{"model":"one"}']);
+});
+
+/** A provider that responds with its name. */
+const named = (name: string) => upstream(() => new Response(name));
+const failing = (status: number, headers = {}) => upstream(() => new Response("failed", { status, headers }));
+const A_THEN_B = { providers: [{ service: "a" }, { service: "b" }] };
+
+/** Clients are told apart by their IP address, because they are not authenticated. */
+function withConfig(config: object, services: GatewayOptions["services"], more: GatewayOptions = {}) {
+  const gw = gateway({ plugins: [{ name: "module/models", config }], services, ...more });
+  const post = (model: string, client = 1, path = "/v1/chat/completions") =>
+    gw.fetch(path, {
+      method: "POST",
+      body: JSON.stringify({ model }),
+      headers: { "content-type": "application/json" },
+      client: { ip: `192.0.2.${client}` },
+    });
+  const ask = async (model: string, client?: number) => (await post(model, client)).text();
+  return { gw, post, ask };
+}
+
+test("the longest matching name wins, and only names without a wildcard are listed", async () => {
+  const a = named("a");
+  const models = {
+    "gpt-*": { providers: [{ service: "a" }] },
+    "gpt-*-mini": { providers: [{ service: "b" }] },
+    "gpt-5*": { providers: [{ service: "a" }] },
+    "gpt-5": { providers: [{ service: "b" }] },
+  };
+  const { gw, post, ask } = withConfig({ models }, { a, b: named("b") });
+  expect([await ask("gpt-4.1"), await ask("gpt-5-mini"), await ask("gpt-5"), await ask("gpt-mini")]).toEqual([
+    ..."abba",
+  ]);
+  expect(await a.requests[0].json()).toEqual({ model: "gpt-4.1" });
+  expect([(await post("my-gpt-5")).status, (await gw.fetch("/v1/models/gpt-4.1")).status]).toEqual([404, 200]);
+  expect(await (await gw.fetch("/v1/models")).json()).toMatchObject({ first_id: "gpt-5", last_id: "gpt-5" });
+});
+
+test("a wildcard does not grant a model that a longer name restricts", async () => {
+  const { providers } = A_THEN_B;
+  const models = { "*": { providers }, "big-1": { groups: ["red"], providers } };
+  const { post } = withConfig({ models }, { a: named("a") });
+  for (const model of ["big-1", "BIG-1", "big-1 ", "", "x".repeat(201)]) expect((await post(model)).status).toBe(404);
+  expect((await post("small")).status).toBe(200);
+});
+
+test("a prefix replaces /v1 for its provider only", async () => {
+  const a = failing(500);
+  const b = named("b");
+  const providers = [{ service: "a", prefix: "/v1beta/openai" }, { service: "b" }];
+  await withConfig({ models: { m: { providers } } }, { a, b }).post("m", 1, "/v1/responses/compact?beta=true");
+  expect(a.requests[0].url).toMatch(/\d\/v1beta\/openai\/responses\/compact\?beta=true$/);
+  expect(b.requests[0].url).toMatch(/\d\/v1\/responses\/compact\?beta=true$/);
+});
+
+test(
+  "weights divide the clients, and each client keeps its provider",
+  async () => {
+    const providers = [
+      { service: "spare" },
+      { service: "drained", weight: 0 },
+      { service: "a", weight: 3 },
+      { service: "b", weight: 1 },
+    ];
+    const services = Object.fromEntries(providers.map(({ service }) => [service, named(service)]));
+    const { ask } = withConfig({ models: { m: { providers } } }, services);
+    const chosen = [];
+    for (let client = 0; client < 100; client++) chosen.push(await ask("m", client));
+    expect(new Set(chosen)).toEqual(new Set(["a", "b"]));
+    expect(Math.abs(chosen.filter((name) => name === "a").length - 75)).toBeLessThan(10);
+    for (let client = 0; client < 10; client++) expect(await ask("m", client)).toBe(chosen[client]);
+  },
+  { timeout: "30s" },
+);
+
+test.each([
+  [{ "retry-after": "60" }, 1],
+  [{ "retry-after": "Fri, 01 Jan 2100 00:00:00 GMT" }, 1],
+  [{ "retry-after": "-1" }, 1],
+  [{}, 1],
+  [{ "retry-after": "0" }, 3],
+  [{ "retry-after": "Sat, 01 Jan 2000 00:00:00 GMT" }, 3],
+  [{ "retry-after": "60", "retry-after-ms": "0" }, 3],
+])("a provider that fails with %j gets %d of 3 requests", async (headers, expected) => {
+  const a = failing(429, headers);
+  const { ask } = withConfig({ models: { m: A_THEN_B } }, { a, b: named("b") });
+  expect([await ask("m", 1), await ask("m", 2), await ask("m", 3)]).toEqual([..."bbb"]);
+  expect(a.requests).toHaveLength(expected);
+});
+
+test("a provider is preferred again after its cooldown", async () => {
+  const a = upstream(() =>
+    a.requests.length > 1
+      ? new Response("a")
+      : new Response(null, { status: 429, headers: { "retry-after-ms": "30" } }),
+  );
+  const { ask } = withConfig({ models: { m: A_THEN_B } }, { a, b: named("b") });
+  expect(await ask("m")).toBe("b");
+  while ((await ask("m")) !== "a");
+});
+
+test("an unreachable provider cools down for one model only", async () => {
+  const { gw, ask } = withConfig({ models: { "*": A_THEN_B } }, { a: upstream.down(), b: named("b") });
+  for (const model of ["one", "one", "two", "two"]) expect(await ask(model)).toBe("b");
+  expect(gw.counted("model_fallbacks", { model: "*", service: "a" })).toBe(2);
+});
+
+test("providers are still tried while all of them cool down", async () => {
+  const b = upstream(() => new Response("b", { status: b.requests.length > 1 ? 200 : 503 }));
+  const { post } = withConfig({ models: { m: A_THEN_B } }, { a: failing(503), b });
+  expect([(await post("m")).status, (await post("m")).status]).toEqual([503, 200]);
+});
+
+test("one client's rate limit does not move the other clients", async () => {
+  const limit = { name: "rate-limit", config: { limit: 1, window: "1h", by: "client_ip" } };
+  const { ask } = withConfig(
+    { models: { m: A_THEN_B } },
+    { a: { urls: [named("a")], plugins: [limit] }, b: named("b") },
+  );
+  expect([await ask("m", 1), await ask("m", 1), await ask("m", 2)]).toEqual([..."aba"]);
+});
+
+test("if all providers are rate limited, the client gets the shortest pause", async () => {
+  const services = {
+    a: failing(429, { "retry-after": "9" }),
+    b: failing(429, { "retry-after": "60" }),
+    c: failing(429),
+  };
+  const providers = Object.keys(services).map((service) => ({ service }));
+  const response = await withConfig({ models: { m: { providers } } }, services).post("m");
+  expect([response.status, response.headers.get("retry-after"), await response.text()]).toEqual([429, "9", "failed"]);
+});
+
+test.each([
+  [[404], 404, 200],
+  [["4xx"], 400, 200],
+  [[429], 500, 500],
+])("with fallback_on %j, a provider's %d becomes %d", async (fallback_on, status, expected) => {
+  const { post } = withConfig({ models: { m: A_THEN_B }, fallback_on }, { a: failing(status), b: named("b") });
+  expect((await post("m")).status).toBe(expected);
+});
+
+test.each([
+  { models: { m: { group: ["red"], ...A_THEN_B } } },
+  { models: { m: { providers: [] } } },
+  { models: { m: { providers: [{ service: "a", prefix: "v1" }] } } },
+  { models: { m: A_THEN_B }, fallback_on: ["5XX"] },
+])("the configuration %j is rejected", async (config) => {
+  await expect(withConfig(config, {}).post("m")).rejects.toThrow("config");
+});
+
+test("in a route's `modules`, the models come from `env`", async () => {
+  const services = { a: upstream(() => new Response(null, { status: 401 })), b: named("b") };
+  const options = { plugins: [], modules: ["./models"], env: { MODELS: { json: { m: A_THEN_B } } } };
+  expect((await withConfig({}, services, options).post("m")).status).toBe(401);
 });

@@ -1,14 +1,94 @@
-// Defines aliases for language models. Each alias lists its providers in fallback order, and the consumer groups that may use it.
+// Serves an allowlist of language models, each with its providers, weights and fallback. List it on a route for
+// `/v1/**`, after authentication and `token-usage`:
+//
+//   plugins:
+//     - name: module/models
+//       config:
+//         models:
+//           "claude-*": { groups: [research], providers: [{ service: anthropic }] }
+//           smart: { providers: [{ service: openai, model: gpt-5 }, { service: azure, model: gpt-5 }] }
 
-import type { Context } from "dgate";
+import type { ConfigSchema, Context } from "dgate";
+import * as cache from "dgate/cache";
+import { createHash } from "dgate/crypto";
 import { events, type ServerEvent } from "dgate/events";
 import { count } from "dgate/metrics";
 
-/** An entry in `env.MODELS`. */
+const providerSchema = {
+  type: "object",
+  properties: {
+    service: { type: "string", minLength: 1, description: "The service that receives the request." },
+    model: { type: "string", minLength: 1, description: "The provider's name for the model. Default: as requested." },
+    weight: {
+      type: "number",
+      minimum: 0,
+      description: "The share of consumers. Providers with a weight are tried before those without one.",
+    },
+    prefix: {
+      type: "string",
+      pattern: "^(/[^/?#]+)*/?$",
+      "x-expect": "a path such as /v1beta/openai",
+      description: "Replaces /v1 in the path.",
+    },
+  },
+  required: ["service"],
+  additionalProperties: false,
+};
+
+export const configSchema = {
+  description: "Routes requests for language models to their providers.",
+  type: "object",
+  properties: {
+    models: {
+      type: "object",
+      description: "The models that clients may request. Names can contain *, and the longest match wins.",
+      minProperties: 1,
+      additionalProperties: {
+        type: "object",
+        properties: {
+          groups: {
+            type: "array",
+            items: { type: "string" },
+            description: "The consumer groups that may use the model. Default: everyone.",
+          },
+          providers: { type: "array", items: providerSchema, minItems: 1, maxItems: 50 },
+        },
+        required: ["providers"],
+        additionalProperties: false,
+      },
+    },
+    fallback_on: {
+      type: "array",
+      items: {
+        type: ["integer", "string"],
+        minimum: 400,
+        maximum: 599,
+        pattern: "^[45]xx$",
+        "x-expect": "a status from 400 to 599, 4xx or 5xx",
+      },
+      default: [401, 402, 403, 408, 429, "5xx"],
+      description: "The statuses after which the next provider is tried. Timeouts appear as 504.",
+    },
+  },
+  required: ["models"],
+  additionalProperties: false,
+} satisfies ConfigSchema;
+
+interface Config {
+  models: Record<string, Model>;
+  fallback_on: (number | string)[];
+}
+
 interface Model {
-  /** If omitted, every client may use the model. */
   groups?: string[];
-  providers: { service: string; model: string }[];
+  providers: Provider[];
+}
+
+interface Provider {
+  service: string;
+  model?: string;
+  weight?: number;
+  prefix?: string;
 }
 
 /** Other paths are rejected, because a provider's key also grants access to its files, batches and stored responses. */
@@ -19,22 +99,28 @@ const PATHS = [
   "/v1/messages",
   "/v1/messages/count_tokens",
   "/v1/responses",
+  "/v1/responses/compact",
+  "/v1/responses/input_tokens",
 ];
 const LIST_PATH = "/v1/models";
-/** How long to wait for a stream's first content. The stream is then forwarded without fallback, so that the client receives the headers and pings. */
+const MAX_NAME_LENGTH = 200;
+const DEFAULT_COOLDOWN_MS = 10_000;
+const MAX_COOLDOWN_MS = 300_000;
+/**
+ * How long to wait for a stream's first content. The stream is then forwarded without fallback, so that the client
+ * receives the headers and pings.
+ */
 const MAX_HOLD_MS = 15_000;
 /** Events without content, after which a fallback is still possible. */
 const OPENING_EVENTS = ["message_start", "ping", "response.created", "response.in_progress", "response.queued"];
 
-/** Whether a status triggers a fallback. Timeouts appear as 504. */
-const isFailure = (status: number) => status === 429 || status >= 500;
-
-export async function requestHandler(ctx: Context): Promise<Response> {
-  const models = allowedModels(ctx);
+export async function requestHandler(ctx: Context<Config | undefined>): Promise<Response> {
+  const config = readConfig(ctx);
+  const groups = ctx.consumer?.groups ?? [];
   const { method } = ctx.request;
   const path = ctx.url.pathname;
-  if (method === "GET" && path === LIST_PATH) return list([...models.keys()]);
-  if (method === "GET" && path.startsWith(`${LIST_PATH}/`)) return describe([...models.keys()], path);
+  if (method === "GET" && path === LIST_PATH) return list(config, groups);
+  if (method === "GET" && path.startsWith(`${LIST_PATH}/`)) return describe(config, groups, path);
   if (method !== "POST" || !PATHS.includes(path))
     return errorResponse(404, "unknown_url", `Unknown endpoint: ${method} ${path}`);
 
@@ -44,33 +130,172 @@ export async function requestHandler(ctx: Context): Promise<Response> {
   // Some providers treat keys as case-insensitive, or read additional models from `models`.
   const otherKey = Object.keys(body).find((key) => key !== "model" && /^models?$/iu.test(key));
   if (otherKey) return errorResponse(400, "invalid_body", `\`${otherKey}\` is not allowed: use \`model\`.`);
-  const providers = models.get(body.model)?.providers ?? [];
   ctx.log.requested_model = body.model;
+  const name = allowedEntry(config, groups, body.model);
+  return name === undefined ? unknownModel() : tryProviders(ctx, config, name, body);
+}
 
-  // Forward `ctx.url`, because it contains the normalized path that was checked above.
-  const request = new Request(ctx.url, { method, headers: ctx.request.headers });
-  for (const [index, { service, model }] of providers.entries()) {
-    const response = await ctx.next(withBody(request, { ...body, model }), { service });
-    const isLast = index === providers.length - 1;
-    if (isLast || (await isUsable(response))) return response;
-    response.body?.cancel().catch(() => {});
-    count("model_fallbacks", 1, { model: body.model, service });
+/** In a route's `modules`, there is no `config`, so the models come from `env`. */
+function readConfig(ctx: Context<Config | undefined>): Config {
+  if (ctx.config) return ctx.config;
+  const models: Config["models"] | undefined = ctx.env.MODELS;
+  if (typeof models !== "object") throw new Error("list the module in `plugins`, with `models` in its `config`");
+  return { models, fallback_on: [429, "5xx"] };
+}
+
+// The allowlist
+
+/** Returns the key in `models` for a requested name, if one of the groups may use it. */
+function allowedEntry({ models }: Config, groups: readonly string[], requested: string): string | undefined {
+  const isAllowed = (model: Model) =>
+    model.groups === undefined || groups.some((group) => [model.groups].flat().includes(group));
+  const name = bestMatch(Object.keys(models), (pattern) => matches(pattern, requested));
+  if (name === undefined || !isAllowed(models[name]) || models[name].providers.length === 0) return undefined;
+  if (!name.includes("*")) return name;
+
+  // The client chooses what the provider gets here. Some providers ignore case and surrounding spaces, so another
+  // spelling must not evade a stricter entry.
+  if (requested.length > MAX_NAME_LENGTH || !/^[!-~]+$/.test(requested)) return undefined;
+  const lowerCase = requested.toLowerCase();
+  const nameInAnyCase = bestMatch(Object.keys(models), (pattern) => matches(pattern.toLowerCase(), lowerCase));
+  return isAllowed(models[nameInAnyCase ?? name]) ? name : undefined;
+}
+
+/** The matching pattern with the most literal characters, and then with the fewest wildcards. */
+function bestMatch(patterns: string[], isMatch: (pattern: string) => boolean): string | undefined {
+  const literalLength = (pattern: string) => pattern.replaceAll("*", "").length;
+  return patterns.filter(isMatch).sort((a, b) => literalLength(b) - literalLength(a) || a.length - b.length)[0];
+}
+
+function matches(pattern: string, name: string): boolean {
+  const [start, ...middle] = pattern.split("*");
+  const end = middle.pop();
+  if (end === undefined) return pattern === name;
+  if (!name.startsWith(start)) return false;
+  let position = start.length;
+  for (const part of middle) {
+    const index = name.indexOf(part, position);
+    if (index < 0) return false;
+    position = index + part.length;
   }
-  return unknownModel();
+  return name.slice(position).endsWith(end);
 }
 
-function allowedModels(ctx: Context): Map<string, Model> {
-  const all: Record<string, Model> | undefined = ctx.env.MODELS;
-  if (typeof all !== "object") throw new Error("the module needs `MODELS: {json: …}` in `env`");
-  const consumerGroups = ctx.consumer?.groups ?? [];
-  const isAllowed = ({ groups }: Model) =>
-    groups === undefined || consumerGroups.some((group) => [groups].flat().includes(group));
-  return new Map(Object.entries(all).filter(([, model]) => isAllowed(model) && model.providers.length > 0));
+// Providers
+
+/** Returns the first usable response for the entry `name`, or else the failure that helps the client most. */
+async function tryProviders(ctx: Context, config: Config, name: string, body: Record<string, any>): Promise<Response> {
+  const client = ctx.consumer?.name ?? ctx.client.ip ?? "";
+  const providers = await coolingDownLast(inWeightedOrder(config.models[name].providers, client), body.model);
+  const failures: Response[] = [];
+  let chosen: Response | undefined;
+  for (const [index, provider] of providers.entries()) {
+    const response = await callProvider(ctx, provider, body);
+    const isLast = index === providers.length - 1;
+    const isFailure = hasFallbackStatus(config, response);
+    if (!isFailure && (isLast || (await startsWithContent(response)))) {
+      chosen = response;
+      break;
+    }
+    failures.push(response);
+    if (!(await isGatewayRejection(response, ctx.id))) await startCooldown(provider, body.model, response);
+    if (isLast) break;
+    // Only a 429 can still become the client's response.
+    if (response.status !== 429) discard(response);
+    count("model_fallbacks", 1, { model: name, service: provider.service });
+  }
+  chosen ??= mostUsefulFailure(failures);
+  for (const failure of failures) if (failure !== chosen) discard(failure);
+  return chosen;
 }
 
-/** Whether to forward the response instead of falling back. Only a clone of a stream is read, up to its first content, so the original can bypass JavaScript. */
-async function isUsable(response: Response): Promise<boolean> {
-  if (isFailure(response.status)) return false;
+function callProvider(ctx: Context, provider: Provider, body: Record<string, any>): Promise<Response> {
+  // `ctx.url` contains the normalized path that was checked.
+  const url = new URL(ctx.url);
+  if (provider.prefix !== undefined)
+    url.pathname = provider.prefix.replace(/\/$/, "") + url.pathname.slice("/v1".length);
+  const request = new Request(url, { method: "POST", headers: ctx.request.headers });
+  return ctx.next(withBody(request, { ...body, model: provider.model ?? body.model }), { service: provider.service });
+}
+
+/**
+ * Orders the providers by weighted rendezvous hashing. A client keeps its provider on every node, and if a provider
+ * fails, only that provider's clients move.
+ */
+function inWeightedOrder(providers: Provider[], client: string): Provider[] {
+  const score = ({ service, model, weight }: Provider) => {
+    if (weight === undefined) return -1;
+    const hash = createHash("sha256")
+      .update(JSON.stringify([client, service, model]))
+      .digest("hex");
+    const fraction = (Number.parseInt(hash.slice(0, 8), 16) + 0.5) / 2 ** 32;
+    return -weight / Math.log(fraction);
+  };
+  const scored = providers.map((provider) => ({ provider, score: score(provider) }));
+  return scored.sort((a, b) => b.score - a.score).map(({ provider }) => provider);
+}
+
+// Cooldowns are stored in `dgate/cache`, which is bounded and shared by all workers of a node.
+
+function cooldownKey({ service, model, prefix }: Provider, requested: string): string {
+  return `cooldown:${JSON.stringify([service, prefix, model ?? requested])}`;
+}
+
+async function coolingDownLast(providers: Provider[], requested: string): Promise<Provider[]> {
+  if (providers.length === 1) return providers;
+  const isCoolingDown = await Promise.all(providers.map((provider) => cache.get(cooldownKey(provider, requested))));
+  return [...providers.filter((_, at) => !isCoolingDown[at]), ...providers.filter((_, at) => isCoolingDown[at])];
+}
+
+async function startCooldown(provider: Provider, requested: string, failure: Response): Promise<void> {
+  const duration = Math.ceil(Math.min(retryAfterMs(failure) ?? DEFAULT_COOLDOWN_MS, MAX_COOLDOWN_MS));
+  if (duration > 0) await cache.set(cooldownKey(provider, requested), true, { ttl: `${duration}ms` });
+}
+
+/** The pause that a response asks for. Like the providers' SDKs, this prefers the header in milliseconds. */
+function retryAfterMs({ headers }: Response): number | undefined {
+  const isNumber = (value: string) => /^\d+(\.\d+)?$/.test(value);
+  const milliseconds = headers.get("retry-after-ms") ?? "";
+  if (isNumber(milliseconds)) return Number(milliseconds);
+  const value = headers.get("retry-after") ?? "";
+  if (isNumber(value)) return Number(value) * 1000;
+  const date = value.endsWith("GMT") ? Date.parse(value) : Number.NaN;
+  return Number.isNaN(date) ? undefined : Math.max(date - Date.now(), 0);
+}
+
+/** Whether one of the gateway's own limits or plugins rejected the request, which says nothing about the provider. */
+async function isGatewayRejection(response: Response, requestId: string): Promise<boolean> {
+  if (response.headers.get("content-type") !== "application/problem+json") return false;
+  const problem: any = await response
+    .clone()
+    .json()
+    .catch(() => undefined);
+  return problem?.request_id === requestId && !/^(upstream_|no_endpoint$|circuit_open$)/.test(problem.code);
+}
+
+function hasFallbackStatus({ fallback_on }: Config, { status }: Response): boolean {
+  return fallback_on.includes(status) || fallback_on.includes(`${Math.floor(status / 100)}xx`);
+}
+
+/** The last failure, or if all providers are rate limited, the one that lets the client retry soonest. */
+function mostUsefulFailure(failures: Response[]): Response {
+  const newestFirst = failures.toReversed();
+  if (failures.some(({ status }) => status !== 429)) return newestFirst[0];
+  const pause = (response: Response) => retryAfterMs(response) ?? Number.MAX_SAFE_INTEGER;
+  return newestFirst.sort((a, b) => pause(a) - pause(b))[0];
+}
+
+function discard(response: Response): void {
+  response.body?.cancel().catch(() => {});
+}
+
+// Streams
+
+/**
+ * Returns false for a stream that fails before its first content. Only a clone is read, so the original can bypass
+ * JavaScript.
+ */
+async function startsWithContent(response: Response): Promise<boolean> {
   if (!response.ok || !response.headers.get("content-type")?.startsWith("text/event-stream")) return true;
   const stream = events(response.clone());
   let isSlow = false;
@@ -106,6 +331,8 @@ function classifyEvent({ event, data }: ServerEvent): "opening" | "content" | "e
   return choices.some(hasContent) ? "content" : "opening";
 }
 
+// Responses of the gateway
+
 /** Describes a model with both OpenAI's and Anthropic's fields. */
 function modelEntry(id: string) {
   return {
@@ -121,15 +348,16 @@ function modelEntry(id: string) {
 
 const PRIVATE = { headers: { "cache-control": "private, no-store" } };
 
-function list(names: string[]): Response {
+function list(config: Config, groups: readonly string[]): Response {
+  const names = Object.keys(config.models).filter((name) => !name.includes("*") && allowedEntry(config, groups, name));
   const page = { has_more: false, first_id: names.at(0) ?? null, last_id: names.at(-1) ?? null };
   return Response.json({ object: "list", data: names.map(modelEntry), ...page }, PRIVATE);
 }
 
-function describe(names: string[], path: string): Response {
+function describe(config: Config, groups: readonly string[], path: string): Response {
   try {
     const name = decodeURIComponent(path.slice(LIST_PATH.length + 1));
-    return names.includes(name) ? Response.json(modelEntry(name), PRIVATE) : unknownModel();
+    return allowedEntry(config, groups, name) ? Response.json(modelEntry(name), PRIVATE) : unknownModel();
   } catch {
     return unknownModel();
   }
@@ -150,6 +378,8 @@ function errorResponse(status: number, code: string, message: string): Response 
     { status, ...PRIVATE },
   );
 }
+
+// Request bodies
 
 /** Keeps each number as it was written, because JavaScript would round a 64-bit ID and shorten 1.0. */
 function keepDigits(_key: string, value: unknown, { source }: { source: string }): unknown {

@@ -553,8 +553,16 @@ fn secrets_come_from_files_and_the_environment() {
 #[test]
 fn a_template_passes_its_tests_under_another_name() {
     let dir = TestDir::new();
-    let command = ["module", "new", "geo", "--template", "country-restriction"];
-    ended(&dir.run(&command), 0);
+    for (name, template) in [
+        ("geo", "country-restriction"),
+        ("llm", "models"),
+        ("tools", "mcp-access"),
+    ] {
+        ended(
+            &dir.run(&["module", "new", name, "--template", template]),
+            0,
+        );
+    }
     ended(&dir.run(&["module", "test"]), 0);
 }
 

@@ -12,6 +12,10 @@ pub(super) enum Template {
     HttpLog,
     /// Temporarily ban IP addresses after repeated 401 responses
     IpBan,
+    /// Control who can list and call each tool of an MCP server
+    McpAccess,
+    /// Route requests for language models to providers, with weights and fallback
+    Models,
     /// Get OAuth 2.0 access tokens for an upstream
     Oauth2ClientCredentials,
     /// Authenticate opaque OAuth 2.0 tokens
@@ -40,12 +44,16 @@ impl Template {
                 ]
             };
         }
+        /// One file. In its contents, the name is replaced only where it follows a prefix.
         macro_rules! renamed {
             ($template:literal, $path:expr) => {
+                renamed!($template, $path, "")
+            };
+            ($template:literal, $path:expr, $($prefix:literal),+) => {
                 NewFile {
                     path: $path.replace($template, name),
                     contents: include_str!(concat!("../../../templates/", $template, "/", $path))
-                        .replace($template, name),
+                        $(.replace(concat!($prefix, $template), &[$prefix, name].concat()))+,
                 }
             };
         }
@@ -66,6 +74,12 @@ impl Template {
             ),
             Self::HttpLog => files!("http-log"),
             Self::IpBan => files!("ip-ban"),
+            Self::McpAccess => files!("mcp-access"),
+            // `models` is also a setting and part of a URL, so only references to the module change.
+            Self::Models => vec![
+                renamed!("models", "models.ts", "module/"),
+                renamed!("models", "models.test.ts", "module/", "./"),
+            ],
             Self::Oauth2ClientCredentials => files!("oauth2-client-credentials"),
             Self::Oauth2Introspection => files!("oauth2-introspection"),
             Self::WebhookRelay => files!("webhook-relay", "webhook-relay.yaml"),
