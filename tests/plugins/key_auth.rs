@@ -100,13 +100,39 @@ async fn reads_keys_from_headers_and_the_query() {
 }
 
 #[tokio::test]
-async fn rejects_requests_with_several_keys() {
+async fn accepts_one_key_in_several_places_and_hides_every_copy() {
+    let names = json!({"key_names": ["a", "authorization"]});
+    for (target, headers) in [
+        (
+            "/",
+            &[("a", "k-bob"), ("authorization", "Bearer k-bob")][..],
+        ),
+        ("/", &[("a", "k-bob"), ("a", "k-bob")]),
+        ("/?a=k%2Dbob", &[("a", "k-bob")]),
+        ("/?a=k-bob&a=k-bob", &[]),
+    ] {
+        let seen = call_key_auth(names.clone(), target, headers).await.unwrap();
+        assert_eq!(seen.who(), "bob");
+        assert_eq!(
+            [
+                seen.get("a"),
+                seen.get("authorization"),
+                seen.get("x-target")
+            ],
+            [None, None, Some("/")]
+        );
+    }
+}
+
+#[tokio::test]
+async fn rejects_requests_with_different_keys() {
     let names = json!({"key_names": ["a", "b"]});
     for (target, headers) in [
-        ("/", &[("a", "k-bob"), ("a", "k-bob")][..]),
+        ("/", &[("a", "k-bob"), ("a", "k ann+1")][..]),
         ("/", &[("a", "k-bob"), ("b", "k-eve")]),
-        ("/?b=k-bob", &[("a", "k-bob")]),
-        ("/?a=k-bob&a=k-bob", &[]),
+        ("/", &[("a", "k-eve"), ("b", "k-eve")]),
+        ("/?b=k-bob", &[("a", "k-bob"), ("b", "k ann+1")]),
+        ("/?a=k-bob&a=k-eve", &[]),
     ] {
         assert_eq!(
             call_key_auth(names.clone(), target, headers)

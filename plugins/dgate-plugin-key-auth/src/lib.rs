@@ -163,19 +163,12 @@ impl KeyAuth {
         self
     }
 
-    fn check(&self, ctx: &Exchange, req: &mut Request) -> Result<(), Error> {
-        let mut proof = Proof::Missing;
-        let mut check_key = |key: &[u8]| {
-            proof = match proof {
-                Proof::Missing => self.verify(ctx, key),
-                // The upstream might use a different key from the one verified here.
-                _ => Proof::Wrong("the request has more than one API key"),
-            }
-        };
+    /// Calls `visit` for each key in the request's headers and query.
+    fn for_each_key(&self, ctx: &Exchange, req: &Request, mut visit: impl FnMut(&[u8])) {
         for name in &self.headers {
             for value in authenticate::shown(ctx, req.headers(), name) {
                 if let Some(key) = key_in(name, &value) {
-                    check_key(key);
+                    visit(key);
                 }
             }
         }
@@ -185,10 +178,35 @@ impl KeyAuth {
                 for parameter in parameters(query) {
                     let name = parameter.name();
                     if self.params.iter().any(|listed| *listed == name) {
-                        check_key(parameter.value().as_bytes());
+                        visit(parameter.value().as_bytes());
                     }
                 }
             }
+        }
+    }
+
+    fn has_different_keys(&self, ctx: &Exchange, req: &Request) -> bool {
+        let mut first_key = None;
+        let mut is_different = false;
+        self.for_each_key(ctx, req, |key| {
+            is_different |= first_key.get_or_insert_with(|| key.to_vec()).as_slice() != key;
+        });
+        is_different
+    }
+
+    fn check(&self, ctx: &Exchange, req: &mut Request) -> Result<(), Error> {
+        let mut proof = Proof::Missing;
+        let mut keys = 0_usize;
+        self.for_each_key(ctx, req, |key| {
+            if keys == 0 {
+                proof = self.verify(ctx, key);
+            }
+            keys += 1;
+        });
+        // The upstream might use a different key from the one verified here. Comparing them in a
+        // second pass saves a copy of the key on the fast path.
+        if keys > 1 && self.has_different_keys(ctx, req) {
+            proof = Proof::Wrong("the request has more than one API key");
         }
         let has_key = !matches!(proof, Proof::Missing);
         if let Err(error) = self.access.admit(ctx, req.headers_mut(), proof) {
