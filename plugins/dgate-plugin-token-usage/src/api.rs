@@ -20,6 +20,9 @@ pub(crate) enum Api {
 
 impl Api {
     /// Classifies a path by its last segment, because prefixes differ between providers.
+    ///
+    /// `Exchange::is_free_of_tokens` recognizes the calls that are always free. The ones listed here
+    /// run a model at some providers, such as Mistral's `conversations`, so budgets still block them.
     pub(crate) fn from_path(path: &str) -> Self {
         // Servers decode the path, and some ignore its case.
         let path = percent_decode_str(path)
@@ -30,12 +33,8 @@ impl Api {
         match action.unwrap_or_default() {
             "completions" => Self::Completions,
             "responses" | "embeddings" | "transcriptions" | "translations" | "edits"
-            | "variations" => Self::Billed,
-            "count_tokens" | "count-tokens" | "counttokens" | "input_tokens" | "tokenize"
-            | "detokenize" => Self::Free,
-            "moderations" | "files" | "assistants" | "threads" | "conversations" | "cancel" => {
-                Self::Free
-            }
+            | "variations" | "interactions" => Self::Billed,
+            "assistants" | "threads" | "conversations" => Self::Free,
             // Ollama's model management endpoints.
             "show" | "pull" | "push" | "copy" | "create" => Self::Free,
             "messages" if path.contains("/threads/") => Self::Free,

@@ -137,7 +137,8 @@ impl TokenUsage {
         if !ctx.may_use_tokens(&req) || ctx.is_shadow() {
             return next.run(req).await;
         }
-        if let Some(error) = ctx.usage_refusal(meter::provider(ctx, &req).as_deref()) {
+        let is_free = ctx.is_free_of_tokens(&req);
+        if !is_free && let Some(error) = ctx.usage_refusal(meter::provider(ctx, &req).as_deref()) {
             return Err(error.into());
         }
         if req.method() != Method::POST {
@@ -147,7 +148,11 @@ impl TokenUsage {
             }
             return Ok(response);
         }
-        let api = Api::from_path(req.uri().path());
+        let api = if is_free {
+            Api::Free
+        } else {
+            Api::from_path(req.uri().path())
+        };
         let outer = req.extensions().get::<OuterMeters>();
         let outer_requested_usage = outer.is_some_and(|outer| outer.requested_usage);
         let mut requested_usage = false;

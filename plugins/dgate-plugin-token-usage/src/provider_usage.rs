@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 const MAX_TOKENS: f64 = 1e8;
 
 /// Input counts that include cache reads and writes (OpenAI chat and Gemini).
-const INPUT_INCLUDING_CACHED: &[&str] = &["/prompt_tokens", "/promptTokenCount"];
+const INPUT_INCLUDING_CACHED: &[&str] =
+    &["/prompt_tokens", "/promptTokenCount", "/total_input_tokens"];
 /// Input counts that exclude cached tokens, unless an [`INCLUDED_CACHED`] field is present
 /// (Anthropic, Bedrock and Cohere).
 const INPUT: &[&str] = &[
@@ -26,6 +27,7 @@ const INCLUDED_CACHED: &[&str] = &[
     "/input_tokens_details/cached_tokens",
     "/prompt_cache_hit_tokens",
     "/cachedContentTokenCount",
+    "/total_cached_tokens",
 ];
 const CACHE_READ: &[&str] = &[
     "/cache_read_input_tokens",
@@ -43,11 +45,15 @@ const OUTPUT: &[&str] = &[
     "/completion_tokens",
     "/output_tokens",
     "/candidatesTokenCount",
+    "/total_output_tokens",
     "/outputTokens",
     "/outputTokenCount",
     "/billed_units/output_tokens",
     "/tokens/output_tokens",
 ];
+/// Gemini reports these separately from the output and the input.
+const THOUGHTS: &[&str] = &["/thoughtsTokenCount", "/total_thought_tokens"];
+const TOOL_RESULTS: &[&str] = &["/toolUsePromptTokenCount", "/total_tool_use_tokens"];
 
 /// Token counts in four disjoint categories, each with its own price.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -88,7 +94,7 @@ impl Tokens {
     /// was valid and nonzero.
     fn update(&mut self, usage: &Value) -> bool {
         let has_input = self.update_input(usage);
-        let thoughts = find_count(usage, &["/thoughtsTokenCount"]).unwrap_or(0);
+        let thoughts = find_count(usage, THOUGHTS).unwrap_or(0);
         let mut output = find_count(usage, OUTPUT).unwrap_or(0) + thoughts;
         // Gemini's OpenAI-compatible API only includes reasoning tokens in the total.
         if let Some(prompt) = find_count(usage, &["/prompt_tokens"])
@@ -122,7 +128,7 @@ impl Tokens {
         if let Some(input) = input
             && (total_input.is_some() || included_cached.is_some())
         {
-            let from_tools = find_count(usage, &["/toolUsePromptTokenCount"]).unwrap_or(0);
+            let from_tools = find_count(usage, TOOL_RESULTS).unwrap_or(0);
             self.cached = included_cached.or(read).unwrap_or(0).min(input);
             self.cache_write = cache_write.unwrap_or(0).min(input - self.cached);
             self.uncached = input - self.cached - self.cache_write + from_tools;

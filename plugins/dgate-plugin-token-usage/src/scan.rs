@@ -53,10 +53,10 @@ impl Key {
             b"prompt" | b"messages" | b"input" | b"inputs" | b"contents" | b"texts"
             | b"requests" => Self::Prompt,
             b"model" | b"modelVersion" => Self::Model,
-            b"type" => Self::Type,
+            b"type" | b"event_type" => Self::Type,
             b"choices" | b"candidates" => Self::Choices,
             b"error" => Self::Error,
-            b"response" | b"message" | b"x_groq" => Self::Envelope,
+            b"response" | b"message" | b"interaction" | b"x_groq" => Self::Envelope,
             b"content" | b"text" | b"delta" | b"arguments" | b"partial_json" | b"thinking"
             | b"reasoning" | b"reasoning_content" | b"refusal" | b"completion" | b"generation"
             | b"generated_text" | b"outputText" => Self::Text,

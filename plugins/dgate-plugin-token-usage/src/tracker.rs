@@ -96,7 +96,9 @@ impl UsageTracker {
             self.is_output_finished = false;
         }
         self.is_output_finished |= event.has_finish_reason || is_end_of_output(&event.kind);
-        if !self.reported.add(event) || event.kind == b"message_start" {
+        // A later event always contains the final usage after one of these.
+        let is_preliminary = matches!(&event.kind[..], b"message_start" | b"step.stop");
+        if !self.reported.add(event) || is_preliminary {
             return;
         }
         let is_before_output =
@@ -189,7 +191,8 @@ impl UsageTracker {
     }
 }
 
-/// Matches the equivalents of `finish_reason` in OpenAI's Responses API, Anthropic and Cohere.
+/// Matches the equivalents of `finish_reason` in OpenAI's Responses API, Anthropic, Cohere and
+/// Gemini's Interactions API.
 fn is_end_of_output(event_type: &[u8]) -> bool {
     matches!(
         event_type,
@@ -197,5 +200,6 @@ fn is_end_of_output(event_type: &[u8]) -> bool {
             | b"response.function_call_arguments.done"
             | b"content_block_stop"
             | b"content-end"
+            | b"step.stop"
     )
 }

@@ -145,11 +145,11 @@ impl BudgetService {
     ) -> ResponseFuture {
         let budget = self.budget.clone();
         let verdict = allowance.check_usage(budget.accounts.spent(account), 0.0);
-        let is_free = !ctx.may_use_tokens(&req);
+        let is_free = !ctx.may_use_tokens(&req) || ctx.is_free_of_tokens(&req);
         if !is_free && let Some(error) = self.rejection(allowance, verdict, &ctx) {
             return reject(error);
         }
-        // Register the payer even for a free request, because a module may turn it into a POST.
+        // Register the payer even for a free request, because a module may call a model for it.
         let owner = budget.accounts.owner(&ctx);
         ctx.add_usage_payer(Arc::new(Payer {
             budget,

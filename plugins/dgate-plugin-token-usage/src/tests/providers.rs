@@ -98,6 +98,39 @@ async fn gemini_counts_thoughts_as_output_and_tool_results_as_input() {
 }
 
 #[tokio::test]
+async fn gemini_interactions_are_counted_whole_streamed_and_cut_off() {
+    let usage = json!({"total_input_tokens": 5000, "total_cached_tokens": 4000, "total_tool_use_tokens": 50,
+        "total_output_tokens": 200, "total_thought_tokens": 800, "total_tokens": 6050});
+    let interaction = json!({"model": "m-pro", "status": "completed", "usage": usage});
+    let created =
+        event(&json!({"event_type": "interaction.created", "interaction": {"model": "m-pro"}}));
+    let text =
+        event(&json!({"event_type": "step.delta", "delta": {"type": "text", "text": "8 bytes."}}));
+    let first_step = json!({"total_input_tokens": 70, "total_output_tokens": 1});
+    let stop = event(&json!({"event_type": "step.stop", "usage": first_step}));
+    let completed =
+        event(&json!({"event_type": "interaction.completed", "interaction": interaction}));
+    let exact = ([1050, 4000, 1000], false);
+    for (media_type, body, expected) in [
+        (JSON, interaction.to_string(), exact),
+        (
+            EVENTS,
+            format!("{created}{text}{stop}{text}{completed}"),
+            exact,
+        ),
+        (EVENTS, format!("{created}{text}"), ([100, 0, 2], true)),
+        (
+            EVENTS,
+            format!("{created}{text}{stop}{text}"),
+            ([70, 0, 4], true),
+        ),
+    ] {
+        let ctx = assert_counts("/v1beta/interactions", media_type, body, expected).await;
+        assert_eq!(ctx.log_field("model"), Some(json!("m-pro")));
+    }
+}
+
+#[tokio::test]
 async fn cohere_counts_what_is_billed() {
     let usage = json!({"billed_units": {"input_tokens": 5, "output_tokens": 9}, "tokens": {"input_tokens": 70, "output_tokens": 9}});
     for (media_type, body) in [

@@ -64,6 +64,45 @@ async fn the_call_of_a_module_counts_once_whatever_it_gets_and_returns() {
 }
 
 #[tokio::test]
+async fn an_exhausted_budget_blocks_only_calls_that_may_run_a_model() {
+    let provider = provider();
+    let process = start(resources(&provider.url(), None));
+    for expected in [200, 200, 429] {
+        assert_eq!(chat(&process, "POST").await.status, expected);
+    }
+    for (path, expected) in [
+        ("/v1/messages/count_tokens", 200),
+        ("/v1/responses/input_tokens", 200),
+        ("/v1beta/models/m:countTokens", 200),
+        ("/v1/moderations", 200),
+        ("/v1/files", 200),
+        ("/api/show", 200),
+        ("/tickets/mcp/", 200),
+        ("/v1/messages?path=/count_tokens", 429),
+        ("/v1/messages%3F/count_tokens", 429),
+        ("/v1/conversations", 429),
+    ] {
+        let body = Some(json!({"model": "m"}));
+        let reply = call(process.addr(), "POST", path, &[], body).await;
+        assert_eq!(reply.status, expected, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_module_cannot_call_a_model_for_a_free_request_without_a_budget() {
+    let source = r#"export function requestHandler(ctx) {
+      return ctx.next(new Request(new URL("/v1/completions", ctx.url), ctx.request));
+    }"#;
+    let provider = provider();
+    let process = start(resources(&provider.url(), Some(source)));
+    for expected in [200, 200, 429] {
+        let headers = [("tokens", "100")];
+        let reply = call(process.addr(), "POST", "/mcp", &headers, Some(json!({}))).await;
+        assert_eq!(reply.status, expected);
+    }
+}
+
+#[tokio::test]
 async fn the_loop_of_a_module_ends_with_the_budget() {
     let source = r#"export async function requestHandler(ctx) {
       for (let call = 0; call < 5; call++) {

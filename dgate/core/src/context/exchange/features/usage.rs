@@ -14,6 +14,22 @@ use http::{Method, header};
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::{Arc, Weak};
 
+/// The endings of paths at which no provider runs a billed model. Prefixes differ between providers.
+const FREE_PATH_ENDINGS: &[&str] = &[
+    "/count_tokens",
+    "/count-tokens",
+    ":counttokens",
+    "/input_tokens",
+    "/tokenize",
+    "/detokenize",
+    "/moderations",
+    "/files",
+    "/cancel",
+    ":cancel",
+    "/api/show",
+    "/mcp",
+];
+
 /// Measures LLM token usage while a response streams to the client.
 pub trait UsageMeter: Send + Sync {
     /// Reports any remaining token usage when the response to the client ends.
@@ -59,6 +75,26 @@ impl Exchange {
         let protocol = req.headers().get(header::UPGRADE);
         req.method() == Method::POST
             || self.wants_upgrade() && protocol.is_none_or(|name| name != "h2c")
+    }
+
+    /// Returns whether a `POST` request is known to cost no LLM tokens, such as one that counts
+    /// tokens or calls an MCP server at `/mcp`. An exhausted token budget does not reject it.
+    pub fn is_free_of_tokens(&self, req: &Request) -> bool {
+        if req.method() != Method::POST {
+            return false;
+        }
+        // Servers decode the path, and some ignore its case.
+        let path = percent_encoding::percent_decode_str(req.uri().path())
+            .decode_utf8_lossy()
+            .to_ascii_lowercase();
+        // A server may cut the path at one of these characters, and never see its ending.
+        if path.contains(['?', '#', ';']) {
+            return false;
+        }
+        let path = path.trim_end_matches('/');
+        FREE_PATH_ENDINGS
+            .iter()
+            .any(|ending| path.ends_with(ending))
     }
 
     /// Registers a budget to charge for token usage. Each account is charged only once, even if it
