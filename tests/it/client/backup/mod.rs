@@ -398,6 +398,15 @@ fn documents_and_secrets_can_be_put_shown_and_listed() {
         json_output(&dir, &["get", "doc", "links/a"])["data"],
         json!({"n": 1})
     );
+    let chosen = [
+        "list",
+        "documents",
+        "--collection",
+        "links",
+        "--columns",
+        "id,data.n",
+    ];
+    assert_eq!(assert_succeeds(&dir, &chosen), "ID  DATA.N\na   1\n");
     let table = assert_succeeds(&dir, &["list", "documents", "--collection", "links"]);
     let head: Vec<_> = table.lines().next().unwrap().split_whitespace().collect();
     assert_eq!(

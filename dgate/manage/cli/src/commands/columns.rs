@@ -38,9 +38,8 @@ fn key_fields(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// Formats resources as a table, or as an empty string if there are none. `access` holds the
-/// `access` column, keyed by resource.
-pub(super) fn table(kind: Kind, items: &[Value], access: &HashMap<String, String>) -> String {
+/// The columns of a table for which the user has chosen none.
+pub(super) fn default_columns(kind: Kind, items: &[Value]) -> Vec<&'static str> {
     let mut head = [key_fields(kind), main_fields(kind)].concat();
     // Documents are not part of revisions, and their version is already a column.
     head.extend((kind != Kind::Document).then_some("revision"));
@@ -52,7 +51,24 @@ pub(super) fn table(kind: Kind, items: &[Value], access: &HashMap<String, String
     };
     head.extend(items.iter().any(has_custom_owner).then_some("owner"));
     head.push("updated");
-    listing(&head, items, |item| {
+    head
+}
+
+/// The field at a dotted path, such as `data.plan`.
+fn field_at<'a>(item: &'a Value, path: &str) -> &'a Value {
+    path.split('.').fold(item, |value, name| &value[name])
+}
+
+/// Whether a column is neither computed nor a field of any item, and so is probably misspelled.
+pub(super) fn is_unknown(column: &str, items: &[Value]) -> bool {
+    let is_computed = matches!(column, "updated" | "access" | "methods");
+    !is_computed && items.iter().all(|item| field_at(item, column).is_null())
+}
+
+/// Formats resources as a table, or as an empty string if there are none. `access` holds the
+/// `access` column, keyed by resource.
+pub(super) fn table(head: &[&str], items: &[Value], access: &HashMap<String, String>) -> String {
+    listing(head, items, |item| {
         let cell = |field: &&str| match *field {
             "updated" => optional_time(item["updated_at"].as_str()),
             "expires_at" => optional_time(item["expires_at"].as_str()),
@@ -70,7 +86,7 @@ pub(super) fn table(kind: Kind, items: &[Value], access: &HashMap<String, String
                 access.get(&key).cloned().unwrap_or_default()
             }
             "methods" if item["methods"].is_null() => "all".to_owned(),
-            field => cell_text(&item[field]),
+            field => cell_text(field_at(item, field)),
         };
         head.iter().map(cell).collect()
     })
@@ -87,7 +103,9 @@ mod tests {
             "namespace": "a", "name": "r", "paths": ["/x", "/y"], "service": "s", "revision": 3,
             "created_at": "2026-01-31T12:00:00Z", "updated_at": "2026-01-31T12:00:00.5Z",
         });
-        let text = table(Kind::Route, &[route], &HashMap::new());
+        let routes = [route];
+        let head = default_columns(Kind::Route, &routes);
+        let text = table(&head, &routes, &HashMap::new());
         let lines: Vec<_> = text
             .lines()
             .map(|l| {
@@ -113,6 +131,6 @@ mod tests {
             lines[1],
             ["a", "r", "/x, /y", "all", "s", "3", "2026-01-31 12:00:00Z"]
         );
-        assert_eq!(table(Kind::Route, &[], &HashMap::new()), "");
+        assert_eq!(table(&head, &[], &HashMap::new()), "");
     }
 }

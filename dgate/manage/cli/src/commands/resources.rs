@@ -40,12 +40,22 @@ pub struct List {
     /// Maximum number of resources
     #[arg(short = 'n', long, value_name = "COUNT")]
     limit: Option<usize>,
+    /// Show these fields in the table, separated by commas: `id,data.plan,updated`
+    #[arg(long, value_name = "FIELDS", value_delimiter = ',')]
+    columns: Vec<String>,
     #[command(flatten)]
     client: Client,
 }
 
 impl List {
     pub(super) fn run(&self) -> Result<(), Failure> {
+        let is_resource_table =
+            matches!(self.kind, Listable::Resource(_)) && self.client.output.is_human_readable();
+        if !self.columns.is_empty() && !is_resource_table {
+            let cause = "only a table of resources has columns to choose";
+            let hint = "`dgate list routes --columns name,paths`, without `-o`";
+            return Err(Failure::usage("--columns", cause, hint));
+        }
         let kind = match self.kind {
             Listable::Resource(kind) => kind,
             Listable::Plugin => return self.plugins(),
@@ -76,9 +86,22 @@ impl List {
             };
             super::output::note(&format!("there are no {}{owner_suffix}", kind.plural()));
         }
+        for column in &self.columns {
+            if !items.is_empty() && columns::is_unknown(column, &items) {
+                let plural = kind.plural();
+                super::output::note(&format!(
+                    "none of these {plural} has the field `{column}`: `-o yaml` shows their fields"
+                ));
+            }
+        }
+        let head = if self.columns.is_empty() {
+            columns::default_columns(kind, &items)
+        } else {
+            self.columns.iter().map(String::as_str).collect()
+        };
         let render_text = |_: &Value| {
             let access = access::column(&api, kind, self.namespace.as_deref());
-            columns::table(kind, &items, &access)
+            columns::table(&head, &items, &access)
         };
         Ok(self
             .client
@@ -151,6 +174,7 @@ impl Get {
                 tag: None,
                 owner: None,
                 limit: None,
+                columns: Vec::new(),
                 client: self.client,
             };
             return list.run();

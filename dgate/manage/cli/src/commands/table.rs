@@ -15,14 +15,14 @@ const MIN_WIDTH: usize = 8;
 
 /// A text table builder.
 pub(super) struct Table {
-    head: Vec<&'static str>,
+    head: Vec<String>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    pub(super) fn new(head: Vec<&'static str>) -> Self {
+    pub(super) fn new(head: Vec<&str>) -> Self {
         Self {
-            head,
+            head: head.into_iter().map(str::to_owned).collect(),
             rows: Vec::new(),
         }
     }
@@ -79,11 +79,7 @@ impl Table {
 }
 
 /// Renders a table with one row per item, or an empty string if there are no items.
-pub(super) fn listing<T>(
-    head: &[&'static str],
-    items: &[T],
-    cells: impl Fn(&T) -> Vec<String>,
-) -> String {
+pub(super) fn listing<T>(head: &[&str], items: &[T], cells: impl Fn(&T) -> Vec<String>) -> String {
     if items.is_empty() {
         return String::new();
     }
