@@ -103,8 +103,10 @@ async function followModels(t, { block, folder, open, run, serve, stop }) {
   assert.match(await run(chat), /1500000/);
   assert.match(await run(message), /cost=15/);
   assert.match(await run(chat), /rate_limit_error/);
+  assert.doesNotMatch(await run(message.replace("v1/messages", "v1/messages/count_tokens")), /rate_limit_error/);
   assert.deepEqual(seen, [
     ["Bearer for-openai", undefined],
+    [undefined, "for-anthropic"],
     [undefined, "for-anthropic"],
   ]);
   await stop();

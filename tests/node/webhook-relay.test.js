@@ -214,6 +214,8 @@ test("an operator lists and replays dead letters", async (t) => {
   for (const id of ["a", "b", "c"]) assert.equal(await post(gateway, id), 202);
   await run();
   const dead = async () => (await dgate("list documents --collection hooks-dead")).match(/\b0\d{8}\b/g) ?? [];
+  const table = await dgate("list documents --collection hooks-dead --columns id,data.id,data.received,data.lastError");
+  assert.match(table, /^0\d{8} +b +\d{4}-\S+ +status 500 from the service hooks$/m);
   status = 200;
   await dgate("put document hooks-replay/b data=now");
   await run();

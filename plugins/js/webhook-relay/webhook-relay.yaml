@@ -2,7 +2,7 @@
 #
 # List the dead letters, and deliver all undelivered events now:
 #
-#   dgate list documents --collection webhook-relay-dead
+#   dgate list documents --collection webhook-relay-dead --columns id,data.id,data.received,data.lastError
 #   dgate put document webhook-relay-replay/all data=now
 
 secrets:
