@@ -21,7 +21,7 @@ pub(crate) enum Api {
 impl Api {
     /// Classifies a path by its last segment, because prefixes differ between providers.
     ///
-    /// `Exchange::is_free_of_tokens` recognizes the calls that are always free. The ones listed here
+    /// `exchange::is_free_of_tokens` recognizes the calls that are always free. The ones listed here
     /// run a model at some providers, such as Mistral's `conversations`, so budgets still block them.
     pub(crate) fn from_path(path: &str) -> Self {
         // Servers decode the path, and some ignore its case.

@@ -42,6 +42,7 @@ mod tracker;
 pub use prices::Price;
 
 use api::Api;
+use dgate_core::exchange::is_free_of_tokens;
 use dgate_core::plugin::{CacheRole, Fact};
 use dgate_core::{
     BoxError, ErrorKind, Exchange, Flow, Next, Plugin, Request, Response, Setup, plugin,
@@ -137,7 +138,7 @@ impl TokenUsage {
         if !ctx.may_use_tokens(&req) || ctx.is_shadow() {
             return next.run(req).await;
         }
-        let is_free = ctx.is_free_of_tokens(&req);
+        let is_free = is_free_of_tokens(&req);
         if !is_free && let Some(error) = ctx.usage_refusal(meter::provider(ctx, &req).as_deref()) {
             return Err(error.into());
         }

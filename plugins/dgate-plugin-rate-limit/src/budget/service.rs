@@ -13,7 +13,7 @@ use super::lookup::AccountLocator;
 use crate::config::{Count, MAX_AMOUNT};
 use crate::gcra::Verdict;
 use dgate_core::consumer::IdentitySource;
-use dgate_core::exchange::{TokenUsage, UsagePayer};
+use dgate_core::exchange::{TokenUsage, UsagePayer, is_free_of_tokens};
 use dgate_core::pipeline::Answer;
 use dgate_core::quota::AccountOwner;
 use dgate_core::reply::is_relayed_error;
@@ -145,7 +145,7 @@ impl BudgetService {
     ) -> ResponseFuture {
         let budget = self.budget.clone();
         let verdict = allowance.check_usage(budget.accounts.spent(account), 0.0);
-        let is_free = !ctx.may_use_tokens(&req) || ctx.is_free_of_tokens(&req);
+        let is_free = !ctx.may_use_tokens(&req) || is_free_of_tokens(&req);
         if !is_free && let Some(error) = self.rejection(allowance, verdict, &ctx) {
             return reject(error);
         }

@@ -65,7 +65,7 @@ pub use features::log_fields::LogFieldError;
 pub(crate) use features::log_fields::LogFields;
 pub use features::observer::Observer;
 pub use features::selection_inputs::SelectionInputs;
-pub use features::usage::{TokenUsage, UsageMeter, UsagePayer};
+pub use features::usage::{TokenUsage, UsageMeter, UsagePayer, is_free_of_tokens};
 pub use id::random_id;
 pub(crate) use id::{ExchangeId, random_u128, write_hex};
 pub(crate) use last_attempt::{AttemptFailure, AttemptState, LastAttempt, RespondingAttempt};
@@ -121,7 +121,7 @@ const MAX_RECORDED_ENTRIES: usize = 64;
 /// | Further requests | [`new_call`](Self::new_call), [`subrequest`](Self::subrequest), [`detach_client`](Self::detach_client), [`has_reached_handler`](Self::has_reached_handler) |
 /// | Service selection | [`chosen_service`](Self::chosen_service), [`choose_no_service`](Self::choose_no_service), [`take_target`](Self::take_target), [`has_fetch_upstream`](Self::has_fetch_upstream) |
 /// | Caches | [`cache_result`](Self::cache_result), [`set_cache_result`](Self::set_cache_result), [`cache_scope`](Self::cache_scope), [`begin_cache_miss`](Self::begin_cache_miss), [`end_cache_miss`](Self::end_cache_miss), [`fallbacks`](Self::fallbacks), [`response_deadline`](Self::response_deadline), [`note_dropped_parameter`](Self::note_dropped_parameter), [`record_credential_source`](Self::record_credential_source), [`consumer_key`](Self::consumer_key), [`identity_key`](Self::identity_key) |
-/// | Token usage | [`may_use_tokens`](Self::may_use_tokens), [`is_free_of_tokens`](Self::is_free_of_tokens), [`add_usage_payer`](Self::add_usage_payer), [`add_usage_meter`](Self::add_usage_meter), [`usage_refusal`](Self::usage_refusal), [`report_token_usage`](Self::report_token_usage), [`describe_token_usage`](Self::describe_token_usage), [`mark_tokens_uncounted`](Self::mark_tokens_uncounted), [`take_lost_attempts`](Self::take_lost_attempts) |
+/// | Token usage | [`may_use_tokens`](Self::may_use_tokens), [`add_usage_payer`](Self::add_usage_payer), [`add_usage_meter`](Self::add_usage_meter), [`usage_refusal`](Self::usage_refusal), [`report_token_usage`](Self::report_token_usage), [`describe_token_usage`](Self::describe_token_usage), [`mark_tokens_uncounted`](Self::mark_tokens_uncounted), [`take_lost_attempts`](Self::take_lost_attempts) |
 /// | Request IDs | [`generated_id`](Self::generated_id), [`use_generated_id`](Self::use_generated_id), [`id_headers`](Self::id_headers), [`add_id_header`](Self::add_id_header) |
 /// | Rollouts and mirroring | [`is_candidate`](Self::is_candidate), [`candidate_id`](Self::candidate_id), [`diverting_rollout`](Self::diverting_rollout), [`is_shadow`](Self::is_shadow), [`discard_shadow`](Self::discard_shadow) |
 /// | Rejections | [`note_refusal`](Self::note_refusal) |

@@ -65,6 +65,26 @@ pub(crate) struct Usage {
     lost_attempts: u64,
 }
 
+/// Returns whether a `POST` request is known to cost no LLM tokens, such as one that counts
+/// tokens or calls an MCP server at `/mcp`. An exhausted token budget does not reject it.
+pub fn is_free_of_tokens(req: &Request) -> bool {
+    if req.method() != Method::POST {
+        return false;
+    }
+    // Servers decode the path, and some ignore its case.
+    let path = percent_encoding::percent_decode_str(req.uri().path())
+        .decode_utf8_lossy()
+        .to_ascii_lowercase();
+    // A server may cut the path at one of these characters, and never see its ending.
+    if path.contains(['?', '#', ';']) {
+        return false;
+    }
+    let path = path.trim_end_matches('/');
+    FREE_PATH_ENDINGS
+        .iter()
+        .any(|ending| path.ends_with(ending))
+}
+
 /// # For plugins that meter tokens
 impl Exchange {
     /// Returns whether a request could consume LLM tokens, which is true of `POST` requests and
@@ -75,26 +95,6 @@ impl Exchange {
         let protocol = req.headers().get(header::UPGRADE);
         req.method() == Method::POST
             || self.wants_upgrade() && protocol.is_none_or(|name| name != "h2c")
-    }
-
-    /// Returns whether a `POST` request is known to cost no LLM tokens, such as one that counts
-    /// tokens or calls an MCP server at `/mcp`. An exhausted token budget does not reject it.
-    pub fn is_free_of_tokens(&self, req: &Request) -> bool {
-        if req.method() != Method::POST {
-            return false;
-        }
-        // Servers decode the path, and some ignore its case.
-        let path = percent_encoding::percent_decode_str(req.uri().path())
-            .decode_utf8_lossy()
-            .to_ascii_lowercase();
-        // A server may cut the path at one of these characters, and never see its ending.
-        if path.contains(['?', '#', ';']) {
-            return false;
-        }
-        let path = path.trim_end_matches('/');
-        FREE_PATH_ENDINGS
-            .iter()
-            .any(|ending| path.ends_with(ending))
     }
 
     /// Registers a budget to charge for token usage. Each account is charged only once, even if it
