@@ -60,13 +60,6 @@ define_exchange_internals! {
     // For module work that continues after the response.
     fn background_token(&self) -> Option<Arc<()>>;
     fn ended(&self) -> impl Future<Output = ()> + Send;
-    fn has_completed(&self) -> bool;
     fn has_ended(&self) -> bool;
     fn is_tracked(&self) -> bool;
-}
-
-impl Exchange {
-    fn has_completed(&self) -> bool {
-        crate::exchange::features::completion::CompletionHooks::have_finished(self)
-    }
 }
