@@ -113,7 +113,7 @@ impl RequestCopies {
             buffer_permit: None,
             result: "incomplete",
         };
-        let ctx = Shadow::bare_copy(&ctx, self.0.shadow_header.clone());
+        let ctx = Shadow::bare_copy(ctx, self.0.shadow_header.clone());
         let head = copy_head(req);
         if req.body().is_end_stream() {
             return copy.start(ctx, head, service);

@@ -116,7 +116,7 @@ impl RequestFailure<'_> {
     fn admit(&self, level: Level, kind: ErrorKind) -> Option<u64> {
         static LIMITERS: [LogRateLimit; LIMITER_COUNT] =
             [const { LogRateLimit::new(MAX_RECORDS_PER_SECOND) }; LIMITER_COUNT];
-        if level == Level::DEBUG || spans::has_debug_token(&self.ctx) {
+        if level == Level::DEBUG || spans::has_debug_token(self.ctx) {
             return Some(0);
         }
         let route = self.ctx.route();
