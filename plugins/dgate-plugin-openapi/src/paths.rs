@@ -229,8 +229,12 @@ impl<T: Default> PathTree<T> {
         // The shortest value comes first, so that `{path+}/raw` takes precedence over `{path+}`.
         let child = self.greedy.as_deref()?;
         let slashes = path.match_indices('/').skip(1).map(|(at, _)| at);
+        // The value never includes a trailing slash. `{path+}` would otherwise match `x/raw/` and
+        // the empty rest of a collection's URL, which many upstreams route to other operations.
+        let whole_path = (!path.ends_with('/')).then_some(path.len());
         slashes
-            .chain([path.len()])
+            .chain(whole_path)
+            .filter(|end| *end > 1)
             .find_map(|end| descend(child, &path[1..end], &path[end..]))
     }
 }

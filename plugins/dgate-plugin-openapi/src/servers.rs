@@ -66,7 +66,8 @@ impl ServerPaths {
         Some(self.overrides.len() - 1)
     }
 
-    /// Returns the prefixes, longest first. If `base_path` adds something before the document's
+    /// Returns the prefixes: the base path first, so that no server hides its operations, and then
+    /// the longest. If `base_path` adds something before the document's
     /// path, the other servers get the same addition. If it replaces that path, it replaces theirs
     /// too.
     pub(crate) fn mounts(&self, base_path: &str) -> Vec<Mount> {
@@ -86,7 +87,7 @@ impl ServerPaths {
                     }),
             );
         }
-        mounts.sort_by_key(|mount| Reverse(mount.prefix.len()));
+        mounts.sort_by_key(|mount| (mount.server.is_some(), Reverse(mount.prefix.len())));
         mounts
     }
 }

@@ -18,7 +18,9 @@ pub(crate) struct Form {
     syntaxes: BTreeMap<String, Syntax>,
     /// The fields whose values are JSON documents.
     json_fields: BTreeSet<String>,
-    required_fields: BTreeSet<String>,
+    /// The fields that are checked even if they are blank: required ones, and strings with a
+    /// `minLength`.
+    non_blank_fields: BTreeSet<String>,
 }
 
 impl Form {
@@ -32,7 +34,7 @@ impl Form {
             shape: shapes.get(document, &[&media["schema"]], 0),
             syntaxes: BTreeMap::new(),
             json_fields: BTreeSet::new(),
-            required_fields: BTreeSet::new(),
+            non_blank_fields: BTreeSet::new(),
         };
         if !form.shape.allows(Types::OBJECT) {
             document.warn(media, "the schema of a form must describe an object");
@@ -40,7 +42,16 @@ impl Form {
         }
         for schema in document.with_inherited(&media["schema"]) {
             let names = items(&schema["required"]).iter().filter_map(Value::as_str);
-            form.required_fields.extend(names.map(str::to_owned));
+            form.non_blank_fields.extend(names.map(str::to_owned));
+            for (name, property) in entries(&schema["properties"]) {
+                let parts = document.with_inherited(property);
+                if parts
+                    .iter()
+                    .any(|part| part["minLength"].as_u64() > Some(0))
+                {
+                    form.non_blank_fields.insert(name.clone());
+                }
+            }
         }
         for (name, encoding) in entries(&media["encoding"]) {
             form.syntaxes
@@ -73,7 +84,8 @@ impl Form {
         root.children.retain(|name, field| {
             field.values != [""]
                 || !field.children.is_empty()
-                || self.required_fields.contains(name)
+                || self.non_blank_fields.contains(name)
+                || !self.shape.properties.contains_key(name)
         });
         if root.children.len() == count {
             return result;

@@ -84,8 +84,7 @@ pub(super) fn find_cases<'a>(
         }
     }
     for (value, mapped) in entries(discriminator.mapping) {
-        let name = mapped.as_str().unwrap_or_default();
-        let target = components.get(name).or_else(|| document.lookup(name));
+        let target = mapped_schema(document, mapped);
         // A base class also maps the subclasses that this union does not allow.
         let is_branch = |target| branches(schema).any(|branch| refers_to(document, branch, target));
         if discriminator.is_inherited && !target.is_some_and(is_branch) {
@@ -97,6 +96,38 @@ pub(super) fn find_cases<'a>(
         cases.insert(value, Vec::from_iter(target));
     }
     cases
+}
+
+/// Returns the values that an inherited discriminator maps to classes that the union does not allow.
+pub(super) fn excluded_values<'a>(
+    document: &Document<'a>,
+    schema: &'a Value,
+    discriminator: &Discriminator<'a>,
+    cases: &Cases<'a>,
+) -> Vec<&'a str> {
+    if !discriminator.is_inherited {
+        return Vec::new();
+    }
+    let is_allowed = |class: &'a Value| {
+        let mut bases = document.with_inherited(class).into_iter();
+        bases.any(|base| branches(schema).any(|branch| refers_to(document, branch, base)))
+    };
+    let mut excluded = Vec::new();
+    for (value, mapped) in entries(discriminator.mapping) {
+        let is_other_class =
+            mapped_schema(document, mapped).is_some_and(|class| !is_allowed(class));
+        if is_other_class && !cases.contains_key(value.as_str()) {
+            excluded.push(value.as_str());
+        }
+    }
+    excluded
+}
+
+/// The schema that a value of `mapping` names or refers to.
+fn mapped_schema<'a>(document: &Document<'a>, mapped: &Value) -> Option<&'a Value> {
+    let name = mapped.as_str().unwrap_or_default();
+    let components = &document.root["components"]["schemas"];
+    components.get(name).or_else(|| document.lookup(name))
 }
 
 /// Whether `child`, which inherits `base` through `allOf`, is also one of the subtypes that `base`

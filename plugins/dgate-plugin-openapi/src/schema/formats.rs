@@ -4,7 +4,7 @@
 //! allows: Django writes the `time` `09:30:00`, and Jackson writes the offset `+0000`. A lenient
 //! check accepts those values and all standard ones, and rejects what is plainly something else.
 
-use crate::document::{Document, entries, node_id, one_or_many};
+use crate::document::{Document, entries, items, node_id, one_or_many};
 use dgate_core::json_schema::SchemaOptions;
 use regex::Regex;
 use serde_json::Value;
@@ -81,7 +81,7 @@ pub(super) fn distinguishing_formats<'a>(
             continue;
         }
         let mut string_formats = BTreeSet::new();
-        // The schemas of each property. `None` stands for the items.
+        // The schemas of each property. `None` stands for items and other properties.
         let mut children = BTreeMap::<_, Vec<_>>::new();
         for schema in alternatives {
             let parts = document.reachable_schemas(&[schema], &["allOf", "anyOf", "oneOf"]);
@@ -94,7 +94,13 @@ pub(super) fn distinguishing_formats<'a>(
                 for (name, property) in entries(&part["properties"]) {
                     children.entry(Some(name)).or_default().push(property);
                 }
-                children.entry(None).or_default().extend(part.get("items"));
+                let elements = children.entry(None).or_default();
+                elements.extend(part.get("items"));
+                elements.extend(items(&part["prefixItems"]));
+                elements.extend(
+                    part.get("additionalProperties")
+                        .filter(|schema| schema.is_object()),
+                );
             }
         }
         if string_formats.len() > 1 {

@@ -361,23 +361,40 @@ impl<'a> SchemaCompiler<'a> {
         })
     }
 
-    /// Returns whether a valid value can match several branches of a `oneOf`, because they differ
-    /// in formats that are not checked strictly.
-    fn has_overlapping_formats(&self, one_of: &'a Value) -> bool {
+    /// Translates a `oneOf` without a discriminator. If its branches differ in formats that are not
+    /// checked strictly, a valid value can match several of them.
+    fn translate_one_of(&mut self, one_of: &'a Value, context: &Context<'a>) -> Value {
         let branches = Vec::from_iter(items(one_of));
         let names = formats::distinguishing_formats(self.document, &branches);
-        if self.formats == FormatChecks::None {
-            return !names.is_empty();
-        }
         if let Some(name) = names.iter().find(|name| !has_strict_check(name)) {
-            let cause = format!(
-                "its branches differ in the unchecked format `{name}`, so a value may match \
-                 more than one"
-            );
-            self.document.warn(one_of, cause);
-            return true;
+            if self.formats != FormatChecks::None {
+                let cause = format!(
+                    "its branches differ in the unchecked format `{name}`, so a value may match \
+                     more than one"
+                );
+                self.document.warn(one_of, cause);
+            }
+            return self.translate_union("anyOf", &branches, context);
         }
-        self.formats == FormatChecks::Lenient && names.into_iter().any(formats::has_lenient_check)
+        let may_overlap = match self.formats {
+            _ if context.is_condition => false,
+            FormatChecks::None => !names.is_empty(),
+            FormatChecks::Lenient => names.into_iter().any(formats::has_lenient_check),
+            FormatChecks::Strict => false,
+        };
+        if !may_overlap {
+            return self.translate_union("oneOf", &branches, context);
+        }
+        // A value that satisfies the strict formats must still match only one branch.
+        let strict = Context {
+            is_condition: true,
+            ..context.clone()
+        };
+        json!({
+            "if": self.translate_union("anyOf", &branches, &strict),
+            "then": self.translate_union("oneOf", &branches, &strict),
+            "else": self.translate_union("anyOf", &branches, context),
+        })
     }
 
     /// Translates `oneOf`, `anyOf` and `discriminator`.
@@ -389,14 +406,14 @@ impl<'a> SchemaCompiler<'a> {
             if branches.is_empty() {
                 continue;
             }
-            let is_exclusive = keyword == "oneOf"
-                && match &discriminator {
-                    // Subclasses overlap, and the document may omit the values that select them.
-                    Some(discriminator) => !discriminator.is_inherited,
-                    None => !self.has_overlapping_formats(&schema[keyword]),
-                };
-            let keyword = if is_exclusive { "oneOf" } else { "anyOf" };
-            choices.push(self.translate_union(keyword, &branches, context));
+            choices.push(match (keyword, &discriminator) {
+                ("oneOf", None) => self.translate_one_of(&schema[keyword], context),
+                // Subclasses overlap, and the document may omit the values that select them.
+                (_, Some(discriminator)) if discriminator.is_inherited => {
+                    self.translate_union("anyOf", &branches, context)
+                }
+                _ => self.translate_union(keyword, &branches, context),
+            });
         }
         let Some(discriminator) = discriminator else {
             return choices
@@ -417,6 +434,15 @@ impl<'a> SchemaCompiler<'a> {
                     json!({"if": has_value(vec![*value]), "then": selected}),
                 );
             }
+        }
+        let excluded =
+            discriminator::excluded_values(self.document, schema, &discriminator, &cases);
+        if !excluded.is_empty() {
+            let is_forbidden = json!({"properties": {property: {"not": {}}}});
+            add_constraint(
+                out,
+                json!({"if": has_value(excluded), "then": is_forbidden}),
+            );
         }
         for (at, choice) in choices.into_iter().enumerate() {
             // The discriminator replaces only the first union. If a schema has both `oneOf` and

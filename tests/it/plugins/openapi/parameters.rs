@@ -152,6 +152,21 @@ async fn an_optional_form_field_may_be_blank() {
 }
 
 #[tokio::test]
+async fn a_blank_form_field_does_not_escape_its_schema() {
+    let properties = json!({"password": {"type": "string", "minLength": 8}});
+    let media = json!({"schema": {"additionalProperties": false, "properties": properties}});
+    let body = json!({"content": {"application/x-www-form-urlencoded": media}});
+    let site = site(json!({"document": document(json!({"/": {"post": {"requestBody": body}}}))}));
+    let post = "POST /\nContent-Type: application/x-www-form-urlencoded\n\n";
+    site.assert_responses(json!([
+        [format!("{post}password=12345678"), 200],
+        [format!("{post}password="), 422],
+        [format!("{post}password=12345678&is_admin="), 422],
+    ]))
+    .await;
+}
+
+#[tokio::test]
 async fn the_fields_of_a_multipart_body_pass_unchecked() {
     let media =
         json!({"schema": {"required": ["file"], "properties": {"count": {"type": "integer"}}}});

@@ -203,3 +203,45 @@ async fn a_trailing_slash_does_not_bypass_the_route_of_the_documented_path() {
     ]);
     assert_responses(&TestGateway::start(resources), rows).await;
 }
+
+#[tokio::test]
+async fn a_trailing_slash_does_not_turn_another_operation_into_a_file_path() {
+    let parameters = json!([{"name": "path", "in": "path", "schema": {"type": "string"}}]);
+    let closed =
+        json!({"content": {"application/json": {"schema": {"additionalProperties": false}}}});
+    let paths = json!({
+        "/files": {"get": {}},
+        "/files/{path}": {"parameters": parameters, "post": {}, "delete": {}},
+        "/files/{path}/meta": {"parameters": parameters, "post": {"requestBody": closed}},
+    });
+    site(json!({"document": document(paths)}))
+        .assert_responses(json!([
+            ["DELETE /files/a/b/", 200],
+            ["DELETE /files", 405],
+            ["DELETE /files/", 405],
+            [
+                "POST /files/a/meta/\nContent-Type: application/json\n\n{\"admin\": 1}",
+                422
+            ],
+        ]))
+        .await;
+}
+
+#[tokio::test]
+async fn the_server_of_one_operation_does_not_hide_another() {
+    let closed =
+        json!({"content": {"application/json": {"schema": {"additionalProperties": false}}}});
+    let paths = json!({
+        "/reports/export": {"post": {"requestBody": closed}},
+        "/{id}": {"servers": [{"url": "/reports"}], "post": {}},
+    });
+    site(json!({"document": document(paths)}))
+        .assert_responses(json!([
+            ["POST /reports/7", 200],
+            [
+                "POST /reports/export\nContent-Type: application/json\n\n{\"admin\": 1}",
+                422
+            ],
+        ]))
+        .await;
+}

@@ -90,9 +90,22 @@ async fn the_discriminator_of_a_base_class_selects_among_its_subclasses() {
     check(components, json!([
         // The application may know names that the document omits, such as `dog`.
         [{"oneOf": [named("Cat"), named("Dog")]}, [{"kind": "kitten"}, {"kind": "Dog", "lives": "x"}, {"kind": "dog"}], [{}, {"kind": "kitten", "lives": "x"}, {"kind": "Dog", "bones": "x"}]],
-        [{"oneOf": [named("Cat"), named("Dog")]}, [], [{"kind": "fish", "lives": "x", "bones": "x"}]],
+        [{"oneOf": [named("Cat"), named("Dog")]}, [], [{"kind": "fish", "lives": "x", "bones": "x"}, {"kind": "fish", "fins": "x"}]],
         [{"oneOf": [named("Pet"), named("Cat"), named("Lion")]}, [{"kind": "Pet"}, {"kind": "Lion", "cubs": 2}], [{"kind": "Lion", "cubs": "x"}, {"kind": "Lion", "lives": "x"}]],
         [{"items": {"oneOf": [named("Cat"), named("Dog"), {"type": "null"}]}}, [[{"kind": "Cat"}, null]], [[{"kind": "Cat", "lives": "x"}]]],
+    ])).await;
+}
+
+#[tokio::test]
+async fn lenient_formats_keep_a_union_exclusive() {
+    let card =
+        json!({"required": ["card"], "properties": {"id": {"type": "string", "format": "uuid"}}});
+    let iban = json!({"required": ["iban"], "properties": {"id": {"type": "string"}}});
+    let map_of = |format| json!({"additionalProperties": {"format": format}});
+    check(json!({}), json!([
+        [{"oneOf": [card, iban]}, [{"card": 1}, {"card": 1, "id": "0123456789abcdef0123456789abcdef"}], [{"card": 1, "iban": 2}]],
+        [{"oneOf": [map_of("date"), map_of("date-time")]}, [{"a": "2026-01-01"}], [{"a": "soon"}]],
+        [{"not": {"oneOf": [{"format": "date"}, {"type": "string"}]}}, ["2026-01-01"], ["soon"]],
     ])).await;
 }
 
