@@ -137,20 +137,22 @@ fn write_group(ledger: &Ledger, group: Vec<PendingWrite>) {
         } else if !dry_run && let Some(log) = ledger.log() {
             let _ = reply.send(log.start_proposal(entry));
         } else {
-            match ledger
+            let result = ledger
                 .plan(entry)
-                .and_then(|planned| ledger.commit(planned))
-            {
-                Ok(applied) if !dry_run => unsynced.push((reply, applied)),
-                result => finish(reply, result),
+                .and_then(|planned| ledger.commit(planned));
+            // A rejection such as "not found" can reveal an earlier write that is not durable yet.
+            if !dry_run && (result.is_ok() || !unsynced.is_empty()) {
+                unsynced.push((reply, result));
+            } else {
+                finish(reply, result);
             }
         }
     }
     // An error cannot be cloned, so after a failure each write gets its own from the failed store.
     let mut is_durable = false;
-    for (reply, applied) in unsynced {
+    for (reply, result) in unsynced {
         let synced = if is_durable { Ok(()) } else { ledger.sync() };
         is_durable = synced.is_ok();
-        finish(reply, synced.map(|()| applied));
+        finish(reply, synced.and(result));
     }
 }

@@ -28,6 +28,10 @@ impl Ledger {
         // Verify the encryption key first. After migrating with the wrong key, neither this nor an
         // older release could read the store.
         self.keys(&meta)?;
+        // Likewise, a store that this release cannot load must stay usable by the previous one.
+        if meta.format == 2 {
+            self.load()?;
+        }
         tracing::info!(
             target: LOG_TARGET,
             from = meta.format,

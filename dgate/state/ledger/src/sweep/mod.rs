@@ -31,6 +31,11 @@ impl Entry {
         self.sweep_until = do_all_members_read_cutoff.then_some(cutoff);
     }
 
+    /// Whether a node of release 3.4 or earlier may apply this entry too.
+    pub(super) fn may_have_older_replicas(&self) -> bool {
+        self.position.is_some() && self.sweep_until.is_none()
+    }
+
     /// Returns the Unix timestamp in milliseconds before which this entry deletes expired
     /// documents, or `None` if it deletes none.
     pub(super) fn sweep_cutoff(&self) -> Option<u64> {

@@ -3,7 +3,7 @@
 mod owners;
 
 use super::change::MAX_LISTED;
-use super::collection_schema::{CollectionSchema, SchemaCache};
+use super::collection_schema::{CollectionSchema, SchemaCache, is_valid_without_limit};
 use super::documents::{MAX_DATA, StoredDocument};
 use super::plan::{DeletedContainer, DocumentOp, WriteMode, check_preconditions};
 use super::record::{DocumentHead, DocumentRecord, Versions};
@@ -327,6 +327,10 @@ impl<'a> Writes<'a> {
         };
         let violations = validator.violations(document);
         if violations.is_empty() {
+            return Some(ttl);
+        }
+        // All replicas must reach the same verdict.
+        if self.entry.may_have_older_replicas() && is_valid_without_limit(collection, document) {
             return Some(ttl);
         }
         for violation in violations {
