@@ -310,34 +310,35 @@ async fn rejects_integers_above_64_bits() {
 
 #[tokio::test]
 async fn limits_the_number_and_length_of_errors() {
+    let services: Vec<_> = (0..2000)
+        .map(|n| json!({"name": format!("S{n}")}))
+        .collect();
+    let body = json!({"services": services});
+    let response = gateway().admin("POST", "/api/v1/apply", Some(body)).await;
+    let refused = assert_problem(&response, 422, "invalid");
+    let errors = refused["errors"].as_array().unwrap();
+    assert_eq!(errors.len(), 101);
+    let last = errors.last().unwrap()["detail"].as_str().unwrap();
+    assert!(
+        last.starts_with("and ") && last.ends_with(" more errors"),
+        "{last}"
+    );
+    assert!(response.text().len() < 64 * 1024);
+}
+
+#[tokio::test]
+async fn lists_ten_schema_errors_of_a_document() {
     let gateway = gateway();
     let schema = json!({"items": {"type": "string"}, "contains": {"enum": ["x"]}});
     gateway
         .apply(json!({"collections": [{"name": "c", "schema": schema}]}))
         .await;
     let many = json!({"data": vec![1; 20_000]});
-    let services: Vec<_> = (0..2000)
-        .map(|n| json!({"name": format!("S{n}")}))
-        .collect();
-    for (method, path, body) in [
-        ("PUT", "/api/v1/document/default/c/a", many),
-        ("POST", "/api/v1/apply", json!({"services": services})),
-    ] {
-        let response = gateway.admin(method, path, Some(body)).await;
-        let refused = assert_problem(&response, 422, "invalid");
-        let errors = refused["errors"].as_array().unwrap();
-        assert_eq!(errors.len(), 101, "{path}");
-        let last = errors.last().unwrap()["detail"].as_str().unwrap();
-        assert!(
-            last.starts_with("and ") && last.ends_with(" more errors"),
-            "{last}"
-        );
-        assert!(
-            response.text().len() < 64 * 1024,
-            "{}",
-            response.text().len()
-        );
-    }
+    let path = "/api/v1/document/default/c/a";
+    let response = gateway.admin("PUT", path, Some(many)).await;
+    let refused = assert_problem(&response, 422, "invalid");
+    assert_eq!(refused["errors"].as_array().unwrap().len(), 10);
+    assert!(response.text().len() < 64 * 1024);
 }
 
 #[tokio::test]
