@@ -63,7 +63,8 @@ test("a node whose disk hangs is not ready, and runs no outdated jobs when it re
   assert.deepEqual(runs("edited"), [...new Set(runs("edited"))]);
 });
 
-test("one-way partitions are reported, and errors say whether a write may have been applied", async (t) => {
+/** Starts a cluster with a module that increments a counter, or reads it with `?list`. */
+async function counterCluster(t) {
   const nodes = await startCluster(t);
   const source = `import { collection } from "dgate/state";
     const items = collection("items");
@@ -76,16 +77,26 @@ test("one-way partitions are reported, and errors say whether a write may have b
   });
   await converge(nodes);
   const leader = await leaderOf(nodes);
-  const [follower] = nodes.filter((node) => node !== leader);
+  const [follower, other] = nodes.filter((node) => node !== leader);
   const call = async (query = "") => (await fetch(`${follower.proxy}/?${query}`)).text();
+  return { leader, follower, other, call };
+}
 
+test("a leader reports a follower that cannot call it, and that follower's requests are not applied", async (t) => {
+  const { leader, follower, other, call } = await counterCluster(t);
+  // Two followers would elect another leader.
+  await other.stop();
   leader.blockInbound(true);
   await until("the report", async () => /cannot reach this leader/.test(await (await readiness(leader)).text()));
   assert.equal(await call("list"), "unavailable not_applied");
   await assert.rejects(follower.api("DELETE", `${CREDENTIALS}/unknown`), /no_quorum/);
   leader.blockInbound(false);
   await until("a write", async () => (await call()) === "ok");
+});
 
+test("errors say whether a write may have been applied when the leader cannot call a follower", async (t) => {
+  const { leader, follower, call } = await counterCluster(t);
+  await until("a write", async () => (await call()) === "ok");
   const count = async () =>
     (await until("the count", () => leader.api("GET", "document/default/items/n?consistent=true"))).data;
   const before = await count();

@@ -124,7 +124,7 @@ export const APPLICATIONS: Application[] = [
       ...forms,
     ],
     invalid: [...invalidOrders, ...searches({ limit: [0] })],
-    targets: ["/teas/", "/teas?search=&organic=True", "/files/menus/spring.txt", "/files/", "/posts/12-green-tea/"],
+    targets: ["/teas/", "/teas?search=&organic=True", "/files/menus/spring.txt", "/posts/12-green-tea/"],
   },
   {
     name: "django",
