@@ -93,7 +93,7 @@ struct SerializedFile {
 
 impl Entry {
     /// The one-letter tags of all entry kinds. The cluster's own commands use `r` and `n`.
-    pub const KINDS: &str = "ciopuhwgfkbsatvx";
+    pub const KINDS: &str = "ciopuhwgfkbsatvxy";
 
     /// The tag for entries that require storage format 4.
     pub const FORMAT_4: char = FORMAT_4;
@@ -110,6 +110,9 @@ impl Entry {
     /// The tag of the releases after 3.4. No entry has it, but it tells a leader that a member
     /// supports their snapshot format and [`Self::sweep_until`].
     pub const AFTER_3_4: char = 'x';
+
+    /// The tag for features that require release 3.5.
+    pub const RELEASE_3_5: char = 'y';
 
     /// The tag for a restore that includes the backup's identity.
     pub const RESTORE: char = 'b';
