@@ -21,7 +21,7 @@ use crate::store::Checkpoint;
 use crate::vary::{self, CacheKey};
 use bytes::Bytes;
 use dgate_core::content::{Encodings, FromFiles, declared_length};
-use dgate_core::exchange::CacheResult;
+use dgate_core::exchange::{CacheResult, Cancellation};
 use dgate_core::{Body, BoxError, Error, ErrorKind, Next, Origin, Request, Response};
 use http::{HeaderMap, Method, StatusCode, header};
 use std::future::poll_fn;
@@ -144,10 +144,17 @@ impl Fetch {
         deadline: Option<Instant>,
     ) -> Result<FetchOutcome, Error> {
         let result = match deadline {
-            Some(deadline) => match timeout_at(deadline, self.fetch_upstream(req)).await {
-                Ok(result) => result,
-                Err(_) => Err(Error::new(ErrorKind::UpstreamTimeout).into()),
-            },
+            Some(deadline) => {
+                let ctx = self.cacheable.ctx.clone();
+                let limit = deadline.saturating_duration_since(self.started);
+                let mut fetching = std::pin::pin!(self.fetch_upstream(req));
+                timeout_at(deadline, &mut fetching)
+                    .await
+                    .unwrap_or_else(|_| {
+                        ctx.set_cancellation(Cancellation::TimedOut(limit));
+                        Err(Error::new(ErrorKind::UpstreamTimeout).into())
+                    })
+            }
             None => self.fetch_upstream(req).await,
         };
         let result = result.map_err(Error::classify);
@@ -605,6 +612,8 @@ impl Fetch {
                 let (fetch, result) = sending.await;
                 fetch.store_background_response(result).await;
             });
+        } else {
+            self.cacheable.ctx.set_cancellation(Cancellation::Aborted);
         }
         Err(Error::new(ErrorKind::UpstreamTimeout))
     }

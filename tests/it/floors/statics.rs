@@ -87,8 +87,8 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "health/mod.rs EJECTING", "dns_locks.rs LOCKS LAST_CHALLENGES", "acme/src/local.rs ROOT_LOCK",
     ]),
     ("Describes the thread, or the task or call that it is running.", &[
-        "interim.rs RUNNING_STREAM HAS_QUEUED_HINTS QUEUED_HINTS", "trace/shutdown.rs IS_FORCED", "lost.rs TRACKED", "awaited.rs CLONED",
-        "opaque.rs CLONED", "recovery.rs ORIGINAL", "metrics/mod.rs THREAD_NUMBER", "client/workers.rs WORKER POOL_INDEX LAST_RUNTIME",
+        "interim.rs RUNNING_STREAM HAS_QUEUED_HINTS QUEUED_HINTS", "trace/shutdown.rs IS_FORCED", "lost.rs TRACKED",
+        "clones.rs IS_OBSERVING FOUND", "recovery.rs ORIGINAL", "metrics/mod.rs THREAD_NUMBER", "client/workers.rs WORKER POOL_INDEX LAST_RUNTIME",
         "write_batching/mod.rs BATCH FLUSH_IMMEDIATELY", "auth/mod.rs CALLER", "acme/src/transport.rs LAST_RETRY_AFTER",
         "engine/clock.rs LAST_CPU_READING", "host_environment.rs QUIET", "engine/queue.rs IS_WORKER", "fiber.rs RUNNING",
         "raw/mod.rs IS_LIMIT_SUSPENDED", "client_disconnect.rs IS_FORWARDED", "upload/mod.rs DEFERRED_WAKE",

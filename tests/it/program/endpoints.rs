@@ -484,6 +484,10 @@ async fn readiness_waits_for_discovery_inside_layers() {
         .layer(timeout)
         .service(upstream.clone());
     for (case, stack) in [
+        (
+            "declared",
+            upstream.required_by(Pipeline::handler(async |_| ())),
+        ),
         ("builder", builder.service(upstream)),
         ("Pipeline::new", Pipeline::new(wrapped.clone())),
         ("Pipeline::end", Pipeline::end(wrapped)),

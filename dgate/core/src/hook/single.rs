@@ -3,7 +3,7 @@
 
 use super::Hooks;
 use crate::pipeline::compat::ServiceShape;
-use crate::pipeline::compat::opaque::CloneMarker;
+use crate::pipeline::compat::clones::CloneMarker;
 use crate::pipeline::{CompatibleService, Pipeline};
 use std::sync::{Arc, OnceLock};
 
@@ -77,7 +77,7 @@ macro_rules! hook_layer {
 
             fn call(&mut self, mut req: crate::body::Request) -> Self::Future {
                 let entry = std::sync::Arc::as_ptr(&self.0.hooks).addr();
-                crate::pipeline::recovery::start_call(&mut req, entry);
+                crate::pipeline::compat::recovery::start_call(&mut req, entry);
                 ($answer)(self.0.hooks.clone(), self.0.inner_for_request(), req)
             }
         }

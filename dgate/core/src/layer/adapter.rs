@@ -7,8 +7,9 @@
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, catch_panic, panic_to_error};
 use crate::exchange::{Client, Exchange};
+use crate::pipeline::compat::recovery;
 use crate::pipeline::foreign::{self, BodyOverflow, Recipient};
-use crate::pipeline::{CompatibleService, Pipeline, recovery};
+use crate::pipeline::{CompatibleService, Pipeline};
 use crate::reply::result_to_response;
 use axum_core::response::IntoResponse;
 use std::convert::Infallible;

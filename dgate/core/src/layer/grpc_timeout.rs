@@ -8,8 +8,7 @@
 
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
-use crate::exchange::Exchange;
-use crate::exchange::features::cancelled::CancelledAttempts;
+use crate::exchange::{Cancellation, Exchange};
 use crate::grpc::{Deadline, Variant};
 use crate::pipeline::Answer;
 use bytes::Bytes;
@@ -73,12 +72,13 @@ fn deadline_of(ctx: &Exchange, req: &Request) -> Option<Deadline> {
 async fn until_deadline(
     ctx: Exchange,
     deadline: Deadline,
-    future: BoxFuture<Result<Response, BoxError>>,
+    mut future: BoxFuture<Result<Response, BoxError>>,
 ) -> Result<Response, BoxError> {
-    let mut response = match timeout_at(deadline.at, future).await {
+    let mut response = match timeout_at(deadline.at, &mut future).await {
         Ok(result) => result.map_err(|error| late_reset_as_timeout(deadline, error))?,
         Err(_) => {
-            CancelledAttempts::blame_client_deadline(&ctx);
+            // A client must not be able to open a circuit with short deadlines.
+            ctx.set_cancellation(Cancellation::ClientLeft);
             return Err(timeout_error(deadline));
         }
     };

@@ -98,9 +98,13 @@ impl<S: CompatibleService> Service<Request> for Timeout<S> {
     }
 
     fn call(&mut self, mut req: Request) -> Self::Future {
+        // The call is a new one, so that the timeout is not the reason for cancelling any other.
+        let call = Exchange::of(&req)
+            .cloned()
+            .map(|ctx| ctx.new_call(&mut req));
         // Recording the deadline lets an inner cache serve a stale response before the timeout
         // expires.
-        if let Some(ctx) = Exchange::of(&req) {
+        if let Some(ctx) = &call {
             ResponseDeadline::start(ctx, self.layer.limit);
         }
         let upload = if self.layer.follows_upload {
@@ -112,6 +116,7 @@ impl<S: CompatibleService> Service<Request> for Timeout<S> {
         Deadline {
             inner: self.inner.call(req),
             timer: timer.started(),
+            call,
         }
     }
 }
@@ -139,6 +144,7 @@ pin_project! {
         #[pin]
         inner: F,
         timer: Timer,
+        call: Option<Exchange>,
     }
 }
 
@@ -153,7 +159,7 @@ where
         let this = self.project();
         match this.inner.poll(cx) {
             Poll::Ready(result) => Poll::Ready(result.map_err(Into::into)),
-            Poll::Pending => this.timer.poll_expired(cx).map(|error| Err(error.into())),
+            Poll::Pending => this.timer.poll_cancel(cx, this.call.as_ref()).map(Err),
         }
     }
 }

@@ -2,16 +2,10 @@
 //! list, so that a gateway with such a route does not report that it is ready.
 //!
 //! A pipeline passes its [`AwaitedLists`] on to the layers around it. Other tower services hide
-//! what they wrap, but they clone it, so [`AwaitedLists::held_by`] observes a clone.
+//! what they wrap, so an application declares their upstreams with `Upstream::required_by`.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-
-thread_local! {
-    /// Has a value only during a call of [`AwaitedLists::held_by`].
-    static CLONED: RefCell<Option<AwaitedLists>> = const { RefCell::new(None) };
-}
 
 /// Records whether an upstream has received its first list of endpoints.
 #[derive(Clone, Default)]
@@ -34,13 +28,6 @@ impl PartialEq for FirstList {
 pub struct AwaitedLists(Vec<FirstList>);
 
 impl AwaitedLists {
-    /// Returns the lists of the pipelines and upstreams that are cloned with `service`.
-    pub fn held_by<S: Clone>(service: &S) -> Self {
-        let outer = CLONED.replace(Some(Self::default()));
-        drop(service.clone());
-        CLONED.replace(outer).unwrap_or_default()
-    }
-
     /// Whether every list has arrived.
     pub fn are_received(&self) -> bool {
         self.0.iter().all(|list| list.0.load(Relaxed))
@@ -52,23 +39,10 @@ impl AwaitedLists {
         }
     }
 
-    pub(crate) fn merge(&mut self, other: &Self) {
+    /// Adds the lists that another stack needs.
+    pub fn merge(&mut self, other: &Self) {
         for list in &other.0 {
             self.add(list);
         }
-    }
-
-    /// Called when the pipeline that has these lists is cloned.
-    #[inline]
-    pub(super) fn report_clone(&self) {
-        if self.0.is_empty() {
-            return;
-        }
-        // The thread-local is gone only while the thread exits.
-        let _ = CLONED.try_with(|cloned| {
-            if let Some(found) = &mut *cloned.borrow_mut() {
-                found.merge(self);
-            }
-        });
     }
 }

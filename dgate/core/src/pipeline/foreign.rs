@@ -5,7 +5,8 @@
 //! Each adapter stores a `Recipient`, the kind of service that it wraps, which determines the
 //! extensions to add.
 
-use super::{Answer, CompatibleService, call_when_ready, recovery};
+use super::compat::recovery;
+use super::{Answer, CompatibleService, call_when_ready};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind, chain};
 use crate::exchange::{Exchange, Extractors};

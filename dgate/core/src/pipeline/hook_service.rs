@@ -6,8 +6,9 @@
 //! innermost stage of the pipeline retrieves it.
 
 use super::compat::ServiceShape;
+use super::compat::recovery;
 use super::foreign::{self, Recipient, take_polled};
-use super::{Answer, CompatibleService, Pipeline, recovery};
+use super::{Answer, CompatibleService, Pipeline};
 use crate::body::{BoxError, BoxFuture, Request, Response, boxed};
 use crate::exchange::Exchange;
 use bytes::Bytes;

@@ -28,7 +28,6 @@ pub(crate) mod next;
 pub(crate) mod outcome;
 pub(crate) mod outline;
 pub(crate) mod pooled_sleep;
-pub(crate) mod recovery;
 mod stack_end;
 pub(crate) mod step;
 pub(crate) mod timer;
@@ -41,7 +40,7 @@ use crate::exchange::Exchange;
 use awaited::AwaitedLists;
 use axum_core::response::IntoResponse;
 use bytes::Bytes;
-use compat::{ServiceShape, lost, opaque};
+use compat::{ServiceShape, clones, lost, recovery};
 use foreign::Recipient;
 use hook_service::HookService;
 use outline::{End, Outline};
@@ -77,16 +76,14 @@ pub trait Answer: Send + Sync + 'static {
 /// request body.
 pub struct Pipeline {
     node: Arc<Node<dyn Answer>>,
-    _marker: opaque::CloneMarker,
 }
 
 impl Clone for Pipeline {
     #[inline]
     fn clone(&self) -> Self {
-        self.node.outline.awaited_lists.report_clone();
+        clones::report(&self.node.outline.awaited_lists);
         Self {
             node: self.node.clone(),
-            _marker: self._marker.clone(),
         }
     }
 }
@@ -161,7 +158,7 @@ impl Pipeline {
             return hooked.stack.clone();
         }
         let shape = ServiceShape::from_service(&service);
-        let lists = AwaitedLists::held_by(&service);
+        let lists = clones::observe(&service).unwrap_or_default();
         let pipeline = shape.into_pipeline(foreign::Cloned(service, shape.recipient));
         pipeline.awaiting(&lists)
     }
@@ -169,9 +166,16 @@ impl Pipeline {
     /// Boxes a service and declares it the end of its stack. Deferred request handlers, such as a
     /// global `cache`, run directly before it.
     pub fn end<S: CompatibleService>(service: S) -> Self {
-        let lists = AwaitedLists::held_by(&service);
+        let lists = clones::observe(&service).unwrap_or_default();
         let pipeline = Self::of(foreign::Cloned(service, compat::recipient::<S>()));
         pipeline.with_handlers().awaiting(&lists)
+    }
+
+    /// The endpoint lists without which this pipeline cannot serve.
+    // Used by `dgate-program`.
+    #[doc(hidden)]
+    pub fn awaited_lists(&self) -> &AwaitedLists {
+        &self.node.outline.awaited_lists
     }
 
     /// Records that this pipeline cannot serve until `lists` have arrived.
@@ -212,10 +216,7 @@ impl Pipeline {
 
     pub(crate) fn from_parts<A: Answer>(outline: Outline, answer: A) -> Self {
         let node: Arc<Node<A>> = Arc::new(Node { outline, answer });
-        Self {
-            node,
-            _marker: opaque::CloneMarker,
-        }
+        Self { node }
     }
 
     /// Identifies this pipeline and its clones.
@@ -354,7 +355,7 @@ impl std::fmt::Debug for Pipeline {
 }
 
 /// Calls a service after it has reported readiness, as tower requires.
-async fn call_when_ready<S: CompatibleService>(
+pub(crate) async fn call_when_ready<S: CompatibleService>(
     service: &mut S,
     req: Request,
 ) -> Result<Response, BoxError> {

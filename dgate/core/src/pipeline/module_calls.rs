@@ -3,8 +3,10 @@
 
 use super::Next;
 use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::exchange::Exchange;
+use crate::exchange::{Cancellation, Exchange};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 type PendingResponse = BoxFuture<Result<Response, BoxError>>;
 
@@ -23,15 +25,56 @@ impl Next {
             .insert(ModuleCallInterceptor(Arc::new(wrapper)));
     }
 
-    /// Like [`Self::run`], but passes the request through its interceptor, if any.
+    /// Like [`Self::run`], but passes the request through its interceptor, if any. Dropping the
+    /// future aborts the call.
     // Used by `dgate-js`.
     #[doc(hidden)]
-    pub fn run_module_call(&self, req: Request) -> PendingResponse {
-        match req.extensions().get::<ModuleCallInterceptor>().cloned() {
+    pub fn run_module_call(
+        &self,
+        mut req: Request,
+    ) -> impl Future<Output = Result<Response, BoxError>> + Send + Unpin + use<> {
+        let (call, response) = match req.extensions().get::<ModuleCallInterceptor>().cloned() {
             Some(ModuleCallInterceptor(wrapper)) => {
-                wrapper(self.exchange().clone(), req, self.clone())
+                let next = self.in_new_call(&mut req);
+                let call = next.exchange().clone();
+                (call.clone(), wrapper(call, req, next))
             }
-            None => self.run(req),
+            None => {
+                let call = self.exchange().new_handler_call(&mut req);
+                (call.clone(), self.run_call(call, req))
+            }
+        };
+        ModuleCall {
+            running: Some(call),
+            response,
+        }
+    }
+}
+
+/// A module's call, which states why it is cancelled.
+struct ModuleCall {
+    /// `None` once the call has a result.
+    running: Option<Exchange>,
+    response: PendingResponse,
+}
+
+impl Future for ModuleCall {
+    type Output = Result<Response, BoxError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let result = ready!(self.response.as_mut().poll(cx));
+        self.running = None;
+        Poll::Ready(result)
+    }
+}
+
+impl Drop for ModuleCall {
+    fn drop(&mut self) {
+        // Unless the module was cancelled itself, it has used a signal or has ended.
+        if let Some(call) = &self.running
+            && call.cancellation().is_none()
+        {
+            call.set_cancellation(Cancellation::Aborted);
         }
     }
 }

@@ -82,17 +82,31 @@ impl Next {
     /// Returns any error from a later handler or the service, or
     /// [`NoRoute`](crate::ErrorKind::NoRoute) if neither exists.
     pub fn run(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        if let Some(step) = live_trace::current_step(&self.ctx) {
-            return self.run_traced(step, req);
+        self.run_call(self.ctx.new_handler_call(&mut req), req)
+    }
+
+    /// Like [`Self::run`], for a call that has been started.
+    pub(super) fn run_call(
+        &self,
+        call: Exchange,
+        req: Request,
+    ) -> BoxFuture<Result<Response, BoxError>> {
+        match live_trace::current_step(&self.ctx) {
+            Some(step) => self.run_traced(step, call, req),
+            None => self.run_in(call, req),
         }
-        self.run_in(self.ctx.new_handler_call(&mut req), req)
     }
 
     /// Like `run`, but records the forwarded request and its result in the live trace.
     #[cold]
-    fn run_traced(&self, step: Step, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+    fn run_traced(
+        &self,
+        step: Step,
+        call: Exchange,
+        req: Request,
+    ) -> BoxFuture<Result<Response, BoxError>> {
         step.pass_request(&req);
-        let response = self.run_in(self.ctx.new_handler_call(&mut req), req);
+        let response = self.run_in(call, req);
         Box::pin(async move {
             let result = response.await;
             step.receive_reply(Reply::from_result(&result));
@@ -202,6 +216,14 @@ impl Next {
 
     pub(crate) fn exchange(&self) -> &Exchange {
         &self.ctx
+    }
+
+    /// Returns a copy that belongs to a new call.
+    pub(super) fn in_new_call(&self, req: &mut Request) -> Self {
+        Self {
+            ctx: self.ctx.new_call(req),
+            ..self.clone()
+        }
     }
 
     /// Switches to a new call without pending handlers. Otherwise, a handler that passes the

@@ -59,6 +59,16 @@ impl Call {
         }
     }
 
+    /// Builds the request for a tower service.
+    pub(crate) fn next_request(&mut self) -> Request {
+        let head = if self.may_be_retried {
+            self.head.clone()
+        } else {
+            replace(&mut self.head, http::Request::new(()).into_parts().0)
+        };
+        Request::from_parts(head, self.body.take())
+    }
+
     /// The deadline of a gRPC call that has one.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Deadline> {
@@ -133,12 +143,7 @@ pub(crate) struct TowerStep;
 
 impl<S: CompatibleService> Step<S> for TowerStep {
     async fn run(&self, call: &mut Call, service: &mut S) -> Result<Response, BoxError> {
-        let head = if call.may_be_retried {
-            call.head.clone()
-        } else {
-            replace(&mut call.head, http::Request::new(()).into_parts().0)
-        };
-        call_when_ready(service, Request::from_parts(head, call.body.take())).await
+        call_when_ready(service, call.next_request()).await
     }
 }
 

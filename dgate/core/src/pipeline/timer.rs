@@ -4,6 +4,7 @@ use super::pooled_sleep::PooledSleep;
 use super::step::{Call, Step};
 use crate::body::{BoxError, Response, Upload};
 use crate::error::{Error, ErrorKind};
+use crate::exchange::{Cancellation, Exchange};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
@@ -58,6 +59,19 @@ impl Timer {
             }
         }
         Poll::Ready(self.error())
+    }
+
+    /// Like [`Self::poll_expired`], and states that the timeout cancels `call`.
+    pub(crate) fn poll_cancel(
+        &mut self,
+        cx: &mut Context<'_>,
+        call: Option<&Exchange>,
+    ) -> Poll<BoxError> {
+        let error = ready!(self.poll_expired(cx));
+        if let Some(call) = call {
+            call.set_cancellation(Cancellation::TimedOut(self.limit));
+        }
+        Poll::Ready(error.into())
     }
 
     #[cold]

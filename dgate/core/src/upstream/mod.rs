@@ -62,7 +62,7 @@ use crate::exchange::{Client, Exchange};
 use crate::layer::breaker::FallbackLayer;
 use crate::layer::rewrite::StripRule;
 use crate::pipeline::awaited::AwaitedLists;
-use crate::pipeline::recovery;
+use crate::pipeline::compat::recovery;
 use crate::pipeline::{Answer, Pipeline};
 use crate::target::Target;
 use futures_util::stream::BoxStream;
@@ -277,6 +277,24 @@ impl Upstream {
     pub fn retire(&self) {
         self.parts().endpoints.retire();
         self.parts().protection.retire();
+    }
+
+    /// Makes `/readyz` wait for this upstream's first [discovered](UpstreamBuilder::discover) list
+    /// if a route uses the returned pipeline. Use it for a `stack` that calls the upstream through
+    /// your own service or handler.
+    ///
+    /// ```
+    /// use dgate_core::{Pipeline, Request, Upstream};
+    /// use tower::{ServiceExt, service_fn};
+    ///
+    /// fn route(orders: Upstream) -> Pipeline {
+    ///     let client = orders.clone();
+    ///     let handler = service_fn(move |req: Request| client.clone().oneshot(req));
+    ///     orders.required_by(Pipeline::end(handler))
+    /// }
+    /// ```
+    pub fn required_by(&self, stack: Pipeline) -> Pipeline {
+        stack.awaiting(self.with_handlers.awaited_lists())
     }
 
     /// Returns a pipeline with this upstream as the innermost service.

@@ -5,6 +5,7 @@ use super::get;
 use super::layers::*;
 use async_trait::async_trait;
 use axum::response::IntoResponse;
+use dgate::exchange::Cancellation;
 use dgate::hook::Completion;
 use dgate::layer::BreakerConfig;
 use dgate::layer::breaker::Scope;
@@ -160,6 +161,54 @@ async fn grpc_deadline_behind_handler_does_not_open_circuit() {
         // 4 is `DEADLINE_EXCEEDED`. An open circuit would respond with `UNAVAILABLE`.
         assert_eq!(response.headers()["grpc-status"], "4");
     }
+}
+
+#[tokio::test]
+async fn stated_reason_decides_instead_of_status() {
+    let limit = Duration::from_millis(200);
+    for (reason, status, expected) in [
+        (Cancellation::TimedOut(limit), StatusCode::OK, [200, 503]),
+        (
+            Cancellation::Aborted,
+            StatusCode::GATEWAY_TIMEOUT,
+            [504, 504],
+        ),
+    ] {
+        let hanging = hanging_backend();
+        let inner = with_breaker(&hanging);
+        let cancelling_service = service_fn(move |mut req: Request| {
+            let call = Exchange::ensure(&mut req).new_call(&mut req);
+            let mut response = inner.answer(req);
+            async move {
+                let Ok(result) = tokio::time::timeout(limit, &mut response).await else {
+                    call.set_cancellation(reason);
+                    return Ok(status.into_response());
+                };
+                result
+            }
+        });
+        let gateway = gateway_with(cancelling_service).await;
+        assert_eq!(two_statuses(gateway).await, expected, "{reason:?}");
+    }
+}
+
+#[tokio::test]
+async fn call_that_module_aborts_does_not_open_circuit() {
+    let hanging = hanging_backend();
+    let mut resources = proxy_to(hanging.url());
+    resources["services"][0]["circuit_breaker"] = json!({"consecutive_failures": 1});
+    let source = "export async function requestHandler(ctx) {
+        try {
+            return await ctx.next(ctx.request, { signal: AbortSignal.timeout(200) });
+        } catch {
+            await new Promise((resolve) => setTimeout(resolve, 1));
+            return new Response('late', { status: 504 });
+        }
+    }";
+    resources["modules"] = json!([{"name": "impatient", "source": source}]);
+    resources["routes"][0]["modules"] = json!(["impatient"]);
+    let gateway = super::configured(resources).build().await.unwrap();
+    assert_eq!(two_statuses(gateway).await, [504, 504]);
 }
 
 #[tokio::test]

@@ -626,7 +626,12 @@ impl Builder {
             let source = self.source.as_deref();
             super::counters::set_up(counters, &self.base_dir, source, Some(&compiler.quota))?;
         }
-        let awaited_lists = AwaitedLists::held_by(&self.routes);
+        let mut awaited_lists = AwaitedLists::default();
+        for (_, target) in &self.routes {
+            if let RouteTarget::Stack(stack) = target {
+                awaited_lists.merge(stack.awaited_lists());
+            }
+        }
         add_routes(
             &mut compiler,
             self.routes,

@@ -95,7 +95,7 @@ impl Exchange {
 
     /// The state of optional features, which all calls of the client request share.
     #[inline(always)]
-    pub(super) fn slots(&self) -> &Slots {
+    pub(crate) fn slots(&self) -> &Slots {
         &self.request().slots
     }
 

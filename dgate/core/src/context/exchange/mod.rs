@@ -46,7 +46,7 @@ mod route;
 pub(crate) mod route_internals;
 pub(crate) mod selection;
 mod sharing;
-mod slots;
+pub(crate) mod slots;
 mod trace_headers;
 
 pub use address::PublicAddress;
@@ -57,6 +57,7 @@ pub use connection::{Belongings, Connection, Link};
 pub(crate) use error_slot::ErrorSlot;
 pub use features::cache_scope::{CacheScope, MissEnd};
 pub use features::caching::{CacheResult, CredentialSource, DroppedParameters};
+pub use features::cancellation::Cancellation;
 pub use features::choice::ServiceChoice;
 pub(crate) use features::completion::{Completion, ResponseEnd};
 pub use features::deadline::ResponseDeadline;
@@ -207,7 +208,8 @@ const MAX_RECORDED_ENTRIES: usize = 64;
 /// # Send further requests
 ///
 /// [`new_call`](Self::new_call), [`subrequest`](Self::subrequest), [`is_shadow`](Self::is_shadow),
-/// [`discard_shadow`](Self::discard_shadow)
+/// [`discard_shadow`](Self::discard_shadow), [`set_cancellation`](Self::set_cancellation),
+/// [`cancellation`](Self::cancellation)
 ///
 /// ```
 /// # use dgate_core::{Body, BoxError, Exchange, Pipeline, Response};

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 /// An append-only type map that lends out its values without a lock. A lookup in an empty map is a
 /// single load. A value that changes needs its own lock or atomics.
 #[derive(Default)]
-pub(super) struct Slots(OnceLock<Box<Slot<dyn Any + Send + Sync>>>);
+pub(crate) struct Slots(OnceLock<Box<Slot<dyn Any + Send + Sync>>>);
 
 struct Slot<T: ?Sized> {
     /// Lets a search skip other types without a virtual call.
@@ -18,7 +18,7 @@ struct Slot<T: ?Sized> {
 impl Slots {
     /// The value of this type.
     #[inline(always)]
-    pub(super) fn get<T: Any>(&self) -> Option<&T> {
+    pub(crate) fn get<T: Any>(&self) -> Option<&T> {
         self.0.get()?;
         self.find()
     }
@@ -33,7 +33,7 @@ impl Slots {
     }
 
     /// The value of this type, which `create` provides if there is none.
-    pub(super) fn get_or_init<T: Any + Send + Sync>(&self, create: impl Fn() -> T) -> &T {
+    pub(crate) fn get_or_init<T: Any + Send + Sync>(&self, create: impl Fn() -> T) -> &T {
         let mut slots = self;
         loop {
             let slot = slots.0.get_or_init(|| {
@@ -51,7 +51,7 @@ impl Slots {
     }
 
     /// The value of this type, which starts as its default.
-    pub(super) fn get_or_default<T: Any + Default + Send + Sync>(&self) -> &T {
+    pub(crate) fn get_or_default<T: Any + Default + Send + Sync>(&self) -> &T {
         self.get_or_init(T::default)
     }
 }

@@ -22,12 +22,15 @@ use crate::exchange::features::observer::Observers;
 use crate::exchange::features::usage::Usage;
 use crate::log_limit::NamespaceRateLimit;
 use crate::pipeline::CompatibleService;
+use crate::pipeline::call_when_ready;
 use crate::pipeline::outcome::effective_status;
 use crate::pipeline::step::{self, Call, SingleAttempt, Step, TowerStep};
-use crate::pipeline::timer::{Timer, run_within};
+use crate::pipeline::timer::Timer;
 use crate::reply::{restore_error, take_error};
 use crate::retry_after;
 use http::Method;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -112,17 +115,17 @@ impl<S: CompatibleService> Service<Request> for Retry<S> {
 struct PerTryTimeout(Duration);
 
 impl<S: CompatibleService> Step<S> for PerTryTimeout {
-    fn run(
-        &self,
-        call: &mut Call,
-        service: &mut S,
-    ) -> impl Future<Output = Result<Response, BoxError>> + Send {
-        run_within(
-            Timer::new(self.0, call.upload.clone()).named(Some("retry.per_try_timeout")),
-            &TowerStep,
-            call,
-            service,
-        )
+    async fn run(&self, call: &mut Call, service: &mut S) -> Result<Response, BoxError> {
+        let mut timer =
+            Timer::new(self.0, call.upload.clone()).named(Some("retry.per_try_timeout"));
+        let mut req = call.next_request();
+        let ctx = call.ctx.new_call(&mut req);
+        let mut response = pin!(call_when_ready(service, req));
+        poll_fn(|cx| match response.as_mut().poll(cx) {
+            Poll::Pending => timer.poll_cancel(cx, Some(&ctx)).map(Err),
+            ready => ready,
+        })
+        .await
     }
 }
 

@@ -29,9 +29,9 @@ pub use span::sample_by_route;
 use crate::authenticate::drop_all;
 use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic, chain};
+use crate::exchange::Cancellation;
 use crate::exchange::ErrorSlot;
 use crate::exchange::RespondingAttempt;
-use crate::exchange::features::cancelled::CancelledAttempts;
 use crate::exchange::features::choice::LatestService;
 use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::features::consumer_metrics::ConsumerCount;
@@ -42,6 +42,7 @@ use crate::exchange::{Client, Exchange, ExchangeId, ResponseEnd, carries_trace, 
 use crate::grpc::Code;
 use crate::metrics::{HeadTiming, RequestAttributes, RouteMetrics, exports_durations};
 use crate::pipeline::CompatibleService;
+use crate::pipeline::compat::dropped::UnexplainedDrops;
 use crate::reply::grpc::GrpcClient;
 use crate::reply::{
     CallOutcome, EndedBy, is_early, problem, problem_exposed, record_cause, take_error,
@@ -447,7 +448,7 @@ impl Record {
         });
         if !self.is_written {
             let error = self.replaced_error.or(error);
-            CancelledAttempts::conclude_with(&self.ctx, response.status(), error);
+            UnexplainedDrops::conclude_with(&self.ctx, response.status(), error);
         }
         Observers::notify(&self.ctx, |observer| {
             observer.responded(&mut response, error)
@@ -622,6 +623,11 @@ impl Record {
             return cancel();
         }
         let closed = ErrorKind::ClientClosed;
+        let reason = match shutdown::reclassify_disconnect(closed.status(), Some(closed)) {
+            (_, Some(ErrorKind::Shutdown)) => Cancellation::Shutdown,
+            _ => Cancellation::ClientLeft,
+        };
+        self.ctx.set_cancellation(reason);
         CallOutcome::from_error(&self.ctx, &Error::new(closed)).record(&self.ctx);
         self.write_and_cancel(closed.status(), 0, Some(closed), Some(cancel));
     }
@@ -651,7 +657,7 @@ impl Record {
             ctx.set_client_left();
         }
         ctx.set_ended();
-        CancelledAttempts::abandon(ctx);
+        UnexplainedDrops::abandon(ctx);
         let latency = ctx.started().elapsed();
         let route = ctx.route();
         let mut candidate = None;

@@ -1,20 +1,25 @@
-//! Compatibility with deferred request handlers in stacks that an application builds.
+//! Guesses about tower services that declare nothing to DGate.
 //!
-//! `ModuleLayer` and `plugin::layer` *defer* their request handler: it runs after all other layers,
-//! just before the innermost service (the *end* of the stack). A configured route marks that
-//! position explicitly, but an arbitrary tower service does not, so this module infers it
-//! heuristically.
+//! **The guesses are frozen.** Existing applications depend on them, and none can be made fully
+//! correct. Each has an explicit form, which the manual teaches.
 //!
-//! **The heuristics are frozen.** Existing applications depend on them, and no list of types can
-//! make them fully correct. `HookLayer` runs its handler in place and does not depend on them.
+//! | Module | Guesses | Explicit form |
+//! | --- | --- | --- |
+//! | `nesting`, `opaque` | where a stack ends | `HookLayer`, `Pipeline::end` |
+//! | `clones` | which upstreams a service contains | `Upstream::required_by` |
+//! | `recovery` | which request a copy belongs to | `Exchange::attach` |
+//! | `dropped` | why a layer has dropped a call | `Exchange::set_cancellation` |
 //!
-//! - `nesting`, `opaque`: the heuristics
-//! - `warnings`: reports an ambiguous stack when it is built
-//! - `lost`: fails a request that would skip its deferred handler
+//! The end of a stack matters because `ModuleLayer` and `plugin::layer` *defer* their request
+//! handler until just before the innermost service. `warnings` reports an ambiguous stack when it is
+//! built, and `lost` fails a request that would skip its deferred handler.
 
+pub(crate) mod clones;
+pub(crate) mod dropped;
 pub(super) mod lost;
 mod nesting;
-pub(crate) mod opaque;
+mod opaque;
+pub(crate) mod recovery;
 pub(crate) mod warnings;
 
 use super::foreign::Recipient;

@@ -13,7 +13,7 @@
 //! The type name is parsed because third-party layers cannot be required to implement a trait.
 //! `tests/it/program/handlers.rs` tests each name listed here.
 
-use super::opaque::holds_marker;
+use super::clones;
 use crate::pipeline::foreign::Recipient;
 
 /// Module prefixes of services that respond by calling an application function.
@@ -81,7 +81,7 @@ impl Nesting {
             Self::Native
         } else if leads_to_handlers(name) {
             Self::Layers
-        } else if !leads_to_function(name) && holds_marker(service) {
+        } else if !leads_to_function(name) && clones::observe(service).is_some() {
             Self::Opaque
         } else {
             Self::End

@@ -10,31 +10,7 @@ use crate::exchange::Exchange;
 use crate::pipeline::next::{first_deferred, handler_run_count};
 use crate::pipeline::{Answer, Pipeline};
 use parking_lot::Mutex;
-use std::cell::Cell;
 use std::future::ready;
-
-thread_local! {
-    static CLONED: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Embedded in every service that calls request handlers. Cloning it sets a thread-local flag,
-/// which reveals it even through type erasure.
-pub(crate) struct CloneMarker;
-
-impl Clone for CloneMarker {
-    #[inline]
-    fn clone(&self) -> Self {
-        CLONED.set(true);
-        Self
-    }
-}
-
-/// Detects whether a service contains a [`CloneMarker`] by cloning the service.
-pub(super) fn holds_marker<S: Clone>(service: &S) -> bool {
-    CLONED.set(false);
-    drop(service.clone());
-    CLONED.get()
-}
 
 /// Calls an opaque service, then runs the deferred handlers if the service did not.
 pub(super) struct OpaqueService(pub(super) Pipeline);

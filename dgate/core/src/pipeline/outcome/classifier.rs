@@ -4,11 +4,10 @@
 use super::{Outcome, OutcomeKind, ResponsibleParty, is_unsupported_request};
 use crate::body::{Response, Upload};
 use crate::error::{Error, ErrorKind, Origin};
-use crate::exchange::ResponseDeadline;
-use crate::exchange::features::cancelled::CancelledAttempts;
 use crate::exchange::features::observer::Observers;
-use crate::exchange::{AttemptState, Exchange};
+use crate::exchange::{AttemptState, Cancellation, Exchange};
 use crate::grpc::{Code, Deadline};
+use crate::pipeline::compat::dropped::UnexplainedDrops;
 use crate::pipeline::step::Call;
 use http::StatusCode;
 use std::time::Duration;
@@ -158,7 +157,7 @@ impl OutcomeClassifier {
     }
 
     /// Passes `record` the outcome of an attempt that the client or an outer layer has cancelled.
-    /// If the reason is not known yet, that happens [later](CancelledAttempts).
+    /// If nobody has stated the reason, that may happen [later](UnexplainedDrops).
     #[cold]
     pub(crate) fn dropped(&self, ctx: &Exchange, record: impl FnOnce(Outcome) + Send + 'static) {
         let abandoned = self.abandoned();
@@ -171,15 +170,13 @@ impl OutcomeClassifier {
         if self.upload.is_waiting_for_client() {
             return record(abandoned);
         }
-        if let Some(limit) = ResponseDeadline::expired_limit(ctx) {
-            // Blame the upstream only if it had at least half of the timeout, because plugins and
-            // the upload may have consumed most of it.
-            return record(outcome(abandoned.waited >= limit / 2));
+        match ctx.cancellation() {
+            Some(Cancellation::TimedOut(limit)) => record(outcome(abandoned.waited >= limit / 2)),
+            None if UnexplainedDrops::may_be_timeout(ctx, abandoned.waited) => {
+                UnexplainedDrops::add(ctx, Box::new(move |is_timeout| record(outcome(is_timeout))));
+            }
+            _ => record(abandoned),
         }
-        if !CancelledAttempts::may_be_timeout(ctx, abandoned.waited) {
-            return record(abandoned);
-        }
-        CancelledAttempts::add(ctx, Box::new(move |is_timeout| record(outcome(is_timeout))));
     }
 
     /// Returns the outcome of an attempt that the client abandoned.

@@ -34,7 +34,7 @@ pub(crate) enum OutcomeKind {
     BrokenResponse(StatusCode),
     /// No response headers were received.
     NoResponse(ErrorKind),
-    /// The client disconnected or its deadline expired.
+    /// The call was cancelled for a reason other than a timeout.
     Abandoned,
 }
 

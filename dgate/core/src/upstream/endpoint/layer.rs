@@ -16,7 +16,6 @@ use super::span;
 use crate::body::{BoxError, Response, hold};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::ResponseSource;
-use crate::exchange::features::cancelled::CancelledAttempts;
 use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::features::spans;
 use crate::exchange::{
@@ -26,6 +25,7 @@ use crate::hook::fetch_upstream::OfferEndpoints;
 use crate::layer::retry::{AnotherEndpoint, RetryPolicy};
 use crate::layer::trace::policy;
 use crate::metrics::StreamingGuard;
+use crate::pipeline::compat::dropped::UnexplainedDrops;
 use crate::pipeline::outcome::{Outcome, OutcomeClassifier, effective_status};
 use crate::pipeline::step::{Call, Step};
 use crate::reply::restore_error;
@@ -267,7 +267,7 @@ impl BalanceLayer {
         if last.is_some() {
             call.upload.end_wait();
         }
-        CancelledAttempts::conclude_before_retry(ctx);
+        UnexplainedDrops::conclude_before_retry(ctx);
         ctx.count_upstream_attempt();
         let classifier = OutcomeClassifier::start(&call.upload);
         let span_guard = spans::timeline(ctx)

@@ -1,5 +1,5 @@
 //! Tells inner layers when an outer timeout will cancel a call. A cache can then serve a stale
-//! response in time, and the cancelled attempt counts against the upstream.
+//! response in time.
 
 use crate::exchange::Exchange;
 use std::time::Duration;
@@ -28,13 +28,6 @@ impl ResponseDeadline {
         {
             ctx.locals().insert(Self { at, limit });
         }
-    }
-
-    /// Returns the duration of the call's timeout, if it has expired.
-    #[cold]
-    pub(crate) fn expired_limit(ctx: &Exchange) -> Option<Duration> {
-        let deadline = *ctx.locals().get::<Self>()?;
-        (deadline.at <= Instant::now()).then_some(deadline.limit)
     }
 }
 

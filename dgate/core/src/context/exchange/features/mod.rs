@@ -6,7 +6,7 @@
 
 pub(crate) mod cache_scope;
 pub(crate) mod caching;
-pub(crate) mod cancelled;
+pub(crate) mod cancellation;
 pub(crate) mod choice;
 pub(crate) mod completion;
 pub(crate) mod consumer_metrics;

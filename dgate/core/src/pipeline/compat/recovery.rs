@@ -7,12 +7,12 @@
 //! enters the service that the original is meant for. Any other request is one that the layer has
 //! built on purpose, and gets a new exchange.
 
-use super::Answer;
-use super::next::awaits_authentication;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::exchange::route_internals::Recipient;
+use crate::pipeline::Answer;
+use crate::pipeline::next::awaits_authentication;
 use http::{HeaderName, HeaderValue, Method, Uri};
 use parking_lot::Mutex;
 use std::cell::OnceCell;
@@ -103,7 +103,7 @@ fn has_selection(ctx: &Exchange) -> bool {
 }
 
 /// Returns the request's exchange if a copy must recover it. A request that loses a deferred
-/// authentication handler is [rejected](super::compat::lost) instead.
+/// authentication handler is [rejected](super::lost) instead.
 fn recoverable(req: &Request) -> Option<&Exchange> {
     Exchange::of(req).filter(|ctx| !awaits_authentication(ctx))
 }
@@ -132,7 +132,7 @@ pub(crate) fn start_call(req: &mut Request, entry: Entry) {
 }
 
 /// Calls a prebuilt service, which may contain layers around a DGate service.
-pub(super) fn around_service(
+pub(in crate::pipeline) fn around_service(
     mut req: Request,
     recipient: Recipient,
     call: impl FnOnce(Request) -> ResponseFuture,
@@ -153,7 +153,7 @@ pub(super) fn around_service(
 
 /// The state that the two sides of one layer share.
 #[derive(Default)]
-pub(super) struct LayerState {
+pub(in crate::pipeline) struct LayerState {
     /// Counts the requests in the layer that have a selected upstream.
     selected: Mutex<HashMap<Fingerprint, usize>>,
 }
@@ -184,9 +184,9 @@ impl Drop for SelectedGuard {
 }
 
 /// The outer side of a layer that was added to a pipeline.
-pub(super) struct BeforeLayer<A> {
-    pub(super) layer: A,
-    pub(super) state: Arc<LayerState>,
+pub(in crate::pipeline) struct BeforeLayer<A> {
+    pub(in crate::pipeline) layer: A,
+    pub(in crate::pipeline) state: Arc<LayerState>,
 }
 
 impl<A: Answer> Answer for BeforeLayer<A> {
@@ -209,9 +209,9 @@ impl<A: Answer> Answer for BeforeLayer<A> {
 }
 
 /// The inner service of a layer that was added to a pipeline.
-pub(super) struct AfterLayer<A> {
-    pub(super) inner: A,
-    pub(super) state: Arc<LayerState>,
+pub(in crate::pipeline) struct AfterLayer<A> {
+    pub(in crate::pipeline) inner: A,
+    pub(in crate::pipeline) state: Arc<LayerState>,
 }
 
 impl<A> AfterLayer<A> {

@@ -1,9 +1,9 @@
-//! Decides whether an attempt that an outer layer has cancelled counts against the upstream.
+//! Guesses whether an attempt has timed out, if a third-party layer drops it without
+//! [stating why](Exchange::set_cancellation).
 //!
-//! A dropped future does not learn why it was dropped. A third-party timeout does it, and so do a
-//! hedging layer whose other request has won and a client that disconnects. The outcome therefore
-//! waits for what happens next. The attempt has timed out if the request ends with a timeout, or if
-//! it is sent again although no upstream has responded.
+//! tower's timeout does that, and so does a hedging layer whose other request has won. The outcome
+//! therefore waits for what happens next. The attempt has timed out if the request ends with a
+//! timeout, or if it is sent again although no upstream has responded.
 
 use crate::error::ErrorKind;
 use crate::exchange::{Exchange, ResponseSource};
@@ -19,7 +19,7 @@ type RecordOutcome = Box<dyn FnOnce(bool) + Send>;
 
 /// A client request's cancelled attempts whose outcome is not known yet.
 #[derive(Default)]
-pub(crate) struct CancelledAttempts(Mutex<Pending>);
+pub(crate) struct UnexplainedDrops(Mutex<Pending>);
 
 #[derive(Default)]
 struct Pending {
@@ -28,11 +28,9 @@ struct Pending {
     retried: Option<Instant>,
     /// The latest response's status when the last attempt was cancelled.
     earlier_status: Option<StatusCode>,
-    /// Whether a deadline that the client has chosen has expired.
-    is_client_deadline: bool,
 }
 
-impl CancelledAttempts {
+impl UnexplainedDrops {
     /// Whether a timeout may have cancelled an attempt that has waited this long for the upstream.
     /// The upstream must have had at least half of the time, because plugins and the upload may have
     /// consumed most of it.
@@ -53,16 +51,6 @@ impl CancelledAttempts {
         let mut pending = ctx.slots().get_or_default::<Self>().0.lock();
         pending.earlier_status = ResponseSource::of(ctx).latest_status();
         pending.attempts.push(record);
-    }
-
-    /// Records that the client's own deadline has expired. No cancelled attempt then counts against
-    /// an upstream, because a client must not be able to open a circuit with short deadlines.
-    pub(crate) fn blame_client_deadline(ctx: &Exchange) {
-        ctx.slots()
-            .get_or_default::<Self>()
-            .0
-            .lock()
-            .is_client_deadline = true;
     }
 
     /// Concludes that the cancelled attempts have timed out, unless one may have lost a race.
@@ -105,17 +93,14 @@ impl CancelledAttempts {
 
     #[cold]
     fn conclude(&self, is_timeout: bool) {
-        let mut pending = self.0.lock();
-        let has_timed_out = is_timeout && !pending.is_client_deadline;
-        let attempts = std::mem::take(&mut pending.attempts);
-        drop(pending);
+        let attempts = std::mem::take(&mut self.0.lock().attempts);
         for record in attempts {
-            record(has_timed_out);
+            record(is_timeout);
         }
     }
 }
 
-impl Drop for CancelledAttempts {
+impl Drop for UnexplainedDrops {
     fn drop(&mut self) {
         self.conclude(false);
     }
