@@ -113,6 +113,7 @@ impl Plugin for OpenApi {
     const NAME: &'static str = "openapi";
     const PASSES_ON: bool = true;
     const ADMITS_EVERYBODY: bool = true;
+    const CHECKS_REQUESTS: bool = true;
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
     type Config = OpenApiConfig;
 
@@ -191,6 +192,7 @@ impl Plugin for OpenApi {
         .unwrap_or_else(|| Arc::new(self.inspect(ctx, &mut req)));
         match &inspection.request_match {
             RequestMatch::Exempt => {}
+            RequestMatch::Document(_) if next.has_later_responder() => {}
             RequestMatch::Document(publication) => {
                 let document = publication
                     .clone()
@@ -211,7 +213,7 @@ impl Plugin for OpenApi {
                 if let Err(error) = result {
                     self.report(ctx, Some(&operation.name), error)?;
                 }
-                if self.config.mock {
+                if self.config.mock && !next.has_later_responder() {
                     let response = operation.mock.respond(req.headers())?;
                     let create = move |_: &Exchange| response.clone().map(Body::from);
                     return respond(ctx, req, next, create).await;

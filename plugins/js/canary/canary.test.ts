@@ -7,7 +7,7 @@ let gw: Gateway;
 beforeEach(() => {
   stable = upstream(() => new Response("stable"));
   canary = upstream(() => new Response("canary"));
-  gw = gateway({ modules: ["./canary"], service: [stable, canary] });
+  gw = gateway({ plugins: ["module/canary"], service: [stable, canary] });
 });
 
 test(
@@ -39,7 +39,7 @@ test("buckets are evenly distributed", () => {
 
 test("consumers need no cookie", async () => {
   const name = Array.from({ length: 500 }, (_, i) => `consumer-${i}`).find((name) => bucket(name) < 10)!;
-  const known = gateway({ modules: ["./canary"], service: [stable, canary], consumer: { name } });
+  const known = gateway({ plugins: ["module/canary"], service: [stable, canary], consumer: { name } });
   const response = await known.fetch("/");
   expect(await response.text()).toBe("canary");
   expect(response.headers.getSetCookie()).toEqual([]);
@@ -57,7 +57,7 @@ test("testers choose with a header", async () => {
 });
 
 test("requests do not fail if the canary is down", async () => {
-  const broken = gateway({ modules: ["./canary"], service: [stable, upstream.down()] });
+  const broken = gateway({ plugins: ["module/canary"], service: [stable, upstream.down()] });
   const response = await broken.fetch("/", { headers: { "x-canary": "always" } });
   expect(response.status).toBe(200);
   expect(await response.text()).toBe("stable");
@@ -74,7 +74,7 @@ test("a backup is not the canary, and serves if both versions are down", async (
     { versions: [stable, canary], expected: "canary" },
     { versions: [upstream.down(), upstream.down()], expected: "backup" },
   ]) {
-    const withBackup = gateway({ modules: ["./canary"], service: { urls: [...versions, backup] } });
+    const withBackup = gateway({ plugins: ["module/canary"], service: { urls: [...versions, backup] } });
     const response = await withBackup.fetch("/", { headers: { "x-canary": "always" } });
     expect(await response.text()).toBe(expected);
   }

@@ -35,7 +35,7 @@ test("keeps the rates if a run fails", async () => {
 
 test("responds with 503 before the first run", async () => {
   const gw = gateway({
-    modules: ["./cron-job"],
+    plugins: ["module/cron-job"],
     collections: ["rates"],
     env: { RATES_URL, STORE: { collection: "rates" } },
   });

@@ -13,7 +13,7 @@ const headers = { "x-requested-with": "fetch" };
 /** The portal's backend, with Ann logged in. */
 function portal(iss = "https://id.example.com") {
   const consumer = { name: "ann", metadata: { iss } };
-  const gw = gateway({ modules: ["./developer-portal"], collections, consumer, permissions });
+  const gw = gateway({ plugins: ["module/developer-portal"], collections, consumer, permissions });
   const customers = gw.collection<Customer>(CUSTOMERS);
   const service = upstream();
   const post = (name: unknown, expires_in_days?: unknown) =>
@@ -182,7 +182,7 @@ test("invalid names and cross-site forms create nothing", async () => {
 });
 
 test("a route without a login rejects every request", async () => {
-  const gw = gateway({ modules: ["./developer-portal"], collections });
+  const gw = gateway({ plugins: ["module/developer-portal"], collections });
   expect((await gw.fetch("/")).status).toBe(401);
 });
 

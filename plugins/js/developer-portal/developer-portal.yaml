@@ -58,8 +58,7 @@ routes:
   # The pages and the OpenAPI document are public.
   - name: developer-portal-site
     paths: ["/developer-portal/**"]
-    modules: [developer-portal-site]
-    plugins: [compress]
+    plugins: [compress, module/developer-portal-site]
   # This copy of the document applies until your API has its own route for this path. That route keeps the reference in
   # step with the validation.
   - name: developer-portal-document
@@ -69,7 +68,6 @@ routes:
 
   - name: developer-portal
     paths: [/developer-portal/api/keys]
-    modules: [developer-portal]
     max_body: 4KiB
     plugins:
       - csrf
@@ -80,3 +78,4 @@ routes:
           client_id: "${OIDC_CLIENT_ID:?the client ID from your OpenID provider}"
           client_secret: "${secret:developer-portal-login}"
       - { name: rate-limit, config: { limit: 60, window: 1m, by: consumer } }
+      - module/developer-portal

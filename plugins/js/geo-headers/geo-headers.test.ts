@@ -5,7 +5,7 @@ let up: Upstream;
 let gw: Gateway;
 beforeEach(() => {
   up = upstream();
-  gw = gateway({ modules: ["./geo-headers"], service: up });
+  gw = gateway({ plugins: ["module/geo-headers"], service: up });
 });
 
 /** Returns the country and city headers that the upstream receives for a client. */

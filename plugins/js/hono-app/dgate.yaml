@@ -16,5 +16,5 @@ resources:
   routes:
     - name: notes
       paths: [/notes, "/notes/**"]
-      modules: [hono-app]
+      plugins: [module/hono-app]
       max_body: 64KiB

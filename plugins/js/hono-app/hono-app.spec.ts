@@ -3,7 +3,7 @@
 import { expect, gateway, test } from "dgate/test";
 
 const gw = gateway({
-  modules: ["./hono-app"],
+  plugins: ["module/hono-app"],
   collections: ["notes"],
   secrets: { "api-token": "token-of-the-test" },
   env: { API_TOKEN: { secret: "api-token" }, NOTES: { collection: "notes" } },

@@ -7,7 +7,7 @@ const REWRITTEN = PAGE.replace("</head>", `${SCRIPT}</head>`);
 /** Passes an upstream response through the module, and returns the client's response. */
 function proxyResponse(body: BodyInit | null, init: ResponseInit, request?: RequestInit): Promise<Response> {
   const up = upstream(() => new Response(body, init));
-  return gateway({ modules: ["./html-rewrite"], service: up }).fetch("/", request);
+  return gateway({ plugins: ["module/html-rewrite"], service: up }).fetch("/", request);
 }
 
 test("adds the script and removes the old length", async () => {
@@ -40,7 +40,7 @@ test("passes responses without a body", async () => {
 
 test("requests the whole uncompressed page", async () => {
   const up = upstream();
-  await gateway({ modules: ["./html-rewrite"], service: up }).fetch("/", {
+  await gateway({ plugins: ["module/html-rewrite"], service: up }).fetch("/", {
     headers: { "accept-encoding": "gzip", range: "bytes=0-9" },
   });
   expect(up.requests[0].headers.get("accept-encoding")).toBe("identity");

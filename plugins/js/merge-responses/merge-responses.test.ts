@@ -1,6 +1,6 @@
 import { beforeEach, expect, gateway, mockFetch, test } from "dgate/test";
 
-const gw = gateway({ modules: ["./merge-responses"], path: "/profile/{id}" });
+const gw = gateway({ plugins: ["module/merge-responses"], path: "/profile/{id}" });
 
 beforeEach(() => {
   mockFetch("http://users.internal:8080/*", () => Response.json({ name: "Ann" }));

@@ -3,7 +3,7 @@
 import { expect, gateway, test, upstream } from "dgate/test";
 
 const up = upstream();
-const gw = gateway({ modules: ["./postgres-tenants"], service: up, limits: { cpu: "5s" } });
+const gw = gateway({ plugins: ["module/postgres-tenants"], service: up, limits: { cpu: "5s" } });
 
 // The first request bundles and compiles the driver.
 const SLOW = { timeout: "2m" };

@@ -3,7 +3,7 @@ import type { Link } from "./url-shortener";
 
 let gw: Gateway;
 beforeEach(() => {
-  gw = gateway({ modules: ["./url-shortener"], path: ["/s", "/s/{id}"], collections: ["links"] });
+  gw = gateway({ plugins: ["module/url-shortener"], path: ["/s", "/s/{id}"], collections: ["links"] });
 });
 
 const shorten = (body: unknown) => gw.fetch("/s", { method: "POST", body: JSON.stringify(body) });

@@ -6,7 +6,7 @@ const SECRET = "a secret of the test";
 
 function receiver(): Gateway {
   return gateway({
-    modules: ["./webhook-receiver"],
+    plugins: ["module/webhook-receiver"],
     collections: ["deliveries"],
     secrets: { "webhook-secret": SECRET },
     env: { CHAT_URL, WEBHOOK_SECRET: { secret: "webhook-secret" }, DELIVERIES: { collection: "deliveries" } },

@@ -7,7 +7,7 @@ const STATE = "webhook-relay-state";
 
 function relay(env: Record<string, string> = {}, collections = [QUEUE, STATE]): Gateway {
   return gateway({
-    modules: ["./webhook-relay"],
+    plugins: ["module/webhook-relay"],
     collections,
     env: { PROVIDER: "github", SECRET, SERVICE: "app", ...env },
   });
@@ -26,6 +26,16 @@ test("stores concurrent and later duplicates once", async () => {
   expect((await Promise.all([send(gw, "a"), send(gw, "a")])).sort()).toEqual([200, 202]);
   expect(await send(gw, "a")).toBe(200);
   expect(await queued(gw)).toBe(1);
+});
+
+test("an entry's `sender` selects the secret", async () => {
+  const gw = gateway({
+    plugins: [{ name: "module/webhook-relay", config: { sender: "SHOP" } }],
+    collections: [QUEUE, STATE],
+    env: { PROVIDER: "github", SECRET, SERVICE: "app", SHOP_SECRET: "shop" },
+  });
+  expect(await send(gw, "a")).toBe(401);
+  expect(await send(gw, "a", "{}", "shop")).toBe(202);
 });
 
 test("accepts only the current and the previous secret", async () => {

@@ -20,7 +20,7 @@ interface Env {
   /** Also accepted, during a key rotation. */
   PREVIOUS_SECRET?: string;
   SERVICE: string;
-  /** Set on a route. With `SENDER: SHOP`, the four settings above are `SHOP_PROVIDER`, `SHOP_SECRET` and so on. */
+  /** With `SHOP`, the four settings above are `SHOP_PROVIDER`, `SHOP_SECRET` and so on. `config.sender` overrides it. */
   SENDER?: string;
   MAX_BACKLOG?: string;
   MAX_ATTEMPTS?: string;
@@ -230,13 +230,14 @@ function constantTimeEquals(given: string, expected: string): boolean {
 let hasCheckedStorage = false;
 let hasWarnedOfRouteSettings = false;
 
-async function receive(request: Request, env: Env): Promise<Response> {
+async function receive(request: Request, env: Env, ctx: Context): Promise<Response> {
   if (!hasCheckedStorage && !isPersistent()) {
     console.warn("the gateway has no `storage`, so a restart loses acknowledged webhooks: set `storage.path`");
   }
   hasCheckedStorage = true;
 
-  const event = await readEvent(request, env);
+  const config = ctx.config as { sender?: string } | undefined;
+  const event = await readEvent(request, env, config?.sender ?? env.SENDER ?? "");
   const maxBacklog = integerSetting(env, "MAX_BACKLOG", 10_000);
   try {
     const isNew = await storeOnce(event, maxBacklog);
@@ -250,9 +251,9 @@ async function receive(request: Request, env: Env): Promise<Response> {
   }
 }
 
-async function readEvent(request: Request, env: Env): Promise<StoredEvent> {
-  const sender = readSender(env, env.SENDER ?? "");
-  const prefix = env.SENDER ? `${env.SENDER}_` : "";
+async function readEvent(request: Request, env: Env, senderName: string): Promise<StoredEvent> {
+  const sender = readSender(env, senderName);
+  const prefix = senderName ? `${senderName}_` : "";
   if (!sender) throw new Error(`set env.${prefix}SECRET and env.${prefix}SERVICE`);
   const provider = PROVIDERS[sender.provider ?? ""];
   if (!provider) throw new Error(`env.${prefix}PROVIDER must be one of ${Object.keys(PROVIDERS).join(", ")}`);

@@ -37,5 +37,5 @@ routes:
   - name: webhook-relay
     paths: [/webhook-relay]
     methods: [POST]
-    modules: [webhook-relay]
+    plugins: [module/webhook-relay]
     max_body: 700KiB

@@ -10,6 +10,7 @@
 //!   request_complete: after the response has ended, or the client has disconnected
 //! ```
 
+pub(crate) mod early_response;
 mod error_handler;
 pub(crate) mod fetch_upstream;
 mod from_fn;
@@ -224,6 +225,14 @@ pub trait Hooks: Send + Sync + 'static {
     #[doc(alias = "never_authenticates")]
     fn admits_everybody(&self) -> bool {
         false
+    }
+
+    /// Returns whether the request handler may reject requests, so that a later entry must not
+    /// respond without it.
+    // Used by `dgate-js` and `dgate-snapshot`.
+    #[doc(hidden)]
+    fn checks_requests(&self) -> bool {
+        !self.admits_everybody()
     }
 
     /// Returns the cheaper in-place versions of `request_modifier` and `response_modifier`, if

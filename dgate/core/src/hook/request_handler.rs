@@ -22,7 +22,7 @@ use crate::error::{Error, ErrorKind};
 use crate::exchange::ResponseSource;
 use crate::exchange::features::responder::Responder;
 use crate::exchange::{Destination, Exchange};
-use crate::pipeline::next::{self, Handler, Next};
+use crate::pipeline::next::{self, Handler, Next, Purpose};
 use crate::pipeline::{Answer, Pipeline};
 use crate::reply::{adopt_response, is_for_error};
 use http::StatusCode;
@@ -143,6 +143,16 @@ impl Handler for Arc<dyn Hooks> {
 
     fn stays_deferred(&self) -> bool {
         self.admits_everybody()
+    }
+
+    fn purpose(&self) -> Purpose {
+        if self.is_internal() {
+            Purpose::Internal
+        } else if self.checks_requests() {
+            Purpose::Check
+        } else {
+            Purpose::Forwarding
+        }
     }
 }
 

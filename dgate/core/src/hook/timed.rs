@@ -96,6 +96,10 @@ impl Hooks for TracedHooks {
         self.hooks.admits_everybody()
     }
 
+    fn checks_requests(&self) -> bool {
+        self.hooks.checks_requests()
+    }
+
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let span = self.begin(ctx, Phase::Request);
         span.trace(|step| step.receive_request(req));

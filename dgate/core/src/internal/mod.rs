@@ -58,6 +58,7 @@ pub mod gateway {
 
 /// Hook APIs used only by modules and the route compiler.
 pub mod hook {
+    pub use crate::hook::early_response::{Challenge, EarlyResponse};
     pub use crate::hook::fetch_upstream::enter_chosen_service;
     pub use crate::hook::in_place::{InPlaceModifiers, Modification};
     pub use crate::hook::partial::request_full_response;

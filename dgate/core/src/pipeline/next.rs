@@ -2,7 +2,8 @@
 //!
 //! A `HookLayer` calls its handler [in place](call_in_place). A configured route defers its
 //! handlers so that all request modifiers run first: each layer [stores](defer) its handler in
-//! the call, and the end of the stack calls them.
+//! the call, and the end of the stack calls them. An entry that responds before that end runs the
+//! [handlers that may reject the request](PendingChecks) itself.
 
 use super::handler_report::HandlerReport;
 use super::{Answer, Pipeline};
@@ -32,10 +33,26 @@ pub(crate) trait Handler: Send + Sync + 'static {
         false
     }
 
+    /// What the handler does, which decides whether it runs before an early response.
+    fn purpose(&self) -> Purpose {
+        Purpose::Internal
+    }
+
     /// The report about the preceding handler, if this one intercepts its calls.
     fn handler_report(&self) -> Option<&HandlerReport> {
         None
     }
+}
+
+/// What a request handler does. See [`PendingChecks`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// The handler may reject requests.
+    Check,
+    /// The handler belongs to the gateway, and supports other handlers.
+    Internal,
+    /// The handler caches, copies, meters or replaces the call to the service.
+    Forwarding,
 }
 
 /// The rest of the stack after a request handler.
@@ -71,6 +88,8 @@ pub struct Next {
     ctx: Exchange,
     handlers: Vec<Arc<dyn Handler>>,
     service: Pipeline,
+    /// Whether `service` is an entry that responds early.
+    has_later_responder: bool,
 }
 
 impl Next {
@@ -137,6 +156,7 @@ impl Next {
             ctx,
             handlers: handlers.to_vec(),
             service,
+            has_later_responder: self.has_later_responder,
         };
         if let Some(handler_report) = rest.handler_report() {
             handler_report.was_called.store(true, Relaxed);
@@ -147,7 +167,17 @@ impl Next {
     /// Replaces the service at the end of the stack, keeping the remaining request handlers.
     #[must_use]
     pub fn with_service(self, service: Pipeline) -> Self {
-        Self { service, ..self }
+        Self {
+            service,
+            has_later_responder: false,
+            ..self
+        }
+    }
+
+    /// Returns whether a later plugin or module, such as `mock`, responds in place of the service.
+    /// A handler that only stands in for the service should then pass the request on.
+    pub fn has_later_responder(&self) -> bool {
+        self.has_later_responder
     }
 
     /// Returns the number of remaining request handlers that may perform authentication.
@@ -241,6 +271,7 @@ impl Next {
             ctx,
             handlers: Vec::new(),
             service,
+            has_later_responder: false,
         }
     }
 }
@@ -336,6 +367,7 @@ pub(crate) fn first_deferred(
         handlers: rest.to_vec(),
         ctx: ctx.clone(),
         service: service.clone(),
+        has_later_responder: false,
     };
     ctx.count_handler_run();
     Some((first.clone(), next))
@@ -387,8 +419,59 @@ pub(crate) fn call_in_place(
         ctx,
         handlers,
         service,
+        has_later_responder: false,
     }
     .forward(req)
+}
+
+/// The deferred handlers at one position of a stack, of which at least one may reject requests.
+pub(crate) struct PendingChecks(PendingHandlers);
+
+impl PendingChecks {
+    pub(crate) fn of(ctx: &Exchange) -> Option<Self> {
+        let locals = ctx.locals();
+        let pending = locals.get::<PendingHandlers>()?;
+        let mut purposes = pending.0.iter().map(|handler| handler.purpose());
+        let has_check = purposes.any(|purpose| purpose == Purpose::Check);
+        has_check.then(|| Self(pending.clone()))
+    }
+
+    /// Removes the first check. Returns whether any check remains.
+    pub(crate) fn skip_first(&mut self) -> bool {
+        let Self(PendingHandlers(all)) = self;
+        let is_check = |handler: &Arc<dyn Handler>| handler.purpose() == Purpose::Check;
+        if let Some(first) = all.iter().position(is_check) {
+            all.remove(first);
+        }
+        all.iter().any(is_check)
+    }
+
+    /// Runs the checks with `responder` in place of the service. Handlers that act on the call to
+    /// the service stay deferred, so they run only if `responder` passes a request on.
+    pub(crate) fn run(
+        &self,
+        ctx: Exchange,
+        responder: Pipeline,
+        req: Request,
+    ) -> BoxFuture<Result<Response, BoxError>> {
+        let Self(PendingHandlers(all)) = self;
+        let (deferred, handlers) = all
+            .iter()
+            .cloned()
+            .partition(|handler| handler.purpose() == Purpose::Forwarding);
+        ctx.count_handler_run();
+        let service = Pipeline::of(DeferAgain {
+            deferred,
+            inner: responder,
+        });
+        Next {
+            ctx,
+            handlers,
+            service,
+            has_later_responder: true,
+        }
+        .forward(req)
+    }
 }
 
 /// Defers handlers again, to the end of `inner`. This is needed because `Next` clears the pending

@@ -104,6 +104,10 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     /// cache can respond without calling it.
     #[doc(alias = "NEVER_AUTHENTICATES")]
     const ADMITS_EVERYBODY: bool = false;
+    /// Whether the plugin's `request_handler` may reject requests, so that it also runs if a later
+    /// plugin responds early, as `mock` does. Set it together with [`Self::ADMITS_EVERYBODY`] if
+    /// the handler validates requests.
+    const CHECKS_REQUESTS: bool = !Self::ADMITS_EVERYBODY;
     /// The plugin's configuration type, or `()` if it has no settings. Add
     /// `#[serde(deny_unknown_fields)]` to the type. Its field documentation appears in the manual.
     type Config: DeserializeOwned + JsonSchema;
@@ -251,6 +255,9 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
     }
     fn admits_everybody(&self) -> bool {
         P::ADMITS_EVERYBODY
+    }
+    fn checks_requests(&self) -> bool {
+        P::CHECKS_REQUESTS
     }
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         self.0.guard(ctx, req)

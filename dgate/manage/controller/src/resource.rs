@@ -1,6 +1,7 @@
 //! The gateway resources that a translation produces. They all use the `default` namespace, because
 //! objects from several tenants can share a host.
 
+use dgate_model::config::PluginUse;
 use dgate_model::resource::Kind;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
@@ -251,6 +252,11 @@ pub(crate) fn literal(text: &str, dependencies: &mut Vec<Arc<Resource>>) -> Stri
     let fields = json!({"data": SECRET_START});
     dependencies.push(Resource::new(key, "dgate-controller", fields, Vec::new()));
     escaped
+}
+
+/// Returns the name under which a `plugins` list refers to a module.
+pub(crate) fn module_plugin(module: &ResourceKey) -> String {
+    format!("{}{}", PluginUse::MODULE_PREFIX, module.name)
 }
 
 pub(crate) fn secret_reference(secret: &ResourceKey) -> String {

@@ -7,11 +7,13 @@
 //! 4. All other plugins, and then the JavaScript modules.
 //! 5. The `upstream_path` rewrite.
 //! 6. The request handlers, which plugins and modules defer to this point, and then the upstream.
+//!    An entry that responds earlier runs the handlers that may reject the request itself
+//!    (`order/execution.rs`).
 
 use super::order::PluginLayer;
 use dgate_core::hook::Handlers;
 use dgate_core::internal::ResponseCause;
-use dgate_core::internal::hook::with_whole_responses;
+use dgate_core::internal::hook::{EarlyResponse, with_whole_responses};
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::internal::plugin::Declarations;
 use dgate_core::internal::reply::Responder;
@@ -124,9 +126,10 @@ impl Answer for ReleaseRouteLookup {
 }
 
 /// Assembles the part of the stack that follows the plugins: modules, the path rewrite and the
-/// upstream.
+/// upstream. `early_response` returns the wrapper for a module by its name.
 pub(super) fn inside_plugins(
     modules: &[Arc<dyn Hooks>],
+    early_response: &dyn Fn(&str) -> Option<EarlyResponse>,
     has_plugin_handler: bool,
     path: Option<&UpstreamPathLayer>,
     upstream: Option<Upstream>,
@@ -141,7 +144,11 @@ pub(super) fn inside_plugins(
     // Modules run as listed: request modifiers from the first to the last, and response modifiers
     // the other way.
     for module in modules.iter().rev() {
-        stack = ModuleLayer::shared(module.clone()).layer(stack);
+        let entry = |inner| ModuleLayer::shared(module.clone()).layer(inner);
+        stack = match early_response(module.name()) {
+            Some(early) => early.around(entry, stack),
+            None => entry(stack),
+        };
     }
     // A module cannot safely modify a partial (206) response. If one does, the modules receive the
     // complete response instead, and plugins see only that result.
@@ -156,7 +163,19 @@ pub fn without_plugins(
 ) -> Pipeline {
     let mut outer = OuterLayers::default();
     outer.add_upstream_path(path);
-    outer.around(inside_plugins(modules, false, path, upstream))
+    // A wrapper does nothing unless a check precedes the module, so every module can have one.
+    let early_response = |_: &str| {
+        Some(EarlyResponse::Possible {
+            precedes_authentication: false,
+        })
+    };
+    outer.around(inside_plugins(
+        modules,
+        &early_response,
+        false,
+        path,
+        upstream,
+    ))
 }
 
 /// Assembles a route's stack. The first `exclusive_count` plugins are exclusive plugins such as

@@ -158,6 +158,9 @@ pub struct ExplainedRoute {
     /// Who can use the route, as in `GET /api/v1/access`. Absent for a path served by a plugin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<String>,
+    /// As in `GET /api/v1/access`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub custom_check: bool,
     /// The decoded path parameters.
     pub params: BTreeMap<String, String>,
 }

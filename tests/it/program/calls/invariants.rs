@@ -1,5 +1,5 @@
-//! Checks the four invariants of `docs/architecture.md` on seeded random chains of plugins, both on
-//! configured routes and in stacks built in Rust.
+//! Checks the first four invariants of `docs/architecture.md` on seeded random chains of plugins,
+//! both on configured routes and in stacks built in Rust. `admission.rs` checks the fifth.
 //!
 //! - An idle plugin, which does nothing, changes nothing.
 //! - Authentication in a module equals authentication in a native plugin.

@@ -1,5 +1,6 @@
 //! One client request can pass through a stack several times, and each call has its own state.
 
+mod admission;
 mod axum_paths;
 mod cached_selection;
 mod copies;

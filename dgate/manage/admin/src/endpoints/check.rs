@@ -90,7 +90,7 @@ fn validate_resource(
         ..Options::default()
     };
     let mut inspect = |snapshot: &Snapshot| {
-        checked.plugins = snapshot.plugin_order(&key, control.registry());
+        snapshot.describe_order(&key, control.registry(), &mut checked);
         #[cfg(feature = "js")]
         if kind == Kind::Module
             && let Some(module) = snapshot.module(&key)

@@ -16,6 +16,7 @@ use dgate_core::authenticate::{Access, Proof};
 use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::Identity;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::hook::Challenge;
 use dgate_core::reply::CallOutcome;
 use dgate_core::{Error, ErrorKind, Exchange, Flow, Interrupt, Request};
 use http::HeaderValue;
@@ -120,7 +121,7 @@ impl JsModule {
         })?;
         modified
             .apply_to(req)
-            .map_err(|interrupt| mark_outage(self, ctx, interrupt))?;
+            .map_err(|interrupt| mark_rejection(self, ctx, interrupt))?;
         for credential in revealed {
             credential.conceal(ctx, req)?;
         }
@@ -160,11 +161,14 @@ impl JsModule {
     }
 }
 
-/// Marks a 5xx response as an outage, so that it does not count as a failed authentication attempt.
-fn mark_outage(module: &JsModule, ctx: &Exchange, mut interrupt: Interrupt) -> Interrupt {
-    if let Interrupt::Reply(response) = &mut interrupt
-        && response.status().is_server_error()
-    {
+/// Marks a response as a rejection. A 5xx is also marked as an outage, so that it does not count as
+/// a failed authentication attempt.
+fn mark_rejection(module: &JsModule, ctx: &Exchange, mut interrupt: Interrupt) -> Interrupt {
+    let Interrupt::Reply(response) = &mut interrupt else {
+        return interrupt;
+    };
+    response.extensions_mut().insert(Challenge);
+    if response.status().is_server_error() {
         module.0.meta.metrics.outages.authentication.record();
         let error = Error::new(ErrorKind::AuthUnavailable);
         response

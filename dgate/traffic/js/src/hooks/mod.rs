@@ -298,6 +298,11 @@ impl Hooks for JsModule {
         false
     }
 
+    fn checks_requests(&self) -> bool {
+        // The handler of a module without its own only serves assets.
+        self.javascript_hooks().contains(HookSet::REQUEST_HANDLER)
+    }
+
     fn in_place(&self) -> Option<&dyn InPlaceModifiers> {
         Some(self)
     }

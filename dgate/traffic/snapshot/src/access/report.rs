@@ -72,9 +72,10 @@ impl Snapshot {
         })
     }
 
-    /// Returns the value of a route's `access` field in the report.
-    pub(crate) fn route_access_level(&self, key: &Key) -> Option<&'static str> {
-        Some(self.most_permissive_version(key)?.level.as_str())
+    /// Returns the values of a route's `access` and `custom_check` fields in the report.
+    pub(crate) fn route_access_level(&self, key: &Key) -> Option<(&'static str, bool)> {
+        let access = self.most_permissive_version(key)?;
+        Some((access.level.as_str(), access.has_custom_check()))
     }
 
     /// Returns the live version of a route, or a rollout's candidate if that is more permissive.
@@ -135,7 +136,21 @@ impl<'a> RouteAccess<'a> {
         })
     }
 
+    /// Returns whether the level is `code` although the route has declared access control, as
+    /// opposed to only having hooks that could reject requests.
+    fn has_custom_check(&self) -> bool {
+        let Self { version, route, .. } = self;
+        let is_custom = |check: &Check| {
+            let snapshot = version.snapshot;
+            let level = snapshot.check_access_level(check, &route.info.name, version.consumers());
+            check.is_declared && level == AccessLevel::Code
+        };
+        self.level == AccessLevel::Code
+            && (route.is_behind_require_auth || route.order.checks().iter().any(is_custom))
+    }
+
     fn item(self) -> AccessItem {
+        let custom_check = self.has_custom_check();
         let Self {
             version,
             route,
@@ -188,6 +203,7 @@ impl<'a> RouteAccess<'a> {
             ports: fields.ports,
             to,
             access: level.as_str().to_owned(),
+            custom_check,
             checks,
             ..AccessItem::default()
         }

@@ -104,7 +104,11 @@ impl Compilation<'_> {
         );
         let listed = self.artifacts.plugins_for(causes.iter().cloned());
         let members = route.order.arrange(&self.members(&key.namespace, &listed));
-        let mut problems = find_plugin_problems(&members, self.compiler.has_application_layers);
+        let mut problems = find_plugin_problems(
+            &members,
+            route.order.execution(),
+            self.compiler.has_application_layers,
+        );
         if route.info.may_require_auth && !route.info.internals.has_allowlist {
             problems.extend(find_supplied_credentials(&members));
         }
@@ -169,7 +173,7 @@ impl Compilation<'_> {
         for reference in &plugin.declared.services {
             let target = Key::new(Kind::Service, namespace, &*reference.name);
             let target_plugins = self.artifacts.plugins_for([target.clone()].into_iter());
-            let required = Checks::new(&self.members(namespace, &target_plugins));
+            let required = Checks::for_list(&self.members(namespace, &target_plugins));
             let skipped = route.order.checks().first_skipped(&required);
             let Some(check) = skipped.map(|check| &check.name) else {
                 continue;

@@ -2,7 +2,7 @@
 //! produce its responses. The access audit compares routes by their destinations.
 
 use super::super::destination::Destination;
-use super::super::order::ChainMember;
+use super::super::order::{ChainMember, Execution, Reach};
 use super::Compilation;
 use dgate_core::Hooks;
 use dgate_core::hook::HookSet;
@@ -17,13 +17,22 @@ impl Compilation<'_> {
         &self,
         route: &Route,
         plugins: &[ChainMember<'_>],
+        execution: &Execution,
         modules: &[Arc<dyn Hooks>],
     ) -> Box<[Destination]> {
         // A route that rejects every request keeps its destination, because that is what it
         // protects.
-        let responder = plugins.iter().find(|plugin| plugin.role.always_responds);
+        let responder = execution.responder().and_then(|at| plugins.get(at));
         if let Some(responder) = responder.filter(|plugin| !plugin.role.always_refuses) {
-            return Box::new([Destination::from_plugin(responder)]);
+            // An earlier module whose handler runs serves its assets first.
+            let running = plugins.iter().zip(execution.stages());
+            let modules = running
+                .filter(|(_, stage)| stage.reach == Reach::AllHooks)
+                .filter_map(|(plugin, _)| plugin.module_name());
+            let assets = modules.filter_map(|name| self.assets_destination(route, name));
+            return assets
+                .chain([Destination::from_plugin(responder)])
+                .collect();
         }
         let mut all = Vec::new();
         for plugin in plugins {
@@ -110,19 +119,28 @@ impl Compilation<'_> {
             let Some(name) = name else {
                 continue;
             };
-            #[cfg(feature = "js")]
-            if let Some(namespace_modules) = self.artifacts.modules.get(&route.namespace)
-                && let Some(module) = namespace_modules.compiled.get(name)
-                && module.has_assets()
-            {
-                all.push(Destination::module_with_assets(name, module));
-                continue;
-            }
-            if route.service.is_none() && last_handler == Some(position) {
+            if let Some(assets) = self.assets_destination(route, name) {
+                all.push(assets);
+            } else if route.service.is_none() && last_handler == Some(position) {
                 all.push(Destination::module(name));
             }
         }
         all
+    }
+
+    /// Returns the destination of a module that serves assets.
+    #[cfg(feature = "js")]
+    fn assets_destination(&self, route: &Route, name: &str) -> Option<Destination> {
+        let modules = self.artifacts.modules.get(&route.namespace)?;
+        let module = modules.compiled.get(name)?;
+        let has_assets = module.has_assets();
+        has_assets.then(|| Destination::module_with_assets(name, module))
+    }
+
+    /// Returns `None`, because modules fail to compile without the `js` feature.
+    #[cfg(not(feature = "js"))]
+    fn assets_destination(&self, _: &Route, _: &str) -> Option<Destination> {
+        None
     }
 }
 

@@ -568,8 +568,9 @@ impl Compilation<'_> {
             }
             active_plugins = order.arrange(&members);
         }
-        order.check_modules(|name| self.artifacts.javascript_hooks(&key.namespace, name));
-        let destinations = self.destinations(spec, &active_plugins, &inputs.modules);
+        order.plan_modules(|name| self.artifacts.javascript_hooks(&key.namespace, name));
+        let destinations =
+            self.destinations(spec, &active_plugins, order.execution(), &inputs.modules);
         let ignores_preflights = active_plugins
             .iter()
             .any(|member| member.declares(&Behavior::IgnoresPreflights));
@@ -619,6 +620,7 @@ impl Compilation<'_> {
         let has_plugin_handler = inputs.plugin_modules.iter().any(is_handler);
         let inside_plugins = stack::inside_plugins(
             &modules,
+            &|name| order.module_early_response(name),
             has_plugin_handler,
             upstream_path.as_ref(),
             upstream,

@@ -100,7 +100,7 @@ impl Compilation<'_> {
         Some(Arc::new(Stream {
             spec: spec.clone(),
             endpoints: service.endpoints.clone(),
-            skipped_checks: Checks::new(&self.members(&key.namespace, &plugins)),
+            skipped_checks: Checks::for_list(&self.members(&key.namespace, &plugins)),
             counts: StreamCounters::for_stream(namespace.clone(), name.clone()),
             namespace,
             name,

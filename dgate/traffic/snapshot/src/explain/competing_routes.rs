@@ -222,6 +222,7 @@ impl<'a> CompetingRoutes<'a> {
             methods: winner.methods.names(),
             priority: winner.priority,
             access: None,
+            custom_check: false,
             params: BTreeMap::new(),
         });
         let is_head = |w: &RouteCandidate<'_>| {

@@ -8,11 +8,12 @@
 
 use super::super::CompiledRoute;
 use super::super::compile::{Artifacts, ListedPlugin};
+use super::super::order::Reach;
 use dgate_api::explanation::{ExplainedHooks, Explanation, Outcome};
-use dgate_api::messages::OrderedPlugin;
+use dgate_api::messages::{Checked, OrderedPlugin};
 use dgate_core::Registry;
 use dgate_core::hook::HookSet;
-use dgate_core::plugin::{Fact, Plugged};
+use dgate_core::plugin::{Behavior, Fact, Plugged};
 use dgate_model::resource::{Key, Kind};
 use std::sync::Arc;
 
@@ -80,69 +81,113 @@ impl<'a> StackExplainer<'a> {
         report.conclude(Outcome::Handler, summary);
     }
 
-    /// Returns the active plugins in execution order, followed by plugins that a more specific
-    /// instance overrides.
-    pub(super) fn order(&self, route: &CompiledRoute) -> Vec<OrderedPlugin> {
-        let ordered = |instance: &ListedPlugin<'_>, runs| OrderedPlugin {
+    /// Lists the plugins and modules in execution order. Plugins that a more specific instance
+    /// overrides follow the other plugins.
+    pub(super) fn describe_order(&self, route: &CompiledRoute, checked: &mut Checked) {
+        let ordered = |instance: &ListedPlugin<'_>, runs, note| OrderedPlugin {
             name: instance.name.to_owned(),
             origin: origin(instance).to_owned(),
             index: instance.listing().index,
             runs,
+            note,
             moved: route.order.explain_move(instance.listing()),
         };
-        let running = route.order.plugins().iter().filter_map(|p| self.find(p));
-        let mut all: Vec<_> = running.map(|instance| ordered(instance, true)).collect();
-        let unused = self
-            .listed
-            .iter()
-            .filter(|instance| !is_used(instance, route));
-        all.extend(unused.map(|instance| ordered(instance, false)));
-        all
+        let mut plugins = Vec::new();
+        for (entry, instance) in self.plugin_entries(route) {
+            plugins.push(ordered(instance, entry.runs(), entry.note()));
+        }
+        for instance in self.overridden(route) {
+            plugins.push(ordered(instance, false, Some(OVERRIDDEN.to_owned())));
+        }
+        let modules = module_entries(route).enumerate();
+        let modules = modules.map(|(index, (entry, name))| OrderedPlugin {
+            name: name.clone(),
+            origin: "route".to_owned(),
+            index,
+            runs: entry.runs(),
+            note: entry.note(),
+            moved: None,
+        });
+        checked.plugins = Some(plugins);
+        checked.modules = modules.collect();
+        checked.responder = responder_name(route).map(str::to_owned);
     }
 
-    /// Reports the whole stack of a route. Returns the first plugin or module that responds in
-    /// place of the service.
+    fn plugin_entries<'r>(
+        &self,
+        route: &'r CompiledRoute,
+    ) -> impl Iterator<Item = (Entry<'r>, &ListedPlugin<'a>)> {
+        let plugins = route.order.plugins().iter().enumerate();
+        plugins.filter_map(move |(position, plugged)| {
+            Some((Entry { route, position }, self.find(plugged)?))
+        })
+    }
+
+    fn overridden(&self, route: &CompiledRoute) -> impl Iterator<Item = &ListedPlugin<'a>> {
+        let listed = self.listed.iter();
+        listed.filter(move |instance| !is_used(instance, route))
+    }
+
+    /// Reports the whole stack of a route. Returns the first request handler that can respond in
+    /// place of the service or of the route's responder.
     pub(super) fn report(&self, route: &CompiledRoute, report: &mut Explanation) -> Option<String> {
         let mut capabilities = Capabilities::default();
-        for instance in route.order.plugins().iter().filter_map(|p| self.find(p)) {
-            let entry = self.registry.get(instance.name);
-            let title = format!("plugin `{}`", instance.name);
+        let responder = route.order.execution().responder();
+        for (entry, instance) in self.plugin_entries(route) {
+            let title = entry.title();
+            if let Some(note) = entry.note() {
+                let origin = origin(instance);
+                report.notes.push(format!("{title} ({origin}) {note}"));
+            }
+            if !entry.runs() {
+                continue;
+            }
+            let mut described = ExplainedHooks {
+                moved: route.order.explain_move(instance.listing()),
+                ..describe(instance)
+            };
+            let runs_handler = entry.reach() == Reach::AllHooks;
+            described
+                .hooks
+                .retain(|hook| runs_handler || hook != "request_handler");
+            report.plugins.push(described);
             let hooks = effective_hooks(instance);
-            let is_layer = instance.plugged.layer.is_some();
-            match entry {
+            let mut behaviors = instance.declared.role.behaviors.iter();
+            let may_respond = behaviors.any(|(_, behavior)| *behavior == Behavior::MayRespond);
+            match self.registry.get(instance.name) {
+                // The summary names the responder.
+                _ if responder == Some(entry.position) => {}
                 // An exclusive plugin such as `cors` responds only to preflights.
-                Some(entry) if entry.decides_alone() => {}
+                Some(plugin) if plugin.decides_alone() => {}
                 // A plugin that looks up consumers authenticates requests.
-                Some(entry) if entry.consumers() => capabilities.authenticators.push(title),
+                Some(plugin) if plugin.consumers() => capabilities.authenticators.push(title),
                 // A handler that normally forwards requests, such as a cache, does not replace the
                 // service.
-                Some(entry) if entry.passes_on() => capabilities.request_modifiers.push(title),
+                Some(plugin) if plugin.passes_on() && (!may_respond || responder.is_some()) => {
+                    capabilities.request_modifiers.push(title)
+                }
                 None if is_authenticating_module(instance) => {
                     report.notes.extend(credentials_note(instance));
                     capabilities.authenticators.push(title.clone());
-                    capabilities.add(title, hooks, false);
+                    capabilities.add(title, hooks, false, runs_handler);
                 }
-                _ => capabilities.add(title, hooks, is_layer),
+                _ => capabilities.add(title, hooks, instance.plugged.layer.is_some(), runs_handler),
             }
-            report.plugins.push(ExplainedHooks {
-                moved: route.order.explain_move(instance.listing()),
-                ..describe(instance)
-            });
         }
-        for instance in self
-            .listed
-            .iter()
-            .filter(|instance| !is_used(instance, route))
-        {
-            report.notes.push(format!(
-                "plugin `{}` ({}) does not run, because only the most specific one applies",
-                instance.name,
-                origin(instance)
-            ));
+        for instance in self.overridden(route) {
+            let (name, origin) = (instance.name, origin(instance));
+            let note = format!("plugin `{name}` ({origin}) {OVERRIDDEN}");
+            report.notes.push(note);
         }
-        for name in route.order.modules() {
+        for (entry, name) in module_entries(route) {
+            let title = entry.title();
+            let note = entry.note().map(|note| format!("{title} {note}"));
+            report.notes.extend(note);
+            if !entry.runs() {
+                continue;
+            }
             let hooks = self.artifacts.exported_hooks(&route.info.namespace, name);
-            capabilities.add(format!("module `{name}`"), hooks, false);
+            capabilities.add(title, hooks, false, true);
             report.modules.push(ExplainedHooks {
                 name: name.clone(),
                 origin: "route".to_owned(),
@@ -150,8 +195,75 @@ impl<'a> StackExplainer<'a> {
                 hooks: hooks.names().map(str::to_owned).collect(),
             });
         }
+        if responder.is_some() {
+            capabilities.upstream_selectors.clear();
+        }
         capabilities.report(report)
     }
+}
+
+const OVERRIDDEN: &str = "does not run, because only the most specific one applies";
+
+/// A plugin or module at a position of the route's compiled execution.
+#[derive(Clone, Copy)]
+struct Entry<'r> {
+    route: &'r CompiledRoute,
+    position: usize,
+}
+
+impl Entry<'_> {
+    fn title(self) -> String {
+        let order = &self.route.order;
+        match order.plugins().get(self.position) {
+            Some(plugin) => format!("plugin `{}`", plugin.hooks.name()),
+            None => {
+                let name = order.modules().get(self.position - order.plugins().len());
+                format!("module `{}`", name.map_or("", String::as_str))
+            }
+        }
+    }
+
+    fn reach(self) -> Reach {
+        let stage = self.route.order.execution().stages().get(self.position);
+        stage.map_or(Reach::AllHooks, |stage| stage.reach)
+    }
+
+    fn runs(self) -> bool {
+        self.reach() != Reach::Skipped
+    }
+
+    /// Describes how the entry deviates from the listed order, as a clause that follows its name.
+    fn note(self) -> Option<String> {
+        let skipped = match self.reach() {
+            Reach::Skipped => "does not run",
+            Reach::WithoutHandler => "does not run its request handler",
+            Reach::AllHooks => {
+                let position = self.route.order.execution().overtaken_by(self.position)?;
+                let later = Self { position, ..self }.title();
+                return Some(format!(
+                    "runs its request handler after {later}, which may change the request"
+                ));
+            }
+        };
+        let responder = responder_title(self.route)?;
+        Some(format!("{skipped}, because {responder} responds first"))
+    }
+}
+
+fn module_entries(route: &CompiledRoute) -> impl Iterator<Item = (Entry<'_>, &String)> {
+    let positions = route.order.plugins().len()..;
+    let entries = positions.map(move |position| Entry { route, position });
+    entries.zip(route.order.modules())
+}
+
+fn responder_name(route: &CompiledRoute) -> Option<&str> {
+    let position = route.order.execution().responder()?;
+    Some(route.order.plugins().get(position)?.hooks.name())
+}
+
+/// Names the plugin that responds to every request of the route, if there is one.
+pub(super) fn responder_title(route: &CompiledRoute) -> Option<String> {
+    responder_name(route).map(|name| format!("plugin `{name}`"))
 }
 
 /// The plugins and modules that can change the outcome, grouped by capability.
@@ -164,14 +276,14 @@ struct Capabilities {
 }
 
 impl Capabilities {
-    fn add(&mut self, title: String, hooks: HookSet, is_layer: bool) {
+    fn add(&mut self, title: String, hooks: HookSet, is_layer: bool, runs_handler: bool) {
         if is_layer || hooks.contains(HookSet::REQUEST_MODIFIER) || hooks.contains(HookSet::GUARD) {
             self.request_modifiers.push(title.clone());
         }
         if hooks.contains(HookSet::FETCH_UPSTREAM) {
             self.upstream_selectors.push(title.clone());
         }
-        if hooks.contains(HookSet::REQUEST_HANDLER) {
+        if runs_handler && hooks.contains(HookSet::REQUEST_HANDLER) {
             self.handlers.push(title);
         }
     }

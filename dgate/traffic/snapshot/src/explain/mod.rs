@@ -17,7 +17,7 @@ use super::stack::trailing_slash_cause;
 use super::{CompiledRoute, Resolved, Site, Snapshot, method_not_allowed_error, no_route};
 use competing_routes::CompetingRoutes;
 use dgate_api::explanation::{ExplainedDomain, Explanation, Outcome};
-use dgate_api::messages::OrderedPlugin;
+use dgate_api::messages::Checked;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::layer::rewrite::trailing_slash_redirect;
 use dgate_core::plugin::Plugged;
@@ -25,7 +25,7 @@ use dgate_core::units::Size;
 use dgate_core::{Body, Exchange, Registry, Request};
 use dgate_model::resource::{Key, Kind};
 use dgate_pattern::path;
-use hooks::StackExplainer;
+use hooks::{StackExplainer, responder_title};
 use http::{Method, header};
 use std::sync::Arc;
 
@@ -56,20 +56,21 @@ impl Snapshot {
         });
     }
 
-    /// Returns a route's plugins in execution order, or `None` if `key` does not identify a route.
-    pub fn plugin_order(&self, key: &Key, registry: &Registry) -> Option<Vec<OrderedPlugin>> {
-        if key.kind != Kind::Route {
-            return None;
-        }
-        let table = self.artifacts.table(&key.namespace)?;
-        let route: &CompiledRoute = table.declared.get(key.name.as_str())?;
-        let stack = StackExplainer::new(&self.artifacts, registry, &key.namespace, Some(route));
-        let mut order = stack.order(route);
+    /// Adds a route's plugins and modules to the result of a check, in execution order. Does
+    /// nothing if `key` does not identify a route.
+    pub fn describe_order(&self, key: &Key, registry: &Registry, checked: &mut Checked) {
+        let table = self.artifacts.table(&key.namespace);
+        let route = table.and_then(|table| table.declared.get(key.name.as_str()));
+        let Some(route) = route.filter(|_| key.kind == Kind::Route) else {
+            return;
+        };
+        let stack = StackExplainer::new(&self.artifacts, registry, &key.namespace, Some(&**route));
+        stack.describe_order(route, checked);
         let scope = self.secret_scope(Some(key.namespace.as_str()));
-        for reason in order.iter_mut().filter_map(|plugin| plugin.moved.as_mut()) {
+        let plugins = checked.plugins.iter_mut().flatten();
+        for reason in plugins.filter_map(|plugin| plugin.moved.as_mut()) {
             dgate_core::internal::secrets::hide_in(reason, scope);
         }
-        Some(order)
     }
 
     /// Adds routing and all later steps to the report.
@@ -117,7 +118,10 @@ impl Snapshot {
                     explained_route.params.extend(params.iter().cloned());
                     if !is_plugin_endpoint(site, &route) {
                         let key = Key::new(Kind::Route, &**site.namespace(), &*route.info.name);
-                        explained_route.access = self.route_access_level(&key).map(str::to_owned);
+                        if let Some((level, custom_check)) = self.route_access_level(&key) {
+                            explained_route.access = Some(level.to_owned());
+                            explained_route.custom_check = custom_check;
+                        }
                     }
                 }
                 context.ctx.set_route(site.route_info_for(&route), params);
@@ -178,6 +182,15 @@ impl Snapshot {
             return stack.report_outer(&route.exclusive_plugins, report);
         }
         let handler = stack.report(route, report);
+        if let Some(responder) = responder_title(route) {
+            let summary = match handler {
+                Some(handler) => format!(
+                    "{handler} of route `{name}` responds, or passes the request on to {responder}"
+                ),
+                None => format!("{responder} of route `{name}` responds"),
+            };
+            return report.conclude(Outcome::Handler, summary);
+        }
         let (outcome, summary) = match (handler, route.info.service.as_deref()) {
             (None, Some(service)) => (
                 Outcome::Proxy,

@@ -11,6 +11,7 @@
 //! groups and allowed routes then decide whether the request passes.
 
 use super::constants::constants_for;
+use super::execution::{Execution, Reach};
 use super::member::{ChainMember, ConfigSummary};
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
@@ -90,6 +91,9 @@ pub(crate) struct Check {
     restriction: Restriction,
     /// Whether the check distinguishes between clients, so that bypassing it grants extra access.
     controls_access: bool,
+    /// Whether the plugin declares authentication or authorization, instead of only having a hook
+    /// that could reject requests.
+    pub(crate) is_declared: bool,
 }
 
 impl Check {
@@ -182,11 +186,19 @@ pub(crate) struct Checks {
 
 impl Checks {
     /// Derives the checks from a route's plugins, which must be in execution order.
-    pub(crate) fn new(members: &[ChainMember<'_>]) -> Self {
-        let mut checks = Self::default();
+    pub(crate) fn new(members: &[ChainMember<'_>], execution: &Execution) -> Self {
+        let mut checks = Self {
+            all: Vec::new(),
+            short_circuits: execution.responder().is_some(),
+        };
         let mut client = UnauthenticatedClient::default();
-        for (position, member) in members.iter().enumerate() {
-            if let Some(restriction) = client.simulate(member, &members[..position]) {
+        for (position, (member, stage)) in members.iter().zip(execution.stages()).enumerate() {
+            let runs = match stage.reach {
+                Reach::AllHooks => execution.responder().is_none_or(|last| position <= last),
+                Reach::WithoutHandler => member.has_request_hook || member.auth.is_some(),
+                Reach::Skipped => false,
+            };
+            if runs && let Some(restriction) = client.simulate(member, &members[..position]) {
                 checks.all.push(Check {
                     name: member.name().into(),
                     owner: member.listing.owner,
@@ -195,22 +207,24 @@ impl Checks {
                     restriction,
                     controls_access: member.controls_access()
                         || member.is_module() && member.is_opaque,
+                    is_declared: member.auth.is_some() || member.controls_access(),
                 });
-            }
-            if member.role.always_responds {
-                checks.short_circuits = true;
-                break;
             }
         }
         checks.all.shrink_to_fit();
         checks
     }
 
+    /// Derives the checks from plugins that do not belong to a compiled route, in the order listed.
+    pub(crate) fn for_list(members: &[ChainMember<'_>]) -> Self {
+        Self::new(members, &Execution::new(members))
+    }
+
     /// Adds the route's next module, if one of its hooks can reject a request before it reaches the
     /// service.
     pub(crate) fn add_module(&mut self, name: &str, hooks: HookSet) {
         let is_modifier = hooks.contains(HookSet::REQUEST_MODIFIER);
-        if self.short_circuits || !(is_modifier || hooks.contains(HookSet::REQUEST_HANDLER)) {
+        if !is_modifier && !hooks.contains(HookSet::REQUEST_HANDLER) {
             return;
         }
         self.all.reserve_exact(1);
@@ -221,6 +235,7 @@ impl Checks {
             settings: ConfigSummary::default(),
             restriction: Restriction::Module,
             controls_access: is_modifier,
+            is_declared: false,
         });
     }
 

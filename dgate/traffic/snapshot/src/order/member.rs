@@ -107,6 +107,8 @@ pub(crate) struct ChainMember<'a> {
     /// Whether the plugin identifies the request's consumer.
     pub(super) sets_consumer: bool,
     pub(super) is_built_in: bool,
+    /// Whether the plugin has a layer, a guard or a request modifier, which run at its position.
+    pub(super) has_request_hook: bool,
     /// Whether this is a custom plugin without declarations, which may change a request in any way.
     pub(super) is_opaque: bool,
     /// Whether this is a custom plugin that can reject requests but does not declare which.
@@ -163,6 +165,7 @@ impl<'a> ChainMember<'a> {
                 .or(sets_consumer.then_some(&UNDECLARED_AUTH)),
             sets_consumer,
             is_built_in,
+            has_request_hook: sees_requests,
             is_opaque: declares_nothing && sees_requests && !is_built_in && !sets_consumer,
             is_exclusive: entry.is_some_and(|entry| entry.decides_alone()),
         }
@@ -181,6 +184,12 @@ impl<'a> ChainMember<'a> {
         self.name()
             .strip_prefix(PluginUse::MODULE_PREFIX)
             .filter(|_| self.is_module())
+    }
+
+    /// Returns whether the plugin has a request handler that may reject requests.
+    pub(super) fn is_check(&self) -> bool {
+        let hooks = &self.plugged.hooks;
+        hooks.points().contains(HookSet::REQUEST_HANDLER) && hooks.checks_requests()
     }
 
     /// Returns whether the plugin rejects requests without a credential.

@@ -4,7 +4,7 @@
 //! 1. `new` concatenates the global, namespace, service and route plugins. *Exclusive* plugins such
 //!    as `cors` move to the front, and only their most specific instance is kept.
 //! 2. `repair` moves plugins that cannot work in their listed position, such as `acl` before
-//!    `key-auth`.
+//!    `key-auth`. It then plans the `Execution`, which says which hooks run.
 //! 3. `wrap_plugins` surrounds individual plugins with a *wrapper* (`LoginWatch`), a pair of layers
 //!    that run directly before and after the plugin.
 //!
@@ -14,6 +14,7 @@
 mod checks;
 mod constants;
 mod credential_effect;
+mod execution;
 mod hidden_client;
 mod late_headers;
 mod member;
@@ -22,6 +23,7 @@ mod repair;
 mod supplied_credentials;
 
 pub(crate) use checks::{AccessLevel, Check, Checks};
+pub(crate) use execution::{Execution, Reach};
 pub(crate) use hidden_client::{track_client_credentials, track_upstream_headers};
 pub(crate) use late_headers::watch_limited_headers;
 pub(crate) use member::{ChainMember, ConfigSummary, ListPosition};
@@ -31,7 +33,7 @@ pub(crate) use supplied_credentials::find_supplied_credentials;
 use constants::{ConstantCredential, constants_for};
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
-use dgate_core::internal::hook::plugin_with_whole_responses;
+use dgate_core::internal::hook::{EarlyResponse, plugin_with_whole_responses};
 use dgate_core::internal::plugin::Declarations;
 use dgate_core::plugin::{LoginWatch, Plugged};
 use dgate_core::{Pipeline, Registry};
@@ -51,6 +53,7 @@ pub struct PluginOrder {
     modules: Box<[String]>,
     /// The positions of the `module/NAME` entries among the plugins.
     module_positions: Box<[usize]>,
+    execution: Execution,
     checks: Checks,
     /// The fixed credentials that plugins set before an authentication plugin. They are rechecked
     /// when consumers change.
@@ -78,12 +81,22 @@ pub(crate) struct PluginLayer<'a> {
     /// Innermost first. An authentication plugin also gets the wrappers of plugins that were moved
     /// after it.
     wrappers: Vec<&'a LoginWatch>,
+    early_response: Option<EarlyResponse>,
 }
 
 impl Layer<Pipeline> for PluginLayer<'_> {
     type Service = Pipeline;
 
-    fn layer(&self, mut stack: Pipeline) -> Pipeline {
+    fn layer(&self, inner: Pipeline) -> Pipeline {
+        match self.early_response {
+            Some(early) => early.around(|inner| self.with_wrappers(inner), inner),
+            None => self.with_wrappers(inner),
+        }
+    }
+}
+
+impl PluginLayer<'_> {
+    fn with_wrappers(&self, mut stack: Pipeline) -> Pipeline {
         for wrapper in &self.wrappers {
             stack = wrapper.after.layer(stack);
         }
@@ -191,7 +204,8 @@ impl PluginOrder {
         }
         let last_authentication = members.iter().rposition(|member| member.sets_consumer);
         self.authentication_end = last_authentication.map_or(0, |index| index + 1);
-        self.checks = Checks::new(&members);
+        self.execution = Execution::new(&members);
+        self.checks = Checks::new(&members, &self.execution);
         self.constants = listed
             .iter()
             .enumerate()
@@ -222,6 +236,7 @@ impl PluginOrder {
 
     /// The layers for [`Self::plugins`].
     pub(crate) fn steps(&self) -> Vec<PluginLayer<'_>> {
+        let stages = self.execution.stages();
         let mut steps = Vec::with_capacity(self.plugins.len());
         for (position, plugin) in self.plugins.iter().enumerate() {
             let moved_past = self
@@ -237,6 +252,7 @@ impl PluginOrder {
                 plugin,
                 is_module: self.module_positions.contains(&position),
                 wrappers,
+                early_response: stages.get(position).and_then(|stage| stage.early_response),
             });
         }
         steps
@@ -274,11 +290,27 @@ impl PluginOrder {
         Some(text)
     }
 
-    /// Adds the modules to the [checks](Self::checks). Call it after [`Self::repair`].
-    pub(crate) fn check_modules(&mut self, hooks_of: impl Fn(&str) -> HookSet) {
+    /// Adds the modules to the [execution](Self::execution) and the [checks](Self::checks). Call it
+    /// after [`Self::repair`].
+    pub(crate) fn plan_modules(&mut self, hooks_of: impl Fn(&str) -> HookSet) {
         for name in &self.modules {
-            self.checks.add_module(name, hooks_of(name));
+            let hooks = hooks_of(name);
+            if self.execution.add_module(hooks).reach != Reach::Skipped {
+                self.checks.add_module(name, hooks);
+            }
         }
+    }
+
+    /// Returns how the [plugins](Self::plugins) and then the [modules](Self::modules) run.
+    pub(crate) fn execution(&self) -> &Execution {
+        &self.execution
+    }
+
+    /// Returns the wrapper for a module in the route's `modules`.
+    pub(crate) fn module_early_response(&self, name: &str) -> Option<EarlyResponse> {
+        let stages = self.execution.stages().iter().skip(self.plugins.len());
+        let mut entries = stages.zip(&self.modules);
+        entries.find_map(|(stage, module)| stage.early_response.filter(|_| module == name))
     }
 
     /// Returns the plugins and modules that control access.
@@ -305,7 +337,7 @@ impl PluginOrder {
             .filter_map(ConstantCredential::consumer)
     }
 
-    /// All plugins that run.
+    /// The plugins in execution order, without overridden ones.
     pub(crate) fn plugins(&self) -> &[Plugged] {
         &self.plugins
     }

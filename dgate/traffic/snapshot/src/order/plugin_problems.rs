@@ -6,6 +6,7 @@
 //! one such value, for example a header or the authenticated consumer. The *responder* is the first
 //! plugin that responds to every request, so the plugins after it never run.
 
+use super::execution::Execution;
 use super::member::{ChainMember, ListPosition};
 use super::repair::misplacement;
 use dgate_core::hook::HookSet;
@@ -60,11 +61,10 @@ impl PluginProblem {
 /// any missing input other than usage.
 pub(crate) fn find_plugin_problems(
     members: &[ChainMember<'_>],
+    execution: &Execution,
     has_app_layers: bool,
 ) -> Vec<PluginProblem> {
-    let responder = members
-        .iter()
-        .position(|member| member.role.always_responds);
+    let responder = execution.responder().filter(|at| *at < members.len());
     let (active_plugins, skipped) = members.split_at(responder.map_or(members.len(), |at| at + 1));
     let may_be_provided = |input: &Input| {
         // A module sets the consumer only through `authenticate`.
@@ -93,6 +93,8 @@ pub(crate) fn find_plugin_problems(
             check_module_before_auth(active_plugins, member)
                 .or_else(|| check_early_consumer_read(active_plugins, position)),
         );
+        let later = &active_plugins[position + 1..];
+        problems.extend(check_replaced_authorization(member, later));
         problems.extend(check_forgeable_placeholder(active_plugins, member));
         let mut inputs = member
             .role
@@ -173,6 +175,29 @@ fn check_module_before_auth(
     let detail = format!(
         "its `requestModifier` runs before the route's `{}` authenticates the request: use `requestHandler`, or put both plugins in one list",
         authentication.name()
+    );
+    Some(PluginProblem::new(member, "", &detail))
+}
+
+/// Detects a request handler that would take the upstream's credential for the client's, because a
+/// later plugin in the same list sets it before the handlers run.
+fn check_replaced_authorization(
+    member: &ChainMember<'_>,
+    later: &[ChainMember<'_>],
+) -> Option<PluginProblem> {
+    if !member.is_check() || member.is_built_in || member.has_request_hook || member.auth.is_some()
+    {
+        return None;
+    }
+    let header = Fact::header(http::header::AUTHORIZATION);
+    let setter = later.iter().find(|other| {
+        let effect = other.effect_on(&header);
+        other.listing.owner == member.listing.owner
+            && matches!(effect, Some(Effect::SetsConstant | Effect::SetsDefault))
+    })?;
+    let name = setter.name();
+    let detail = format!(
+        "its request handler runs after `{name}`, and sees the `Authorization` header from that plugin instead of the client's: check the client's header in a request modifier, or list this plugin after `{name}`"
     );
     Some(PluginProblem::new(member, "", &detail))
 }

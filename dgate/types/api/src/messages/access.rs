@@ -29,6 +29,10 @@ pub struct AccessItem {
     /// clients. `code` means that a module or plugin may reject requests.
     #[schemars(extend("enum" = ["nobody", "login", "certificate", "address", "code", "everyone"]))]
     pub access: String,
+    /// With `code`: whether the route has declared access control that may admit unauthenticated
+    /// clients, such as `forward-auth` with `fail_open`. Otherwise, it only runs custom code.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub custom_check: bool,
     /// The access checks, in execution order.
     pub checks: Vec<AccessCheck>,
     /// The authentication bypasses that this route or stream makes possible.

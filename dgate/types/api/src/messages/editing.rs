@@ -118,6 +118,12 @@ pub struct Checked {
     /// For a valid route: all plugins that apply to it, in the order in which they would run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plugins: Option<Vec<OrderedPlugin>>,
+    /// For a valid route: the entries of its `modules`, which follow the plugins.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub modules: Vec<OrderedPlugin>,
+    /// For a valid route: the plugin that responds to every request in place of the service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub responder: Option<String>,
     /// For a valid module that can run as a plugin: the JSON Schema of its `config`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config_schema: Option<Value>,
@@ -129,10 +135,14 @@ pub struct OrderedPlugin {
     pub name: String,
     /// Where the plugin is configured: `global`, `namespace`, `service` or `route`.
     pub origin: String,
-    /// The plugin's position in the `plugins` list of its origin.
+    /// The entry's position in the list of its origin.
     pub index: usize,
-    /// False if a more specific instance overrides this plugin. Overridden plugins are listed last.
+    /// False if another plugin responds first, or if a more specific instance overrides this
+    /// plugin. Overridden plugins are listed last.
     pub runs: bool,
+    /// Why the plugin does not run, or why its request handler is skipped or runs late.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
     /// Where the plugin runs and why, if it cannot work in its configured position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moved: Option<String>,

@@ -20,7 +20,7 @@ const FUNCTION: &str = r#"export default {
 /// The example test. `NAME` is a placeholder for the module name.
 const TEST: &str = r#"import { expect, gateway, test } from "dgate/test";
 
-const gw = gateway({ modules: ["./NAME"] });
+const gw = gateway({ plugins: ["module/NAME"] });
 
 test("greets by name", async () => {
   const response = await gw.fetch("/NAME?name=Ann");

@@ -84,7 +84,7 @@ pub(crate) fn resources(upstream: SocketAddr) -> Value {
         ]);
         bundle["routes"][0]["modules"] = json!(["stamp"]);
         if let Some(routes) = bundle["routes"].as_array_mut() {
-            routes.push(json!({"namespace": "demo", "name": "hello", "paths": ["/hello/{name}"], "modules": ["hello"]}));
+            routes.push(json!({"namespace": "demo", "name": "hello", "paths": ["/hello/{name}"], "plugins": ["module/hello"]}));
         }
     }
     bundle

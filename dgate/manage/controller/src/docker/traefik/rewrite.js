@@ -1,5 +1,5 @@
 // Runs the middlewares of Traefik that redirect by a regular expression, or change the path.
-// `dgate-controller` installs this module, and each route lists its steps in `env.STEPS`.
+// `dgate-controller` installs this module, and each route lists its steps in `config.steps`.
 
 const MAX_LENGTH = 65536;
 const MAX_COMPILED = 1000;
@@ -10,7 +10,7 @@ export function requestModifier(ctx) {
   const { headers, method } = ctx.request;
   const origin = `${protocol}//${host}`;
   let path = pathname;
-  for (const step of ctx.env.STEPS) {
+  for (const step of ctx.config.steps) {
     if (step.kind === "redirectregex") {
       const url = origin + path + search;
       const location = replaceAll(url, step) ?? url;

@@ -14,7 +14,9 @@ use super::paths::{Paths, with_prefixes};
 use super::rewrite::{MODULE, Step};
 use super::rule;
 use crate::docker::application::Translation;
-use crate::resource::{Resource, ResourceKey, fixed_status};
+use crate::resource::{
+    Resource, ResourceKey, fixed_status, literal, module_plugin, plugin, strings_mut,
+};
 use dgate_model::resource::Kind;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -389,12 +391,18 @@ impl<'r> Router<'r> {
                 return Ok(routes);
             }
             (steps, _) => {
-                fields["modules"] =
-                    json!([{"name": *MODULE.key.name, "env": {"STEPS": {"json": steps}}}]);
-                dependencies.push(MODULE.key.clone());
-                self.definitions
-                    .application
-                    .add(translation, MODULE.clone());
+                let mut config = json!({"steps": steps});
+                let mut resources = vec![MODULE.clone()];
+                for text in strings_mut(&mut config) {
+                    *text = literal(text, &mut resources);
+                }
+                if let Some(plugins) = fields["plugins"].as_array_mut() {
+                    plugins.push(plugin(&module_plugin(&MODULE.key), config));
+                }
+                for resource in resources {
+                    dependencies.push(resource.key.clone());
+                    self.definitions.application.add(translation, resource);
+                }
             }
         }
         Ok(vec![self.route(alternative, binding, fields, dependencies)])

@@ -61,6 +61,19 @@ async fn a_named_module_runs_as_a_plugin() {
 }
 
 #[tokio::test]
+async fn an_unnamed_module_runs_before_the_next_filter() {
+    let mut fixture = Fixture::new().await;
+    let source = "export function requestModifier(ctx) { if (!ctx.request.headers.has(`x-token`)) return new Response(null, {status: 401}); }";
+    fixture.put(
+        "Filter mine",
+        &format!("{{modules: [{{source: '{source}'}}]}}"),
+    );
+    let set_token = "{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: x-token, value: backend}]}}";
+    fixture.route("web", &format!("[{{filters: [{USE}, {set_token}]}}]"));
+    fixture.expect(&[("/", "401")]).await;
+}
+
+#[tokio::test]
 async fn a_function_needs_no_backend() {
     let mut fixture = Fixture::new().await;
     fixture.put("Filter mine", "{modules: [{source: 'export const requestHandler = () => new Response(null, {status: 418});'}]}");

@@ -3,7 +3,9 @@
 use super::backend::Backend;
 use super::policy::NON_RESTRICTING_PLUGINS;
 use crate::kubernetes::objects::ObjectKey;
-use crate::resource::{Resource, ResourceKey, fixed_status, literal, plugin, strings_mut};
+use crate::resource::{
+    Resource, ResourceKey, fixed_status, literal, module_plugin, plugin, strings_mut,
+};
 use dgate_model::resource::Kind;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -12,7 +14,6 @@ use std::sync::Arc;
 pub(super) struct RouteHandler {
     pub(super) fields: Map<String, Value>,
     plugins: Vec<Value>,
-    modules: Vec<Arc<str>>,
     /// The secrets, modules and other resources that the route depends on.
     pub(super) resources: Vec<Arc<Resource>>,
     pub(super) backends: Vec<Arc<Backend>>,
@@ -51,7 +52,7 @@ impl RouteHandler {
                 .iter()
                 .any(|name| entry["name"] == *name)
         };
-        !self.modules.is_empty() || !self.plugins.iter().all(is_harmless)
+        !self.plugins.iter().all(is_harmless)
     }
 
     pub(super) fn set(&mut self, field: &str, value: impl Into<Value>) {
@@ -113,8 +114,9 @@ impl RouteHandler {
         key
     }
 
+    /// Adds a module, and lists it as the next plugin.
     pub(super) fn add_module(&mut self, module: Arc<Resource>) {
-        self.modules.push(module.key.name.clone());
+        self.plugins.push(module_plugin(&module.key).into());
         self.resources.push(module);
     }
 
@@ -144,9 +146,6 @@ impl RouteHandler {
         let plugins: Vec<_> = cors.chain(&self.plugins).collect();
         if !plugins.is_empty() {
             route["plugins"] = json!(plugins);
-        }
-        if !self.modules.is_empty() {
-            route["modules"] = json!(self.modules);
         }
     }
 }

@@ -19,6 +19,8 @@ pub(crate) struct Probe {
     pub(crate) fingerprint: u64,
     /// The names of the Filter's modules for messages, in the order of `resources`.
     pub(super) module_names: Vec<String>,
+    /// The indexes of the modules without a name, by the JSON pointer of their entry in the route.
+    pub(super) unnamed_modules: Vec<(String, usize)>,
 }
 
 impl Probe {
@@ -74,11 +76,12 @@ impl Probe {
         if let Some(index) = modules.position(|module| module.key == resource.key) {
             return format!("spec.modules[{index}]");
         }
+        let mut unnamed = self.unnamed_modules.iter();
+        let pointer = format!("{}/", error.pointer);
         if self.part == FilterPart::Backend {
             field += ".backend";
-        } else if error.pointer.starts_with("/modules") {
-            // The route lists only the modules without a name, so its indexes differ.
-            return "spec.modules".to_owned();
+        } else if let Some((_, index)) = unnamed.find(|(entry, _)| pointer.starts_with(entry)) {
+            return format!("spec.modules[{index}]");
         } else if !error.pointer.starts_with("/plugins") {
             return field;
         }
@@ -115,9 +118,6 @@ fn hint(error: &ValidationError) -> &'static str {
     match error.resource.as_ref().map(|resource| resource.key.kind) {
         Some(Kind::Module) => {
             " (a Filter's module is one private file, which can import only `dgate` and `dgate/…`)"
-        }
-        Some(Kind::Route) if error.pointer.starts_with("/modules") => {
-            " (a module needs a `name` to be listed in `plugins`)"
         }
         _ => "",
     }

@@ -32,6 +32,8 @@ export interface OrderedPlugin {
   /** The position in the `plugins` list of the origin. */
   index: number;
   runs: boolean;
+  /** Why the entry does not run, or why its request handler is skipped or runs late. */
+  note?: string;
   moved?: string;
 }
 
@@ -45,6 +47,10 @@ export interface CheckResult {
   parsed?: unknown;
   /** The plugins of a valid route, in the order in which they run. */
   plugins?: OrderedPlugin[];
+  /** The entries of a valid route's `modules`. */
+  modules?: OrderedPlugin[];
+  /** The plugin that responds in place of a valid route's service. */
+  responder?: string;
   /** The JSON Schema of `config`, for a valid module that can run as a plugin. */
   config_schema?: object;
 }

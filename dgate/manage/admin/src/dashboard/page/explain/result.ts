@@ -60,6 +60,7 @@ export interface Explanation {
     methods: string[];
     priority: number;
     access?: string;
+    custom_check?: boolean;
     params: Record<string, string>;
   };
   other_routes: { namespace: string; name: string; source?: string; path: string; reason: string; detail: string }[];
@@ -161,7 +162,7 @@ export function renderExplanation(explanation: Explanation): Child {
         renderPairs(route.params),
       ],
     ),
-    stage("Access", route?.access && accessLine(route.access)),
+    stage("Access", route?.access && accessLine({ ...route, access: route.access })),
     explanation.plugins.map((entry) => stage("Plugin", renderLayer(entry.name, entry))),
     explanation.modules.map((entry) => stage("Module", renderLayer(link("module", namespace, entry.name), entry))),
     stage("Service", explanation.service && renderService(namespace, explanation.service)),

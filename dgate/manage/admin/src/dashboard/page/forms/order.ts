@@ -10,7 +10,7 @@ import { badge, errorNotice, panel, sentence } from "../ui.ts";
 import { getField } from "./schema.ts";
 import { renderSettings } from "./summary.ts";
 
-type PluginOrder = Pick<CheckResult, "plugins" | "resource">;
+type PluginOrder = Pick<CheckResult, "plugins" | "modules" | "responder" | "resource">;
 
 /** The key of the resource that lists a route's plugin. Global plugins have none. */
 function originKey(origin: string, route: Resource | null): string | undefined {
@@ -29,31 +29,30 @@ function originBadge(origin: string, route: Resource | null): HTMLElement {
   return h("a", { class: "badge", href: resourceHref(origin, key) }, origin);
 }
 
-function renderOverridden(plugins: CheckResult["plugins"] = []): Child {
-  const unused = plugins.filter(({ runs }) => !runs);
-  return unused.map(({ name, origin }) =>
-    h("p", { class: "help" }, sentence(`\`${name}\` (${origin}) does not run: only the most specific one applies.`)),
+/** Explains why each of the entries that do not run is skipped. */
+function renderSkipped(entries: OrderedPlugin[]): Child {
+  const skipped = entries.filter(({ runs }) => !runs);
+  return skipped.map(({ name, origin, note }) =>
+    h("p", { class: "help" }, sentence(`\`${name}\` (${origin}) ${note}`)),
   );
+}
+
+/** Explains where an entry runs, if that differs from its position in the list. */
+function renderDeviations({ moved, note }: OrderedPlugin): Child {
+  return [moved, note].map((text) => text && h("p", { class: "help" }, sentence(text)));
 }
 
 export function renderExecutionOrder({ plugins, resource }: PluginOrder): Child {
   if (!plugins) return h("p", { class: "muted" }, "The plugin order is shown when the route is valid.");
   if (plugins.length === 0) return h("p", { class: "muted" }, "No plugin runs on this route.");
   const running = plugins.filter(({ runs }) => runs);
-  const items = running.map(({ name, origin, moved }) =>
-    h(
-      "li",
-      {},
-      h("code", {}, name),
-      " ",
-      originBadge(origin, resource),
-      moved && h("p", { class: "help" }, sentence(moved)),
-    ),
+  const items = running.map((plugin) =>
+    h("li", {}, h("code", {}, plugin.name), " ", originBadge(plugin.origin, resource), renderDeviations(plugin)),
   );
   return [
     h("p", { class: "muted" }, "Plugins run in this order:"),
     h("ol", { class: "order", "aria-label": "Running order" }, items),
-    renderOverridden(plugins),
+    renderSkipped(plugins),
   ];
 }
 
@@ -83,9 +82,10 @@ function renderConfiguration({ name, origin, index }: OrderedPlugin, route: Reso
 }
 
 /** The stages of a request on a stored route: its plugins, its modules and its service. */
-function renderChain(route: Resource, plugins: OrderedPlugin[], origins: Origins): Child {
+function renderChain(route: Resource, order: PluginOrder, origins: Origins): Child {
+  const { plugins = [], modules = [], responder } = order;
   const { methods = [], hosts = [], paths = [] } = route as Record<string, string[] | undefined>;
-  const { modules = [], service } = route as { modules?: (string | { name: string })[]; service?: string };
+  const { service } = route as { service?: string };
   const stage = (name: string, ...content: Child[]) =>
     h("li", {}, h("span", { class: "muted" }, name), h("div", { class: "row" }, content));
   const link = (kind: string, name: string, text = name) => linkTo({ kind, key: `${route.namespace}/${name}` }, text);
@@ -93,7 +93,7 @@ function renderChain(route: Resource, plugins: OrderedPlugin[], origins: Origins
   const stages = [
     stage("Request", h("code", {}, [methods, hosts, paths].map((list) => list.join(", ")).join(" "))),
     running.map((plugin) => {
-      const { name, origin, moved } = plugin;
+      const { name, origin } = plugin;
       const module = moduleOf(name);
       const title = h("strong", {}, module ? link("module", module, name) : name);
       return stage(
@@ -101,13 +101,13 @@ function renderChain(route: Resource, plugins: OrderedPlugin[], origins: Origins
         title,
         originBadge(origin, route),
         renderConfiguration(plugin, route, origins),
-        moved && h("p", { class: "help" }, sentence(moved)),
+        renderDeviations(plugin),
       );
     }),
-    modules.map((entry) => stage("Module", link("module", typeof entry === "string" ? entry : entry.name))),
-    service && stage("Service", link("service", service)),
+    modules.map((entry) => entry.runs && stage("Module", link("module", entry.name), renderDeviations(entry))),
+    service && !responder && stage("Service", link("service", service)),
   ];
-  return [h("ol", { class: "way", "aria-label": "Plugin chain" }, stages), renderOverridden(plugins)];
+  return [h("ol", { class: "way", "aria-label": "Plugin chain" }, stages), renderSkipped([...plugins, ...modules])];
 }
 
 /** Creates a stored route's plugin chain panel. It loads asynchronously, so that it does not delay the view. */
@@ -116,7 +116,7 @@ export function pluginsPanel(view: View, route: Resource): HTMLElement {
   async function load(): Promise<void> {
     const { data } = await request<CheckResult>("POST", "check/route", { json: route, signal: view.signal });
     if (!data.plugins) return setChildren(body, renderExecutionOrder(data));
-    setChildren(body, renderChain(route, data.plugins, await loadOrigins(route, data.plugins, view.signal)));
+    setChildren(body, renderChain(route, data, await loadOrigins(route, data.plugins, view.signal)));
   }
   load().catch((error) => isAbort(error) || setChildren(body, errorNotice(error)));
   const edit = h("a", { class: "button", href: href(["resources", ...view.path], { edit: 1 }) }, "Add a plugin");

@@ -43,7 +43,8 @@ async function template(view: View, kind: string): Promise<Resource> {
   const module = view.query.get("module");
   if (kind === "namespace") return { name: "my-namespace" };
   if (kind === "document") return { id: "my-id", collection: view.query.get("collection"), namespace, data: {} };
-  if (kind === "route" && module) return { name: module, namespace, paths: [`/${module}`], modules: [module] };
+  if (kind === "route" && module)
+    return { name: module, namespace, paths: [`/${module}`], plugins: [`module/${module}`] };
   const fields = { name: `my-${kind}`, namespace, ...(restrictedTemplate(kind, namespace) ?? TEMPLATES[kind]) };
   if (kind !== "route" && kind !== "stream") return fields;
   const [service] = (await get<Page<{ name: string }>>("service", { namespace, limit: 1 }, view.signal)).items;

@@ -16,8 +16,13 @@ export interface AuthBypass extends Warning {
   around: string;
 }
 
-export interface Access {
+export interface AccessLevel {
   access: string;
+  /** With the level `code`: whether the route has declared access control. */
+  custom_check?: boolean;
+}
+
+export interface Access extends AccessLevel {
   hosts: string[];
   paths: string[];
   methods: string[];
@@ -30,19 +35,32 @@ export interface Access {
   not_analyzed?: string[];
 }
 
+interface Badge {
+  label: string;
+  meaning: string;
+  tone?: Tone;
+}
+
 /** The access levels by their values in the Admin API. */
-const LEVELS: Record<string, { label: string; meaning: string; tone?: Tone }> = {
+const LEVELS: Record<string, Badge> = {
   nobody: { label: "blocked", meaning: "Every request is rejected.", tone: "good" },
   login: { label: "authenticated", meaning: "Clients need a credential.", tone: "good" },
   certificate: { label: "client certificate", meaning: "Clients need a certificate.", tone: "good" },
   address: { label: "IP allowlist", meaning: "Clients need an allowlisted IP address.", tone: "good" },
   code: {
-    label: "custom check",
-    meaning: "A module or plugin controls access, and may allow unauthenticated clients.",
-    tone: "info",
+    label: "no declared check",
+    meaning: "The route is public unless its custom code rejects a request.",
   },
   everyone: { label: "public", meaning: "No credential, certificate or allowlisted IP address is required." },
 };
+
+const CUSTOM_CHECK: Badge = {
+  label: "custom check",
+  meaning: "Access control is declared, but custom code or a failure may let unauthenticated clients pass.",
+  tone: "info",
+};
+
+const describeLevel = ({ access, custom_check }: AccessLevel) => (custom_check ? CUSTOM_CHECK : LEVELS[access]);
 
 /** Maximum number of names in the bypass badge. */
 const MAX_BADGE_NAMES = 2;
@@ -50,22 +68,22 @@ const MAX_BADGE_NAMES = 2;
 /** Maximum number of bypasses shown in each of the panel's two lists. */
 const MAX_LISTED = 10;
 
-function accessBadge(access: string): HTMLElement {
-  const { label = access, meaning = "", tone } = LEVELS[access] ?? {};
+function accessBadge(level: AccessLevel): HTMLElement {
+  const { label = level.access, meaning = "", tone } = describeLevel(level) ?? {};
   const element = badge(label, tone);
   element.title = meaning;
   return element;
 }
 
-export const accessLine = (access: string) =>
-  h("div", { class: "row" }, accessBadge(access), h("span", { class: "muted" }, LEVELS[access]?.meaning));
+export const accessLine = (level: AccessLevel) =>
+  h("div", { class: "row" }, accessBadge(level), h("span", { class: "muted" }, describeLevel(level)?.meaning));
 
 /** Renders the Access column's cell in a resource list. */
-export function accessCell({ access, warnings }: Access): HTMLElement {
-  const names = warnings.map(({ around }) => around);
+export function accessCell(item: Access): HTMLElement {
+  const names = item.warnings.map(({ around }) => around);
   const around = names.length > MAX_BADGE_NAMES ? `${names.length} protections` : names.join(", ");
   const bypasses = around && badge(`bypasses ${around}`, "warn");
-  return h("div", { class: "access" }, accessBadge(access), bypasses);
+  return h("div", { class: "access" }, accessBadge(item), bypasses);
 }
 
 function bypassNotices(bypasses: AuthBypass[], title: (bypass: AuthBypass) => Child): Child {
@@ -80,7 +98,7 @@ function bypassNotices(bypasses: AuthBypass[], title: (bypass: AuthBypass) => Ch
 
 /** Renders the Access panel. `bypasses` lists the other routes and streams that bypass this route's authentication. */
 export function accessPanel(item: Access, bypasses: AuthBypass[] = []): HTMLElement {
-  const { access, checks, warnings, protected_paths, not_analyzed } = item;
+  const { checks, warnings, protected_paths, not_analyzed } = item;
   const items = checks.map(({ name, origin, allow, deny }) => {
     const lists = [allow && `allows ${allow.join(", ")}`, deny && `denies ${deny.join(", ")}`].filter(Boolean);
     return h("li", {}, h("code", {}, name), " ", badge(origin), " ", h("span", { class: "muted" }, lists.join("; ")));
@@ -91,7 +109,7 @@ export function accessPanel(item: Access, bypasses: AuthBypass[] = []): HTMLElem
     h(
       "div",
       { class: "body stack doors" },
-      accessLine(access),
+      accessLine(item),
       items.length > 0 && h("ol", { "aria-label": "Checks" }, items),
       protected_paths?.[0] && h("p", {}, `The service requires authentication for ${protected_paths.join(", ")}`),
       not_analyzed && h("p", { class: "muted" }, sentence(`not analyzed: ${not_analyzed.join("; ")}`)),

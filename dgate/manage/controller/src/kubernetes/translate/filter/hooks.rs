@@ -7,7 +7,7 @@ use crate::kubernetes::objects::filter::{
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
 use crate::kubernetes::translate::handler::RouteHandler;
 use crate::kubernetes::translate::view::StoreView;
-use crate::resource::{Resource, ResourceKey, secret_reference, strings_mut};
+use crate::resource::{Resource, ResourceKey, module_plugin, secret_reference, strings_mut};
 use dgate_model::config::PluginUse;
 use dgate_model::resource::{Kind, plugin_files};
 use serde::Deserialize;
@@ -166,7 +166,7 @@ impl HookTranslator<'_> {
                 "several modules have the name `{name}`: rename one"
             ));
         }
-        Ok(as_plugin(&self.resource_key(Kind::Module, json!(name))))
+        Ok(module_plugin(&self.resource_key(Kind::Module, json!(name))))
     }
 
     fn resource_key(&self, kind: Kind, mut identity: Value) -> ResourceKey {
@@ -224,12 +224,6 @@ impl HookTranslator<'_> {
                 ));
             }
             self.handler.resources.push(resource);
-        } else if matches!(self.usage, Usage::Policy { route, target } if route != target) {
-            // A route's `modules` run inside all its plugins, so the route's own `mock` could
-            // respond before its Gateway's module has checked the request.
-            let entry = as_plugin(&resource.key).into();
-            self.handler.add_plugin_with_secrets(entry);
-            self.handler.resources.push(resource);
         } else {
             self.handler.add_module(resource);
         }
@@ -255,10 +249,6 @@ fn check_permissions(plugin: &str, config: &Value) -> Result<(), String> {
         return Err("the plugin `openapi` needs `document`, and cannot use `document_file` in a Filter: set `document: {configMap: {name: NAME, key: KEY}}`".to_owned());
     }
     Ok(())
-}
-
-fn as_plugin(module: &ResourceKey) -> String {
-    format!("{}{}", PluginUse::MODULE_PREFIX, module.name)
 }
 
 fn module_name(entry: &Value) -> Option<&str> {

@@ -40,11 +40,15 @@ pub(super) fn build(
         .iter()
         .map(|module| module.name.as_ref().unwrap_or(&key.name).clone())
         .collect();
+    // The route lists the modules without a name after the Filter's plugins.
+    let unnamed = (0..filter.modules.len()).filter(|index| filter.modules[*index].name.is_none());
+    let entries = (filter.plugins.len()..).map(|position| format!("/plugins/{position}/"));
     Ok(Some(Probe {
         part,
         resources,
         fingerprint: fingerprint(versions),
         module_names,
+        unnamed_modules: entries.zip(unnamed).collect(),
     }))
 }
 

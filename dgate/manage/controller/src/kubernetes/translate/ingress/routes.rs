@@ -213,9 +213,6 @@ impl IngressTranslator<'_, '_> {
             client_certificate::remove_headers(&builder.view, rule.host, &mut handler);
         }
         access::add_checks(builder, rule, client_group, &mut handler)?;
-        if certificates.is_some() && handler.has_plugin("mock") {
-            return Err("a Filter's `mock` plugin would respond before `auth-tls-secret` is checked: use a module".to_owned());
-        }
         changes.add_for_requests(Stage::ToBackend, &mut handler);
         forwarding::add_settings(builder, rule.ingress, &mut handler);
         tuning::add(builder, rule, &mut handler);

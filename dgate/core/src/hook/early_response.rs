@@ -1,0 +1,236 @@
+//! Keeps an entry that responds early from bypassing the request handlers of earlier entries.
+//!
+//! A configured route defers its request handlers to the end of the stack, which an early response
+//! never reaches. The route compiler therefore wraps each entry that can respond early if it
+//! follows a *check*, a handler that may reject requests. The wrapper runs the checks, with the
+//! entry in place of the service.
+//!
+//! A rejection never waits for the checks, because a handler may also be a function that must not
+//! run for a rejected request.
+
+use crate::body::{Body, BoxError, BoxFuture, Replay, Request, Response};
+use crate::exchange::Exchange;
+use crate::pipeline::next::PendingChecks;
+use crate::pipeline::{Answer, Pipeline};
+use crate::reply::is_for_error;
+use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_METHOD, CONTENT_LENGTH};
+use http::request::Parts;
+use http::{Method, StatusCode, Uri};
+use http_body::Body as _;
+use parking_lot::Mutex;
+use std::future::ready;
+use std::sync::{Arc, Weak};
+
+type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
+
+/// When an entry responds before the end of the stack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EarlyResponse {
+    /// The entry responds to every request, so the checks run before it.
+    Always,
+    /// The entry may respond, so the checks run after it has done so.
+    Possible {
+        /// Whether a later entry authenticates requests. An early response skips that entry, so a
+        /// handler's own content must not replace the response.
+        precedes_authentication: bool,
+    },
+}
+
+impl EarlyResponse {
+    /// Adds an entry to a stack. `entry` applies its hooks and layers.
+    pub fn around(self, entry: impl FnOnce(Pipeline) -> Pipeline, inner: Pipeline) -> Pipeline {
+        match self {
+            Self::Always => Pipeline::of(ChecksFirst(entry(inner))),
+            Self::Possible {
+                precedes_authentication,
+            } => Pipeline::of(ChecksAfterResponse {
+                entry: entry(Pipeline::of(PassedOn(inner))),
+                precedes_authentication,
+            }),
+        }
+    }
+}
+
+/// A response extension that marks a rejection by authentication, whatever its status.
+#[derive(Clone, Copy)]
+pub struct Challenge;
+
+struct ChecksFirst(Pipeline);
+
+impl Answer for ChecksFirst {
+    fn answer(&self, mut req: Request) -> ResponseFuture {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> ResponseFuture {
+        match PendingChecks::of(&ctx) {
+            Some(checks) => checks.run(ctx, self.0.clone(), req),
+            None => self.0.answer_in(ctx, req),
+        }
+    }
+}
+
+/// The request as it reached the entry, which consumes the original.
+struct SavedRequest {
+    head: Parts,
+    /// `None` for an empty body.
+    body: Option<Replay>,
+}
+
+/// Holds the request until the entry passes it on. The call has only a weak reference, because the
+/// request may contain the exchange.
+type SavedSlot = Mutex<Option<SavedRequest>>;
+
+struct ChecksAfterResponse {
+    entry: Pipeline,
+    precedes_authentication: bool,
+}
+
+impl Answer for ChecksAfterResponse {
+    fn answer(&self, mut req: Request) -> ResponseFuture {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> ResponseFuture {
+        let Some(checks) = PendingChecks::of(&ctx) else {
+            return self.entry.answer_in(ctx, req);
+        };
+        let (head, mut body) = req.into_parts();
+        let mut replay = None;
+        if !body.is_end_stream() {
+            let recorded = replay.insert(Replay::new(body, ctx.max_buffered_body()));
+            body = Body::new(recorded.attempt());
+        }
+        let slot = Arc::new(SavedSlot::new(Some(SavedRequest {
+            head: head.clone(),
+            body: replay,
+        })));
+        ctx.locals().insert(Arc::downgrade(&slot));
+        let req = Request::from_parts(head, body);
+        let response = self.entry.answer_in(ctx.clone(), req);
+        let entry = self.entry.clone();
+        let precedes_authentication = self.precedes_authentication;
+        Box::pin(async move {
+            let response = response.await?;
+            let saved = slot.lock().take();
+            let Some(saved) = saved.filter(|saved| needs_checks(&saved.head, &response)) else {
+                return Ok(response);
+            };
+            let early = UncheckedResponse {
+                method: saved.head.method.clone(),
+                uri: saved.head.uri.clone(),
+                response: Arc::new(Mutex::new(Some(response))),
+                entry,
+            };
+            Box::pin(early.check(ctx, checks, saved, precedes_authentication)).await
+        })
+    }
+}
+
+/// The inner stack of a [`ChecksAfterResponse`]. Drops the saved request.
+struct PassedOn(Pipeline);
+
+impl Answer for PassedOn {
+    fn answer(&self, mut req: Request) -> ResponseFuture {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> ResponseFuture {
+        let slot = ctx.locals().remove::<Weak<SavedSlot>>();
+        let saved = slot.and_then(|slot| slot.upgrade()?.lock().take());
+        if let Some(body) = saved.and_then(|saved| saved.body) {
+            body.stop_buffering();
+        }
+        self.0.answer_in(ctx, req)
+    }
+}
+
+/// Returns whether an early response admits the request.
+fn needs_checks(request: &Parts, response: &Response) -> bool {
+    // A redirect may lead to a login page, so no function may change data for that request.
+    let may_be_rejected_write = is_redirect(response) && !request.method.is_safe();
+    // Browsers send no credentials with a preflight.
+    let is_preflight_response = request.method == Method::OPTIONS
+        && request.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+        && response.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN)
+        && response.body().size_hint().exact() == Some(0);
+    !(is_rejection(response) || may_be_rejected_write || is_preflight_response)
+}
+
+fn is_rejection(response: &Response) -> bool {
+    let grpc_status = response.headers().get(crate::grpc::STATUS);
+    response.status() >= StatusCode::BAD_REQUEST
+        || grpc_status.is_some_and(|status| status != "0")
+        || is_for_error(response)
+        || response.extensions().get::<Challenge>().is_some()
+}
+
+fn is_redirect(response: &Response) -> bool {
+    response.status().is_redirection() && response.status() != StatusCode::NOT_MODIFIED
+}
+
+/// Gives an entry's response to the first call for the same URL. Other calls pass through the
+/// entry, so that a check cannot mistake the response for the result of its own subrequest.
+struct UncheckedResponse {
+    method: Method,
+    uri: Uri,
+    response: Arc<Mutex<Option<Response>>>,
+    entry: Pipeline,
+}
+
+impl UncheckedResponse {
+    /// Runs the checks. If the entry has redirected the client or skipped authentication, they can
+    /// reject the request or pass it on, but cannot serve their own content.
+    async fn check(
+        self,
+        ctx: Exchange,
+        mut checks: PendingChecks,
+        saved: SavedRequest,
+        precedes_authentication: bool,
+    ) -> Result<Response, BoxError> {
+        let unused = self.response.clone();
+        let redirect = unused.lock().as_ref().and_then(copy_redirect);
+        let is_final = precedes_authentication || redirect.is_some();
+        let responder = Pipeline::of(self);
+        loop {
+            let body = saved.body.as_ref().map(Replay::rewound);
+            let req = Request::from_parts(saved.head.clone(), body.unwrap_or_default());
+            let checked = checks.run(ctx.clone(), responder.clone(), req).await?;
+            if !is_final || is_rejection(&checked) || is_redirect(&checked) {
+                return Ok(checked);
+            }
+            if unused.lock().is_none() {
+                return Ok(redirect.unwrap_or(checked));
+            }
+            // A handler has served its own content, so the checks after it have not decided yet.
+            if !checks.skip_first() {
+                return Ok(unused.lock().take().unwrap_or(checked));
+            }
+        }
+    }
+}
+
+/// Copies a response without its body if it is a redirect.
+fn copy_redirect(response: &Response) -> Option<Response> {
+    if !is_redirect(response) {
+        return None;
+    }
+    let mut copy = Response::new(Body::empty());
+    *copy.status_mut() = response.status();
+    copy.extensions_mut().clone_from(response.extensions());
+    copy.headers_mut().clone_from(response.headers());
+    copy.headers_mut().remove(CONTENT_LENGTH);
+    Some(copy)
+}
+
+impl Answer for UncheckedResponse {
+    fn answer(&self, req: Request) -> ResponseFuture {
+        let is_same =
+            *req.method() == self.method && req.uri().path_and_query() == self.uri.path_and_query();
+        let response = self.response.lock().take_if(|_| is_same);
+        match response {
+            Some(response) => Box::pin(ready(Ok(response))),
+            None => self.entry.answer(req),
+        }
+    }
+}

@@ -1,0 +1,523 @@
+//! Checks the fifth invariant of `docs/architecture.md` on seeded random chains, with every kind of
+//! entry in every scope, and then the cases in which an early response is a rejection.
+//!
+//! - If an entry rejects every request, no later entry or backend responds successfully.
+//! - The access audit, explanations and the route check agree with real requests.
+
+use super::Backend;
+use dgate::{
+    Body, BoxError, DGate, Exchange, Flow, Guard, Interrupt, Pipeline, PipelineLayer, Plugin,
+    Request, Response, Setup, plugin,
+};
+use dgate_tests::client::Reply;
+use dgate_tests::gateway::{TestGateway, call, loaded};
+use fastrand::Rng;
+use http::StatusCode;
+use serde_json::{Value, json};
+
+const CHAINS_PER_GATEWAY: u64 = 60;
+
+/// The sources of the modules. An entry that admits a request puts its name into `x-by`.
+const MODULES: [(&str, &str); 19] = [
+    (
+        "deny-handler",
+        "export const requestHandler = () => new Response(null, { status: 403 });",
+    ),
+    (
+        "deny-worker",
+        "import { HttpError } from 'dgate'; export default { fetch() { throw new HttpError(403); } };",
+    ),
+    (
+        "deny-modifier",
+        "export const requestModifier = () => new Response(null, { status: 403 });",
+    ),
+    (
+        "deny-authenticate",
+        "export const authenticate = () => null;",
+    ),
+    (
+        "function",
+        "export const requestHandler = () => new Response('', { headers: { 'x-by': 'function' } });",
+    ),
+    (
+        "reply",
+        "export const requestModifier = () => new Response('', { headers: { 'x-by': 'reply' } });",
+    ),
+    (
+        "moved",
+        "export const requestModifier = () => new Response(null, { status: 302, headers: { location: '/a', 'x-by': 'moved' } });",
+    ),
+    (
+        "idle-handler",
+        "export const requestHandler = (ctx) => ctx.next();",
+    ),
+    ("idle-modifier", "export function requestModifier() {}"),
+    ("idle-response", "export function responseModifier() {}"),
+    (
+        "token",
+        "export const requestHandler = (ctx) => ctx.request.headers.has('x-token') ? ctx.next() : new Response(null, { status: 401 });",
+    ),
+    (
+        "signature",
+        "export const requestHandler = async (ctx) => (await ctx.request.json()).signed ? ctx.next() : new Response(null, { status: 401 });",
+    ),
+    (
+        "permission",
+        "export const requestHandler = async (ctx) => (await ctx.next(new URL('/permission', ctx.url))).ok ? ctx.next() : new Response(null, { status: 403 });",
+    ),
+    (
+        "reader",
+        "export const requestModifier = async (ctx) => Response.json(await ctx.request.json());",
+    ),
+    (
+        "echo",
+        "export const requestModifier = (ctx) => new Response(ctx.request.body);",
+    ),
+    (
+        "private",
+        "export const requestModifier = (ctx) => new Response('private', { status: ctx.url.pathname === '/permission' ? 404 : 200 });",
+    ),
+    (
+        "writer",
+        "export const requestHandler = async (ctx) => { await ctx.next(ctx.request, { service: 'app' }); return 'written'; };",
+    ),
+    (
+        "login-page",
+        "export const authenticate = () => new Response('sign in'); export function requestModifier() {}",
+    ),
+    (
+        "preflight",
+        "export const requestModifier = () => new Response(null, { status: 204, headers: { 'access-control-allow-origin': '*' } });",
+    ),
+];
+
+const REJECTING: [&str; 10] = [
+    "deny-handler",
+    "deny-worker",
+    "deny-modifier",
+    "deny-authenticate",
+    "key-auth",
+    "ip-restriction",
+    "blocked",
+    "openapi",
+    "rust-deny-handler",
+    "rust-deny-guard",
+];
+
+/// The rejecting entries that decide in their request handler, and are therefore picked more often.
+const DEFERRED: [&str; 4] = [
+    "deny-handler",
+    "deny-worker",
+    "openapi",
+    "rust-deny-handler",
+];
+
+const RESPONDING: [&str; 8] = [
+    "mock",
+    "redirect",
+    "function",
+    "reply",
+    "moved",
+    "rust-handler",
+    "rust-guard",
+    "rust-layer",
+];
+
+const IDLE: [&str; 5] = [
+    "idle-handler",
+    "idle-modifier",
+    "idle-response",
+    "cache",
+    "request-id",
+];
+
+fn rust_response(name: &'static str) -> Response {
+    let mut response = Response::new(Body::empty());
+    if name.contains("deny") {
+        *response.status_mut() = StatusCode::FORBIDDEN;
+    } else {
+        response.headers_mut().insert("x-by", name.parse().unwrap());
+    }
+    response
+}
+
+struct RustHandler<const DENIES: bool>;
+
+#[plugin]
+impl<const DENIES: bool> Plugin for RustHandler<DENIES> {
+    const NAME: &'static str = if DENIES {
+        "rust-deny-handler"
+    } else {
+        "rust-handler"
+    };
+    type Config = ();
+    fn new((): (), _: &Setup) -> Result<Self, BoxError> {
+        Ok(Self)
+    }
+    async fn request_handler(&self, _: &Exchange, _: Request) -> Flow<Response> {
+        Ok(rust_response(Self::NAME))
+    }
+}
+
+struct RustGuard<const DENIES: bool>;
+
+#[plugin]
+impl<const DENIES: bool> Plugin for RustGuard<DENIES> {
+    const NAME: &'static str = if DENIES {
+        "rust-deny-guard"
+    } else {
+        "rust-guard"
+    };
+    type Config = ();
+    fn new((): (), _: &Setup) -> Result<Self, BoxError> {
+        Ok(Self)
+    }
+    fn guard(&self, _: &Exchange, _: &mut Request) -> Flow<Guard> {
+        Err(Interrupt::reply(rust_response(Self::NAME)))
+    }
+}
+
+struct RustLayer;
+
+#[plugin]
+impl Plugin for RustLayer {
+    const NAME: &'static str = "rust-layer";
+    type Config = ();
+    fn new((): (), _: &Setup) -> Result<Self, BoxError> {
+        Ok(Self)
+    }
+    fn layer(&self) -> Option<PipelineLayer> {
+        let respond = |_: Request| async { Ok::<_, BoxError>(rust_response(Self::NAME)) };
+        let layer = tower::layer::layer_fn(move |_: Pipeline| tower::service_fn(respond));
+        Some(PipelineLayer::new(layer))
+    }
+}
+
+fn is_module(name: &str) -> bool {
+    MODULES.iter().any(|(module, _)| *module == name)
+}
+
+fn plugin_entry(name: &str) -> Value {
+    let operation = json!({"get": {"responses": {"200": {"description": "ok"}}}});
+    let document = json!({"openapi": "3.1.0", "paths": {"/known": operation}});
+    let (name, config) = match name {
+        "mock" => (name, json!({"headers": {"x-by": "mock"}})),
+        "blocked" => ("mock", json!({"status": 403})),
+        "redirect" => (name, json!({"location": "/b", "status": 307})),
+        "ip-restriction" => (name, json!({"allow": ["10.0.0.0/8"]})),
+        "openapi" => (name, json!({"document": document})),
+        "openapi-mock" => ("openapi", json!({"document": document, "mock": true})),
+        "upstream-token" => (
+            "request-transform",
+            json!({"set": {"headers": {"Authorization": "Bearer upstream"}}}),
+        ),
+        _ if is_module(name) => return format!("module/{name}").into(),
+        _ => return name.into(),
+    };
+    json!({"name": name, "config": config})
+}
+
+/// The entries of the namespace, the service, the route's `plugins` and the route's `modules`.
+type Lists<'a> = [&'a [&'static str]; 4];
+
+struct Site {
+    gateway: TestGateway,
+    app: Backend,
+}
+
+impl Site {
+    async fn start(global: &[&str]) -> Self {
+        let modules = MODULES.map(|(name, source)| json!({"name": name, "source": source}));
+        let global = Vec::from_iter(global.iter().copied().map(plugin_entry));
+        let config = json!({"proxy": {"plugins": global}});
+        let builder = DGate::builder()
+            .plugin::<RustHandler<true>>()
+            .plugin::<RustHandler<false>>()
+            .plugin::<RustGuard<true>>()
+            .plugin::<RustGuard<false>>()
+            .plugin::<RustLayer>()
+            .loaded(loaded(json!({}), config));
+        let gateway = TestGateway::serving(builder);
+        gateway.apply(json!({"modules": modules})).await;
+        let app = Backend::start("app").await;
+        Self { gateway, app }
+    }
+
+    /// Replaces the only route and its plugins. Returns the route and the response to the write.
+    async fn configure(&self, [namespace, service, route, modules]: Lists<'_>) -> (Value, Value) {
+        let entries = |names: &[&str]| Vec::from_iter(names.iter().copied().map(plugin_entry));
+        let route = json!({"name": "all", "paths": ["/**"], "service": "app", "plugins": entries(route), "modules": modules});
+        let bundle = json!({
+            "namespaces": [{"name": "default", "plugins": entries(namespace)}],
+            "services": [{"name": "app", "urls": [self.app.url], "plugins": entries(service)}],
+            "routes": [route],
+        });
+        (route, self.gateway.apply(bundle).await)
+    }
+
+    async fn with_plugins(&self, plugins: &[&'static str]) -> &Self {
+        self.configure([&[], &[], plugins, &[]]).await;
+        self
+    }
+
+    async fn get(&self, path: &str, headers: &[(&str, &str)]) -> Reply {
+        call(self.gateway.addr(), "GET", path, headers, None).await
+    }
+
+    async fn post(&self, body: Value) -> Reply {
+        call(self.gateway.addr(), "POST", "/", &[], Some(body)).await
+    }
+
+    async fn admin(&self, method: &str, path: &str, body: Option<Value>) -> Value {
+        let path = format!("/api/v1/{path}");
+        let reply = self.gateway.admin(method, &path, body).await;
+        assert_eq!(reply.status, 200, "{}", reply.text());
+        reply.json()
+    }
+
+    async fn access(&self) -> Value {
+        self.admin("GET", "access", None).await["items"][0].take()
+    }
+}
+
+/// Returns two to five different entries that are not in `global`, and the ends of the first three
+/// [`Lists`].
+fn random_chain(rng: &mut Rng, global: &[&str]) -> (Vec<&'static str>, [usize; 3]) {
+    let kinds: [&[&'static str]; 5] = [&DEFERRED, &REJECTING, &RESPONDING, &RESPONDING, &IDLE];
+    let length = rng.usize(2..=5);
+    let mut chain = Vec::new();
+    while chain.len() < length {
+        let kind = rng.choice(kinds).unwrap();
+        let name = *rng.choice(kind).unwrap();
+        if !chain.contains(&name) && !global.contains(&name) {
+            chain.push(name);
+        }
+    }
+    // The `modules` list ignores `authenticate`.
+    let fits_modules = |name: &&&str| is_module(name) && **name != "deny-authenticate";
+    let trailing_modules = chain.iter().rev().take_while(fits_modules).count();
+    let plugin_count = length - rng.usize(..=trailing_modules);
+    let mut ends = [plugin_count; 3];
+    ends[..2].fill_with(|| rng.usize(..=plugin_count));
+    ends.sort_unstable();
+    (chain, ends)
+}
+
+/// Returns the entry that has admitted the request, or `backend`.
+fn admitted_by(reply: &Reply) -> Option<&str> {
+    match reply.status {
+        400.. => None,
+        307 => Some("redirect"),
+        _ => Some(reply.header("x-by").unwrap_or("backend")),
+    }
+}
+
+/// Returns the names of the entries in lists of the Admin API, without `module/`.
+fn names<'a>(lists: &[&'a Value]) -> Vec<&'a str> {
+    let entries = lists.iter().filter_map(|list| list.as_array()).flatten();
+    let running = entries.filter(|entry| entry["runs"] != false);
+    running
+        .map(|entry| {
+            entry["name"]
+                .as_str()
+                .unwrap()
+                .trim_start_matches("module/")
+        })
+        .collect()
+}
+
+fn assert_no_later_entry_admits(chain: &[&str], admitted: Option<&str>, case: &str) {
+    let rejecting = chain.iter().position(|name| REJECTING.contains(name));
+    if let (Some(position), Some(admitted)) = (rejecting, admitted) {
+        assert!(chain[..position].contains(&admitted), "{admitted}, {case}");
+    }
+}
+
+async fn assert_reports_agree(site: &Site, route: Value, admitted: Option<&str>, case: &str) {
+    let access = site.access().await;
+    let explained = site
+        .admin("POST", "explain", Some(json!({"url": "/"})))
+        .await;
+    let checked = site.admin("POST", "check/route", Some(route)).await;
+    let case = format!("{admitted:?}, {case}: {access} {explained}");
+    let running = names(&[&explained["plugins"], &explained["modules"]]);
+    assert_eq!(
+        names(&[&checked["plugins"], &checked["modules"]]),
+        running,
+        "{case}"
+    );
+    assert_eq!(explained["route"]["access"], access["access"], "{case}");
+    let checks = names(&[&access["checks"]]);
+    assert!(checks.iter().all(|name| running.contains(name)), "{case}");
+
+    let Some(admitted) = admitted else {
+        // `openapi` validates requests, which is not access control.
+        let is_explained = access["access"] != "everyone" || running.contains(&"openapi");
+        assert!(is_explained, "a public route rejects, {case}");
+        return;
+    };
+    let position = running.iter().position(|name| *name == admitted);
+    if admitted == "backend" {
+        assert!(explained["service"].is_object(), "{case}");
+    } else {
+        assert!(position.is_some(), "an unlisted entry responds, {case}");
+    }
+    let (earlier, _) = running.split_at(position.unwrap_or(running.len()));
+    let is_skipped = |check: &&str| REJECTING.contains(check) && earlier.contains(check);
+    assert!(
+        !checks.iter().any(is_skipped),
+        "a listed check is skipped, {case}"
+    );
+    // Only a custom request hook that precedes the protection can respond on a protected route.
+    let is_protected = access["access"] != "everyone" && access["access"] != "code";
+    let is_request_hook = ["reply", "moved", "rust-guard", "rust-layer"];
+    let has_earlier_hook = running.iter().any(|name| is_request_hook.contains(name));
+    assert!(!is_protected || has_earlier_hook, "{case}");
+}
+
+#[tokio::test]
+async fn no_entry_admits_what_an_earlier_entry_rejects_and_the_reports_agree() {
+    let globals: [&[&str]; 4] = [&[], &["cache"], &["rust-deny-handler"], &["openapi"]];
+    for (index, global) in (0..).zip(globals) {
+        let site = Site::start(global).await;
+        for seed in index * CHAINS_PER_GATEWAY..(index + 1) * CHAINS_PER_GATEWAY {
+            let (chain, [a, b, c]) = random_chain(&mut Rng::with_seed(seed), global);
+            let lists = [&chain[..a], &chain[a..b], &chain[b..c], &chain[c..]];
+            let case = format!("seed {seed}: {global:?} {lists:?}");
+            let (route, _) = site.configure(lists).await;
+            let reply = site.get(&format!("/{seed}"), &[]).await;
+            assert!(reply.status < 500, "{}, {case}", reply.text());
+            let admitted = admitted_by(&reply);
+            let was_forwarded = !site.app.take_requests().is_empty();
+            assert_eq!(was_forwarded, admitted == Some("backend"), "{case}");
+            assert_no_later_entry_admits(&[global, &chain].concat(), admitted, &case);
+            assert_reports_agree(&site, route, admitted, &case).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_handler_decides_who_gets_a_later_response() {
+    let site = Site::start(&[]).await;
+    for responder in RESPONDING {
+        for later in [None, Some("key-auth")] {
+            let is_handler = ["function", "rust-handler"].contains(&responder);
+            if is_handler && later.is_some() {
+                continue;
+            }
+            let plugins = Vec::from_iter(["token", responder].into_iter().chain(later));
+            site.with_plugins(&plugins).await;
+            assert_eq!(site.get("/", &[]).await.status, 401, "{plugins:?}");
+            let reply = site.get("/", &[("x-token", "1")]).await;
+            assert_eq!(admitted_by(&reply), Some(responder), "{plugins:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_handler_reads_the_body_that_a_later_modifier_has_read() {
+    let site = Site::start(&[]).await;
+    site.with_plugins(&["signature", "reader"]).await;
+    assert_eq!(site.post(json!({"signed": false})).await.status, 401);
+    let signed = json!({"signed": true});
+    assert_eq!(site.post(signed.clone()).await.json(), signed);
+
+    site.with_plugins(&["idle-handler", "echo"]).await;
+    assert_eq!(site.post(signed.clone()).await.json(), signed);
+}
+
+#[tokio::test]
+async fn a_subrequest_does_not_get_the_response_for_the_client() {
+    let site = Site::start(&[]).await;
+    site.with_plugins(&["permission", "private"]).await;
+    assert_eq!(site.get("/", &[]).await.status, 403);
+}
+
+#[tokio::test]
+async fn a_function_does_not_bypass_a_later_rejection() {
+    let site = Site::start(&[]).await;
+    for (later, status) in [("blocked", 403), ("moved", 302), ("login-page", 200)] {
+        site.with_plugins(&["writer", later]).await;
+        assert_eq!(site.post(json!({})).await.status, status, "{later}");
+        assert!(site.app.take_requests().is_empty(), "{later}");
+    }
+    for (plugins, expected) in [
+        (&["function", "moved"][..], Some("moved")),
+        (&["function", "reply", "key-auth"], Some("reply")),
+        (&["function", "deny-handler", "moved"], None),
+        (&["function", "reply"], Some("function")),
+    ] {
+        let reply = site.with_plugins(plugins).await.get("/", &[]).await;
+        assert_eq!(admitted_by(&reply), expected, "{plugins:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_module_responds_to_preflights_before_earlier_handlers() {
+    let site = Site::start(&[]).await;
+    site.with_plugins(&["token", "preflight"]).await;
+    let headers = [("access-control-request-method", "PUT")];
+    let reply = call(site.gateway.addr(), "OPTIONS", "/", &headers, None).await;
+    assert_eq!(reply.status, 204);
+    assert_eq!(site.get("/", &headers).await.status, 401);
+}
+
+#[tokio::test]
+async fn mock_overrides_the_examples_of_an_earlier_openapi() {
+    let site = Site::start(&[]).await;
+    site.with_plugins(&["openapi-mock", "mock"]).await;
+    assert_eq!(admitted_by(&site.get("/known", &[]).await), Some("mock"));
+    assert_eq!(site.get("/unknown", &[]).await.status, 404);
+}
+
+#[tokio::test]
+async fn reports_name_what_mock_skips() {
+    let site = Site::start(&[]).await;
+    let plugins = ["token", "cache", "mock", "request-id"];
+    let (route, _) = site.configure([&[], &[], &plugins, &["function"]]).await;
+    let explained = site
+        .admin("POST", "explain", Some(json!({"url": "/"})))
+        .await;
+    assert_eq!(
+        explained["summary"],
+        "plugin `module/token` of route `all` responds, or passes the request on to plugin `mock`"
+    );
+    assert!(explained["service"].is_null(), "{explained}");
+    for note in [
+        "plugin `cache` (route) does not run its request handler, because plugin `mock` responds first",
+        "plugin `request-id` (route) does not run, because plugin `mock` responds first",
+        "module `function` does not run, because plugin `mock` responds first",
+    ] {
+        let notes = explained["notes"].as_array().unwrap();
+        assert!(notes.contains(&note.into()), "{explained}");
+    }
+    let checked = site.admin("POST", "check/route", Some(route)).await;
+    assert_eq!(checked["responder"], "mock");
+    assert_eq!(checked["modules"][0]["runs"], false);
+}
+
+#[tokio::test]
+async fn warns_if_a_handler_sees_the_credential_of_a_later_transform() {
+    let site = Site::start(&[]).await;
+    for (plugins, is_expected) in [
+        (["token", "upstream-token"], true),
+        (["upstream-token", "token"], false),
+    ] {
+        let (_, written) = site.configure([&[], &[], &plugins, &[]]).await;
+        let has_warning = written.to_string().contains("instead of the client's");
+        assert_eq!(has_warning, is_expected, "{written}");
+    }
+}
+
+#[tokio::test]
+async fn only_declared_access_control_is_a_custom_check() {
+    let site = Site::start(&[]).await;
+    let access = site.with_plugins(&["idle-modifier"]).await.access().await;
+    assert_eq!(access["access"], "code");
+    assert!(access.get("custom_check").is_none(), "{access}");
+
+    let config = json!({"address": site.app.url, "fail_open": true});
+    let route = json!({"name": "all", "paths": ["/**"], "service": "app", "plugins": [{"name": "forward-auth", "config": config}]});
+    site.gateway.apply(json!({"routes": [route]})).await;
+    assert_eq!(site.access().await["custom_check"], true);
+}
