@@ -397,5 +397,6 @@ test("a new function offers to get a route", async (t) => {
   await page.getByRole("list", { name: "Uses" }).getByRole("link", { name: "hello" }).click();
   await page.getByRole("list", { name: "Used by" }).waitFor();
   assert.equal(await offer.count(), 0);
-  assert.deepEqual((await gateway.api("GET", "route")).items[0].modules, ["hello"]);
+  const [{ plugins }] = (await gateway.api("GET", "route")).items;
+  assert.match(JSON.stringify(plugins), /"module\/hello"/);
 });
