@@ -335,7 +335,7 @@ test("a link gives a new route its module, also if another new route is unsaved"
   const { gateway, page } = await dashboard(t, { prepare, at: "#/resources/new?kind=route" });
   await input(page, "name").fill("other");
   await page.evaluate(() => location.assign("#/resources/new?kind=route&module=greet"));
-  await input(page, "modules 1").waitFor();
+  await page.getByRole("list", { name: "Running order" }).getByText("module/greet").waitFor();
   await save(page, "Create");
   assert.equal(await (await fetch(`${gateway.proxy}/greet`)).text(), "hello");
 });

@@ -63,7 +63,7 @@ async fn a_named_module_runs_as_a_plugin() {
 #[tokio::test]
 async fn an_unnamed_module_runs_before_the_next_filter() {
     let mut fixture = Fixture::new().await;
-    let source = "export function requestModifier(ctx) { if (!ctx.request.headers.has(`x-token`)) return new Response(null, {status: 401}); }";
+    let source = "export function requestModifier(ctx) { if (!ctx.request.headers.has(`x-token`)) return new Response(null, {status: 401}); } export const requestHandler = () => `admitted`;";
     fixture.put(
         "Filter mine",
         &format!("{{modules: [{{source: '{source}'}}]}}"),
