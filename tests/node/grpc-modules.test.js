@@ -1,4 +1,4 @@
-// A gRPC response keeps its trailers when a module replaces its body.
+// A gRPC response keeps its trailers when a module replaces its body, and the module can read them.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -32,7 +32,25 @@ const withSideCall = (options) => `export async function requestHandler(ctx) {
   await (await ctx.next(side)).bytes();
   return new Response(body, ${options});
 }`;
+/** Responds with the status and a custom field of the trailers, which `read` makes available. */
+const report = (read) => `{
+  await ${read};
+  return Response.json([response.trailers?.get("grpc-status"), response.trailers?.get("x-cost")]);
+}`;
+const READERS = {
+  "read-buffer": modifier(report("response.arrayBuffer()")),
+  "read-stream": modifier(report("response.body?.pipeTo(new WritableStream())")),
+  "read-clone": modifier(report("response.clone().blob()")),
+  "read-next": `export async function requestHandler(ctx) { const response = await ctx.next(); ${report("response.text()")} }`,
+  "read-side": `export async function requestModifier(ctx) {
+    const response = await ctx.next(ctx.request, { service: "echo" });
+    ${report("response.text()")}
+  }`,
+};
 const SOURCES = {
+  ...READERS,
+  unread: modifier(report("null")),
+  custom: modifier("Response.json(Object.assign(response, { trailers: 1 }).trailers)"),
   side: withSideCall("response"),
   "side-copy": withSideCall("new Response(null, response)"),
   "side-headers": withSideCall("{ headers: response.headers }"),
@@ -106,6 +124,23 @@ for (const name of [...Object.keys(COPIES), "all"]) {
     ]);
   });
 }
+
+for (const name of Object.keys(READERS)) {
+  test(`a module reads the trailers after the body: ${name}`, async () => {
+    for (const shape of ["message", "empty", "trailers-only"]) {
+      assert.equal((await call(name, "13", shape)).body, '["13","3"]', shape);
+    }
+    assert.equal((await call(name, "0")).body, '["0","3"]');
+  });
+}
+
+test("there are no trailers before the body has been read", async () => {
+  assert.equal((await call("unread", "0")).body, "[null,null]");
+});
+
+test("a module can assign its own property `trailers`", async () => {
+  assert.equal((await call("custom", "0")).body, "1");
+});
 
 test("a side call does not change the status of the response that is returned", async () => {
   for (const name of ["side", "side-copy", "side-headers", "side-headers-copy"]) {

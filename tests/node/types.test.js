@@ -44,6 +44,55 @@ test("a new module, the tests of dgate/test and the declarations themselves pass
   assertPasses(root, "--skipLibCheck", "false");
 });
 
+const CONTEXTS = `import type { Context, ErrorHandler, Module, RequestContext, RequestModifier } from "dgate";
+
+interface WithUser extends Context { user?: string }
+const helper = (ctx: WithUser) => ctx.user;
+const annotated: RequestModifier = (ctx: Context) => void helper(ctx);
+export const fromAnyHook = (ctx: Context) => annotated(ctx);
+export const errorHandler: ErrorHandler = (ctx) => ctx.next("http://pages/error", { service: "pages" });
+
+export function authenticate(ctx: RequestContext<{ service: string }>) {
+  // @ts-expect-error
+  ctx.response.status;
+  return ctx.next(ctx.url, ctx.config);
+}
+
+export default {
+  requestModifier(ctx) {
+    helper(ctx);
+    // @ts-expect-error
+    ctx.response.headers.set("a", "b");
+    // @ts-expect-error
+    ctx.response = new Response();
+    // @ts-expect-error
+    ctx.next();
+  },
+  fetchUpstream(ctx) {
+    // @ts-expect-error
+    ctx.response.ok;
+  },
+  async requestHandler(ctx) {
+    await annotated(ctx);
+    // @ts-expect-error
+    ctx.response.ok;
+    return (await ctx.next()).trailers?.get("grpc-status") ?? null;
+  },
+  responseModifier(ctx) {
+    helper(ctx);
+    ctx.response.status = 201;
+    // @ts-expect-error
+    ctx.next(ctx.request);
+  },
+} satisfies Module;
+`;
+
+test("each hook has its own context, which any helper accepts", (t) => {
+  const { root, dgate } = project(t, { "app.ts": CONTEXTS }, []);
+  assert.equal(dgate("module", "types", "--out", ".").status, 0);
+  assertPasses(root);
+});
+
 const WRANGLER = JSON.stringify({
   main: "app.ts",
   vars: { REGION: "eu", SIZE: { max: 3, tags: ["a"] }, "with-dash": true },

@@ -291,6 +291,15 @@ struct HiddenCookies(SmallVec<[HeaderValue; 1]>);
 /// A call's URI before a plugin removed credentials from it.
 struct UriWithCredentials(Uri);
 
+/// Lets the authentication plugins of a side call read the credentials that were hidden in `from`.
+pub(crate) fn share_hidden_credentials(from: &Exchange, to: &Exchange) {
+    to.share_local::<HiddenHeaders>(from);
+    to.share_local::<HiddenCookies>(from);
+    to.share_local::<UriWithCredentials>(from);
+    to.share_request_local::<HiddenHeaders>(from);
+    to.share_request_local::<HiddenCookies>(from);
+}
+
 /// Returns the values that the client sent in a credentials header, even if an outer plugin has
 /// removed the header.
 #[doc(alias = "original_header_values")]

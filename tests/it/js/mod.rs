@@ -40,6 +40,7 @@ mod private;
 mod ranges;
 mod regexps;
 mod request_signal;
+mod side_calls;
 mod sockets;
 mod state_stores;
 mod stream_time_limits;

@@ -329,6 +329,13 @@ pub trait Hooks: Send + Sync + 'static {
     fn completion_guard(&self) -> Option<Box<dyn Send>> {
         None
     }
+
+    /// Identifies a `module/NAME` entry, so that its own side calls can skip it.
+    // Used by `dgate-js` and `dgate-snapshot`.
+    #[doc(hidden)]
+    fn entry_id(&self) -> Option<crate::exchange::features::side_call::EntryId> {
+        None
+    }
 }
 
 /// Prepares a request for hooks, which may also read the exchange from it.

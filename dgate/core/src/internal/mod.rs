@@ -41,6 +41,8 @@ pub mod exchange {
     pub use crate::exchange::features::observer::{Observers, RoutedCall};
     pub use crate::exchange::features::redaction::redact;
     pub use crate::exchange::features::shadow::{Background, Shadow};
+    pub use crate::exchange::features::side_call::{EntryId, SideCallOrigin};
+    pub use crate::exchange::features::socket_claim::{ClaimedUpgrade, ClientIo, SocketClaim};
     pub use crate::exchange::features::{live_trace, spans};
     pub use crate::exchange::interim::EarlyHints;
     pub use crate::exchange::locals::Locals;
@@ -144,6 +146,7 @@ pub mod upstream {
     pub use crate::upstream::endpoint::Resolvers;
     pub use crate::upstream::forward::{AssignedHeader, ClientHeaders, CookieRules, HeaderSetter};
     pub use crate::upstream::hop::drop_alt_svc;
+    pub use crate::upstream::side_call::SideCall;
     pub use crate::upstream::srv::SrvRecord;
     pub use crate::upstream::tcp::TcpUpstream;
 }

@@ -3,17 +3,21 @@
 
 use super::{Next, Pipeline};
 use crate::body::Request;
-use crate::exchange::ServiceChoice;
+use crate::exchange::features::side_call::EntryId;
+use crate::exchange::{Exchange, ServiceChoice};
 
 /// Looks up a service by name. The route compiler stores one in
 /// `RouteInternals::choosable_services`.
 pub struct ServiceFinder(Box<FindService>);
 
-type FindService = dyn Fn(&str) -> Option<FoundService> + Send + Sync;
+type FindService = dyn Fn(&Exchange, &str, &[EntryId]) -> Option<FoundService> + Send + Sync;
 
 impl ServiceFinder {
-    /// Creates a finder from a lookup function.
-    pub fn new(find: impl Fn(&str) -> Option<FoundService> + Send + Sync + 'static) -> Self {
+    /// Creates a finder from a lookup function, which gets the service's name and the entries to
+    /// leave out of its stack.
+    pub fn new(
+        find: impl Fn(&Exchange, &str, &[EntryId]) -> Option<FoundService> + Send + Sync + 'static,
+    ) -> Self {
         Self(Box::new(find))
     }
 }
@@ -35,19 +39,33 @@ pub enum ChoiceError {
     Unknown,
 }
 
+/// Looks up a service with the finder of the exchange's route.
+pub(crate) fn find_service(
+    ctx: &Exchange,
+    name: &str,
+    skipped: &[EntryId],
+) -> Result<FoundService, ChoiceError> {
+    let route = ctx.route().ok_or(ChoiceError::NotOffered)?;
+    let services = route.internals.choosable_services.as_ref();
+    let finder = services.and_then(|services| services.downcast_ref());
+    let ServiceFinder(find) = finder.ok_or(ChoiceError::NotOffered)?;
+    find(ctx, name, skipped).ok_or(ChoiceError::Unknown)
+}
+
 // Used by `dgate-js`.
 #[doc(hidden)]
 impl Next {
-    /// Looks up a service in the request's namespace and configuration revision.
+    /// Looks up a service in the request's namespace and configuration revision. Its stack leaves out
+    /// the `skipped` entries.
     ///
     /// # Errors
     /// See [`ChoiceError`].
-    pub fn find_service(&self, name: &str) -> Result<FoundService, ChoiceError> {
-        let route = self.exchange().route().ok_or(ChoiceError::NotOffered)?;
-        let services = route.internals.choosable_services.as_ref();
-        let finder = services.and_then(|services| services.downcast_ref());
-        let ServiceFinder(find) = finder.ok_or(ChoiceError::NotOffered)?;
-        find(name).ok_or(ChoiceError::Unknown)
+    pub fn find_service(
+        &self,
+        name: &str,
+        skipped: &[EntryId],
+    ) -> Result<FoundService, ChoiceError> {
+        find_service(self.exchange(), name, skipped)
     }
 
     /// Directs this request to the given service, keeping the remaining handlers.

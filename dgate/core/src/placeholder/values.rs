@@ -156,6 +156,14 @@ pub fn replaced_uri(ctx: &Exchange) -> Option<Uri> {
         .map(|original| original.0.clone())
 }
 
+/// Gives a side call the client's original request and location.
+pub(crate) fn share_placeholder_values(from: &Exchange, to: &Exchange) {
+    to.share_local::<OriginalHead>(from);
+    to.share_local::<OriginalUri>(from);
+    to.share_local::<RawParameters>(from);
+    to.share_request_local::<Arc<dyn GeoLocator>>(from);
+}
+
 /// Resolves placeholder values for one exchange.
 pub(super) struct Values<'a> {
     ctx: &'a Exchange,

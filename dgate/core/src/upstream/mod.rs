@@ -33,6 +33,7 @@ mod protection;
 mod referenced;
 mod request_buffer;
 mod require_auth;
+pub(crate) mod side_call;
 pub(crate) mod srv;
 mod stack;
 pub(crate) mod tcp;
@@ -58,6 +59,7 @@ pub use hop::{Via, join_cookies};
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::features::completion::CompletionHooks;
+use crate::exchange::features::socket_claim::SocketClaim;
 use crate::exchange::{Client, Exchange};
 use crate::layer::breaker::FallbackLayer;
 use crate::layer::rewrite::StripRule;
@@ -260,6 +262,9 @@ impl Upstream {
             // Hand the client's upgrade back if it was not used, so that another upstream can
             // accept it.
             ctx.pass_upgrade(&client);
+            if let Some(claim) = SocketClaim::current(&ctx) {
+                claim.set_current(&client);
+            }
             result
         })
     }

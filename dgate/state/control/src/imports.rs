@@ -50,6 +50,7 @@ pub fn newest_value_in_code(spec: &Spec) -> Option<ReleaseRequirement> {
         dgate_js::Release::V3_3 => Entry::RELEASE_3_3,
         dgate_js::Release::V3_4 => Entry::RELEASE_3_4,
         dgate_js::Release::After3_4 => Entry::AFTER_3_4,
+        dgate_js::Release::V3_5 => Entry::RELEASE_3_5,
     };
     let description = format!("{} in {}", feature.description, spec.key());
     Some(ReleaseRequirement { kind, description })

@@ -37,7 +37,8 @@
 //!    runs.
 //!
 //! The Workers `fetch` handler is an alias for the request handler (`hooks/handler.rs`), and
-//! `ctx.next` is the same `Next` that plugins use (`bridge/next.rs`). `builtins/v1` adapts
+//! `ctx.next` is the same `Next` that plugins use (`bridge/next.rs`). In other hooks, it can only
+//! call a service (`bridge/side_call.rs`). `builtins/v1` adapts
 //! `api: v1` modules to the current hooks. `hooks/entry.rs` turns a module into a `module/NAME`
 //! plugin, which also runs `hooks/authenticate.rs`.
 //!

@@ -6,6 +6,7 @@ mod endings;
 mod limits;
 mod outgoing;
 mod pairs;
+mod takeover;
 
 use super::{gateway, loopback_permissions, modules_bundle};
 use data_encoding::BASE64;

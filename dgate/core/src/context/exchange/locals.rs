@@ -51,6 +51,11 @@ impl Locals {
         }
     }
 
+    /// Another reference to the value of this type.
+    fn shared<T: Any>(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        self.0.iter().find(|value| value.is::<T>()).cloned()
+    }
+
     /// Removes and returns the value of this type.
     pub fn remove<T: Any + Clone + Send + Sync>(&mut self) -> Option<T> {
         let position = self.0.iter().position(|value| value.is::<T>())?;
@@ -76,9 +81,7 @@ impl Exchange {
     /// Returns the value of this type that the call has [set](Self::set_call_var) or inherited.
     #[inline]
     pub fn call_var<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
-        let locals = self.locals();
-        let value = locals.0.iter().find(|value| value.is::<T>())?;
-        value.clone().downcast().ok()
+        self.locals().shared::<T>()?.downcast().ok()
     }
 
     /// The values of this call. Hold the guard only briefly.
@@ -91,6 +94,18 @@ impl Exchange {
     #[inline]
     pub(crate) fn request_locals(&self) -> MutexGuard<'_, Locals> {
         self.request().locals.lock()
+    }
+
+    /// Gives a new exchange the value of this type from the [`locals`](Self::locals) of another.
+    pub(crate) fn share_local<T: Any>(&self, from: &Self) {
+        let value = from.locals().shared::<T>();
+        self.locals().0.extend(value);
+    }
+
+    /// Like [`Self::share_local`], for [`request_locals`](Self::request_locals).
+    pub(crate) fn share_request_local<T: Any>(&self, from: &Self) {
+        let value = from.request_locals().shared::<T>();
+        self.request_locals().0.extend(value);
     }
 
     /// The state of optional features, which all calls of the client request share.

@@ -8,11 +8,10 @@
 use super::connect::Stream;
 use super::direction::{CopyOutcome, Direction, Stage};
 use super::websocket_log::{ABNORMAL_CLOSURE, Closure, GOING_AWAY_CODE, NO_STATUS, WebSocketLog};
+use crate::exchange::features::socket_claim::ClaimedUpgrade;
 use crate::log_limit::LogRateLimit;
 use crate::wire::write_batching;
 use bytes::Bytes;
-use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use std::any::Any;
 use std::future::{Future, pending, poll_fn};
@@ -90,7 +89,7 @@ impl TunnelGuard {
 /// Spawns a task that tunnels between client and upstream once the 101 response is written. The
 /// task holds `load` until either connection ends or `guard` signals a shutdown.
 pub(crate) fn tunnel(
-    client: OnUpgrade,
+    client: ClaimedUpgrade,
     (upstream_io, prefetched): (Stream, Bytes),
     websocket: Option<WebSocketLog>,
     guard: Option<TunnelGuard>,
@@ -109,28 +108,23 @@ pub(crate) fn tunnel(
     let Registration { token, shutdown } = TunnelGuard::register(guard);
     tokio::spawn(async move {
         let _held = (token, load);
-        match client.await {
-            Ok(client) => {
-                let mut tunnel = pin!(copy_bidirectional(
-                    TokioIo::new(client),
-                    upstream_io,
-                    prefetched,
-                    websocket.is_some(),
-                    shutdown,
-                ));
-                // Each side flushes its writes completely, because after the other direction has
-                // ended, nothing else would send the rest.
-                let closure =
-                    poll_fn(|cx| write_batching::strictly(|| tunnel.as_mut().poll(cx))).await;
-                if let Some(log) = &websocket
-                    && let Some(closure) = closure
-                {
-                    log.closed(closure);
-                }
-            }
-            Err(error) => {
-                tracing::debug!(%error, "the client disconnected before the upgrade completed")
-            }
+        let Some(client) = client.open().await else {
+            return;
+        };
+        let mut tunnel = pin!(copy_bidirectional(
+            client,
+            upstream_io,
+            prefetched,
+            websocket.is_some(),
+            shutdown,
+        ));
+        // Each side flushes its writes completely, because after the other direction has
+        // ended, nothing else would send the rest.
+        let closure = poll_fn(|cx| write_batching::strictly(|| tunnel.as_mut().poll(cx))).await;
+        if let Some(log) = &websocket
+            && let Some(closure) = closure
+        {
+            log.closed(closure);
         }
     });
 }

@@ -17,6 +17,7 @@ use crate::body::{BoxError, Response, hold};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::ResponseSource;
 use crate::exchange::features::completion::CompletionHooks;
+use crate::exchange::features::socket_claim::ClaimedUpgrade;
 use crate::exchange::features::spans;
 use crate::exchange::{
     AttemptFailure, AttemptState, Destination, Exchange, LastAttempt, RespondingAttempt,
@@ -434,13 +435,13 @@ impl BalanceLayer {
             receiver.set(*connection);
             return Ok(());
         }
-        let Some(client) = ctx.take_upgrade() else {
+        let protocol = response.headers().get(UPGRADE);
+        let websocket = protocol.is_some_and(|p| p.as_bytes().eq_ignore_ascii_case(b"websocket"));
+        let Some(client) = ClaimedUpgrade::take(ctx, websocket.then(|| response.headers())) else {
             return Err(Error::new(ErrorKind::UpstreamProtocol)
                 .with_cause("received status 101 although no upgrade was requested"));
         };
         let guard = ctx.vars().get::<TunnelGuard>().cloned();
-        let protocol = response.headers().get(UPGRADE);
-        let websocket = protocol.is_some_and(|p| p.as_bytes().eq_ignore_ascii_case(b"websocket"));
         let log = websocket.then(|| {
             let mut endpoint = Vec::new();
             attempt

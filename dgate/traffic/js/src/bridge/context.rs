@@ -7,7 +7,7 @@ use super::prototype::Prototype;
 use super::request::Request;
 use super::response::Response;
 use super::state::HookState;
-use super::{context_info, env, log_fields, next};
+use super::{context_info, env, log_fields, next, side_call};
 use crate::engine::call::Call;
 use crate::engine::operation::{rejected, throw_dom};
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
@@ -507,17 +507,27 @@ impl<'js> Context<'js> {
             if let Some(services) = &call.module.links.job_services {
                 return super::job_call::begin(&ctx, &vm, services, input.0, init.0);
             }
-            let service = next::chosen_service(&ctx, &call, init.0.as_ref())?;
-            let input = match input.0.filter(|input| !input.is_undefined()) {
-                Some(input) => input,
-                None => this
-                    .0
-                    .try_borrow_mut()?
-                    .current_request(&vm)?
-                    .into_js(&ctx)?,
+            let name = next::service_name(&ctx, &call, init.0.as_ref())?;
+            let build_request = || {
+                let input = match input.0.filter(|input| !input.is_undefined()) {
+                    Some(input) => input,
+                    None => this
+                        .0
+                        .try_borrow_mut()?
+                        .current_request(&vm)?
+                        .into_js(&ctx)?,
+                };
+                Request::construct(&ctx, input, init.0)
             };
-            let request = Request::construct(&ctx, input, init.0)?;
-            Self::forward(&this.0, &ctx, &vm, request, service)
+            let Some(name) = name else {
+                return Self::forward(&this.0, &ctx, &vm, build_request()?, None);
+            };
+            if side_call::is_available(&call) {
+                let original = this.0.try_borrow_mut()?.original_request(&vm)?;
+                return side_call::begin(&ctx, &vm, &call, original, build_request, name);
+            }
+            let service = next::chosen_service(&ctx, &call, &name)?;
+            Self::forward(&this.0, &ctx, &vm, build_request()?, Some(service))
         };
         begin().or_else(|error| rejected(&ctx, error))
     }

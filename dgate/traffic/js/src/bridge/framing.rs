@@ -2,7 +2,8 @@
 //! and modules cannot override them.
 
 use dgate_core::Body;
-use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, UPGRADE};
+use dgate_core::grpc::Variant;
+use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, TE, UPGRADE};
 use http_body::Body as _;
 
 /// Whether a header describes the connection or the framing, which the gateway controls. Modules
@@ -28,6 +29,17 @@ pub(crate) fn set_header(headers: &mut HeaderMap, name: HeaderName, value: Heade
 pub(crate) fn upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     set_header(headers, UPGRADE, protocol);
     set_header(headers, CONNECTION, HeaderValue::from_static("upgrade"));
+}
+
+/// Sets `TE: trailers` on a gRPC request, because gRPC servers reject calls without it.
+pub(super) fn accept_grpc_trailers(headers: &mut HeaderMap) {
+    if is_native_grpc(headers) && !headers.contains_key(TE) {
+        set_header(headers, TE, HeaderValue::from_static("trailers"));
+    }
+}
+
+pub(super) fn is_native_grpc(headers: &HeaderMap) -> bool {
+    Variant::from_headers(headers) == Some(Variant::Native)
 }
 
 /// Restores a request's `Content-Length` if it is still correct, because a signature may cover it.

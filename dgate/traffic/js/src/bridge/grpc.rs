@@ -1,4 +1,5 @@
-//! Appends the `grpc-status` trailers to a gRPC response whose body a module has replaced.
+//! Appends the `grpc-status` trailers to a gRPC response whose body a module has replaced, and
+//! provides `response.trailers`.
 //!
 //! The trailers come from the response that the new one was created from, as in
 //! `new Response(body, response)` or with its `Headers`, so other calls of the same hook cannot
@@ -59,6 +60,19 @@ pub(super) fn add_trailers(
         source,
         fallback: call.grpc_trailers.get_or_init(Arc::default).clone(),
     });
+}
+
+/// Returns the value of `response.trailers`. A call that fails before its first message has a
+/// *trailers-only* response, whose headers are its trailers.
+pub(super) fn visible_trailers(
+    headers: &HeaderMap,
+    received: Option<&BodyTrailers>,
+    is_bodiless: bool,
+) -> Option<HeaderMap> {
+    if let Some(BodyProgress::Ended(trailers)) = received.map(BodyTrailers::progress) {
+        return Some(trailers);
+    }
+    (is_bodiless && headers.contains_key(STATUS)).then(|| headers.clone())
 }
 
 /// Builds trailers from the gRPC status in a response's headers, if present.

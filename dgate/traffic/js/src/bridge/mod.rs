@@ -33,6 +33,7 @@ mod read_to_end;
 pub(super) mod request;
 pub(super) mod response;
 pub(super) mod shared_headers;
+mod side_call;
 mod signal;
 mod sized;
 mod slow_upload;

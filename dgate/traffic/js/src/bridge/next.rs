@@ -1,5 +1,5 @@
 //! Implements `ctx.next()`, with which a request handler forwards a request to the rest of its
-//! route.
+//! route. Other hooks can only call a service, which `side_call.rs` implements.
 //!
 //! In a `fetch` handler, the global `fetch` does the same for a request that is derived from the
 //! client's request and targets the same host.
@@ -14,10 +14,12 @@ use crate::engine::call::{Call, Wait};
 use crate::engine::forwarding::{CallResult, Forwarding};
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::operation::{Outcome, throw_dom};
+use crate::engine::plugin_entry::PluginEntry;
 use crate::engine::text::Text;
 use crate::engine::vm::Vm;
 use crate::engine::waits::WaitKind;
 use dgate_core::content::is_signed;
+use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::LatestService;
 use dgate_core::internal::pipeline::{ChoiceError, FoundService};
@@ -106,33 +108,46 @@ fn lock_forwarding<'a>(
         } else {
             Exception::throw_type(
                 ctx,
-                &format!("{what} is only available in `fetch` and `requestHandler`"),
+                &format!("{what} is only available in `fetch` and `requestHandler`, unless it calls a service: write `ctx.next(request, {{ service }})`"),
             )
         }
     })
 }
 
-/// Resolves the `service` option of `ctx.next`.
-pub(super) fn chosen_service<'js>(
-    ctx: &Ctx<'js>,
+/// Resolves the `service` option of a handler's `ctx.next`.
+pub(super) fn chosen_service(ctx: &Ctx<'_>, call: &Call, name: &str) -> Result<FoundService> {
+    let forwarding = lock_forwarding(ctx, call, "ctx.next")?;
+    let mut skipped = Vec::new();
+    // The handler may be a plugin of the service that it names, and must not call itself.
+    if let Some(choice) = forwarding.extensions.get::<ServiceChoice>()
+        && *choice.name == *name
+    {
+        skipped.clone_from(&choice.skipped_entries);
+        skipped.extend(call.module.plugin.as_ref().map(PluginEntry::id));
+    }
+    let next = forwarding.next.clone();
+    drop(forwarding);
+    let found = next.find_service(name, &skipped);
+    found.map_err(|error| unusable_service(ctx, call, name, &error))
+}
+
+/// Throws the exception for a `service` option that cannot be resolved.
+pub(super) fn unusable_service(
+    ctx: &Ctx<'_>,
     call: &Call,
-    options: Option<&Value<'js>>,
-) -> Result<Option<FoundService>> {
-    let Some(name) = service_name(ctx, call, options)? else {
-        return Ok(None);
-    };
-    let next = lock_forwarding(ctx, call, "ctx.next")?.next.clone();
-    let reason = match next.find_service(&name) {
-        Ok(service) => return Ok(Some(service)),
-        Err(ChoiceError::Unknown) => {
+    name: &str,
+    error: &ChoiceError,
+) -> rquickjs::Error {
+    let reason = match error {
+        ChoiceError::Unknown => {
             format!("it does not exist in namespace `{}`", call.module.namespace)
         }
-        Err(ChoiceError::NotOffered) => {
+        ChoiceError::NotOffered => {
             "only a module on a route can select a service, and the call must not use a computed property name: use `ctx.next(request, { service })`".to_owned()
         }
     };
     let message = format!("ctx.next: cannot use service `{name}`: {reason}");
-    Err(Exception::throw_type(ctx, &message))
+    Exception::throw_type(ctx, &message)
 }
 
 /// Checks the options of `ctx.next`, and returns their `service`.

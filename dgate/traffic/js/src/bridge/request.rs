@@ -1,6 +1,7 @@
 //! The `Request` class (WHATWG Fetch §5.4), and its conversion to and from Rust requests.
 
 use super::body::{BodyCell, OutgoingBody};
+use super::body_buffer::BodySource;
 use super::budget::BufferBudget;
 use super::class::{FastThis, Init, RequireNew, downcast};
 use super::coding::{Coding, set_original_encoding_flag};
@@ -54,7 +55,7 @@ pub struct Request<'js> {
     /// Whether the request was created without a header list. It then gets the consumer's identity
     /// headers when it replaces the client's request.
     #[qjs(skip_trace)]
-    inherits_identity: bool,
+    pub(super) inherits_identity: bool,
     /// Whether `Content-Encoding` was marked as original. See `coding.rs`.
     #[qjs(skip_trace)]
     has_original_encoding: bool,
@@ -170,8 +171,14 @@ impl<'js> Request<'js> {
         })
     }
 
+    /// Whether the request needs the client's body, which its hook does not have.
+    pub(super) fn lacks_body(&self) -> bool {
+        self.is_body_unavailable && !matches!(self.method, Method::GET | Method::HEAD)
+    }
+
     /// Converts this request for `ctx.next`. The client's body is buffered for a repeated call if
-    /// the memory budget allows.
+    /// the memory budget allows. A modifier's body is always buffered, because the message that the
+    /// hook is modifying still needs it.
     pub(super) fn into_forwarded(
         mut self,
         ctx: &Ctx<'js>,
@@ -183,8 +190,13 @@ impl<'js> Request<'js> {
         // Reuse an unchanged target, because parsing would normalize it.
         let unchanged = original.target().filter(|_| parts.url == original.href());
         original.replace_with(ctx, vm, parts, unchanged, |body| {
-            if let OutgoingBody::Native(cursor) = body
-                && http_body::Body::size_hint(cursor).lower() <= MAX_REPLAYED_BODY
+            let (OutgoingBody::Native(cursor) | OutgoingBody::Decoded(cursor)) = body else {
+                return;
+            };
+            let is_replayable = matches!(body, OutgoingBody::Native(_))
+                && http_body::Body::size_hint(cursor).lower() <= MAX_REPLAYED_BODY;
+            if is_replayable
+                || matches!(cursor.source(), BodySource::Request | BodySource::Response)
             {
                 cursor.enable_buffering(&BufferBudget::current(ctx, vm));
             }
@@ -458,6 +470,10 @@ impl<'js> Request<'js> {
             if has_te && let Some(te) = original.get(TE) {
                 framing::set_header(&mut headers, TE, te.clone());
             }
+            // A client's own gRPC call stays as it was sent.
+            if original.contains_key(TE) || !framing::is_native_grpc(original) {
+                framing::accept_grpc_trailers(&mut headers);
+            }
             for (name, value) in original {
                 let is_inherited =
                     is_set_by_gateway(name) || inherits_identity && claims_identity(name);
@@ -496,7 +512,7 @@ impl<'js> Request<'js> {
                 })?
             }
         };
-        if self.is_body_unavailable && !matches!(self.method, Method::GET | Method::HEAD) {
+        if self.lacks_body() {
             let message = "fetch: this hook cannot send the request body: use requestModifier or requestHandler";
             return Err(Exception::throw_type(ctx, message));
         }
@@ -504,6 +520,7 @@ impl<'js> Request<'js> {
         let protocol = headers.get(UPGRADE).cloned();
         let upgrade = protocol.map(|protocol| (self.client.take(), protocol));
         remove_framing(&mut headers);
+        framing::accept_grpc_trailers(&mut headers);
         Ok(Outgoing {
             host: headers.remove(HOST),
             method: self.method.clone(),

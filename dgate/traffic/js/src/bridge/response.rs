@@ -5,7 +5,7 @@ use super::body_buffer::{BodyCursor, BodySource};
 use super::class::{Init, RequireNew, downcast, instance};
 use super::coding::Coding;
 use super::framing::remove_framing;
-use super::headers::{HeadersCell, to_header_map, trailers_of};
+use super::headers::{HeadersCell, headers_object, to_header_map, trailers_of};
 use super::json::to_json;
 use super::message::{self, Negotiation, ReceivedResponses, is_bodiless};
 use super::prototype::Prototype;
@@ -97,6 +97,11 @@ impl<'js> Response<'js> {
     /// Whether this is the original `ctx.response`.
     pub(crate) fn is_original(&self) -> bool {
         matches!(self.kind, ResponseKind::Original)
+    }
+
+    /// Whether this is a 101 response with a `webSocket` object.
+    pub(crate) fn opens_socket(&self) -> bool {
+        self.socket.is_some() && self.status == 101
     }
 
     /// Whether the module read the empty body of a HEAD response. A body derived from it would not
@@ -337,6 +342,10 @@ fn status<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<u16> {
 /// Reads and validates `ResponseInit.webSocket`.
 #[cold]
 fn socket_from_init<'js>(ctx: &Ctx<'js>, init: &Init<'js>) -> Result<Option<Box<Value<'js>>>> {
+    // The getter would create an object for a service's socket, which most modules never use.
+    if let Some(source) = init.0.as_ref().and_then(downcast::<Response<'js>>) {
+        return Ok(source.try_borrow()?.socket.clone());
+    }
     let Some(socket) = init.get("webSocket")?.filter(|value| !value.is_null()) else {
         return Ok(None);
     };
@@ -549,13 +558,43 @@ impl<'js> Response<'js> {
         )
     }
 
-    /// `webSocket`
+    /// `webSocket`: for a service's 101 response, it is created on first access.
     #[qjs(get, rename = "webSocket", configurable)]
-    pub fn web_socket(&self, ctx: Ctx<'js>) -> Value<'js> {
-        match &self.socket {
-            Some(socket) => Value::clone(socket),
-            None => Value::new_null(ctx),
+    pub fn web_socket(this: This<Class<'js, Self>>, ctx: Ctx<'js>) -> Result<Value<'js>> {
+        let response = this.0.try_borrow()?;
+        if let Some(socket) = &response.socket {
+            return Ok(Value::clone(socket));
         }
+        if response.status != 101 {
+            return Ok(Value::new_null(ctx));
+        }
+        drop(response);
+        let socket: Value = socket_function(&ctx, "claimed")?.call((this.0.clone(),))?;
+        if !socket.is_null() {
+            this.0.try_borrow_mut()?.socket = Some(Box::new(socket.clone()));
+        }
+        Ok(socket)
+    }
+
+    /// `trailers`: those of a gRPC response whose body has ended, or else null.
+    #[qjs(get, rename = "trailers", configurable)]
+    pub fn get_trailers(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
+        self.follow_trailers();
+        let received = self.trailers.as_deref();
+        match self
+            .headers
+            .with(|headers| grpc::visible_trailers(headers, received, self.body.is_null()))
+        {
+            Some(trailers) => headers_object(&ctx, trailers).map(Class::into_value),
+            None => Ok(Value::new_null(ctx)),
+        }
+    }
+
+    /// `trailers = …`: lets a module shadow the built-in property.
+    #[qjs(set, rename = "trailers")]
+    pub fn set_trailers(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
+        let property = Property::from(value).writable().enumerable().configurable();
+        this.0.prop("trailers", property)
     }
 
     /// `bodyUsed`

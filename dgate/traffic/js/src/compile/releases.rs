@@ -43,6 +43,7 @@ pub enum Release {
     V3_3,
     V3_4,
     After3_4,
+    V3_5,
 }
 
 /// A feature that a module uses.
@@ -71,6 +72,7 @@ pub fn newest_feature(module: &Module) -> Option<Feature> {
         .chain(detect_completion_hook(&transpiled))
         .chain(detect_revision_condition(&transpiled))
         .chain(detect_service_call_in_job(module, &transpiled))
+        .chain(detect_side_call(&transpiled))
         .chain(detect_credentials_export(&transpiled))
         .chain(detect_endpoints(&transpiled.usage))
         .max_by_key(|feature| feature.release);
@@ -132,23 +134,51 @@ fn detect_revision_condition(transpiled: &Transpiled) -> Option<Feature> {
 /// Detects a service call from a scheduled job. Modules that may export a request handler are
 /// exempt, because earlier releases support the call there.
 fn detect_service_call_in_job(module: &Module, transpiled: &Transpiled) -> Option<Feature> {
-    let may_export = |hook: Hook| {
-        let is_property = match &transpiled.default_export {
-            None => false,
-            Some(DefaultExport::Object { properties, .. }) => properties
-                .iter()
-                .any(|property| property.name == hook.name()),
-            Some(_) => true,
-        };
-        is_property || transpiled.export(hook.name()).is_some()
-    };
-    if module.schedule.is_empty() || may_export(Hook::RequestHandler) || may_export(Hook::Fetch) {
+    if module.schedule.is_empty() || may_export_handler(transpiled) {
         return None;
     }
     chooses_service(&transpiled.usage).then(|| Feature {
         release: Release::V3_4,
         description: "`ctx.next` in a scheduled job".to_owned(),
     })
+}
+
+/// Detects a service call from a hook other than the request handler. Without any hook, the module
+/// is a library, whose function a handler may call.
+fn detect_side_call(transpiled: &Transpiled) -> Option<Feature> {
+    let hooks = [
+        Hook::Authenticate,
+        Hook::RequestModifier,
+        Hook::FetchUpstream,
+        Hook::ResponseModifier,
+        Hook::ErrorHandler,
+        Hook::RequestComplete,
+    ];
+    if may_export_handler(transpiled) || !chooses_service(&transpiled.usage) {
+        return None;
+    }
+    let hook = hooks
+        .into_iter()
+        .find(|hook| may_export(transpiled, *hook))?;
+    Some(Feature {
+        release: Release::V3_5,
+        description: format!("`ctx.next` in `{}`", hook.name()),
+    })
+}
+
+fn may_export_handler(transpiled: &Transpiled) -> bool {
+    may_export(transpiled, Hook::RequestHandler) || may_export(transpiled, Hook::Fetch)
+}
+
+fn may_export(transpiled: &Transpiled, hook: Hook) -> bool {
+    let is_property = match &transpiled.default_export {
+        None => false,
+        Some(DefaultExport::Object { properties, .. }) => properties
+            .iter()
+            .any(|property| property.name == hook.name()),
+        Some(_) => true,
+    };
+    is_property || transpiled.export(hook.name()).is_some()
 }
 
 fn chooses_service(usage: &Usage) -> bool {
@@ -254,7 +284,7 @@ fn detect_context_feature(usage: &Usage) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::Release::{After3_4, Format4, V3_2, V3_3, V3_4};
+    use super::Release::{After3_4, Format4, V3_2, V3_3, V3_4, V3_5};
     use dgate_model::resource::{Language, Module};
 
     #[test]
@@ -312,6 +342,14 @@ mod tests {
                 Some(Format4),
             ),
             ("ctx.next(a); log({ service })", None),
+            (
+                "export const authenticate = (c) => c.next(a, { service })",
+                Some(V3_5),
+            ),
+            (
+                "export default { requestModifier, fetch: (r, e, c) => c.next(r, { service }) }",
+                Some(Format4),
+            ),
             (
                 "export function requestModifier(c) { c.log.plan = 1 }",
                 Some(Format4),

@@ -144,7 +144,7 @@ impl PreparedModule {
 
     /// Whether the module may call `ctx.next` with options. Only direct calls without them rule
     /// that out.
-    fn may_pass_options_to_next(&self) -> bool {
+    pub(super) fn may_pass_options_to_next(&self) -> bool {
         // The string "next" is usually data. It counts as a computed key only if the module also
         // names the option.
         let names_option = self.uses("service").next().is_some();

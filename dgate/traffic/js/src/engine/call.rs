@@ -36,7 +36,7 @@ pub(crate) struct Call {
     /// Set while a request handler runs.
     pub(crate) forwarding: Mutex<Option<Forwarding>>,
     /// Whether this is a request handler. Lets other hooks avoid locking `forwarding`.
-    is_handler: bool,
+    pub(crate) is_handler: bool,
     /// Whether the hook receives the response or the error, and so cannot stop the request.
     pub(crate) runs_after_upstream: AtomicBool,
     /// Whether the hook is `fetchUpstream`, which a cache hit skips.

@@ -6,6 +6,7 @@
 //! their own `ctx.config`.
 
 use super::glue::Glue;
+use dgate_core::internal::exchange::EntryId;
 use dgate_core::internal::plugin::DeclaredCredential;
 use rquickjs::{JsLifetime, Object, Result};
 use std::cell::RefCell;
@@ -22,6 +23,12 @@ pub(crate) struct PluginEntry {
     pub(crate) authenticates: bool,
     /// Where `authenticate` reads the credential, if the module declares that.
     pub(crate) credentials: Vec<DeclaredCredential>,
+}
+
+impl PluginEntry {
+    pub(crate) fn id(this: &Arc<Self>) -> EntryId {
+        EntryId(Arc::as_ptr(this).addr())
+    }
 }
 
 /// The prototypes of `ctx` in one engine, by the address of their entry.

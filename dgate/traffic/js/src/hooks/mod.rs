@@ -26,6 +26,7 @@ use crate::bridge::validators::restore_if_match;
 use crate::engine::code::Hook;
 use crate::engine::env::{Env, Secrets};
 use crate::engine::module_info::ModuleInfo;
+use crate::engine::plugin_entry::PluginEntry;
 use crate::engine::rejection::is_rejection;
 use crate::invocation::group::Group;
 use arguments::{Arguments, ExtraArgument, GatewayError, OriginalResponse, incoming};
@@ -33,6 +34,7 @@ pub(super) use callees::ReachableModules;
 use complete::CompletionGuard;
 use dgate_core::hook::{Completion, Flow, HookSet, Hooks};
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::EntryId;
 use dgate_core::internal::hook::{InPlaceModifiers, Modification};
 use dgate_core::{BoxError, Error, Exchange, Next, Request, Response, Target};
 use dgate_model::resource::{self, Isolation, OnError};
@@ -66,6 +68,8 @@ pub(super) struct Inner {
     pub(super) may_use_sent_request: bool,
     /// Whether the module's group bundles `@opentelemetry/api`.
     pub(super) has_tracer: bool,
+    /// Whether code in the module's group may pass a service to `ctx.next`.
+    pub(super) may_call_services: bool,
     pub(super) isolation: Isolation,
     pub(super) assets: Option<ModuleAssets>,
 }
@@ -83,6 +87,12 @@ impl JsModule {
     /// The exported hooks.
     pub fn exports(&self) -> HookSet {
         self.0.exports
+    }
+
+    /// Whether the module's hooks may call a service by name. Needed by `dgate-snapshot`.
+    #[doc(hidden)]
+    pub fn may_call_services(&self) -> bool {
+        self.0.may_call_services
     }
 
     /// Returns a copy of the module with a route's `env` overrides. Needed by `dgate-snapshot`.
@@ -434,5 +444,9 @@ impl Hooks for JsModule {
 
     fn completion_guard(&self) -> Option<Box<dyn Send>> {
         Some(Box::new(CompletionGuard::new(self.0.meta.services.clone())))
+    }
+
+    fn entry_id(&self) -> Option<EntryId> {
+        self.0.meta.plugin.as_ref().map(PluginEntry::id)
     }
 }

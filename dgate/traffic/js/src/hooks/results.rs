@@ -183,7 +183,7 @@ impl<'js> FinishedHook<'_, 'js> {
         let lacks_body = context.has_read_head_body(negotiation);
         drop(context);
         drop(value);
-        if chosen.borrow().is_original() {
+        if chosen.borrow().is_original() && !chosen.borrow().opens_socket() {
             let (status, headers, body) =
                 chosen
                     .borrow_mut()

@@ -19,8 +19,14 @@ declare module "dgate" {
   /** A duration with its unit, such as "250ms", "5s" or "1m30s". Units are ns, us, ms, s, m, h, d. */
   export type Duration = `${number}${"ns" | "us" | "ms" | "s" | "m" | "h" | "d"}${string}`;
 
-  /** The request context passed to every hook. Use `state` to share values with later hooks. */
-  export interface Context<Config = any> {
+  /**
+   * The request context, with the members of all hooks. Use it for helpers that any hook may call, and a type such as
+   * {@link RequestContext} for a hook itself. Use `state` to share values with later hooks.
+   *
+   * Those types set the last two parameters to `false`. The other value is `any`, not `true`, so that every context can
+   * be passed to a function that expects any other.
+   */
+  export interface Context<Config = any, in out HasResponse = any, in out Forwards = any> {
     /**
      * The `config` of the `module/NAME` entry, with the defaults of `configSchema`. It is deeply frozen, and stays the
      * same object while the entry is unchanged. It is undefined if the module runs from a route's `modules` list.
@@ -43,8 +49,8 @@ declare module "dgate" {
      * The response, in `responseModifier` only. Its status and headers are mutable. To change the body, assign or
      * return a new `Response`.
      */
-    get response(): MutableResponse;
-    set response(response: Response);
+    get response(): [HasResponse] extends [true] ? MutableResponse : never;
+    set response(response: [HasResponse] extends [true] ? Response : never);
     /** The parsed URL of `request`. Changing it does not change the request. */
     readonly url: URL;
     /** Path parameters of the route, percent-decoded: `{id}` and `{*rest}`. */
@@ -99,17 +105,40 @@ declare module "dgate" {
     /** The module's `env`, merged with any values that the route sets. */
     readonly env: Env;
     /**
-     * Sends a request, by default `ctx.request`, through the rest of the route: later handlers, then the service. If
-     * the service fails, this resolves to the error response that the client would receive. Available only in `fetch`
-     * and `requestHandler`. Set `service` to send the request to another service in the namespace, through that
-     * service's plugins.
+     * With `service`, any hook can send a request to a service in the namespace, through that service's plugins.
+     * Without it, `fetch` and `requestHandler` send a request, by default `ctx.request`, through the rest of the route:
+     * later handlers, then the route's service.
+     *
+     * If the service fails, this resolves to the error response that a client would receive.
      */
-    next(request?: Request | URL | string, init?: RequestInit & { service?: string }): Promise<Response>;
+    next(
+      ...args: [Forwards] extends [true]
+        ? [request?: Request | URL | string, init?: RequestInit & { service?: string }]
+        : [request: Request | URL | string | undefined, init: RequestInit & { service: string }]
+    ): Promise<Response>;
     /** Forwards the request to the service if the `fetch` handler later throws without having read the body. */
     passThroughOnException(): void;
     /** Unused in DGate. It is declared because frameworks such as Hono expect it in the context type. */
     readonly props: unknown;
   }
+
+  /** The context of `authenticate` and `requestModifier`. It has no `response`, and `next` needs a `service`. */
+  export type RequestContext<Config = any> = Context<Config, false, false>;
+
+  /** The context of `fetchUpstream`. It has no `response`, and `next` needs a `service`. */
+  export type UpstreamContext<Config = any> = Context<Config, false, false>;
+
+  /** The context of `requestHandler` and `fetch`. It has no `response`, but `next` returns one. */
+  export type HandlerContext<Config = any> = Context<Config, false>;
+
+  /** The context of `responseModifier`, the only one with a `response`. `next` needs a `service`. */
+  export type ResponseContext<Config = any> = Context<Config, any, false>;
+
+  /** The context of `errorHandler`. It has no `response`, and `next` needs a `service`. */
+  export type ErrorContext<Config = any> = Context<Config, false, false>;
+
+  /** The context of `requestComplete`. It has no `response`, and `next` needs a `service`. */
+  export type CompletionContext<Config = any> = Context<Config, false, false>;
 
   /** One address of a service. A host name has an endpoint for each of its IP addresses. */
   export interface Endpoint {
@@ -283,7 +312,7 @@ declare module "dgate" {
    * Identifies the consumer, if the module is listed as `module/NAME` in `plugins`. It runs before the module's
    * `requestModifier`, and can change the request headers. An exception gives a 500, even with `on_error: continue`.
    */
-  export type Authenticate<Config = any> = (ctx: Context<Config>) => MaybePromise<Authentication | void>;
+  export type Authenticate<Config = any> = (ctx: RequestContext<Config>) => MaybePromise<Authentication | void>;
 
   /** The value of a top-level field in the entry's `config`. */
   export interface FromConfig {
@@ -323,7 +352,7 @@ declare module "dgate" {
    * return a replacement `Request`. Return a `Response` to respond immediately without calling the upstream; only the
    * response modifiers of earlier modules see that response.
    */
-  export type RequestModifier<Config = any> = (ctx: Context<Config>) => MaybePromise<Request | Response | void>;
+  export type RequestModifier<Config = any> = (ctx: RequestContext<Config>) => MaybePromise<Request | Response | void>;
 
   /**
    * Selects the upstream before each attempt; `ctx.attempt` counts from 0. Return a base URL, to which the request
@@ -332,34 +361,40 @@ declare module "dgate" {
    * For custom load balancing, return an item of `ctx.endpoints`.
    */
   export type FetchUpstream<Config = any> = (
-    ctx: Context<Config>,
+    ctx: UpstreamContext<Config>,
   ) => MaybePromise<string | URL | Endpoint | null | void>;
 
   /**
    * Handles the request instead of the upstream, and must return a value. Only the first module with a request handler
    * is called.
    */
-  export type RequestHandler<Config = any> = (ctx: Context<Config>) => MaybePromise<HandlerResult>;
+  export type RequestHandler<Config = any> = (ctx: HandlerContext<Config>) => MaybePromise<HandlerResult>;
 
   /**
    * Runs on the final response after any retries, including responses with an error status. Return nothing to send the
    * response with your changes to `ctx.response`, or return a replacement `Response`.
    */
-  export type ResponseModifier<Config = any> = (ctx: Context<Config>) => MaybePromise<Response | void>;
+  export type ResponseModifier<Config = any> = (ctx: ResponseContext<Config>) => MaybePromise<Response | void>;
 
   /**
    * Runs after any retries when a network error, timeout, open circuit breaker, module exception or module limit
    * prevents a response. Return a `Response`, which skips the response modifiers, or return nothing to let the next
    * module decide. If no handler responds, the client gets a problem document.
    */
-  export type ErrorHandler<Config = any> = (ctx: Context<Config>, error: GatewayError) => MaybePromise<Response | void>;
+  export type ErrorHandler<Config = any> = (
+    ctx: ErrorContext<Config>,
+    error: GatewayError,
+  ) => MaybePromise<Response | void>;
 
   /**
    * Runs once for each client request that reached the `module/NAME` entry, after the response has ended or the client
    * has disconnected. `ctx.request` has no body. The hook cannot delay or change the response, and graceful shutdown
    * waits for it.
    */
-  export type RequestComplete<Config = any> = (ctx: Context<Config>, result: Completion) => MaybePromise<unknown>;
+  export type RequestComplete<Config = any> = (
+    ctx: CompletionContext<Config>,
+    result: Completion,
+  ) => MaybePromise<unknown>;
 
   /** A call to a language model. It is the first argument of `tokenCost`. */
   export interface ModelCall {
@@ -429,7 +464,7 @@ declare module "dgate" {
     wall?: Duration;
     /** Maximum memory for the JavaScript engine, in bytes or as a size such as "64MiB". Default 128MiB. */
     memory?: number | `${number}${"B" | "KiB" | "MiB" | "GiB" | "KB" | "MB" | "GB"}`;
-    /** Maximum number of `fetch` calls. Default 50. */
+    /** Maximum number of `fetch` calls and side calls to services. Default 50. */
     fetches?: number;
   }
 

@@ -11,7 +11,7 @@ interface Env {
 }
 
 /** The third argument of `fetch` and `scheduled`. */
-type ExecutionContext = import("dgate").Context;
+type ExecutionContext = import("dgate").HandlerContext;
 
 /** A default export in the style of Cloudflare Workers. Use it with `satisfies`. */
 interface ExportedHandler<E = Env> {
@@ -54,6 +54,14 @@ interface IncomingRequestCfProperties {
 interface Request {
   /** Information about the client. Present on the incoming request and on requests derived from it. */
   readonly cf?: IncomingRequestCfProperties;
+}
+
+interface Response {
+  /**
+   * The trailers of a gRPC response, such as `grpc-status`. They follow the last message, so this is null until the
+   * body has been read to its end. It stays null if the response has no trailers.
+   */
+  readonly trailers: Headers | null;
 }
 
 interface KVValues<T> {

@@ -94,7 +94,10 @@ interface ResponseInit {
   webSocket?: WebSocket | null;
 }
 interface Response {
-  /** The socket of a `fetch` with `Upgrade: websocket`, if the server has accepted it. */
+  /**
+   * The socket of a 101 response from `fetch`, `ctx.next` or `ctx.response`. Call `accept()` to exchange messages with
+   * the server. Otherwise, the gateway relays the connection to the client unchanged.
+   */
   readonly webSocket: WebSocket | null;
 }
 

@@ -10,6 +10,9 @@
 //! The chosen service's plugins run after all handlers, so no module sees an API key that they add.
 //! All routes in a namespace share one [`ChoosableServices`], and a stack is assembled for each
 //! call.
+//!
+//! Other hooks than handlers make a *side call*. It can start before the plugins of the route's own
+//! service have run, so it passes all plugins of any service, except the entry that makes the call.
 
 mod undo;
 
@@ -21,13 +24,16 @@ use super::upstream;
 use crate::on_request::on_request;
 use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::{EntryId, SideCallOrigin};
 use dgate_core::internal::hook::enter_chosen_service;
 use dgate_core::internal::pipeline::{FoundService, ServiceFinder};
 use dgate_core::pipeline::Answer;
+use dgate_core::plugin::Plugged;
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response, Upstream,
 };
 use dgate_model::resource::{Route, Service, Spec, Stored};
+use http_body::Body as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tower_layer::Layer;
@@ -88,18 +94,49 @@ impl ChoosableService {
     }
 }
 
-/// Returns the service lookup for a route's handlers. `prefixes` contains the prefixes that
+/// The entries that are waiting for a call. A service's stack leaves them out, so that its plugins
+/// can call it without recursion.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Callers<'a> {
+    side_call: Option<&'a SideCallOrigin>,
+    handlers: &'a [EntryId],
+}
+
+impl<'a> Callers<'a> {
+    pub(crate) fn new(ctx: &'a Exchange, handlers: &'a [EntryId]) -> Self {
+        Self {
+            side_call: SideCallOrigin::of(ctx),
+            handlers,
+        }
+    }
+
+    fn includes(self, plugin: &Plugged) -> bool {
+        let Some(entry) = plugin.hooks.entry_id() else {
+            return false;
+        };
+        self.handlers.contains(&entry)
+            || self.side_call.is_some_and(|origin| origin.includes(entry))
+    }
+}
+
+/// Returns the service lookup for a route's modules. `prefixes` contains the prefixes that
 /// `strip_path` removes.
 pub(crate) fn finder(
     services: Arc<ChoosableServices>,
     route: Arc<Stored>,
     prefixes: Arc<[Box<str>]>,
 ) -> ServiceFinder {
-    ServiceFinder::new(move |name| {
+    ServiceFinder::new(move |ctx, name, skipped| {
         let Spec::Route(route) = &route.spec else {
             return None;
         };
-        find(&services, name, Some(route), &prefixes)
+        find(
+            &services,
+            name,
+            Some(route),
+            &prefixes,
+            Callers::new(ctx, skipped),
+        )
     })
 }
 
@@ -109,6 +146,7 @@ pub(crate) fn find(
     name: &str,
     route: Option<&Route>,
     prefixes: &Arc<[Box<str>]>,
+    callers: Callers<'_>,
 ) -> Option<FoundService> {
     let (name, service) = services.get_key_value(name)?;
     let mut choice = ServiceChoice::new(name.clone(), service.version);
@@ -119,21 +157,28 @@ pub(crate) fn find(
     let mut stack = service.upstream_for(route, prefixes);
     let route_service_name = route.and_then(|route| route.service.as_deref());
     // The plugins of the route's own service already ran before the modules.
-    if route_service_name == Some(name) {
+    if route_service_name == Some(name) && callers.side_call.is_none() {
         return Some(FoundService { choice, stack });
     }
     choice.awaits_plugins = !service.order.plugins().is_empty();
     // This runs after the service's plugins, which may need the same credential.
     stack = on_request(|ctx, req| ctx.remove_credentials_of_other_calls(req.headers_mut()))
         .layer(stack);
-    stack = service.outer.around(service.order.around_service(stack));
+    choice.skipped_entries = callers.handlers.to_vec();
+    let is_caller = |plugin: &Plugged| callers.includes(plugin);
+    stack = service
+        .outer
+        .around(service.order.around_service(stack, is_caller));
     let changes_body = |original: &&str| {
         services
             .get(*original)
             .is_some_and(|original| original.changes_body)
     };
     let entry = ChosenServiceEntry {
-        body_changed_by: route_service_name.filter(changes_body).map(str::to_owned),
+        body_changed_by: route_service_name
+            .filter(|original| **original != **name)
+            .filter(changes_body)
+            .map(str::to_owned),
         route_service: route_service_name
             .and_then(|original| services.get(original))
             .cloned(),
@@ -156,7 +201,8 @@ impl ChosenServiceEntry {
     /// that its plugins set, its target and its `fetch_upstream` hooks.
     #[inline]
     fn leave_route_service(&self, ctx: &Exchange, req: &mut Request, is_nested: bool) {
-        undo::undo_changes(ctx, req);
+        let caller = SideCallOrigin::of(ctx).and_then(SideCallOrigin::caller);
+        undo::undo_changes(caller.as_ref().unwrap_or(ctx), req);
         enter_chosen_service(ctx, is_nested, |name| self.is_route_service_plugin(name));
     }
 
@@ -176,13 +222,16 @@ impl Answer for ChosenServiceEntry {
     }
 
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        if let Some(original) = &self.body_changed_by {
+        let origin = SideCallOrigin::of(&ctx);
+        if let Some(original) = &self.body_changed_by
+            && origin.is_none_or(|origin| may_carry_changed_body(origin, &req))
+        {
             return fail(format!(
                 "a plugin of service `{original}` changes the body before the modules run, so the request cannot be sent to another service: remove `service` from the route, and choose it with `ctx.next`"
             ));
         }
         let depth = Depth::increment(&mut req);
-        if depth > MAX_DEPTH {
+        if depth > MAX_DEPTH || origin.is_some_and(|origin| origin.depth() > MAX_DEPTH.into()) {
             return fail(format!(
                 "calls of `ctx.next` with a service are nested deeper than {MAX_DEPTH} levels: check for a loop"
             ));
@@ -194,6 +243,12 @@ impl Answer for ChosenServiceEntry {
         }
         self.inner.answer_in(ctx, req)
     }
+}
+
+/// Whether a side call has a body, and starts after the plugins of the route's own service.
+fn may_carry_changed_body(origin: &SideCallOrigin, req: &Request) -> bool {
+    let caller = origin.caller();
+    !req.body().is_end_stream() && caller.is_some_and(|caller| undo::has_changes(&caller))
 }
 
 #[cold]

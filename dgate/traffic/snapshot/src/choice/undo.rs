@@ -136,6 +136,11 @@ impl Hooks for HandlerStep {
     }
 }
 
+/// Whether a plugin whose changes are recorded has run.
+pub(super) fn has_changes(ctx: &Exchange) -> bool {
+    ctx.locals().get::<Changes>().is_some()
+}
+
 /// Reverts the recorded changes, preserving values that a module set. Hidden credentials stay
 /// hidden, even if a plugin had replaced them.
 pub(super) fn undo_changes(ctx: &Exchange, req: &mut Request) {

@@ -68,6 +68,20 @@ pub(super) struct ModuleArtifacts {
     schedule: Arc<[Trigger]>,
 }
 
+impl ModuleArtifacts {
+    /// Whether the named module, or code in its engine, may pass a service to `ctx.next`.
+    #[cfg(feature = "js")]
+    pub(super) fn may_call_services(&self, name: &str) -> bool {
+        let module = self.compiled.get(name);
+        module.is_some_and(|module| module.may_call_services())
+    }
+
+    #[cfg(not(feature = "js"))]
+    pub(super) fn may_call_services(&self, _: &str) -> bool {
+        false
+    }
+}
+
 impl super::Artifacts {
     /// Returns a compiled module. The pointer changes whenever its code, settings or imports
     /// change.

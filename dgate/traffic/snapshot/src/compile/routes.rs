@@ -15,6 +15,7 @@ use super::cache_scopes::CachedRoute;
 use super::cost_modules::CostModuleVersions;
 use super::destinations::is_handler;
 use super::dropped_parameters::can_omit_from_cache_key;
+use super::modules::ModuleArtifacts;
 use super::references::{NamespaceServices, ReferencedServices};
 use super::route_info::{RouteSpecs, add_referenced_services, ping_layer, route_metrics};
 use super::services::UpstreamLease;
@@ -308,9 +309,14 @@ impl Compilation<'_> {
             })
             .collect();
         let namespace_modules = self.artifacts.modules.get(&key.namespace);
-        if namespace_modules.is_some_and(|all| all.may_choose_services)
-            && inputs.all_modules().any(is_handler)
-        {
+        let may_call_services = |modules: &Arc<ModuleArtifacts>| {
+            let listed = inputs.plugins().filter_map(PluginUse::module);
+            let mut names = listed.chain(spec.modules.iter().map(String::as_str));
+            modules.may_choose_services
+                && (inputs.all_modules().any(is_handler)
+                    || names.any(|name| modules.may_call_services(name)))
+        };
+        if namespace_modules.is_some_and(may_call_services) {
             inputs.namespace_services = Some(self.namespace_services(&key.namespace));
         }
         inputs.secrets = self.referenced_secrets(key, &inputs);

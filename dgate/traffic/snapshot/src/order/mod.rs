@@ -271,12 +271,17 @@ impl PluginOrder {
         }
     }
 
-    /// Applies the plugins to a service that a handler selected at runtime.
-    pub(crate) fn around_service(&self, service: Pipeline) -> Pipeline {
+    /// Applies the plugins to a service that a module selected at runtime, except the skipped ones.
+    pub(crate) fn around_service(
+        &self,
+        service: Pipeline,
+        is_skipped: impl Fn(&Plugged) -> bool,
+    ) -> Pipeline {
         let steps = self.steps();
         steps
             .iter()
             .rev()
+            .filter(|step| !is_skipped(step.plugin))
             .fold(service, |inner, step| step.layer(inner))
     }
 

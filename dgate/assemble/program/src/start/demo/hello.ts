@@ -1,7 +1,7 @@
 // An example module that responds to requests itself, so its route needs no service.
-import type { Context } from "dgate";
+import type { HandlerContext } from "dgate";
 
-export function requestHandler(ctx: Context) {
+export function requestHandler(ctx: HandlerContext) {
   const name = ctx.params.name;
   return { message: `hello ${name}`, path: ctx.url.pathname, id: ctx.id };
 }

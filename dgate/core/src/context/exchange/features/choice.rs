@@ -1,6 +1,7 @@
 //! Records the service that a request handler selected in place of the route's service. Caches, the
 //! access log and timeouts depend on the selection.
 
+use super::side_call::EntryId;
 use crate::exchange::Exchange;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -22,6 +23,10 @@ pub struct ServiceChoice {
     pub awaits_plugins: bool,
     /// The service's `timeouts.idle` setting, unless the route overrides it.
     pub idle_timeout: Option<Duration>,
+    /// The service's own entries whose handlers have selected it, which the request skips.
+    // Used by `dgate-snapshot`.
+    #[doc(hidden)]
+    pub skipped_entries: Vec<EntryId>,
 }
 
 impl ServiceChoice {
@@ -32,6 +37,7 @@ impl ServiceChoice {
             version,
             awaits_plugins: false,
             idle_timeout: None,
+            skipped_entries: Vec::new(),
         }
     }
 }

@@ -48,28 +48,36 @@ impl Exchange {
         if let Some(context) = spans::trace_context(self) {
             context.add(headers);
         }
-        let subrequest_ctx = Self::new(Client::default());
-        let Some(timeline) = spans::timeline(self) else {
-            return subrequest_ctx;
-        };
-        if let Some(capture) = capture(self) {
-            let subrequest_ctx = with_live_recording(
-                subrequest_ctx,
-                LiveRecording {
-                    timeline: timeline.for_subrequest(owner),
-                    capture: capture.clone(),
-                    subscribers: Subscribers::default(),
-                },
-            );
-            set_current_step(&subrequest_ctx, step_for_owner(self, owner));
-            return subrequest_ctx;
-        }
-        let decision = SamplingDecision {
-            timeline: Some(timeline.for_subrequest(owner)),
-            context: None,
-        };
-        spans::with_recording(subrequest_ctx, Recording::new(decision, None))
+        record_as_subrequest(self, owner, Self::new(Client::default()))
     }
+}
+
+/// Makes a new exchange record its spans and steps in the trace of `ctx`.
+pub(super) fn record_as_subrequest(
+    ctx: &Exchange,
+    owner: &str,
+    subrequest_ctx: Exchange,
+) -> Exchange {
+    let Some(timeline) = spans::timeline(ctx) else {
+        return subrequest_ctx;
+    };
+    if let Some(capture) = capture(ctx) {
+        let subrequest_ctx = with_live_recording(
+            subrequest_ctx,
+            LiveRecording {
+                timeline: timeline.for_subrequest(owner),
+                capture: capture.clone(),
+                subscribers: Subscribers::default(),
+            },
+        );
+        set_current_step(&subrequest_ctx, step_for_owner(ctx, owner));
+        return subrequest_ctx;
+    }
+    let decision = SamplingDecision {
+        timeline: Some(timeline.for_subrequest(owner)),
+        context: None,
+    };
+    spans::with_recording(subrequest_ctx, Recording::new(decision, None))
 }
 
 /// Adds a line of a module's `console` to the module's step.

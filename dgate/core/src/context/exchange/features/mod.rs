@@ -21,5 +21,7 @@ pub(crate) mod redaction;
 pub(crate) mod responder;
 pub(crate) mod selection_inputs;
 pub(crate) mod shadow;
+pub(crate) mod side_call;
+pub(crate) mod socket_claim;
 pub mod spans;
 pub(crate) mod usage;

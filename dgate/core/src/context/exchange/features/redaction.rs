@@ -30,6 +30,11 @@ pub(crate) fn register(ctx: &Exchange, credential: RawCredential) {
     }
 }
 
+/// Redacts the credentials of `from` in a side call's exchange too.
+pub(super) fn share_credentials(from: &Exchange, to: &Exchange) {
+    to.share_request_local::<Credentials>(from);
+}
+
 /// Returns the values of the registered credentials.
 pub(crate) fn request_secrets(ctx: &Exchange) -> RequestSecrets {
     let credentials = ctx.request_locals().get::<Credentials>().cloned();

@@ -72,6 +72,17 @@ impl Shadow {
         }
     }
 
+    /// Makes `to` a part of the shadow request `from`. Has no effect for other requests.
+    pub(super) fn share(from: &Exchange, to: &Exchange) {
+        if let Some(shadow) = from.slots().get::<Self>() {
+            to.slots().get_or_init(|| Self {
+                header_value: shadow.header_value.clone(),
+                discarded: AtomicBool::new(false),
+                background: shadow.background.clone(),
+            });
+        }
+    }
+
     /// Registers work that continues after the response, if this is a shadow request.
     pub fn background(ctx: &Exchange) -> Option<Background> {
         let _running = ctx.slots().get::<Self>()?.background.subscribe();

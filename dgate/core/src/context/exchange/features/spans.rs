@@ -21,7 +21,7 @@ pub(crate) fn recording(ctx: &Exchange) -> Option<&Recording> {
 }
 
 /// Returns the trace context if trace export is enabled.
-pub(super) fn trace_context(ctx: &Exchange) -> Option<&Context> {
+pub(crate) fn trace_context(ctx: &Exchange) -> Option<&Context> {
     recording(ctx)?.current().context.as_ref()
 }
 

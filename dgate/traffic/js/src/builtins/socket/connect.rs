@@ -1,18 +1,17 @@
 //! Outgoing WebSocket connections, opened by a `fetch` with `Upgrade: websocket`.
 //! `new WebSocket(url)` also uses `fetch`, so the same permissions apply.
 
-use super::connection::Connection;
 use super::handle::Handle;
 use super::handshake;
 use super::link::{CloseOnDrop, LinkEnd};
+use super::outgoing::{attach, close_with_call, reserve_connection};
 use super::pipe::Pipe;
 use super::transport::{Io, Transport};
 use crate::bridge::framing::{self, set_header};
 use crate::bridge::operation::FetchResponse;
 use crate::bridge::response::{as_response, socket_function};
-use crate::engine::call::{Call, UnsharedOperation};
+use crate::engine::call::Call;
 use crate::engine::operation::{IntoObject, OperationError, Outcome};
-use crate::engine::vm::vm;
 use crate::engine::websockets::SocketReservation;
 use dgate_core::Exchange;
 use dgate_core::internal::upstream::SwitchedConnection;
@@ -21,7 +20,6 @@ use http::header::{
     SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use rquickjs::{Ctx, Exception, Result, Value};
-use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use tungstenite::protocol::Role;
 
@@ -67,15 +65,7 @@ impl Connecting {
     pub(crate) fn new(ctx: &Ctx<'_>, call: &Call) -> Result<Box<Self>> {
         let allowed = call.check_side_effect("a WebSocket");
         allowed.map_err(|message| Exception::throw_type(ctx, &message))?;
-        let module = &call.module;
-        let Some(permit) = module.count_socket() else {
-            let message = format!(
-                "module `{}` has reached its limit of {} WebSockets: close some, or raise `limits.memory`",
-                module.name,
-                module.limits.max_sockets()
-            );
-            return Err(Exception::throw_type(ctx, &message));
-        };
+        let permit = reserve_connection(ctx, call)?;
         Ok(Box::new(Self {
             key: handshake::new_key(),
             switched: SwitchedConnection::default(),
@@ -125,17 +115,8 @@ impl Connecting {
             ));
         };
         let end = LinkEnd::new(&call.module);
-        end.claim_for_network();
         let transport = Transport::new(io, &prefetched, Role::Client, &call.module);
-        let connection = Connection::new(transport, end.clone());
-        let idle_timeout = call.module.limits.socket_idle_timeout();
-        let permit = self.permit;
-        // This task ends when the `CloseOnDrop` guard is dropped.
-        tokio::spawn(async move {
-            connection.run(idle_timeout, pending()).await;
-            drop(permit);
-        });
-        let close_guard = CloseOnDrop { end, call };
+        let close_guard = attach(transport, end, call, self.permit);
         Outcome::Object(Box::new(Connected {
             fetch_response,
             close_guard,
@@ -155,18 +136,8 @@ impl IntoObject for Connected {
             fetch_response,
             close_guard,
         } = *self;
-        let vm = vm(ctx)?;
-        let call = close_guard.call.clone();
-        let handle = Handle {
-            end: close_guard.end.peer(),
-        };
-        let idle_guard = UnsharedOperation::start(&call);
-        vm.start_timer(ctx, &call, None, async move {
-            let _idle_guard = idle_guard;
-            poll_fn(|cx| close_guard.end.poll_finished(cx)).await;
-            drop(close_guard);
-            Outcome::Undefined
-        })?;
+        let handle = Handle::from(close_guard.end.peer());
+        close_with_call(ctx, close_guard)?;
         let value = Box::new(fetch_response).into_object(ctx)?;
         let socket = socket_function(ctx, "connected")?.call((handle, value.clone()))?;
         if let Some(response) = as_response(&value) {

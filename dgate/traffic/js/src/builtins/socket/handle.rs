@@ -2,11 +2,13 @@
 //! message channel defined in `link.rs`.
 
 use super::link::{CloseStatus, LinkEnd, Received, code};
+use super::takeover::take_over;
 use crate::engine::call::{Call, UnsharedOperation};
 use crate::engine::operation::{IntoObject, Outcome};
 use crate::engine::raw;
 use crate::engine::text::{Text, text};
 use crate::engine::vm::vm;
+use dgate_core::internal::exchange::SocketClaim;
 use rquickjs::class::Trace;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Promise, Result, Value};
@@ -17,6 +19,7 @@ use tungstenite::Message;
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     // The prototype must exist before the first instance.
     Class::<Handle>::define(&Object::new(ctx.clone())?)?;
+    native.set("claimed", Func::from(claimed_socket))?;
     native.set("link", Func::from(link))
 }
 
@@ -24,7 +27,17 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 fn link(ctx: Ctx<'_>) -> Result<Handle> {
     let call = vm(&ctx)?.call(&ctx, "a WebSocket")?;
     let end = LinkEnd::new(&call.module);
-    Ok(Handle { end })
+    Ok(Handle::from(end))
+}
+
+/// Returns a handle for the socket that is waiting for the client, if any.
+fn claimed_socket(ctx: Ctx<'_>) -> Result<Option<Handle>> {
+    let call = vm(&ctx)?.call(&ctx, "a WebSocket")?;
+    let claim = SocketClaim::current(&call.exchange());
+    Ok(claim.map(|claim| Handle {
+        end: LinkEnd::new(&call.module),
+        claim: Some(claim),
+    }))
 }
 
 /// The native part of a `WebSocket`.
@@ -33,21 +46,34 @@ fn link(ctx: Ctx<'_>) -> Result<Handle> {
 pub struct Handle {
     #[qjs(skip_trace)]
     pub(super) end: LinkEnd,
+    /// Set for the socket of a service's response. See `takeover.rs`.
+    #[qjs(skip_trace)]
+    pub(super) claim: Option<SocketClaim>,
+}
+
+impl From<LinkEnd> for Handle {
+    fn from(end: LinkEnd) -> Self {
+        Self { end, claim: None }
+    }
 }
 
 #[rquickjs::methods]
 impl Handle {
     /// Returns a handle for the other end of the link.
     pub fn peer(&self) -> Self {
-        Self {
-            end: self.end.peer(),
-        }
+        Self::from(self.end.peer())
     }
 
     /// Makes the current invocation the owner. Returns false if this end was already returned in a
     /// response.
     pub fn accept(&self, ctx: Ctx<'_>) -> Result<bool> {
         let call = vm(&ctx)?.call(&ctx, "accepting a WebSocket")?;
+        if let Some(claim) = &self.claim
+            && !self.end.is_claimed()
+            && !take_over(&ctx, &call, claim, &self.end)?
+        {
+            return Ok(false);
+        }
         Ok(self.end.claim_for_script(&call))
     }
 

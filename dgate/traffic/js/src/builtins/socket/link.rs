@@ -194,6 +194,14 @@ impl LinkEnd {
         self.link.lock().sides[self.index].owner()
     }
 
+    /// Whether JavaScript or a network connection has claimed this end.
+    pub(super) fn is_claimed(&self) -> bool {
+        !matches!(
+            self.link.lock().sides[self.index].claimant,
+            Claimant::Unclaimed
+        )
+    }
+
     fn is_used_by_network(&self) -> bool {
         matches!(
             self.link.lock().sides[self.index].claimant,

@@ -5,6 +5,8 @@
 //! - `connection`: attaches an end to a network connection.
 //! - `serve` and `connect`: the handshakes for incoming and outgoing connections.
 //! - `pipe`: replaces the network for sockets between modules.
+//! - `takeover`: the socket of a service's response, which `inflate` can decompress.
+//! - `outgoing`: runs the connections of `connect` and `takeover`.
 //!
 //! Events run in the invocation that accepted the socket. A client's socket keeps its invocation
 //! alive; all other sockets close when their invocation ends.
@@ -13,10 +15,13 @@ mod connect;
 mod connection;
 mod handle;
 mod handshake;
+mod inflate;
 mod limits;
 mod link;
+mod outgoing;
 mod pipe;
 mod serve;
+mod takeover;
 mod transport;
 
 use super::builtin::Builtin;

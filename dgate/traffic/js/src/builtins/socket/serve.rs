@@ -16,15 +16,13 @@ use crate::engine::module_info::ModuleInfo;
 use crate::engine::operation::Outcome;
 use crate::engine::vm::Vm;
 use crate::engine::websockets::SocketReservation;
-use dgate_core::internal::exchange::CompletionHooks;
+use dgate_core::internal::exchange::{ClaimedUpgrade, CompletionHooks, SocketClaim};
 use dgate_core::upstream::TunnelGuard;
 use dgate_core::{Error, ErrorKind};
 use http::header::{
     HeaderMap, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_EXTENSIONS, SEC_WEBSOCKET_KEY,
-    SEC_WEBSOCKET_VERSION, UPGRADE,
+    SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
 };
-use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
 use rquickjs::{Class, Ctx, Exception, Result, Value};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -49,7 +47,8 @@ pub(crate) fn serve<'js>(
     let exchange = call.exchange();
     let key = valid_key(request);
     let pipe = key.and_then(|key| pipe::take(&exchange, key));
-    let has_receiver = pipe.is_some() || exchange.wants_upgrade();
+    let inner_claim = SocketClaim::current(&exchange).filter(|_| pipe.is_none());
+    let has_receiver = pipe.is_some() || inner_claim.is_some() || exchange.wants_upgrade();
     if !has_receiver || !request.get(UPGRADE).is_some_and(handshake::is_websocket) {
         return Err(Exception::throw_type(
             ctx,
@@ -60,23 +59,40 @@ pub(crate) fn serve<'js>(
         let detail = "A WebSocket handshake needs Sec-WebSocket-Key and Sec-WebSocket-Version: 13";
         return Err(reject(ctx, ErrorKind::BadRequest, detail));
     };
+    framing::upgrade(response, handshake::PROTOCOL);
+    set_header(response, SEC_WEBSOCKET_ACCEPT, handshake::accept(key));
+    response.remove(SEC_WEBSOCKET_EXTENSIONS);
+    let handle: Option<Class<Handle>> = socket_function(ctx, "handleOf")?.call((socket,))?;
+    let Some(handle) = handle else {
+        return Err(unusable_socket(ctx));
+    };
+    let end = handle.borrow().end.clone();
+    if let Some(claim) = &handle.borrow().claim {
+        if !claim.is_waiting() || !end.claim_for_network() {
+            return Err(unusable_socket(ctx));
+        }
+        restore_negotiated(claim, response);
+        return Ok(());
+    }
     let module = &call.module;
     let Some(permit) = module.count_socket() else {
         let detail = "The module has reached its limit of WebSockets";
         return Err(reject(ctx, ErrorKind::Overloaded, detail));
     };
-    let handle: Option<Class<Handle>> = socket_function(ctx, "handleOf")?.call((socket,))?;
-    let end = handle.map(|handle| handle.borrow().end.clone());
-    let Some(end) = end.filter(LinkEnd::claim_for_network) else {
-        return Err(Exception::throw_type(
-            ctx,
-            "the `webSocket` of the response was already accepted or returned: return the other socket of the pair",
-        ));
-    };
+    if !end.claim_for_network() {
+        return Err(unusable_socket(ctx));
+    }
+    // The module may still accept the service's socket, for example after the client's first message.
+    if let Some(claim) = inner_claim {
+        claim.divert(&exchange);
+    }
     keep_running(ctx, vm, &call, end.clone())?;
     let receiver = match pipe {
         Some(stream) => HandshakeSource::Module(stream),
-        None => HandshakeSource::Network(exchange.take_upgrade().ok_or(rquickjs::Error::Unknown)?),
+        None => {
+            let upgrade = ClaimedUpgrade::take(&exchange, Some(response));
+            HandshakeSource::Network(upgrade.ok_or(rquickjs::Error::Unknown)?)
+        }
     };
     let client = Client {
         receiver,
@@ -91,10 +107,25 @@ pub(crate) fn serve<'js>(
         let _tokens = (registration.token, completion_token);
         client.run(registration.shutdown).await;
     });
-    framing::upgrade(response, handshake::PROTOCOL);
-    set_header(response, SEC_WEBSOCKET_ACCEPT, handshake::accept(key));
-    response.remove(SEC_WEBSOCKET_EXTENSIONS);
     Ok(())
+}
+
+fn unusable_socket(ctx: &Ctx<'_>) -> rquickjs::Error {
+    Exception::throw_type(
+        ctx,
+        "the `webSocket` of the response was already accepted or returned: return the other socket of the pair",
+    )
+}
+
+/// Completes the handshake for a service's socket that the module returns untouched. The client
+/// then talks to the service directly, so it must learn what the service has chosen.
+fn restore_negotiated(claim: &SocketClaim, response: &mut HeaderMap) {
+    let has_protocol = response.contains_key(SEC_WEBSOCKET_PROTOCOL);
+    for (name, value) in claim.negotiated() {
+        if name != SEC_WEBSOCKET_PROTOCOL || !has_protocol {
+            drop(response.try_append(name, value.clone()));
+        }
+    }
 }
 
 fn valid_key(request: &HeaderMap) -> Option<&HeaderValue> {
@@ -129,7 +160,7 @@ fn keep_running<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Arc<Call>, end: LinkEn
 
 /// Where the handshake came from: a network client, or another module through a service binding.
 enum HandshakeSource {
-    Network(OnUpgrade),
+    Network(ClaimedUpgrade),
     Module(DuplexStream),
 }
 
@@ -138,7 +169,7 @@ impl HandshakeSource {
     /// sent.
     async fn open(self) -> Option<Box<dyn Io>> {
         match self {
-            Self::Network(upgrade) => Some(Box::new(TokioIo::new(upgrade.await.ok()?))),
+            Self::Network(upgrade) => Some(Box::new(upgrade.open().await?)),
             Self::Module(stream) => Some(Box::new(stream)),
         }
     }

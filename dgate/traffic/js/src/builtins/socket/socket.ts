@@ -21,7 +21,7 @@ interface Handle {
 }
 type Handler = (event: Event) => unknown;
 
-const native = natives<{ link(): Handle }>("dgate:socket/socket");
+const native = natives<{ link(): Handle; claimed(): Handle | undefined }>("dgate:socket/socket");
 const { dispatchEvent } = EventTarget.prototype;
 
 const CONNECTING = 0;
@@ -241,6 +241,12 @@ export class WebSocket extends EventTarget {
     );
     this.#handle?.finish();
   }
+}
+
+/** Creates the socket for a service's 101 response, or returns null if the client already has it. Called from Rust. */
+export function claimed(response: Response): WebSocket | null {
+  const handle = native.claimed();
+  return handle ? connected(handle, response) : null;
 }
 
 async function handshake(url: URL, protocols: string[], signal: AbortSignal): Promise<WebSocket> {

@@ -3,6 +3,7 @@
 //! The codec never shrinks its buffers, so it is replaced after a large message. It is fed one
 //! frame at a time, because replacing it would otherwise discard the start of the next message.
 
+use super::inflate::Inflater;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::websockets::SocketReservation;
 use bytes::{Buf, BytesMut};
@@ -46,6 +47,8 @@ struct BufferedIo {
     /// The memory reserved for the incomplete message in the codec.
     partial: SocketReservation,
     last_activity: Instant,
+    /// Set if the peer may compress its messages.
+    inflater: Option<Box<Inflater>>,
 }
 
 impl Transport {
@@ -68,8 +71,15 @@ impl Transport {
                 rest_of_frame: 0,
                 partial: module.socket_buffer(),
                 last_activity: Instant::now(),
+                inflater: None,
             },
         }
+    }
+
+    /// Decompresses the peer's messages with `inflater`, if any.
+    pub(super) fn with_inflater(mut self, inflater: Option<Inflater>) -> Self {
+        self.wire.inflater = inflater.map(Box::new);
+        self
     }
 
     /// When a byte was last read or written.
@@ -100,7 +110,10 @@ impl Transport {
             // Flushing shrinks the buffers if possible. Any error recurs on the next flush.
             let _ = self.poll_flush(cx);
         }
-        Poll::Ready(Ok(message))
+        Poll::Ready(match &mut self.wire.inflater {
+            Some(inflater) => inflater.finish_message(message),
+            None => Ok(message),
+        })
     }
 
     /// Queues a message. `Pending` means that the message was accepted, but the caller should flush
@@ -137,6 +150,19 @@ impl Transport {
     /// Returns the underlying stream, for shutting down the connection.
     pub(super) fn io(&mut self) -> &mut Box<dyn Io> {
         &mut self.wire.io
+    }
+}
+
+impl BufferedIo {
+    /// Starts the frame at the beginning of `input`, if its header is complete.
+    fn begin_frame(&mut self) {
+        self.rest_of_frame = frame_size(&self.input);
+        if self.rest_of_frame > 0
+            && let Some(inflater) = &mut self.inflater
+            && let Some(first_byte) = self.input.first_mut()
+        {
+            inflater.begin_frame(first_byte);
+        }
     }
 }
 
@@ -199,7 +225,7 @@ impl Read for SyncAdapter<'_, '_> {
     fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
         loop {
             if self.wire.rest_of_frame == 0 {
-                self.wire.rest_of_frame = frame_size(&self.wire.input);
+                self.wire.begin_frame();
             }
             if self.wire.rest_of_frame > 0 && !self.wire.input.is_empty() {
                 break;

@@ -22,9 +22,9 @@ import { field, heading, withInlineCode } from "../ui.ts";
 import { TestRunMode } from "./mode.ts";
 import { sampleRequest, testPanel } from "./try.ts";
 
-const TEMPLATE = `import type { Context } from "dgate";
+const TEMPLATE = `import type { HandlerContext } from "dgate";
 
-export function requestHandler(ctx: Context) {
+export function requestHandler(ctx: HandlerContext) {
   const name = new URL(ctx.request.url).searchParams.get("name") ?? "world";
   console.log("greeting", name);
   return Response.json({ hello: name });
