@@ -279,8 +279,8 @@ async fn does_not_repeat_range_request_that_rate_limit_rejected() {
 }
 
 /// Starts a gateway whose route or namespace sends `/NAME` to the service `NAME`. The services
-/// `app` and `other` add their name as `x-token`, and `loop` chooses a service again.
-/// `owner_kind` is `routes` or `namespaces`.
+/// `app` and `other` add their name as `x-token`, `loop` chooses itself, and `ping` and `pong`
+/// choose each other. `owner_kind` is `routes` or `namespaces`.
 fn start_service_chooser(upstream: &TestUpstream, owner_kind: &str) -> TestGateway {
     let adds_token = "export function requestHandler(ctx) { ctx.request.headers.append('x-token', ctx.config.text); return ctx.next() }";
     let chooses_service = "export const requestHandler = (ctx) => ctx.next(ctx.request, { service: ctx.url.pathname.slice(1) });";
@@ -290,7 +290,15 @@ fn start_service_chooser(upstream: &TestUpstream, owner_kind: &str) -> TestGatew
         &mut resources["modules"],
         json!({"name": "choose", "source": chooses_service}),
     );
+    let passes_on = "export const requestHandler = (ctx) => ctx.next(ctx.request, ctx.config);";
+    push(
+        &mut resources["modules"],
+        json!({"name": "pass", "source": passes_on}),
+    );
+    let pass_to = |service: &str| plugin("module/pass", json!({"service": service}));
     resources["services"] = json!([
+        {"name": "ping", "urls": [upstream.url()], "plugins": [pass_to("pong")]},
+        {"name": "pong", "urls": [upstream.url()], "plugins": [pass_to("ping")]},
         {"name": "app", "urls": [upstream.url()], "plugins": [stamp("app")]},
         {"name": "other", "urls": [upstream.url()], "plugins": [stamp("other")]},
         {"name": "loop", "urls": [upstream.url()], "plugins": ["module/choose"]},
@@ -314,10 +322,10 @@ async fn sends_only_token_of_chosen_service() {
 }
 
 #[tokio::test]
-async fn fails_when_service_chooses_itself() {
+async fn service_can_choose_itself_but_two_cannot_choose_each_other() {
     let upstream = TestUpstream::echo();
     for owner_kind in ["routes", "namespaces"] {
         let gateway = start_service_chooser(&upstream, owner_kind);
-        assert_responses(&gateway, json!([["GET /loop", 500]])).await;
+        assert_responses(&gateway, json!([["GET /loop", 200], ["GET /ping", 500]])).await;
     }
 }
