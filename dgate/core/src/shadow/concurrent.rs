@@ -1,12 +1,14 @@
 //! Mirrors a request, including its body, concurrently with the original. The response to the copy
 //! is discarded.
 
-use super::{can_be_copied, copy_head};
+use super::{can_be_copied, copy_head, mirrored_uses};
 use crate::body::{Body, Request, observe};
 use crate::content::declared_length;
 use crate::error::{Error, ErrorKind, panic_to_error};
 use crate::exchange::Exchange;
+use crate::exchange::features::observer::Observers;
 use crate::exchange::features::shadow::Shadow;
+use crate::exchange::features::uses::UseRecorder;
 use crate::pipeline::Pipeline;
 use http::{HeaderValue, header};
 use http_body::Body as _;
@@ -44,6 +46,8 @@ struct RequestCopy {
     shared: Arc<MirrorState>,
     body: Vec<u8>,
     buffer_permit: Option<OwnedSemaphorePermit>,
+    /// Set if a rollout observes the original request.
+    use_recorder: Option<Arc<dyn UseRecorder>>,
     result: &'static str,
 }
 
@@ -111,6 +115,7 @@ impl RequestCopies {
             shared: self.0.clone(),
             body: Vec::new(),
             buffer_permit: None,
+            use_recorder: Observers::use_recorder(ctx),
             result: "incomplete",
         };
         let ctx = Shadow::bare_copy(ctx, self.0.shadow_header.clone());
@@ -180,6 +185,9 @@ impl RequestCopy {
             return;
         };
         Shadow::reset_start_time(&mut ctx);
+        if let Some(recorder) = self.use_recorder.take() {
+            mirrored_uses::follow(&ctx, recorder);
+        }
         Shadow::mark(&ctx, req.headers_mut());
         *req.body_mut() = Body::from(std::mem::take(&mut self.body));
         self.result = "failed";

@@ -13,6 +13,7 @@
 //! breakers and health checks ignore it.
 
 mod concurrent;
+mod mirrored_uses;
 mod original;
 mod outcome;
 
@@ -231,6 +232,8 @@ impl PreparedCopy {
         Shadow::background_ended(&ctx).await;
         original.module_limit |= observer.has_exceeded_limit();
         copy.module_limit |= copy_observer.has_exceeded_limit();
+        original.resource_uses = observer.take_uses();
+        copy.resource_uses = copy_observer.take_uses();
         let copy = (!Shadow::is_discarded(&ctx)).then_some(copy);
         destination.finish(ctx.id_value(), original, copy).await;
     }

@@ -7,12 +7,14 @@ use crate::content::is_stream;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::CacheScope;
 use crate::exchange::features::observer::Observers;
+use crate::exchange::features::uses::{Use, UseRecorder};
 use crate::exchange::{CacheResult, Exchange, Observer};
 use crate::metrics::RouteMetrics;
 use crate::reply::{problem, restore_error, take_error};
 use futures_util::FutureExt;
 use http::{HeaderMap, StatusCode, header};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
@@ -41,6 +43,10 @@ pub struct Outcome {
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub is_from_cache: bool,
+    /// The services, endpoints and modules that the request has used.
+    // Used by `dgate-snapshot`.
+    #[doc(hidden)]
+    pub resource_uses: Vec<Use>,
     /// Whether the request method or response status rules out a body.
     pub(super) is_bodiless: bool,
     /// Whether the body streamed so slowly that a timeout in the copy's body is not a failure.
@@ -70,6 +76,7 @@ impl Outcome {
                 ctx.cache_result(),
                 Some(CacheResult::Hit | CacheResult::Stale)
             ),
+            resource_uses: Vec::new(),
             is_bodiless: is_head || matches!(response.status().as_u16(), 204 | 304),
             was_slow: false,
             body: Some(Vec::new()),
@@ -149,11 +156,23 @@ impl Outcome {
     }
 }
 
-/// Records events that are not visible in the response: exceeded module limits and cache misses.
+/// Records events that are not visible in the response: exceeded module limits, cache misses and
+/// uses.
 #[derive(Clone, Default)]
 pub(super) struct ShadowObserver {
     module_limit: Arc<AtomicBool>,
     cache_misses: Arc<AtomicU32>,
+    uses: Arc<CollectedUses>,
+}
+
+/// Holds a request's uses, which count only if its copy is not discarded.
+#[derive(Default)]
+struct CollectedUses(Mutex<Vec<Use>>);
+
+impl UseRecorder for CollectedUses {
+    fn record(&self, used: Use) {
+        used.add_to(&mut self.0.lock());
+    }
 }
 
 impl ShadowObserver {
@@ -161,6 +180,10 @@ impl ShadowObserver {
         let observer = Self::default();
         Observers::set_rollout(ctx, Box::new(observer.clone()));
         observer
+    }
+
+    pub(super) fn take_uses(&self) -> Vec<Use> {
+        std::mem::take(&mut self.uses.0.lock())
     }
 
     pub(super) fn has_exceeded_limit(&self) -> bool {
@@ -173,6 +196,10 @@ impl Observer for ShadowObserver {
 
     fn cache_misses(&self) -> Option<&AtomicU32> {
         Some(&self.cache_misses)
+    }
+
+    fn use_recorder(&self) -> Option<Arc<dyn UseRecorder>> {
+        Some(self.uses.clone())
     }
 
     fn module_limit(&self) {

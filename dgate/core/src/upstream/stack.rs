@@ -10,7 +10,7 @@ use super::config::Timeouts;
 use super::custom::CustomLayers;
 use super::discovery::DiscoveryRules;
 use super::dispatch::Dispatch;
-use super::endpoint::{BalanceLayer, BalanceState, CustomPolicy, Endpoints};
+use super::endpoint::{BalanceLayer, BalanceState, CustomPolicy, Endpoints, ReportUsesLayer};
 use super::forward::ForwardLayer;
 use super::grpc::GrpcErrorAttribution;
 use super::protection::Protection;
@@ -152,6 +152,8 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
         .inside_if(inflight.map(MaxInflightLayer::shared))
         // An open circuit rejects before the queue. It counts requests, not attempts.
         .inside_if(breaker.map(CircuitBreakerLayer::shared))
+        // A rollout sees the service's own result, which a fallback would hide.
+        .inside(ReportUsesLayer::new(&parts.endpoints))
         // The fallback covers both the service's breaker and the per-endpoint breakers.
         .inside_if(parts.fallback.clone())
         // The same prefix is stripped for every attempt.

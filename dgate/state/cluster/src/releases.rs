@@ -21,6 +21,9 @@ use tokio::time::{Instant, timeout_at};
 /// The release of this node.
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
+/// The number of nodes that assist an older leader. Some may be down, but each queries all others.
+const ASSISTANTS: usize = 3;
+
 /// Checks that all members support a command's kind. The supported kinds are recorded in the log,
 /// so stopped members are checked too.
 pub(super) fn check_members_support_kind(
@@ -111,6 +114,18 @@ impl Cluster {
         members
             .nodes()
             .all(|(_, member)| member.commands.contains(kind))
+    }
+
+    /// Returns whether the leader lacks a kind of command, and this node is one of the first
+    /// running members that support it.
+    pub(super) fn assists_older_leader(&self, kind: char) -> bool {
+        let members = self.members();
+        let leader = self.leader().and_then(|(id, _)| members.get_node(&id));
+        let capable = members
+            .nodes()
+            .filter(|(_, member)| !member.stopped && member.commands.contains(kind));
+        leader.is_some_and(|leader| !leader.commands.contains(kind))
+            && capable.take(ASSISTANTS).any(|(id, _)| *id == self.id)
     }
 
     /// Checks that a new member supports every feature in the cluster state, which it could not

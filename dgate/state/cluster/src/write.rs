@@ -137,6 +137,10 @@ impl Log for ClusterLog {
         Some(leader == cluster.id)
     }
 
+    fn assists_older_leader(&self, kind: char) -> bool {
+        self.0.cluster().assists_older_leader(kind)
+    }
+
     fn is_member(&self, node: u64) -> bool {
         self.0.cluster().members().get_node(&node).is_some()
     }

@@ -277,7 +277,11 @@ impl Control {
         self.snapshot.store(next.snapshot);
         rollout::log(&before, &next.state);
         let revision = next.state.revision();
+        let has_rollout_changes = !std::ptr::eq(before.rollouts(), next.state.rollouts());
         self.ledger.publish(next.state);
+        if has_rollout_changes {
+            self.settle_candidate_reports();
+        }
         self.revisions
             .send_if_modified(|known| std::mem::replace(known, revision) != revision);
         self.wake_supervisor();

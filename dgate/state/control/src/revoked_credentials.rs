@@ -1,4 +1,4 @@
-//! Prevents backups and bundles from silently reactivating credentials. Diffs cannot show that,
+//! Prevents backups, bundles and rollbacks from silently reactivating credentials. Diffs cannot show that,
 //! because credentials are write-only.
 //!
 //! Like a rollback, a restore omits credentials that were revoked individually. Any other
@@ -32,15 +32,14 @@ pub(super) struct CredentialCheck<'a> {
 }
 
 impl<'a> CredentialCheck<'a> {
-    /// Removes revoked credentials from a restore. Returns `None` unless the entry is a bundle with
-    /// consumers.
+    /// Removes revoked credentials from a restore. Returns `None` unless the entry is a bundle or a
+    /// rollback with consumers.
     pub(super) fn begin(ledger: &'a Ledger, entry: &mut Entry) -> Result<Option<Self>, Rejection> {
-        if !entry
-            .change
-            .ops
-            .iter()
-            .any(|op| bundled_consumer(op).is_some())
-        {
+        let may_reactivate = |op: &Op| match op {
+            Op::Restore(spec) => matches!(**spec, Spec::Consumer(_)),
+            _ => bundled_consumer(op).is_some(),
+        };
+        if !entry.change.ops.iter().any(may_reactivate) {
             return Ok(None);
         }
         // Older clients send no `identity` with a backup, and only set

@@ -126,13 +126,17 @@ impl Control {
                 {
                     attempts += 1;
                 }
-                Ok(mut applied) if matches!(target, Target::Undo(_)) => {
+                Ok(mut applied) => {
                     // Without the warnings, undoing a secret change or a key removal would appear
                     // to succeed.
-                    applied.warnings.extend(warnings);
+                    if matches!(target, Target::Undo(_)) {
+                        applied.warnings.extend(warnings);
+                    }
+                    let rollouts = remaining_rollouts(applied.resulting_state(), &options);
+                    applied.warnings.extend(rollouts);
                     return Ok(applied);
                 }
-                result => return result,
+                Err(rejection) => return Err(rejection),
             }
         }
     }
@@ -201,6 +205,26 @@ impl Control {
         puts.extend(deletes.into_iter().rev());
         puts
     }
+}
+
+/// Warns about the active rollouts, because a rollback does not take their candidates out of
+/// service.
+fn remaining_rollouts(state: &State, options: &Options) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    for rollout in state.active_rollouts() {
+        let scope = options.scope.as_ref();
+        if scope.is_some_and(|scope| !rollout.keys().all(|key| scope.may_access(&key))) {
+            continue;
+        }
+        let id = rollout.id;
+        warnings.push(Warning {
+            key: Key::namespace(&rollout.settings.namespace),
+            detail: format!(
+                "rollout {id} is still in progress, and its candidate keeps serving requests: `dgate rollout abort {id}` ends it"
+            ),
+        });
+    }
+    warnings
 }
 
 /// Removes old secret values and revoked credentials, which are never restored. Returns a warning

@@ -458,6 +458,9 @@ fn add_warnings(planned: &mut PlannedChange, snapshot: &Snapshot, new_rollout: O
     planned
         .warnings
         .extend(snapshot.warnings_caused_by(new_rollout, is_in_input));
+    if let Some(id) = new_rollout {
+        planned.warnings.extend(snapshot.rollout_warnings(id));
+    }
     // These warnings belong to the resource that uses the module, and the input may have only the
     // module.
     for usage in snapshot.modules_without_hooks(new_rollout) {

@@ -97,9 +97,10 @@ pub enum Action {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         baseline: Option<Arc<str>>,
     },
-    /// A route's 4xx responses have increased, which needs a manual decision.
+    /// Successes have decreased, or a resource was not tried, which needs a manual decision.
     Question {
         round: u64,
+        /// The subjects of the review, one per line.
         route: String,
         reason: String,
     },
@@ -119,6 +120,14 @@ pub enum Action {
 }
 
 impl RolloutCommand {
+    /// Returns the settings of the rollout that this command starts.
+    pub(super) fn settings(&self) -> Option<&Settings> {
+        match self {
+            Self::Start(settings) | Self::Replace { settings, .. } => Some(settings),
+            Self::Overtake | Self::Settle(_) | Self::Steer { .. } => None,
+        }
+    }
+
     /// Returns whether the first release that supported rollouts would apply this command
     /// identically.
     pub(super) fn is_supported_by_first_release(&self) -> bool {

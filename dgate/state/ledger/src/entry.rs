@@ -216,10 +216,21 @@ impl Entry {
             kind: FORMAT_4,
             description: "`x-delete`".to_owned(),
         });
+        let settings = match &self.command {
+            Command::Rollout(command) => command.settings(),
+            _ => None,
+        };
+        let on_untried = settings
+            .filter(|settings| !settings.on_untried.is_default())
+            .map(|_| ReleaseRequirement {
+                kind: Self::RELEASE_3_5,
+                description: "the rollout setting `on_untried`".to_owned(),
+            });
         // Reverse, because `max_by_key` returns the last maximum and the message should name the
         // first.
         values
             .chain(deletions)
+            .chain(on_untried)
             .rev()
             .max_by_key(|value| Self::KINDS.find(value.kind))
     }

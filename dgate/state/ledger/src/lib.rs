@@ -207,6 +207,10 @@ pub trait Log: Send + Sync {
     /// Returns whether this node is the leader, or `None` if it knows of no leader with a quorum.
     fn leadership(&self) -> Option<bool>;
 
+    /// Returns whether the leader's release predates this kind of entry, and this node is one of
+    /// the few that make up for that.
+    fn assists_older_leader(&self, kind: char) -> bool;
+
     /// Whether a node is a voter or a learner of the cluster.
     fn is_member(&self, node: u64) -> bool;
 

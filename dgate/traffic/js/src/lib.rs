@@ -115,6 +115,7 @@ pub use engine::metrics::ModuleMetrics;
 #[doc(hidden)]
 pub use engine::metrics::module_conditions;
 pub use engine::metrics::publish_metrics;
+// Needed by `dgate-control`.
 pub use engine::queue::enter_worker;
 pub use engine::raw::regexp::RegexpCall;
 pub use engine::store::check_id;
@@ -122,6 +123,8 @@ pub use engine::store::{
     Document, DocumentPath, DocumentStore, MemorySecrets, Page, Precondition, Query, QuotaUsage,
     RecordPage, SecretStore, StateFailure, StateRecord, StateStore, StoreError,
 };
+#[doc(hidden)]
+pub use engine::{metrics::settle_candidate_reports, revertible::RolloutResult};
 pub use hooks::{CallError, JsModule, NotAPlugin};
 
 /// The contents of `dgate.d.ts`, the TypeScript declarations for the module API.

@@ -10,6 +10,7 @@ async fn start_uses_defaults_and_creates_no_revision() {
     let rollout = body_of(&site.admin("POST", "rollout", Some(body)).await, 201);
     let expected = json!({"namespace": "default", "status": "running", "step": 0, "share": "1%", "author": "admin",
         "steps": ["1%", "10%", "50%"], "interval": "5m", "sticky": "client_ip", "on_failure": "rollback",
+        "on_untried": "pause",
         "guard": {"min_requests": 200, "error_ratio": "1%", "latency_p99": "20%", "module_limits": 0},
         "changes": [{"op": "update", "kind": "route", "key": "default/all"}],
         "base_revision": base_revision, "revision": null, "reason": null});

@@ -6,18 +6,21 @@
 mod api;
 mod cached;
 mod cli;
+mod evidence;
 mod guard;
 mod nodes;
 mod notify;
 mod pipeline;
 mod pipeline_file;
 mod pipeline_gates;
+mod random;
 mod rebase;
 mod restart;
 mod shadow;
 mod shadow_diff;
 mod shadow_effects;
 mod share;
+mod side_effects;
 mod split;
 mod traffic;
 

@@ -13,6 +13,7 @@ use super::reachability;
 use super::record::Recorder;
 use super::selection::{CustomPolicy, EndpointOffer};
 use super::span;
+use super::uses::{self, HasAttempt};
 use crate::body::{BoxError, Response, hold};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::ResponseSource;
@@ -112,6 +113,12 @@ impl BalanceState {
         classifier.dropped(&call.ctx, move |outcome| {
             attempt.end_without_response(&outcome, &set.list);
         });
+    }
+}
+
+impl HasAttempt for BalanceState {
+    fn last_attempt(&self) -> Option<&Attempt> {
+        self.attempt.as_ref()
     }
 }
 
@@ -265,8 +272,9 @@ impl BalanceLayer {
             ctx.reject_parent_segments(forwarded)?;
         }
         let has_alternatives = set.list.len() > 1;
-        if last.is_some() {
+        if let Some(retried) = last {
             call.upload.end_wait();
+            uses::report_retried(ctx, &self.endpoints, retried);
         }
         UnexplainedDrops::conclude_before_retry(ctx);
         ctx.count_upstream_attempt();

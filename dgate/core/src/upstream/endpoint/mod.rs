@@ -19,6 +19,7 @@ mod span;
 mod state;
 mod status;
 mod sticky;
+mod uses;
 mod warmup;
 mod weights;
 
@@ -39,6 +40,7 @@ pub(super) use layer::{BalanceLayer, BalanceState};
 pub(super) use selection::CustomPolicy;
 pub(super) use set::EndpointsConfig;
 pub(super) use state::breaker;
+pub(super) use uses::ReportUsesLayer;
 pub(super) use weights::EndpointUrl;
 
 use super::client::Peer;

@@ -81,7 +81,9 @@ fn register_checks(components: &Components) -> Vec<ConditionWatch> {
 
 /// The conditions of the resources that the caller can see.
 fn check_resources(components: &Components, caller: &Caller) -> Vec<Condition> {
-    let state = components.gateway.control().state();
+    let control = components.gateway.control();
+    control.settle_candidate_reports();
+    let state = control.state();
     let mut found = Vec::from_iter(traffic::check_errors(components, caller));
     found.extend(traffic::check_hanging(components, caller));
     found.extend_from_slice(&resource_health::current(components, &state, caller).problems);

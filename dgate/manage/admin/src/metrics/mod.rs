@@ -88,6 +88,7 @@ fn quality(headers: &HeaderMap, header: HeaderName, name: &str) -> Option<f32> {
 /// Updates the metrics that are sampled on export rather than recorded per request.
 pub fn publish(gateway: &Gateway, status: &Status, logs: &LogRing) {
     let control = gateway.control();
+    control.settle_candidate_reports();
     dgate_core::metrics::publish();
     dgate_server::publish_metrics();
     process::publish();

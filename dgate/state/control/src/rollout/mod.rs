@@ -138,17 +138,31 @@ impl Control {
             .is_none_or(|log| log.all_members_support('o'))
     }
 
+    /// Reverts the gauges and conditions that modules have reported for a candidate that was not
+    /// committed. Call this before reading them, because its last requests may end late.
+    pub fn settle_candidate_reports(&self) {
+        #[cfg(feature = "js")]
+        {
+            use dgate_js::RolloutResult;
+            let state = self.state();
+            if state.rollouts().is_empty() {
+                return;
+            }
+            let _entered = self.context().enter();
+            dgate_js::settle_candidate_reports(|id| match state.rollouts().get(&id)?.status {
+                Status::Running | Status::Paused => None,
+                Status::Completed => Some(RolloutResult::Committed),
+                Status::RolledBack | Status::Aborted => Some(RolloutResult::Discarded),
+            });
+        }
+    }
+
     /// Returns this node's rollout statistics, keyed by rollout ID and round.
     pub fn own_figures(&self) -> Vec<((u64, u64), RolloutStats)> {
         let snapshot = self.snapshot.load();
         let splits = snapshot.splits();
         splits
-            .map(|split| {
-                (
-                    (split.rollout.id, split.rollout.round),
-                    split.counters.read(),
-                )
-            })
+            .map(|split| ((split.rollout.id, split.rollout.round), split.stats()))
             .collect()
     }
 

@@ -2,7 +2,7 @@
 //! decides whether the rollout advances to its next traffic step.
 
 use super::guard::{self, Baseline, EndCondition, StepContext};
-use dgate_model::resource::rollout::{Rollout, Status, Step};
+use dgate_model::resource::rollout::{Percent, Rollout, Status, Step};
 use dgate_model::rollout_stats::RolloutStats;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,11 @@ pub(super) fn step_context<'a>(
         // typically unused.
         needs_requests: !rollout.candidate.0.is_empty(),
         is_shadow: rollout.serving_step() == Step::Shadow,
+        has_clients: rollout.share() > Percent(0),
+        is_sticky: settings.sticky.0.as_option().is_some(),
+        is_last,
+        accepts_untried: settings.accepts_untried(),
+        has_older_leader: false,
         interval: settings.interval.get(),
         elapsed,
         observed: elapsed,
@@ -38,8 +43,14 @@ pub(super) fn step_context<'a>(
         },
         warm_up: guard::warm_up(settings.interval.get(), has_new_endpoints),
         baseline,
-        reviewed_routes: &rollout.questioned,
+        reviewed: subjects(&rollout.questioned),
     }
+}
+
+/// Returns the subjects of earlier pauses, each of which lists one per line.
+pub(super) fn subjects(pauses: &[String]) -> Vec<String> {
+    let lines = pauses.iter().flat_map(|subjects| subjects.lines());
+    lines.map(str::to_owned).collect()
 }
 
 /// Returns the live version's stored statistics from earlier steps.

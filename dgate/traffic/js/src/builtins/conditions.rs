@@ -49,14 +49,16 @@ fn raise<'js>(
     };
     let conditions = &call.module.metrics.conditions;
     conditions
-        .raise(code, condition, ttl)
+        .raise(code, condition, ttl, call.exchange().candidate_id())
         .map_err(|problem| throw(&problem))
 }
 
 fn clear(ctx: Ctx<'_>, Text(code): Text) -> Result<()> {
     let call = vm(&ctx)?.call(&ctx, "dgate/conditions")?;
-    if !call.exchange().is_shadow() {
-        call.module.metrics.conditions.clear(&code);
+    let exchange = call.exchange();
+    if !exchange.is_shadow() {
+        let conditions = &call.module.metrics.conditions;
+        conditions.clear(&code, exchange.candidate_id());
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use crate::engine::operation::Outcome;
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::Text;
 use crate::engine::vm::{SettledPromise, vm};
+use dgate_core::internal::exchange::UseResult;
 use rquickjs::convert::List;
 use rquickjs::function::{Func, Opt};
 use rquickjs::{CaughtError, Class, Ctx, Object, Promise, Result, Value};
@@ -119,25 +120,28 @@ fn background_ended<'js>(
     let Some(call) = vm(&ctx)?.background_ended(call as u64) else {
         return Ok(());
     };
-    if let Some(error) = error.0 {
-        let thrown = thrown(&ctx, CaughtError::Value(error));
-        let text = call.module.describe(&thrown);
-        let exchange = call.exchange();
-        let work = if is_stream {
-            SENDING_STREAM
-        } else {
-            WAIT_UNTIL
-        };
-        // The work is incomplete, but a broken body or a disconnect is not the module's failure.
-        let level = if call.external_cause(&thrown).is_some() {
-            "warn"
-        } else {
-            call.module.count_failure(&exchange, work);
-            "error"
-        };
-        call.module
-            .log_uncaught(&exchange, level, &format!("{work}: {text}"));
-    }
+    let exchange = call.exchange();
+    let work = if is_stream {
+        SENDING_STREAM
+    } else {
+        WAIT_UNTIL
+    };
+    let Some(error) = error.0 else {
+        call.module.report_use(&exchange, work, UseResult::Success);
+        return Ok(());
+    };
+    let thrown = thrown(&ctx, CaughtError::Value(error));
+    let text = call.module.describe(&thrown);
+    // The work is incomplete, but a broken body or a disconnect is not the module's failure.
+    let level = if call.external_cause(&thrown).is_some() {
+        "warn"
+    } else {
+        call.module.count_failure(&exchange, work);
+        call.module.report_use(&exchange, work, UseResult::Error);
+        "error"
+    };
+    call.module
+        .log_uncaught(&exchange, level, &format!("{work}: {text}"));
     Ok(())
 }
 

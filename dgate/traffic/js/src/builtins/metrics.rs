@@ -1,7 +1,7 @@
 //! Native functions for `dgate/metrics`. They validate names, labels and buckets;
 //! `engine/custom_metrics.rs` stores the values.
 
-use crate::engine::custom_metrics::{CustomSeries, Measurement, MetricKind};
+use crate::engine::custom_metrics::{CustomSeries, Measurement, MeasurementSource, MetricKind};
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
 use dgate_core::internal::metrics::MAX_BOUNDS;
@@ -101,13 +101,15 @@ fn record(
     }
     let module = &call.module;
     let series = CustomSeries { kind, name, labels };
+    let rollout = exchange.candidate_id();
     // A rollout candidate may be rolled back, so it must not replace the live version's buckets.
-    let revision = if exchange.is_candidate() {
+    let revision = if rollout.is_some() {
         0
     } else {
         module.revision
     };
-    let recording = module.metrics.record_custom(&series, measurement, revision);
+    let source = MeasurementSource { revision, rollout };
+    let recording = module.metrics.record_custom(&series, measurement, source);
     if let Some(warning) = &recording.warning {
         module.log(&exchange, "warn", &format!("{function}: {warning}"));
     }

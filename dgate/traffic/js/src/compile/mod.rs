@@ -7,6 +7,7 @@
 mod assets;
 mod bytecode;
 mod custom_properties;
+mod dependents;
 pub(super) mod files;
 mod handlers;
 mod imports;

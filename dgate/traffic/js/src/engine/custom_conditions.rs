@@ -1,6 +1,7 @@
 //! The conditions that a module raises with `dgate/conditions`. All engines and versions of the
 //! module share them.
 
+use super::revertible::{Revertible, RolloutResults};
 use dgate_core::condition::{Condition, Severity};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,18 +39,20 @@ impl RaisedCondition {
 
 /// One module's conditions, by their code.
 #[derive(Default)]
-pub(crate) struct CustomConditions(Mutex<BTreeMap<String, RaisedCondition>>);
+pub(crate) struct CustomConditions(Mutex<BTreeMap<String, Revertible<RaisedCondition>>>);
 
 impl CustomConditions {
-    /// Raises or replaces a condition. Returns a message if the module has too many.
+    /// Raises or replaces a condition. Returns a message if the module has too many. `rollout` is
+    /// set if a candidate raises it.
     pub(crate) fn raise(
         &self,
         code: String,
         condition: CustomCondition,
         ttl: Duration,
+        rollout: Option<u64>,
     ) -> Result<(), String> {
         let mut all = self.0.lock();
-        all.retain(|_, raised| raised.is_current());
+        all.retain(|_, raised| raised.versions().any(RaisedCondition::is_current));
         if all.len() >= MAX_CONDITIONS && !all.contains_key(&code) {
             return Err(format!(
                 "a module can have at most {MAX_CONDITIONS} conditions: use fixed codes, and put variable parts in `detail`"
@@ -60,20 +63,30 @@ impl CustomConditions {
             since: Instant::now(),
             ttl,
         };
-        all.insert(code, raised);
+        all.entry(code).or_default().set(Some(raised), rollout);
         Ok(())
     }
 
-    pub(crate) fn clear(&self, code: &str) {
-        self.0.lock().remove(code);
+    pub(crate) fn clear(&self, code: &str, rollout: Option<u64>) {
+        if let Some(raised) = self.0.lock().get_mut(code) {
+            raised.set(None, rollout);
+        }
+    }
+
+    pub(super) fn settle(&self, results: RolloutResults<'_>) {
+        for raised in self.0.lock().values_mut() {
+            raised.settle(results);
+        }
     }
 
     /// Returns the conditions that have not expired. Their details name the module.
     pub(super) fn current(&self, namespace: &str, module: &str) -> Vec<Condition> {
-        let mut all = self.0.lock();
-        all.retain(|_, raised| raised.is_current());
         let mut found = Vec::new();
-        for (code, RaisedCondition { condition, .. }) in &*all {
+        for (code, raised) in &*self.0.lock() {
+            let Some(RaisedCondition { condition, .. }) = raised.get().filter(|r| r.is_current())
+            else {
+                continue;
+            };
             let detail = match &*condition.detail {
                 "" => format!("module {namespace}/{module}"),
                 detail => format!("module {namespace}/{module}: {detail}"),

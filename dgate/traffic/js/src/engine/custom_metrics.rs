@@ -1,11 +1,12 @@
 //! The counters, gauges and histograms that a module creates with `dgate/metrics`. All engines and
 //! versions of the module share them.
 
+use super::revertible::{Revertible, RolloutResults};
 use dgate_core::internal::gateway::Owner;
 use dgate_core::internal::metrics::histogram_with_bounds;
 use dgate_core::metrics::FUNCTION_PREFIX;
 use metrics::{Counter, Gauge, Histogram, Key, Label, counter, gauge};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -52,6 +53,14 @@ impl Measurement<'_> {
     }
 }
 
+/// The version of a module that makes a measurement.
+#[derive(Clone, Copy)]
+pub(crate) struct MeasurementSource {
+    pub(crate) revision: u64,
+    /// Set for a rollout's candidate.
+    pub(crate) rollout: Option<u64>,
+}
+
 /// The result of [`CustomMetrics::record`].
 pub(crate) struct Recording {
     pub(crate) is_dropped: bool,
@@ -84,7 +93,7 @@ struct BucketLayout {
 
 enum Handle {
     Counter(Counter),
-    Gauge(Gauge),
+    Gauge(Gauge, Mutex<Revertible<f64>>),
     Histogram(Histogram),
     /// For a module whose metrics are not exported.
     Disabled,
@@ -97,13 +106,14 @@ impl CustomMetrics {
         &self,
         series: &CustomSeries,
         measurement: Measurement<'_>,
-        revision: u64,
+        source: MeasurementSource,
         owner: &Owner,
         module_labels: impl FnOnce() -> Option<Vec<Label>>,
     ) -> Recording {
+        let revision = source.revision;
         let registry = self.registry.read();
         if !registry.is_outdated(series, measurement, revision)
-            && let Some(recording) = self.record_or_drop(&registry, series, measurement, revision)
+            && let Some(recording) = self.record_or_drop(&registry, series, measurement, source)
         {
             return recording;
         }
@@ -113,14 +123,26 @@ impl CustomMetrics {
         if registry.is_outdated(series, measurement, revision) {
             registry.remove_histogram(&series.name);
         }
-        if let Some(recording) = self.record_or_drop(&registry, series, measurement, revision) {
+        if let Some(recording) = self.record_or_drop(&registry, series, measurement, source) {
             return recording;
         }
         let handle =
             owner.run(|| registry.register(series, measurement, revision, module_labels()));
-        let recording = registry.apply(&handle, series, measurement, revision);
+        let recording = registry.apply(&handle, series, measurement, source);
         registry.handles.insert(series.clone(), handle);
         recording
+    }
+
+    /// Reverts or removes the gauges that a discarded candidate has written.
+    pub(super) fn settle(&self, results: RolloutResults<'_>) {
+        self.registry.write().handles.retain(|_, handle| {
+            let Handle::Gauge(gauge, written) = handle else {
+                return true;
+            };
+            let written = written.get_mut();
+            written.settle(results);
+            written.get().inspect(|value| gauge.set(**value)).is_some()
+        });
     }
 
     /// Returns `None` if the series must be registered first.
@@ -129,10 +151,10 @@ impl CustomMetrics {
         registry: &Registry,
         series: &CustomSeries,
         measurement: Measurement<'_>,
-        revision: u64,
+        source: MeasurementSource,
     ) -> Option<Recording> {
         if let Some(handle) = registry.handles.get(series) {
-            return Some(registry.apply(handle, series, measurement, revision));
+            return Some(registry.apply(handle, series, measurement, source));
         }
         if registry.handles.len() < MAX_SERIES {
             return None;
@@ -203,7 +225,8 @@ impl Registry {
                 Handle::Counter(counter!(format!("{FUNCTION_PREFIX}{name}_total"), labels))
             }
             Measurement::SetGauge(_) | Measurement::AdjustGauge(_) => {
-                Handle::Gauge(gauge!(format!("{FUNCTION_PREFIX}current_{name}"), labels))
+                let gauge = gauge!(format!("{FUNCTION_PREFIX}current_{name}"), labels);
+                Handle::Gauge(gauge, Mutex::default())
             }
             Measurement::Observe { bounds, .. } => {
                 let entry = self.layouts.entry(name.clone());
@@ -223,12 +246,20 @@ impl Registry {
         handle: &Handle,
         series: &CustomSeries,
         measurement: Measurement<'_>,
-        revision: u64,
+        source: MeasurementSource,
     ) -> Recording {
         match (handle, measurement) {
             (Handle::Counter(counter), Measurement::Count(by)) => counter.increment(by),
-            (Handle::Gauge(gauge), Measurement::SetGauge(value)) => gauge.set(value),
-            (Handle::Gauge(gauge), Measurement::AdjustGauge(by)) => gauge.increment(by),
+            (Handle::Gauge(gauge, written), Measurement::SetGauge(value)) => {
+                let mut written = written.lock();
+                written.set(Some(value), source.rollout);
+                gauge.set(value);
+            }
+            (Handle::Gauge(gauge, written), Measurement::AdjustGauge(by)) => {
+                let mut written = written.lock();
+                written.adjust(by, source.rollout);
+                gauge.increment(by);
+            }
             (Handle::Histogram(histogram), Measurement::Observe { value, .. }) => {
                 histogram.record(value)
             }
@@ -236,7 +267,7 @@ impl Registry {
         }
         let mut warning = None;
         if let Some(layout) = self.conflicting_layout(series, measurement)
-            && layout.revision == revision
+            && layout.revision == source.revision
             && !layout.has_warned.swap(true, Relaxed)
         {
             warning = Some(format!(

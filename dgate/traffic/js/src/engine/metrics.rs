@@ -2,10 +2,13 @@
 //! version.
 
 use super::custom_conditions::CustomConditions;
-use super::custom_metrics::{CustomMetrics, CustomSeries, Measurement, Recording};
+use super::custom_metrics::{
+    CustomMetrics, CustomSeries, Measurement, MeasurementSource, Recording,
+};
 use super::failure::Limit;
 use super::hook::{HOOKS, Hook};
 use super::outages::Outages;
+use super::revertible::RolloutResult;
 use dgate_core::condition::Condition;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::gateway::Owner;
@@ -89,15 +92,15 @@ impl ModuleMetrics {
         })
     }
 
-    /// Records a `dgate/metrics` measurement from this revision of the module.
+    /// Records a `dgate/metrics` measurement.
     pub(crate) fn record_custom(
         &self,
         series: &CustomSeries,
         measurement: Measurement<'_>,
-        revision: u64,
+        source: MeasurementSource,
     ) -> Recording {
         self.custom
-            .record(series, measurement, revision, &self.owner, || {
+            .record(series, measurement, source, &self.owner, || {
                 self.is_registered.then(|| self.labels(None))
             })
     }
@@ -251,6 +254,15 @@ pub fn publish_metrics() {
         for series in all {
             module.count(series, 0);
         }
+    }
+}
+
+/// Reverts the gauges and conditions that discarded candidates have written. `results` says how a
+/// rollout has ended, or returns `None` while it is active.
+pub fn settle_candidate_reports(results: impl Fn(u64) -> Option<RolloutResult>) {
+    for module in MODULES.live_values() {
+        module.custom.settle(&results);
+        module.conditions.settle(&results);
     }
 }
 

@@ -60,6 +60,7 @@ pub(super) mod read_secrets;
 mod regexp;
 pub(super) mod rejection;
 pub(super) mod resources;
+pub(super) mod revertible;
 pub(super) mod services;
 pub(super) mod shapes;
 pub(super) mod source_maps;

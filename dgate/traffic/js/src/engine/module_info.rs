@@ -3,6 +3,7 @@
 use super::cache::Cache;
 use super::env::Env;
 use super::failure::{Failure, Limit, Thrown};
+use super::hook::Hook;
 use super::host_environment::LogRecord;
 use super::links::ServiceBindings;
 use super::metrics::ModuleMetrics;
@@ -15,10 +16,12 @@ use super::websockets::ModuleSockets;
 use dgate_core::internal::exchange::Observers;
 use dgate_core::internal::exchange::Shadow;
 use dgate_core::internal::exchange::live_trace;
+use dgate_core::internal::exchange::{Use, UseKey, UseKind, UseResult};
 use dgate_core::internal::timeline::Exception;
 use dgate_core::log_limit::LogRateLimit;
 use dgate_core::{Exchange, Target};
 use dgate_model::resource::{NetPermission, OnError};
+use http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -298,6 +301,28 @@ impl ModuleInfo {
             &format!("{hook}: {text}"),
             Cause::Failure,
         );
+    }
+
+    /// Tells a rollout how a hook or background work has ended.
+    #[inline]
+    pub(crate) fn report_use(&self, exchange: &Exchange, work: &'static str, result: UseResult) {
+        if let Some(recorder) = Observers::use_recorder(exchange) {
+            let key = UseKey::new(UseKind::Module, self.name.clone()).with_part(work);
+            recorder.record(Use {
+                // This hook runs only for requests that have failed.
+                is_self_contained: work == Hook::ErrorHandler.name(),
+                ..Use::new(key, result)
+            });
+        }
+    }
+
+    /// Tells a rollout the status with which the module's request handler has responded.
+    #[inline]
+    pub(crate) fn report_response(&self, exchange: &Exchange, status: StatusCode) {
+        if let Some(recorder) = Observers::use_recorder(exchange) {
+            let key = UseKey::new(UseKind::Function, self.name.clone());
+            recorder.record(Use::new(key, UseResult::from_status(status)));
+        }
     }
 
     /// Counts a failure, except in shadow requests.

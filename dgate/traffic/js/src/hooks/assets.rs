@@ -81,12 +81,16 @@ impl JsModule {
         } else {
             None
         };
-        match (response, next) {
-            (Some(response), _) => Box::pin(ready(Ok(response))),
-            (None, next) if assets.has_handler() => self.handle(ctx, req, next),
-            (None, Some(next)) if has_service => Box::pin(async move { Ok(next.run(req).await?) }),
-            (None, _) => Box::pin(ready(Ok(assets.site.respond(&request)))),
-        }
+        let response = match (response, next) {
+            (Some(response), _) => response,
+            (None, next) if assets.has_handler() => return self.handle(ctx, req, next),
+            (None, Some(next)) if has_service => {
+                return Box::pin(async move { Ok(next.run(req).await?) });
+            }
+            (None, _) => assets.site.respond(&request),
+        };
+        self.0.meta.report_response(ctx, response.status());
+        Box::pin(ready(Ok(response)))
     }
 }
 

@@ -71,6 +71,7 @@ impl JsModule {
         Box::pin(async move {
             match invocation.await {
                 Ok(mut response) => {
+                    self.0.meta.report_response(ctx, response.status());
                     if let Some(upload) = response.extensions_mut().remove::<PendingUpload>() {
                         drop(backup);
                         Box::pin(upload.receive()).await?;

@@ -20,6 +20,7 @@ use crate::invocation::{Convert, FirstEntry, Invocation, exported};
 use dgate_core::exchange::Client;
 use dgate_core::hook::Flow;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::UseResult;
 use dgate_core::internal::hook::Modification;
 use dgate_core::{Error, Exchange};
 use dgate_model::resource::Isolation;
@@ -214,7 +215,7 @@ impl JsModule {
                 Ok(Some(value)) if entry.has_no_pending_work() => {
                     let duration =
                         started_at.map_or(entry.entry_time(), |started_at| started_at.elapsed());
-                    run.count(entry.call(), true, duration);
+                    run.count(entry.call(), UseResult::Success, duration);
                     entry.close();
                     Either::Left(ready(Ok(value)))
                 }
@@ -247,20 +248,25 @@ struct HookRun {
 }
 
 impl HookRun {
-    /// Whether the hook worked as intended, which includes rejecting the request, and passing on
-    /// the failure of a body or a disconnect.
-    fn is_ok<T>(self, call: &Call, result: &Result<T, Failure>) -> bool {
+    /// A hook that passes on the failure of a body or a disconnect has worked as intended.
+    fn classify<T>(self, call: &Call, result: &Result<T, Failure>) -> UseResult {
         match result {
-            Ok(_) => true,
-            Err(Failure::Thrown(thrown)) if call.external_cause(thrown).is_some() => true,
-            Err(failure) => failure.rejection(self.hook).is_some(),
+            Ok(_) => UseResult::Success,
+            Err(Failure::Thrown(thrown)) if call.external_cause(thrown).is_some() => {
+                UseResult::Success
+            }
+            Err(failure) if failure.rejection(self.hook).is_some() => UseResult::Rejection,
+            Err(_) => UseResult::Error,
         }
     }
 
-    fn count(self, call: &Call, is_ok: bool, duration: Duration) {
+    fn count(self, call: &Call, result: UseResult, duration: Duration) {
+        let module = &call.module;
         if !self.is_shadow {
-            call.module.metrics.record_run(self.hook, is_ok, duration);
+            let is_ok = result != UseResult::Error;
+            module.metrics.record_run(self.hook, is_ok, duration);
         }
+        module.report_use(&call.exchange(), self.hook.name(), result);
     }
 
     fn end<T>(
@@ -269,7 +275,7 @@ impl HookRun {
         result: Result<T, Failure>,
         duration: Duration,
     ) -> Result<T, Error> {
-        self.count(call, self.is_ok(call, &result), duration);
+        self.count(call, self.classify(call, &result), duration);
         result.map_err(|failure| call.error(self.hook, failure))
     }
 
@@ -296,7 +302,7 @@ impl HookRun {
     /// Like [`Self::end`], but also finishes the invocation. The call is cloned only on failure.
     fn finish<T>(self, invocation: Invocation, result: Result<T, Failure>) -> Result<T, Error> {
         let call = invocation.call();
-        self.count(call, self.is_ok(call, &result), invocation.age());
+        self.count(call, self.classify(call, &result), invocation.age());
         let result = result.map_err(|failure| (call.clone(), failure));
         invocation.finish_hook(self.hook);
         result.map_err(|(call, failure)| call.error(self.hook, failure))

@@ -26,6 +26,7 @@ use crate::engine::pausable::Pausable;
 use crate::engine::resources::SocketLifetime;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::Shadow;
+use dgate_core::internal::exchange::UseResult;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -211,6 +212,8 @@ impl Invocation {
                 _ => SENDING_STREAM,
             };
             self.call.report_failure(what, &failure);
+            let module = &self.call.module;
+            module.report_use(&self.call.exchange(), what, UseResult::Error);
         }
     }
 

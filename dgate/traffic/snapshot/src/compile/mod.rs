@@ -39,6 +39,7 @@ mod plugin_schemas;
 mod plugins;
 mod preload;
 mod references;
+mod rollout_changes;
 mod rollouts;
 mod route_info;
 mod routes;

@@ -8,6 +8,7 @@
 
 use super::super::split::Split;
 use super::super::split::shadow::Shadows;
+use super::rollout_changes::changed_resources;
 use super::{Artifacts, Compiler, Problem, Snapshot, secrets};
 use dgate_model::resource::rollout::{Rollout, Status};
 use dgate_model::resource::{Key, Kind, State, Stored};
@@ -98,6 +99,7 @@ impl Compiler {
         }
         let compiled = self.compile_resources(&state, Some(&reusable), Some(origin));
         let artifacts = compiled.map_err(CandidateError::Invalid)?.artifacts;
+        let changes = changed_resources(rollout, live, &artifacts);
         let table = |artifacts: &Artifacts| artifacts.tables.get(namespace).cloned();
         let live = table(live).ok_or(CandidateError::NoRoute)?;
         let candidate = table(&artifacts).ok_or(CandidateError::NoRoute)?;
@@ -105,7 +107,7 @@ impl Compiler {
             return Err(CandidateError::NoRoute);
         }
         Ok((
-            Split::new(rollout.clone(), live, candidate, previous_version),
+            Split::new(rollout.clone(), changes, live, candidate, previous_version),
             artifacts,
         ))
     }

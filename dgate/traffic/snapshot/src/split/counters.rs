@@ -103,11 +103,11 @@ impl CountedRequest {
 }
 
 impl Counters {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(initial_stats: RolloutStats) -> Self {
         let shards = 0..dgate_core::upstream::workers().max(1);
         Self {
             shards: shards.map(|_| PaddedShard::default()).collect(),
-            completed_stats: Mutex::default(),
+            completed_stats: Mutex::new(initial_stats),
             created: Instant::now(),
         }
     }
@@ -175,6 +175,11 @@ impl Counters {
         }
     }
 
+    /// Changes this worker's statistics.
+    pub(super) fn update(&self, change: impl FnOnce(&mut RolloutStats)) {
+        change(&mut self.shards[self.current_shard()].0.lock().stats);
+    }
+
     /// Drains the shards into the total. Returns the statistics for in-flight requests and the live
     /// version's recent cache misses.
     pub fn collect(&self) -> RolloutStats {
@@ -200,7 +205,7 @@ impl Counters {
     }
 
     /// Returns the statistics for completed and in-flight requests.
-    pub fn read(&self) -> RolloutStats {
+    pub(super) fn read(&self) -> RolloutStats {
         let in_flight = self.collect();
         let mut all = self.completed_stats.lock().clone();
         all.add(&in_flight);
@@ -214,7 +219,7 @@ mod tests {
 
     #[test]
     fn waiting_requests_count_with_their_time_so_far() {
-        let counters = Counters::new();
+        let counters = Counters::new(RolloutStats::default());
         let request = Arc::new(CountedRequest {
             route: "all".to_owned().into(),
             version: Version::Candidate,

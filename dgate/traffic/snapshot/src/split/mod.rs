@@ -14,6 +14,7 @@ mod observer;
 mod pairing;
 pub mod shadow;
 mod stopwatch;
+mod uses;
 
 use self::metrics::CandidateMetrics;
 use super::{CompiledRoute, Resolved, Site, Table};
@@ -22,12 +23,13 @@ use dgate_core::plugin::Plugged;
 use dgate_core::upstream::HashKey;
 use dgate_core::{Error, Exchange, Request};
 use dgate_model::resource::rollout::Rollout;
-use dgate_model::rollout_stats::{ClientPoint, Version};
+use dgate_model::rollout_stats::{ChangedResource, ClientPoint, RolloutStats, Version};
 use http::{HeaderName, HeaderValue};
 use observer::Assignment;
 use pairing::Pairing;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use uses::Changes;
 
 /// The traffic split for one rollout, with both versions' routing tables and the statistics that
 /// compare them.
@@ -38,6 +40,7 @@ pub struct Split {
     suspended: AtomicBool,
     /// Set and cleared by `stop`.
     stopped: AtomicBool,
+    changes: Arc<Changes>,
     pairing: Pairing,
     pub(super) live: Arc<Table>,
     pub candidate: Site,
@@ -67,6 +70,7 @@ impl Split {
     /// Creates the split. `older` is the same rollout's split in the previous snapshot.
     pub(super) fn new(
         rollout: Arc<Rollout>,
+        changes: Vec<ChangedResource>,
         live: Arc<Table>,
         candidate: Arc<Table>,
         older: Option<&Self>,
@@ -81,10 +85,12 @@ impl Split {
         Self {
             counters: match older {
                 Some(older) if older.rollout.round == rollout.round => older.counters.clone(),
-                _ => Arc::new(Counters::new()),
+                Some(older) => Arc::new(Counters::new(older.counters.read().next_period())),
+                None => Arc::new(Counters::new(RolloutStats::default())),
             },
             suspended: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
+            changes: Arc::new(Changes::new(changes)),
             pairing: Pairing::new(&live, &candidate),
             live,
             candidate: Site::new(candidate),
@@ -163,6 +169,13 @@ impl Split {
     /// Like [`Self::suspend`], but reversible. Used while a node has no leader.
     pub fn stop(&self, stopped: bool) {
         self.stopped.store(stopped, Relaxed);
+    }
+
+    /// Returns this node's statistics for the current round.
+    pub fn stats(&self) -> RolloutStats {
+        let mut stats = self.counters.read();
+        stats.changes = self.changes.list.clone();
+        stats
     }
 
     /// Whether the candidate has endpoints that may need time to warm up.

@@ -7,14 +7,15 @@
 
 use super::counters::{CountedRequest, InFlightId};
 use super::pairing::{FaultClassifier, RoutePair};
+use super::uses::{RequestEnding, RequestUses};
 use super::{CompiledRoute, Split, grpc, route_id, stopwatch};
 use dgate_core::exchange::Observer;
-use dgate_core::internal::exchange::Observers;
+use dgate_core::internal::exchange::{Observers, UseRecorder};
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::shadow::Outcome;
 use dgate_core::{ErrorKind, Exchange, Request, Response};
 use dgate_model::rollout_stats::{ClientPoint, Event, Fault, RouteKey, Status, Version};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -47,6 +48,8 @@ struct ObservedRequest {
     split: Arc<Split>,
     request: Arc<CountedRequest>,
     in_flight_id: InFlightId,
+    /// `None` for a CORS preflight, which says nothing about the request that it announces.
+    uses: Option<Arc<RequestUses>>,
     /// The [`route_id`] of the route.
     route: usize,
     classifier: FaultClassifier,
@@ -97,10 +100,14 @@ impl Split {
         } else {
             ctx.started()
         };
+        let version = assignment.version;
+        let slot = assignment.point.slot(self.rollout.share());
+        let uses = (!is_preflight(req))
+            .then(|| Arc::new(RequestUses::new(self, version, slot, &key.name, live)));
         let request = Arc::new(CountedRequest {
             route: key,
-            version: assignment.version,
-            slot: assignment.point.slot(self.rollout.share()),
+            version,
+            slot,
             id: ctx.id_value().clone(),
             replaced_id: OnceLock::new(),
             stopwatch: stopwatch::Stopwatch::since(started),
@@ -111,6 +118,7 @@ impl Split {
             split: self.clone(),
             in_flight_id: self.counters.begin(request.clone()),
             request,
+            uses,
             route: route_id(route),
             classifier,
             adds_rollout_header: assignment.version == Version::Candidate && !hides_headers,
@@ -153,6 +161,20 @@ impl Split {
             (Version::Live, live_result),
             (Version::Candidate, candidate_result),
         ];
+        for (version, ended) in both {
+            let uses = RequestUses::new(self, version, slot, &route.name, live);
+            for used in &ended.resource_uses {
+                uses.record(used.clone());
+            }
+            let status = Status::Http(ended.status.as_u16());
+            let fault = classifier.fault(ended.status, ended.error);
+            uses.finish(RequestEnding {
+                id: id.to_owned(),
+                status,
+                result: RequestEnding::result(status, fault),
+                error: ended.error,
+            });
+        }
         let events = both.into_iter().flat_map(|(version, ended)| {
             let base_event = Event::new(id, Status::Http(ended.status.as_u16()));
             let fault = classifier.fault(ended.status, ended.error);
@@ -180,6 +202,13 @@ impl Split {
         });
         self.counters.record(&route, slot, events);
     }
+}
+
+fn is_preflight(req: &Request) -> bool {
+    req.method() == Method::OPTIONS
+        && req
+            .headers()
+            .contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
 }
 
 /// Sets the flag, and returns `true` only for the first caller.
@@ -210,10 +239,10 @@ fn disable_caching(headers: &mut HeaderMap) {
 
 impl ObservedRequest {
     /// Records the result when the response head arrives or the request ends without one.
-    fn finish(&self, status: Status, fault: Option<Fault>, abandoned: bool) {
+    fn finish(&self, status: Status, fault: Option<Fault>, error: Option<ErrorKind>) {
         let is_client_fault = fault.is_some_and(|fault| self.is_caused_by_client(fault));
         let fault = if is_client_fault { None } else { fault };
-        let abandoned = abandoned || is_client_fault;
+        let abandoned = error == Some(ErrorKind::ClientClosed) || is_client_fault;
         self.failed.store(fault.is_some(), Relaxed);
         let latency = match fault {
             None => self.request.stopwatch.elapsed(),
@@ -226,6 +255,15 @@ impl ObservedRequest {
             fault,
             ..self.request.event(status)
         };
+        // The uses come first, so that the guard never sees a request without its hidden failures.
+        if let Some(uses) = &self.uses {
+            uses.finish(RequestEnding {
+                id: event.request.to_owned(),
+                status,
+                result: RequestEnding::result(status, fault).filter(|_| !abandoned),
+                error,
+            });
+        }
         self.split.counters.finish(self.in_flight_id, &event);
     }
 
@@ -244,6 +282,11 @@ impl ObservedRequest {
             self.split
                 .counters
                 .record(&request.route, request.slot, [(request.version, event)]);
+            if let Some(uses) = &self.uses
+                && fault != Fault::ModuleLimit
+            {
+                uses.correct(fault);
+            }
         }
     }
 
@@ -269,12 +312,11 @@ impl Observer for RolloutObserver {
         if set_once(&state.finished) {
             state.status.store(response.status().as_u16(), Relaxed);
             let fault = state.classifier.fault(response.status(), error);
-            let is_abandoned = error == Some(ErrorKind::ClientClosed);
             match grpc::failure(response.headers()) {
                 Some((status, grpc_fault)) if fault.is_none() => {
-                    state.finish(status, Some(grpc_fault), false)
+                    state.finish(status, Some(grpc_fault), error)
                 }
-                _ => state.finish(state.status(), fault, is_abandoned),
+                _ => state.finish(state.status(), fault, error),
             }
             if error == Some(ErrorKind::ModuleLimit) {
                 self.module_limit();
@@ -301,6 +343,11 @@ impl Observer for RolloutObserver {
         self.0.request.cache_misses.as_ref()
     }
 
+    fn use_recorder(&self) -> Option<Arc<dyn UseRecorder>> {
+        let uses = self.0.uses.clone()?;
+        Some(uses)
+    }
+
     fn client_caused_failure(&self) {
         self.0.is_client_at_fault.store(true, Relaxed);
     }
@@ -313,11 +360,7 @@ impl Observer for RolloutObserver {
     fn ended(&self, error: Option<ErrorKind>) {
         let state = &self.0;
         if set_once(&state.finished) {
-            state.finish(
-                Status::Waiting,
-                None,
-                error == Some(ErrorKind::ClientClosed),
-            );
+            state.finish(Status::Waiting, None, error);
         }
         if let Some(fault) = state.classifier.fault(StatusCode::OK, error) {
             state.record_late_fault(state.status(), fault);

@@ -71,6 +71,7 @@ pub struct RolloutSettings {
     /// The thresholds for automatic analysis, by name.
     pub guard: Map<String, Value>,
     pub on_failure: String,
+    pub on_untried: String,
     pub message: String,
 }
 
@@ -116,6 +117,37 @@ pub struct NotificationCounts {
 pub struct RolloutFigures {
     pub live: VersionFigures,
     pub candidate: VersionFigures,
+    /// Up to 1,000 changed resources, starting with those that have not succeeded.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resources: Vec<ResourceEvidence>,
+}
+
+/// What requests have shown about a changed resource since the rollout began.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(!default, inline)]
+pub struct ResourceEvidence {
+    #[schemars(extend("enum" = ["route", "service", "endpoint", "module", "job"]))]
+    pub kind: String,
+    /// The name of the route, service or module.
+    pub name: String,
+    /// The URL of an endpoint.
+    pub url: Option<String>,
+    /// `unused` is a deleted route without successful requests.
+    #[schemars(extend("enum" = ["succeeded", "failing", "not_tried", "unused"]))]
+    pub state: String,
+    pub live: UseCounts,
+    pub candidate: UseCounts,
+}
+
+/// The uses of a resource on one version: requests, calls, attempts or runs of hooks.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(!default)]
+pub struct UseCounts {
+    pub uses: u64,
+    pub successes: u64,
+    pub errors: u64,
 }
 
 /// Statistics for one version in the current step, across all nodes.

@@ -1,11 +1,17 @@
 //! Request statistics for one measurement period of a rollout (canary release). They compare the
 //! current configuration (*live*) with the new one (the *candidate*) in total, per route and per
 //! client. Clients are grouped by hash into a fixed number of buckets, called *slots*.
+//!
+//! Each use of a route, service, endpoint or module also has a row, with its own result instead of
+//! the status that the client has received.
 
+mod changes;
 mod clients;
 mod misses;
 
+pub use changes::{ChangedResource, Proof, UseTotals};
 pub use clients::{Client, ClientPoint};
+pub use dgate_core::internal::exchange::{Use, UseKey, UseKind, UseResult};
 pub use dgate_core::internal::metrics::{Fault, Latencies};
 pub use misses::{MissCounts, MissSample};
 
@@ -51,6 +57,19 @@ pub struct RolloutStats {
     /// Recent cache misses for each route that uses a cache in the live version.
     #[serde(default)]
     pub live_misses: BTreeMap<RouteKey, MissSample>,
+    /// The counts of each kind of use, without latencies. Redirects count as client errors.
+    #[serde(default, with = "as_pairs")]
+    pub uses: BTreeMap<UseKey, [Counts; 2]>,
+    /// The results of the same uses since the rollout began.
+    #[serde(default, with = "as_pairs")]
+    pub use_totals: BTreeMap<UseKey, [UseTotals; 2]>,
+    /// For each route, the number of requests that have used a changed resource or a cached
+    /// response, indexed by [`Version`].
+    #[serde(default)]
+    pub exposed_requests: BTreeMap<Arc<str>, [u64; 2]>,
+    /// What the rollout changes. Each node derives the list from its own snapshot.
+    #[serde(skip)]
+    pub changes: Arc<[ChangedResource]>,
     /// The number of slots retained per route and version, once sampling is in effect.
     #[serde(default)]
     slots: Option<usize>,
@@ -276,22 +295,55 @@ impl RolloutStats {
         counts.record_client(slot, event);
     }
 
+    /// Adds a use by the request that `request` describes. `is_proof` says whether its success shows
+    /// that the resource works.
+    pub fn record_use(
+        &mut self,
+        used: &Use,
+        version: Version,
+        slot: u16,
+        request: Event<'_>,
+        is_proof: bool,
+    ) {
+        let event = Event {
+            counts: !used.is_correction,
+            fault: match used.result {
+                UseResult::Success => None,
+                UseResult::Redirect | UseResult::Rejection => Some(Fault::ClientError),
+                UseResult::Error => Some(Fault::Error),
+            },
+            ..request
+        };
+        let counts = &mut self.uses.entry(used.key.clone()).or_default()[version as usize];
+        counts.record(&event);
+        counts.record_client(slot, &event);
+        let totals = &mut self.use_totals.entry(used.key.clone()).or_default()[version as usize];
+        totals.record(used.result, used.is_correction, is_proof);
+    }
+
+    /// Counts a request that has used a changed resource.
+    pub fn record_exposure(&mut self, route: &Arc<str>, version: Version) {
+        self.exposed_requests.entry(route.clone()).or_default()[version as usize] += 1;
+    }
+
+    /// Returns the empty statistics of the rollout's next period, which keep only `use_totals`.
+    pub fn next_period(&self) -> Self {
+        Self {
+            use_totals: self.use_totals.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Merges in the statistics from a later period or another node.
     pub fn add(&mut self, other: &Self) {
         self.live.add(&other.live);
         self.candidate.add(&other.candidate);
-        let mut add = |route: RouteKey, parts: [&Counts; 2]| {
-            for (sum, part) in self.routes.entry(route).or_default().iter_mut().zip(parts) {
-                sum.add(part);
-            }
-        };
-        for (route, parts) in &other.routes {
-            add(route.clone(), parts.each_ref());
-        }
+        add_rows(&mut self.routes, &other.routes, Counts::add);
         // A node of the previous release reports only totals.
         let totals = [&other.live, &other.candidate];
         if other.routes.is_empty() && totals.iter().any(|counts| counts.latency.total() > 0) {
-            add("*".to_owned().into(), totals);
+            let row = [("*".to_owned().into(), totals.map(Counts::clone))];
+            add_rows(&mut self.routes, &row.into(), Counts::add);
         }
         for (route, sample) in &other.live_misses {
             self.live_misses
@@ -299,6 +351,13 @@ impl RolloutStats {
                 .or_default()
                 .add(sample);
         }
+        add_rows(&mut self.uses, &other.uses, Counts::add);
+        add_rows(&mut self.use_totals, &other.use_totals, UseTotals::add);
+        add_rows(
+            &mut self.exposed_requests,
+            &other.exposed_requests,
+            |sum, part| *sum += part,
+        );
         self.slots = self.slots.into_iter().chain(other.slots).min();
         self.limit_slots();
     }
@@ -308,7 +367,12 @@ impl RolloutStats {
     fn limit_slots(&mut self) {
         loop {
             let mut used = 0;
-            for counts in self.routes.values_mut().flatten() {
+            for counts in self
+                .routes
+                .values_mut()
+                .chain(self.uses.values_mut())
+                .flatten()
+            {
                 if let Some(slots) = self.slots {
                     counts.sample(slots.max(MIN_RETAINED_SLOTS));
                 }
@@ -341,7 +405,44 @@ impl RolloutStats {
             json["routes"] = routes.iter().map(route).collect();
             json
         };
-        json!({"live": version(Version::Live, &self.live), "candidate": version(Version::Candidate, &self.candidate)})
+        json!({
+            "live": version(Version::Live, &self.live),
+            "candidate": version(Version::Candidate, &self.candidate),
+            "resources": self.changes_to_json(),
+        })
+    }
+}
+
+/// Adds both versions of each row in `other` to the same row in `sums`.
+fn add_rows<K: Ord + Clone, T: Default>(
+    sums: &mut BTreeMap<K, [T; 2]>,
+    other: &BTreeMap<K, [T; 2]>,
+    add: impl Fn(&mut T, &T),
+) {
+    for (key, parts) in other {
+        for (sum, part) in sums.entry(key.clone()).or_default().iter_mut().zip(parts) {
+            add(sum, part);
+        }
+    }
+}
+
+/// Serializes a map as a list of pairs, because the keys of a JSON object must be strings.
+mod as_pairs {
+    use super::UseKey;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use std::collections::BTreeMap;
+
+    pub(super) fn serialize<T: Serialize, S: Serializer>(
+        map: &BTreeMap<UseKey, T>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(map)
+    }
+
+    pub(super) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<BTreeMap<UseKey, T>, D::Error> {
+        Vec::<(UseKey, T)>::deserialize(deserializer).map(BTreeMap::from_iter)
     }
 }
 

@@ -4,6 +4,7 @@
 //! A request handler can send one client request through the middleware stack several times. Each
 //! pass is a *call*, and most of this state is tracked per call.
 
+use super::observer::Observers;
 use crate::exchange::Exchange;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -169,5 +170,10 @@ impl Exchange {
     #[inline]
     pub fn set_cache_result(&self, result: CacheResult) {
         self.report(|results| results.cache_result.store(result as u8 + 1, Relaxed));
+        if result == CacheResult::Hit
+            && let Some(recorder) = Observers::use_recorder(self)
+        {
+            recorder.record_cache_hit();
+        }
     }
 }

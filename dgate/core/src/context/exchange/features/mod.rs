@@ -25,3 +25,4 @@ pub(crate) mod side_call;
 pub(crate) mod socket_claim;
 pub mod spans;
 pub(crate) mod usage;
+pub(crate) mod uses;

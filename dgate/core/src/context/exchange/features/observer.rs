@@ -3,13 +3,14 @@
 //! Rollouts use an observer to compare the error rate and latency of a new (candidate)
 //! configuration with the live one. An application can register one more observer.
 
+use super::uses::UseRecorder;
 use crate::body::Response;
 use crate::error::ErrorKind;
 use crate::exchange::append_list::AppendList;
 use crate::exchange::{CallPath, Exchange, MAX_RECORDED_ENTRIES};
 use crate::metrics::RouteMetrics;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 /// Receives lifecycle events for one exchange. Register it with
 /// [`Exchange::set_observer`](crate::Exchange::set_observer).
@@ -45,6 +46,13 @@ pub trait Observer: Send + Sync + 'static {
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
     fn id_replaced(&self, _id: &http::HeaderValue) {}
+
+    /// Returns the recorder for the services and modules that this exchange uses.
+    // Used by `dgate-snapshot`.
+    #[doc(hidden)]
+    fn use_recorder(&self) -> Option<Arc<dyn UseRecorder>> {
+        None
+    }
 }
 
 /// A client request's observers. Those of rollouts are stored separately, because an application
@@ -203,6 +211,12 @@ impl Observers {
     pub fn has_any_rollout(ctx: &Exchange) -> bool {
         let observers = ctx.slots().get::<Self>();
         observers.is_some_and(|observers| observers.rollouts.iter().next().is_some())
+    }
+
+    /// Returns the recorder of the rollout that observes this call, if there is one.
+    #[inline]
+    pub fn use_recorder(ctx: &Exchange) -> Option<Arc<dyn UseRecorder>> {
+        ctx.slots().get::<Self>()?.rollout(ctx)?.use_recorder()
     }
 
     /// Calls `notify` with each observer.

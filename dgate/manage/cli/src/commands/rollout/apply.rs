@@ -101,6 +101,7 @@ fn warn_of_ignored_settings(rollout: &WithRawJson<Rollout>, body: &Value) {
         "preview",
         "guard",
         "on_failure",
+        "on_untried",
         "message",
     ]
     .into_iter()

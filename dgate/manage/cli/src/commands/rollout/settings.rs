@@ -36,6 +36,10 @@ pub(crate) struct Settings {
     /// What happens if the candidate fails the guard (default: rollback)
     #[arg(long, value_name = "ACTION", value_parser = ["rollback", "pause"])]
     on_failure: Option<String>,
+    /// What happens if no request tries a changed resource, such as a job or an idle route
+    /// (default: pause)
+    #[arg(long, value_name = "ACTION", value_parser = ["pause", "accept"])]
+    on_untried: Option<String>,
     /// Webhook URL, for example for Slack, that receives a POST on each state change;
     /// `${secret:NAME}` reads a secret in the namespace (default: the `DGATE_NOTIFY_URL` variable)
     #[arg(long, value_name = "URL")]
@@ -79,6 +83,7 @@ impl Settings {
             "preview": preview.map(|(header, value)| json!({"header": header, "value": value})),
             "guard": (!guard.is_empty()).then_some(guard),
             "on_failure": self.on_failure,
+            "on_untried": self.on_untried,
             "message": message,
         })
     }

@@ -1,10 +1,11 @@
 //! Formats rollout statistics: request counts, errors and latencies for the live and candidate
-//! versions, in total and for the routes that regressed most.
+//! versions, in total and for the routes that regressed most, and the evidence for each changed
+//! resource.
 
 use std::cmp::Ordering;
 
 use crate::commands::table::{Table, optional};
-use dgate_api::messages::{Measurements, RolloutFigures, RouteMeasurements};
+use dgate_api::messages::{Measurements, RolloutFigures, RouteMeasurements, UseCounts};
 
 /// Maximum number of routes in the table.
 const MAX_ROUTES: usize = 10;
@@ -52,6 +53,36 @@ pub(super) fn by_route(stats: &RolloutFigures) -> String {
         0 => format!("\n{}", rows.text()),
         more => format!("\n{}and {more} more in `-o json`\n", rows.text()),
     }
+}
+
+/// A table with one row per changed resource. It starts with an empty line.
+pub(super) fn by_resource(stats: &RolloutFigures, is_in_progress: bool) -> String {
+    if stats.resources.is_empty() {
+        return String::new();
+    }
+    let uses = |counts: &UseCounts| match (counts.uses, counts.errors) {
+        (uses, 0) => uses.to_string(),
+        (uses, errors) => format!("{uses} ({errors} failed)"),
+    };
+    let mut rows = Table::new(vec!["changed", "evidence", "candidate uses", "live uses"]);
+    for resource in &stats.resources {
+        let name = &resource.name;
+        let label = match &resource.url {
+            Some(url) => format!("endpoint {url} of {name}"),
+            None => format!("{} {name}", resource.kind),
+        };
+        let state = match &*resource.state {
+            "not_tried" if is_in_progress => "not tried yet".to_owned(),
+            state => state.replace('_', " "),
+        };
+        rows.row(vec![
+            label,
+            state,
+            uses(&resource.candidate),
+            uses(&resource.live),
+        ]);
+    }
+    format!("\n{}", rows.text())
 }
 
 /// Both versions of one route.

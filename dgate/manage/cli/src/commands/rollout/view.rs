@@ -123,11 +123,13 @@ pub(super) fn details(rollout: &Rollout) -> String {
         ("preview header", optional(preview_header)),
         ("guard", guard.join(", ")),
         ("on failure", settings.on_failure.clone()),
+        ("on untried", settings.on_untried.clone()),
         ("notifications", optional(notifications)),
     ]);
     let changes = changes::list(&rollout.changes, Colors::for_stdout());
     let routes = stats::by_route(&rollout.figures);
-    headline(rollout) + &fields + "\n" + &changes + &panel(rollout) + &routes
+    let resources = stats::by_resource(&rollout.figures, rollout.is_in_progress());
+    headline(rollout) + &fields + "\n" + &changes + &panel(rollout) + &routes + &resources
 }
 
 /// Formats the live-updating panel: traffic percentage, time until the next step, and statistics.

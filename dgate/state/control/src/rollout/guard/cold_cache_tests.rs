@@ -70,7 +70,12 @@ fn passes(candidate: Candidate, live_failures: u64, older_nodes: usize) -> bool 
             end_condition: EndCondition::Evidence,
             warm_up: Duration::from_secs(1),
             baseline: &Baseline::new(),
-            reviewed_routes: &[],
+            reviewed: Vec::new(),
+            has_clients: true,
+            is_sticky: true,
+            is_last: true,
+            accepts_untried: false,
+            has_older_leader: false,
         };
         match analysis.evaluate(&stage, &sum) {
             Verdict::Advance => return true,

@@ -7,7 +7,7 @@
 
 use super::cold_cache::estimate_at_equal_miss_rate;
 use super::evidence::{CERTAIN, LIKELY, Ranking};
-use dgate_model::rollout_stats::{Client, Counts, RolloutStats, RouteKey};
+use dgate_model::rollout_stats::{Client, Counts, Fault, RolloutStats, RouteKey, UseKey};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,21 +34,43 @@ pub(super) struct ComparedRoutes<'a> {
     includes_baseline: bool,
     /// Whether `live` was adjusted to the candidate's cache miss rate.
     is_estimated: bool,
+    /// Whether this is a row of [uses](super::uses), whose name includes its kind.
+    pub(super) is_use: bool,
 }
 
 /// The statistics of one rollout step, paired by route.
 pub(super) struct Comparison<'a> {
     pub(super) totals: &'a RolloutStats,
     pub(super) routes: Vec<ComparedRoutes<'a>>,
+    /// The number of rows that are tested, including those that were left out as faultless.
+    tests: usize,
+    /// Whether the rows are [uses](super::uses), which overlap and so cannot be pooled.
+    has_uses: bool,
+    /// For uses, the result of [`Self::has_few_clients`] for the routes.
+    site_has_few_clients: Option<bool>,
     /// Whether the step's interval has elapsed.
     interval_elapsed: bool,
+}
+
+/// The name of a row of uses in the baseline, in messages, and among the reviewed subjects.
+pub(super) fn row_key(key: &UseKey) -> RouteKey {
+    RouteKey {
+        name: key.to_string().into(),
+        new: false,
+    }
 }
 
 /// The baseline for the next step.
 pub(in crate::rollout) fn next_baseline(stats: &RolloutStats, baseline: &Baseline) -> Baseline {
     let mut next = baseline.clone();
-    for (route, [live, _]) in stats.routes.iter().filter(|(route, _)| !route.new) {
-        let route_baseline = next.entry(route.clone()).or_default();
+    let routes = stats.routes.iter().filter(|(route, _)| !route.new);
+    let routes = routes.map(|(route, counts)| (route.clone(), counts));
+    let uses = stats
+        .uses
+        .iter()
+        .map(|(key, counts)| (row_key(key), counts));
+    for (route, [live, _]) in routes.chain(uses) {
+        let route_baseline = next.entry(route).or_default();
         if live.requests < MIN_SAMPLE {
             route_baseline.add(live)
         } else {
@@ -97,13 +119,40 @@ impl<'a> Comparison<'a> {
                 candidate: Cow::Borrowed(candidate),
                 earlier: earlier.map(Cow::Borrowed),
                 includes_baseline: replacement.is_some(),
+                is_use: false,
             }
         };
         let routes = totals.routes.iter().map(subject).collect();
         Self {
             totals,
             routes,
+            tests: totals.routes.len(),
+            has_uses: false,
+            site_has_few_clients: None,
             interval_elapsed,
+        }
+    }
+
+    /// Compares `rows` of [uses](super::uses) from the same step as this comparison of routes.
+    pub(super) fn with_uses(&self, rows: &'a RolloutStats) -> Self {
+        let subject =
+            |(route, [live, candidate]): (&'a RouteKey, &'a [Counts; 2])| ComparedRoutes {
+                route,
+                routes: 1,
+                live: Cow::Borrowed(live),
+                candidate: Cow::Borrowed(candidate),
+                earlier: None,
+                includes_baseline: false,
+                is_estimated: false,
+                is_use: true,
+            };
+        Self {
+            totals: rows,
+            routes: rows.routes.iter().map(subject).collect(),
+            tests: self.totals.uses.len(),
+            has_uses: true,
+            site_has_few_clients: Some(self.has_few_clients()),
+            interval_elapsed: self.interval_elapsed,
         }
     }
 
@@ -118,6 +167,9 @@ impl<'a> Comparison<'a> {
         weight: impl Fn(&Counts) -> u64,
         is_suspect: impl Fn(&ComparedRoutes<'_>) -> bool,
     ) -> Option<ComparedRoutes<'a>> {
+        if self.has_uses {
+            return None;
+        }
         let all_idle = self.is_idle();
         let comparable_routes = self
             .routes
@@ -140,6 +192,7 @@ impl<'a> Comparison<'a> {
             earlier: None,
             includes_baseline: all_idle,
             is_estimated: parts.iter().any(|part| part.is_estimated),
+            is_use: false,
         };
         for part in &parts {
             sum.live.to_mut().add_totals(&part.live);
@@ -164,7 +217,7 @@ impl<'a> Comparison<'a> {
     /// Returns the evidence threshold for a verdict, with a Bonferroni correction because each
     /// route is another chance of a false positive.
     pub(super) fn required_evidence(&self) -> f64 {
-        CERTAIN + (self.routes.len().max(1) as f64).ln()
+        CERTAIN + (self.tests.max(1) as f64).ln()
     }
 
     /// Returns whether the per-client ranking confirms a regression.
@@ -194,7 +247,7 @@ impl<'a> Comparison<'a> {
                     || ranking.all_worse_than_before && self.interval_elapsed
                     // A single route needs no correction for multiple comparisons, so about 98 %
                     // confidence suffices.
-                    || self.routes.len() == 1 && ranking.evidence > LIKELY + 1.0
+                    || self.tests == 1 && ranking.evidence > LIKELY + 1.0
             }
         }
     }
@@ -206,6 +259,10 @@ impl<'a> Comparison<'a> {
 
     /// Returns whether the rollout has so few clients that only the request-level test can be used.
     pub(super) fn has_few_clients(&self) -> bool {
+        // One resource may have a single client on a site with many.
+        if let Some(has_few_clients) = self.site_has_few_clients {
+            return has_few_clients;
+        }
         let has_fewer_clients = |limit: usize, version: fn(&'_ ComparedRoutes<'a>) -> Vec<u16>| {
             let slots = self.routes.iter().flat_map(version);
             slots.collect::<BTreeSet<_>>().len() < limit
@@ -227,6 +284,12 @@ impl ComparedRoutes<'_> {
         } else {
             "the live version"
         }
+    }
+
+    /// Returns whether the live version has had an error, in this step or an earlier one.
+    pub(super) fn has_live_errors(&self) -> bool {
+        let mut all = self.earlier.iter().chain([&self.live]);
+        all.any(|counts| counts.count(Fault::Error) > 0)
     }
 
     /// Returns the same routes with different statistics.
@@ -282,6 +345,7 @@ impl fmt::Display for ComparedRoutes<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = &self.route.name;
         match (self.routes, self.route.new) {
+            _ if self.is_use => f.write_str(name),
             (1, false) => write!(f, "route {name}"),
             (1, true) => write!(f, "new route {name}"),
             (routes, false) => write!(f, "{routes} routes, especially {name}"),

@@ -8,7 +8,7 @@
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE, is_idle};
 use super::evidence::{CERTAIN, LIKELY, Ranking, Rate};
 use dgate_model::resource::rollout::{Guard, Percent};
-use dgate_model::rollout_stats::{Client, Counts, Fault};
+use dgate_model::rollout_stats::{Client, Counts, Fault, RouteKey};
 
 /// A route that almost always fails gets a verdict after this many failures, even below
 /// `min_requests`.
@@ -19,7 +19,7 @@ pub(super) const EARLY_FAILURES: u64 = 50;
 const MIN_FAILURES: u64 = 3;
 
 /// The fault ratio from which a route counts as almost always failing.
-const SEVERE_FAULT_RATIO: f64 = 0.75;
+pub(super) const SEVERE_FAULT_RATIO: f64 = 0.75;
 
 /// The number of affected clients that confirms a regression when there is no live version to
 /// compare with.
@@ -49,7 +49,10 @@ pub(super) struct Finding {
     pub(super) confidence: Confidence,
     /// Whether the finding applies even before the candidate reaches `min_requests`.
     pub(super) is_early: bool,
+    /// The name under which a review of the finding is remembered.
     pub(super) route: String,
+    /// What the finding is about, such as `route shop` or `service payments`.
+    pub(super) subject: String,
     pub(super) reason: String,
 }
 
@@ -92,19 +95,18 @@ pub(super) fn find_error_regression(guard: &Guard, comparison: &Comparison<'_>) 
         .max_by_key(|finding| (finding.confidence, finding.is_early))
 }
 
-/// Returns the strongest finding about increased 4xx responses, ignoring the routes in
-/// `reviewed_routes`.
-pub(super) fn find_4xx_regression(
+/// Returns the findings about increased 4xx responses, ignoring the subjects in `reviewed`. For
+/// uses, redirects count too.
+pub(super) fn find_4xx_regressions(
     guard: &Guard,
     comparison: &Comparison<'_>,
-    reviewed_routes: &[String],
-) -> Option<Finding> {
-    guard.error_ratio.get()?;
+    reviewed: &[String],
+) -> Vec<Finding> {
+    if guard.error_ratio.get().is_none() {
+        return Vec::new();
+    }
     let unreviewed_routes = comparison.routes.iter().filter(|subject| {
-        subject.live.requests > 0
-            && !reviewed_routes
-                .iter()
-                .any(|name| **name == *subject.route.name)
+        subject.live.requests > 0 && !reviewed.iter().any(|name| **name == *subject.route.name)
     });
     let findings = unreviewed_routes.filter_map(|subject| {
         let mut finding = Check::ClientErrors.evaluate(subject, comparison)?;
@@ -114,7 +116,24 @@ pub(super) fn find_4xx_regression(
         finding.confidence = finding.confidence.min(sum.confidence);
         Some(finding)
     });
-    findings.max_by_key(|finding| finding.confidence)
+    findings.collect()
+}
+
+/// Describes errors above the allowed ratio that the live version has never had. A few of them are
+/// not significant, but more requests will either confirm or dilute them.
+pub(super) fn describe_unmatched_errors(
+    guard: &Guard,
+    comparison: &Comparison<'_>,
+) -> Option<String> {
+    let check = Check::Errors(guard.error_ratio.get()?);
+    let subject = comparison.routes.iter().find(|subject| {
+        let candidate = &subject.candidate;
+        let clients = candidate.clients.values();
+        let affected = clients.filter(|c| c.count(Fault::Error) > 0).count();
+        let is_one_failing_client = affected == 1 && candidate.count(Fault::Error) >= MIN_FAILURES;
+        check.is_exceeded(candidate) && !subject.has_live_errors() && !is_one_failing_client
+    })?;
+    Some(check.reason(subject))
 }
 
 /// Describes an outage that comparing the versions would miss: most requests fail on both versions,
@@ -125,6 +144,11 @@ pub(super) fn describe_outage(
     only_if_both_fail: bool,
 ) -> Option<String> {
     guard.error_ratio.get()?;
+    let totals = comparison.totals;
+    // A route that is only compiled again, because it might call a changed service, has no say.
+    let uses_change = |route: &RouteKey| {
+        totals.exposed_requests.is_empty() || totals.exposed_requests.contains_key(&route.name)
+    };
     let is_majority = |errors: u64, requests: u64| 2 * errors > requests;
     let mostly_fails = |counts: &Counts| is_majority(counts.count(Fault::Error), counts.requests);
     let count_failing_clients = |counts: &Counts| {
@@ -135,9 +159,13 @@ pub(super) fn describe_outage(
     };
     let on_both = comparison.routes.iter().find(
         |ComparedRoutes {
-             live, candidate, ..
+             route,
+             live,
+             candidate,
+             ..
          }| {
-            mostly_fails(live)
+            uses_change(route)
+                && mostly_fails(live)
                 && mostly_fails(candidate)
                 && candidate.requests >= MIN_FAILURES
                 && 2 * count_failing_clients(candidate) > candidate.clients.len().max(2)
@@ -146,7 +174,6 @@ pub(super) fn describe_outage(
     if let Some(subject) = on_both {
         return Some(format!("most requests of {subject} fail on both versions"));
     }
-    let totals = comparison.totals;
     if !mostly_fails(&totals.candidate) {
         return None;
     }
@@ -227,6 +254,7 @@ impl Check {
             confidence: results.confidence(subject, comparison)?,
             is_early: results.requests.allows_early_verdict(),
             route: subject.route.name.to_string(),
+            subject: subject.to_string(),
             reason: self.reason(subject),
         })
     }
@@ -334,6 +362,11 @@ impl Check {
             Self::ModuleLimits(allowed) => {
                 ("module_limits", "exceeded a limit", allowed.to_string())
             }
+            Self::ClientErrors | Self::Unsuccessful if subject.is_use => (
+                "4xx or 3xx",
+                "were rejected or redirected",
+                MAX_CLIENT_ERROR_INCREASE.to_string(),
+            ),
             Self::ClientErrors | Self::Unsuccessful => (
                 "4xx",
                 "were rejected",

@@ -262,7 +262,12 @@ mod tests {
                 end_condition: EndCondition::Evidence,
                 warm_up: Duration::from_secs(1),
                 baseline: &Baseline::new(),
-                reviewed_routes: &[],
+                reviewed: Vec::new(),
+                has_clients: true,
+                is_sticky: true,
+                is_last: true,
+                accepts_untried: false,
+                has_older_leader: false,
             };
             self.analysis.evaluate(&step, &self.stats)
         }

@@ -6,7 +6,9 @@
 //!
 //! Each route's candidate is compared with its live version. A regression must exceed the
 //! configured limit and be significant across both requests and clients, because a rollout assigns
-//! whole clients to a version and one client can send any number of failing requests.
+//! whole clients to a version and one client can send any number of failing requests. The same
+//! tests apply to the [`uses`] of each service, endpoint and module. Finding no regression is not
+//! enough: the commit also needs a [`proof`] that each changed resource works.
 
 mod cold_cache;
 #[cfg(test)]
@@ -15,8 +17,10 @@ mod comparison;
 mod evidence;
 mod faults;
 mod latency;
+mod proof;
 #[cfg(test)]
 mod simulation;
+mod uses;
 
 pub(super) use comparison::{Baseline, next_baseline};
 
@@ -25,6 +29,8 @@ use dgate_model::resource::rollout::{Guard, Percent};
 use dgate_model::rollout_stats::RolloutStats;
 use faults::{Confidence, Finding};
 use latency::{LatencyVerdict, WarmUps};
+use proof::MissingProof;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Steps up to this traffic share (10 %) can end without `min_requests`, because with few clients
@@ -46,6 +52,16 @@ pub(super) struct StepContext<'a> {
     /// Whether a step needs `min_requests` to end.
     pub(super) needs_requests: bool,
     pub(super) is_shadow: bool,
+    /// Whether the candidate serves a share of the clients, and not only previews or copies.
+    pub(super) has_clients: bool,
+    /// Whether each client stays on one version.
+    pub(super) is_sticky: bool,
+    /// Whether the change is committed after this step.
+    pub(super) is_last: bool,
+    /// Whether a resource that no request has tried may be committed without a pause.
+    pub(super) accepts_untried: bool,
+    /// Whether this node evaluates the step because the cluster's leader runs a release before 3.5.
+    pub(super) has_older_leader: bool,
     pub(super) interval: Duration,
     /// The time since the start of the round.
     pub(super) elapsed: Duration,
@@ -55,8 +71,8 @@ pub(super) struct StepContext<'a> {
     pub(super) end_condition: EndCondition,
     pub(super) warm_up: Duration,
     pub(super) baseline: &'a Baseline,
-    /// The routes whose 4xx responses an operator has already reviewed.
-    pub(super) reviewed_routes: &'a [String],
+    /// The subjects that an operator has already reviewed.
+    pub(super) reviewed: Vec<String>,
 }
 
 /// The condition that ends a step.
@@ -76,9 +92,9 @@ pub(super) enum EndCondition {
 pub(super) enum Verdict {
     Wait(Wait),
     Advance,
-    /// Pause, so that an operator can review a route's increased 4xx responses.
+    /// Pause, so that an operator can review a decrease in successes or a missing proof.
     PauseForReview {
-        route: String,
+        subjects: Vec<String>,
         reason: String,
     },
     Fail(String),
@@ -119,42 +135,65 @@ pub(super) fn warm_up(interval: Duration, has_new_endpoints: bool) -> Duration {
     }
 }
 
+impl Wait {
+    const REQUESTS: &str = "requests";
+
+    fn new(code: &'static str, detail: impl Into<String>) -> Self {
+        let detail = detail.into();
+        Self { code, detail }
+    }
+}
+
+/// The suspected regressions of a step, among its routes and its uses.
+struct Findings {
+    /// The strongest finding about errors or module limits.
+    failure: Option<Finding>,
+    /// The findings about rejections and redirects, the strongest last.
+    rejections: Vec<Finding>,
+    unmatched_errors: Option<String>,
+}
+
 impl RoundAnalysis {
     /// Evaluates the step's statistics, and decides how the rollout proceeds.
     pub(super) fn evaluate(&mut self, step: &StepContext<'_>, stats: &RolloutStats) -> Verdict {
         let comparison = step.compare(stats);
-        let failure = match faults::find_error_regression(step.guard, &comparison) {
-            Some(finding) if step.is_conclusive(&finding, stats) => {
-                return Verdict::Fail(finding.reason);
-            }
-            other => other,
-        };
+        let findings = step.find_regressions(&comparison);
+        if let Some(failure) = &findings.failure
+            && step.is_conclusive(failure, stats)
+        {
+            return Verdict::Fail(failure.reason.clone());
+        }
         let latency_verdict = self.warm_ups.check(step, &comparison);
         if let LatencyVerdict::TooSlow(reason) = latency_verdict {
             return Verdict::Fail(reason);
         }
-        let rejection = faults::find_4xx_regression(step.guard, &comparison, step.reviewed_routes);
         let unmet_requirement = step.unmet_requirement(&comparison);
-        if let Some(finding) = &rejection
+        if let Some(finding) = findings.rejections.last()
             && step.needs_review(finding, stats, unmet_requirement.is_none())
         {
-            let Finding { route, reason, .. } = finding;
-            return Verdict::PauseForReview {
-                route: route.clone(),
-                reason: format!("{reason}; if that is intended, resume the rollout"),
-            };
+            return review_rejections(finding, &findings.rejections);
         }
-        if let Some(wait) = unmet_requirement {
+        let missing = MissingProof::new(step, stats);
+        if !missing.is_overdue(unmet_requirement.as_ref()) {
+            if let Some(wait) = unmet_requirement
+                .or_else(|| missing.wait())
+                .or_else(|| missing.wait_for_exposure())
+            {
+                return Verdict::Wait(wait);
+            }
+        } else if !missing.is_acceptable() {
+            return Verdict::PauseForReview {
+                subjects: missing.review_subjects(),
+                reason: missing.pause_reason(),
+            };
+        } else if let Some(wait) = missing.wait_for_exposure() {
             return Verdict::Wait(wait);
         }
         // Weak evidence extends the step only once, because more evidence may never come.
         let since = *self.inconclusive_since.get_or_insert(step.elapsed);
         let within_extension = step.elapsed < since + step.interval.max(2 * step.warm_up);
-        let mut findings = [failure, rejection].into_iter().flatten();
-        let finding =
-            findings.find(|finding| within_extension || finding.confidence > Confidence::Likely);
         let recovering = within_extension && matches!(latency_verdict, LatencyVerdict::Recovering);
-        step.wait_for_evidence(&comparison, finding, recovering)
+        step.wait_for_evidence(&comparison, findings, within_extension, recovering)
             .map_or(Verdict::Advance, Verdict::Wait)
     }
 }
@@ -164,15 +203,38 @@ impl StepContext<'_> {
     /// it.
     pub(super) fn wait_reason(&self, stats: &RolloutStats) -> Option<Wait> {
         let comparison = self.compare(stats);
-        self.unmet_requirement(&comparison).or_else(|| {
-            self.wait_for_evidence(
-                &comparison,
-                faults::find_error_regression(self.guard, &comparison).or_else(|| {
-                    faults::find_4xx_regression(self.guard, &comparison, self.reviewed_routes)
-                }),
-                true,
-            )
-        })
+        let missing = MissingProof::new(self, stats);
+        self.unmet_requirement(&comparison)
+            .or_else(|| missing.wait())
+            .or_else(|| missing.wait_for_exposure())
+            .or_else(|| {
+                let findings = self.find_regressions(&comparison);
+                self.wait_for_evidence(&comparison, findings, true, true)
+            })
+    }
+
+    /// Tests the routes and the uses. Among equally strong findings, a route's comes last.
+    fn find_regressions(&self, routes: &Comparison<'_>) -> Findings {
+        let guard = self.guard;
+        let error_rows = uses::error_rows(routes.totals, self.baseline);
+        let errors = routes.with_uses(&error_rows);
+        let failures = [&errors, routes].map(|rows| faults::find_error_regression(guard, rows));
+        let rejection_rows = uses::rejection_rows(routes.totals, self.baseline);
+        let mut rejections = [&routes.with_uses(&rejection_rows), routes]
+            .map(|rows| faults::find_4xx_regressions(guard, rows, &self.reviewed))
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>();
+        rejections.sort_by_key(|finding| finding.confidence);
+        Findings {
+            failure: failures
+                .into_iter()
+                .flatten()
+                .max_by_key(|finding| (finding.confidence, finding.is_early)),
+            rejections,
+            unmatched_errors: faults::describe_unmatched_errors(guard, routes)
+                .or_else(|| faults::describe_unmatched_errors(guard, &errors)),
+        }
     }
 
     fn compare<'a>(&'a self, stats: &'a RolloutStats) -> Comparison<'a> {
@@ -230,20 +292,24 @@ impl StepContext<'_> {
         } = comparison.totals;
         let detail = match self.guard.min_requests.saturating_sub(candidate.answered()) {
             missing if missing == 0 || by_time || !self.needs_requests => return None,
+            _ if self.has_accepted_all(comparison.totals) => return None,
             missing if self.is_shadow => {
                 format!(
                     "{missing} more copies; `dgate rollout diff` counts the requests that are skipped or discarded"
                 )
             }
             1 => "1 more request on the candidate".to_owned(),
-            missing if candidate.requests == 0 && live.requests >= missing => {
+            missing if !self.has_clients => {
+                format!("{missing} more previews, which are the candidate's only requests at 0%")
+            }
+            missing if self.is_sticky && candidate.requests == 0 && live.requests >= missing => {
                 format!(
                     "{missing} requests on the candidate, which has no clients yet; with few clients, use `--sticky none`"
                 )
             }
             missing => format!("{missing} more requests on the candidate"),
         };
-        wait("requests", detail)
+        wait(Wait::REQUESTS, detail)
     }
 
     /// Returns a reason to wait for more evidence. A small step defers inconclusive faults to the
@@ -251,16 +317,30 @@ impl StepContext<'_> {
     fn wait_for_evidence(
         &self,
         comparison: &Comparison<'_>,
-        finding: Option<Finding>,
+        mut findings: Findings,
+        includes_weak_findings: bool,
         recovering: bool,
     ) -> Option<Wait> {
-        if self.end_condition == EndCondition::Evidence
-            && let Some(Finding { reason, .. }) = finding
-        {
-            return wait(
-                "evidence",
-                format!("more clients, to confirm or refute {reason}"),
-            );
+        let finding = [findings.failure, findings.rejections.pop()]
+            .into_iter()
+            .flatten()
+            .find(|finding| includes_weak_findings || finding.confidence > Confidence::Likely);
+        if self.end_condition == EndCondition::Evidence {
+            if let Some(Finding { reason, .. }) = finding {
+                return wait(
+                    "evidence",
+                    format!("more clients, to confirm or refute {reason}"),
+                );
+            }
+            if let Some(reason) = findings.unmatched_errors
+                && self.is_last
+                && !self.has_waited_long()
+            {
+                return wait(
+                    "evidence",
+                    format!("more requests, to confirm or refute {reason}"),
+                );
+            }
         }
         if !recovering {
             return None;
@@ -270,7 +350,21 @@ impl StepContext<'_> {
     }
 }
 
+/// Pauses for `strongest`. The same requests appear in several rows, so one review covers all
+/// findings, and the reason names each of them.
+fn review_rejections(strongest: &Finding, all: &[Finding]) -> Verdict {
+    let mut others: BTreeSet<_> = all.iter().map(|finding| finding.subject.as_str()).collect();
+    others.remove(strongest.subject.as_str());
+    let mut reason = strongest.reason.clone();
+    if !others.is_empty() {
+        reason += &format!("; also affected: {}", Vec::from_iter(others).join(", "));
+    }
+    Verdict::PauseForReview {
+        subjects: all.iter().map(|finding| finding.route.clone()).collect(),
+        reason: reason + "; if that is intended, resume the rollout",
+    }
+}
+
 fn wait(code: &'static str, detail: impl Into<String>) -> Option<Wait> {
-    let detail = detail.into();
-    Some(Wait { code, detail })
+    Some(Wait::new(code, detail))
 }

@@ -17,7 +17,7 @@ pub use notify::Notify;
 pub(super) use notify::secret_name;
 pub use outbox::{Event, Outbox};
 pub use percent::Percent;
-pub use settings::{Guard, OnFailure, Settings};
+pub use settings::{Guard, OnFailure, OnUntried, Settings};
 pub use step::Step;
 
 use super::{Key, Kind, Spec, rfc3339};
@@ -71,7 +71,8 @@ pub struct Rollout {
     /// ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Arc<str>>,
-    /// The routes whose 4xx responses have paused the rollout. Each route can pause it only once.
+    /// The subjects that have paused the rollout for a review, such as a route with more 4xx
+    /// responses. Each can pause it only once. The subjects of one pause are the lines of one item.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub questioned: Vec<String>,
     /// The webhook notification queue, if the rollout was started with `notify`.
@@ -182,6 +183,7 @@ impl Rollout {
             "updated_at": rfc3339(self.updated_at),
             "next_at": self.next_at().map(rfc3339),
             "deadline": null,
+            "on_untried": self.settings.on_untried,
             "deadline_at": self.deadline_at().map(rfc3339),
             "author": self.author,
             "base_revision": self.base_revision,

@@ -42,6 +42,9 @@ pub struct Settings {
     pub guard: Guard,
     /// What happens when the candidate exceeds a `guard` threshold.
     pub on_failure: OnFailure,
+    /// What happens when no request has tried a changed resource, such as a job or an idle route.
+    #[serde(skip_serializing_if = "OnUntried::is_default")]
+    pub on_untried: OnUntried,
     /// A webhook that receives a POST whenever the rollout changes state. It cannot be read back.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("writeOnly" = true))]
@@ -68,7 +71,8 @@ pub struct Preview {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Guard {
-    /// Minimum number of requests that the candidate must serve in each step.
+    /// Minimum number of requests in each step that must use a changed resource on the candidate. 0
+    /// also accepts resources that no request has tried.
     pub min_requests: u64,
     /// Allowed increase in 5xx responses and gateway errors, in percentage points.
     pub error_ratio: Limit<Percent>,
@@ -83,6 +87,21 @@ pub struct Guard {
 pub enum OnFailure {
     Rollback,
     Pause,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OnUntried {
+    #[default]
+    Pause,
+    Accept,
+}
+
+impl OnUntried {
+    /// The default is not stored, because releases before 3.5 reject the field.
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The request attribute that assigns a client to a version. With `None`, requests are assigned at
@@ -103,6 +122,7 @@ impl Default for Settings {
             preview: None,
             guard: Guard::default(),
             on_failure: OnFailure::Rollback,
+            on_untried: OnUntried::Pause,
             notify: None,
             message: String::new(),
         }
@@ -127,6 +147,11 @@ impl Settings {
         self.deadline.is_none()
             && self.notify.is_none()
             && self.steps.iter().all(|step| step.share().is_some())
+    }
+
+    /// Returns whether the rollout may commit resources that no request has tried.
+    pub fn accepts_untried(&self) -> bool {
+        self.on_untried == OnUntried::Accept || self.guard.min_requests == 0
     }
 
     /// Validates the constraints that the schema cannot express.

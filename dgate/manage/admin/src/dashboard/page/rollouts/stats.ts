@@ -7,7 +7,7 @@
 import { type Child, h } from "../dom.ts";
 import { formatCount, formatMillis, formatPercent } from "../format.ts";
 import { href } from "../router.ts";
-import { badge, emptyMessage, panel, table } from "../ui.ts";
+import { badge, emptyMessage, panel, type Tone, table } from "../ui.ts";
 
 interface RequestStats {
   requests: number;
@@ -24,6 +24,21 @@ interface Version extends RequestStats {
 export interface Versions {
   live: Version;
   candidate: Version;
+  resources?: Evidence[];
+}
+
+interface Uses {
+  uses: number;
+  errors: number;
+}
+
+interface Evidence {
+  kind: string;
+  name: string;
+  url: string | null;
+  state: "succeeded" | "failing" | "not_tried" | "unused";
+  live: Uses;
+  candidate: Uses;
 }
 
 export interface Shadow {
@@ -67,6 +82,24 @@ export function comparisonPanel(title: string, namespace: string, { live, candid
   ];
   const rows = [...versionRows(h("strong", {}, "All routes"), live, candidate), ...routes];
   return panel(title, h("div", { class: "groups" }, table("Statistics", columns, rows)));
+}
+
+const EVIDENCE_TONES: Partial<Record<Evidence["state"], Tone>> = { succeeded: "good", failing: "bad", not_tried: "warn" };
+
+/** Shows what requests have shown about each changed resource, in all steps so far. */
+export function evidencePanel({ resources = [] }: Versions, isActive: boolean): Child {
+  if (resources.length === 0) return;
+  const rows = resources.map(({ kind, name, url, state, live, candidate }) => [
+    url ? `endpoint ${url} of ${name}` : `${kind} ${name}`,
+    badge(state === "not_tried" && isActive ? "not tried yet" : state.replace("_", " "), EVIDENCE_TONES[state]),
+    formatCount(candidate.uses),
+    h("span", { class: candidate.errors > 0 && "bad" }, formatCount(candidate.errors)),
+    formatCount(live.uses),
+    formatCount(live.errors),
+  ]);
+  const title = "Changed resources";
+  const counts = numericColumns("Candidate uses", "Candidate errors", "Live uses", "Live errors");
+  return panel(title, table(title, ["Resource", "Evidence", ...counts], rows));
 }
 
 export function shadowPanel({ routes }: Shadow): HTMLElement {

@@ -18,7 +18,7 @@ import {
   table,
   withInlineCode,
 } from "../ui.ts";
-import { comparisonPanel, type Shadow, shadowPanel, type Versions } from "./stats.ts";
+import { comparisonPanel, evidencePanel, type Shadow, shadowPanel, type Versions } from "./stats.ts";
 
 interface Rollout {
   id: number;
@@ -169,6 +169,7 @@ async function showDetails(view: View, id: string): Promise<void> {
         rollout.reason && h("p", { class: `notice ${TONES[rollout.status] ?? ""}` }, sentence(rollout.reason)),
       ),
       progressPanel(rollout),
+      evidencePanel(rollout.figures, active),
       comparisonPanel(
         active ? "Statistics for this step" : "Statistics for the last step",
         rollout.namespace,

@@ -1,0 +1,53 @@
+//! Follows the imports between a namespace's modules, so that a rollout knows which modules run the
+//! code that it changes.
+
+use super::Modules;
+use super::imports::{find_module, specifiers};
+use dgate_core::hook::HookSet;
+use std::collections::BTreeSet;
+
+// Used by `dgate-snapshot`.
+#[doc(hidden)]
+impl Modules {
+    /// Returns a module and the modules that import it, directly or indirectly.
+    pub fn with_importers<'a>(&'a self, name: &'a str) -> BTreeSet<&'a str> {
+        let mut found = BTreeSet::new();
+        let mut pending = vec![name];
+        while let Some(imported) = pending.pop() {
+            if found.insert(imported) {
+                let names = self.0.prepared.keys().map(String::as_str);
+                pending.extend(names.filter(|name| self.imports_of(name).any(|n| n == imported)));
+            }
+        }
+        found
+    }
+
+    /// Returns whether a module has nothing that a request can call, so that it runs only through
+    /// an import.
+    pub fn is_library(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|module| {
+            module.exports() == HookSet::NONE
+                && !module.exports_authenticate()
+                && !module.exports_request_complete()
+                && !module.exports_token_cost()
+        })
+    }
+
+    /// Returns whether a module imports a built-in module, itself or through other modules.
+    pub fn imports_builtin(&self, name: &str, builtin: &str) -> bool {
+        let mut prepared = self.0.prepared.iter();
+        prepared.any(|(user, module)| {
+            specifiers(&module.transpiled).any(|specifier| specifier == builtin)
+                && self.with_importers(user).contains(name)
+        })
+    }
+
+    /// The names of the modules that a module imports directly.
+    fn imports_of(&self, name: &str) -> impl Iterator<Item = &str> {
+        let all = &self.0.prepared;
+        let module = all.get(name).into_iter();
+        module
+            .flat_map(|module| specifiers(&module.transpiled))
+            .filter_map(|specifier| Some(find_module(specifier, all)?.module.name.as_str()))
+    }
+}

@@ -1,0 +1,164 @@
+//! Lists what a rollout must try before it commits, and warns about what it cannot try or undo.
+
+use super::{Artifacts, Snapshot};
+use dgate_core::Target;
+use dgate_model::problem::Warning;
+use dgate_model::resource::rollout::Rollout;
+use dgate_model::resource::{Key, Kind, Service, Spec};
+use dgate_model::rollout_stats::{ChangedResource, UseKey, UseKind};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A deleted service or module is not listed, because its former users show whether it is missed.
+pub(super) fn changed_resources(
+    rollout: &Rollout,
+    live: &Artifacts,
+    candidate: &Artifacts,
+) -> Vec<ChangedResource> {
+    let resource = |kind, name: &str| ChangedResource::new(UseKey::new(kind, name));
+    let mut changes = Vec::new();
+    let mut jobs = BTreeSet::new();
+    for spec in rollout.candidate.0.iter() {
+        let key = spec.key();
+        // Only the owner has changed.
+        if live.state.get(&key).is_some_and(|old| old.spec == *spec) {
+            continue;
+        }
+        match spec {
+            Spec::Route(_) => changes.push(resource(UseKind::Route, &key.name)),
+            Spec::Service(service) => {
+                changes.push(resource(UseKind::Service, &key.name));
+                changes.extend(added_endpoints(&key, service, live));
+            }
+            Spec::Module(_) => {
+                let users = candidate.module_users(&key);
+                jobs.extend(users.jobs);
+                // A module that only jobs run is listed as those jobs.
+                if !users.is_only_for_jobs {
+                    changes.push(ChangedResource {
+                        modules: users.modules,
+                        ..resource(UseKind::Module, &key.name)
+                    });
+                }
+            }
+            _ => {}
+        }
+    }
+    changes.extend(jobs.iter().map(|name| resource(UseKind::Job, name)));
+    let deleted_routes = rollout.deletes().filter(|key| key.kind == Kind::Route);
+    changes.extend(deleted_routes.map(|key| ChangedResource {
+        is_deleted: true,
+        ..resource(UseKind::Route, &key.name)
+    }));
+    changes
+}
+
+/// The URLs that the live version of a service does not use. A service's only URL is not listed,
+/// because its uses are those of the service.
+fn added_endpoints(key: &Key, service: &Service, live: &Artifacts) -> Vec<ChangedResource> {
+    let mut urls = usable_urls(service);
+    if urls.len() == 1 {
+        return Vec::new();
+    }
+    if let Some(Spec::Service(old)) = live.state.get(key).map(|stored| &stored.spec) {
+        urls = &urls - &usable_urls(old);
+    }
+    let endpoint = UseKey::new(UseKind::Endpoint, &*key.name);
+    urls.into_iter()
+        .map(|url| ChangedResource::new(endpoint.clone().with_part(url)))
+        .collect()
+}
+
+/// The URLs that are not drained, spelled as in the reports of their uses.
+fn usable_urls(service: &Service) -> BTreeSet<String> {
+    let usable = service.urls.iter().filter(|url| url.weight() > 0);
+    usable
+        .filter_map(|url| Some(Target::service_endpoint(url.url()).ok()?.to_string()))
+        .collect()
+}
+
+/// What runs the code of a module.
+#[derive(Default)]
+struct ModuleUsers {
+    /// The modules whose hooks count as uses of it.
+    modules: Vec<Arc<str>>,
+    /// The modules with a `schedule` that are or import it.
+    jobs: Vec<String>,
+    is_only_for_jobs: bool,
+    uses_cache: bool,
+}
+
+impl Artifacts {
+    #[cfg(feature = "js")]
+    fn module_users(&self, key: &Key) -> ModuleUsers {
+        let Some(all) = self.modules.get(&key.namespace).map(|all| &all.compiled) else {
+            return ModuleUsers::default();
+        };
+        let importers = all.with_importers(&key.name);
+        let has_schedule = |name: &str| {
+            let stored = self
+                .state
+                .get(&Key::new(Kind::Module, &*key.namespace, name));
+            matches!(stored.map(|s| &s.spec), Some(Spec::Module(module)) if !module.schedule.is_empty())
+        };
+        let jobs = importers.iter().filter(|name| has_schedule(name));
+        let jobs: Vec<_> = jobs.map(ToString::to_string).collect();
+        let modules: Vec<Arc<str>> = if all.is_library(&key.name) {
+            let with_hooks = importers.iter().filter(|name| !all.is_library(name));
+            with_hooks.map(|name| Arc::from(*name)).collect()
+        } else {
+            vec![key.name.as_str().into()]
+        };
+        ModuleUsers {
+            is_only_for_jobs: modules.is_empty() && !jobs.is_empty(),
+            uses_cache: all.imports_builtin(&key.name, "dgate/cache"),
+            modules,
+            jobs,
+        }
+    }
+
+    #[cfg(not(feature = "js"))]
+    fn module_users(&self, _: &Key) -> ModuleUsers {
+        ModuleUsers::default()
+    }
+}
+
+// Public only for `dgate-control`.
+#[doc(hidden)]
+impl Snapshot {
+    /// Returns the warnings for the start of a rollout.
+    pub fn rollout_warnings(&self, id: u64) -> Vec<Warning> {
+        let Some(split) = self.splits().find(|split| split.rollout.id == id) else {
+            return Vec::new();
+        };
+        let mut warnings = Vec::new();
+        for spec in split.rollout.candidate.0.iter() {
+            let key = spec.key();
+            if key.kind != Kind::Module {
+                continue;
+            }
+            let users = self.artifacts_of(Some(id)).module_users(&key);
+            let mut details = Vec::new();
+            if users.uses_cache {
+                details.push(
+                    "both versions share `dgate/cache`, so the live version reads what the candidate writes, even \
+                     after an abort: if the shape of a value changes, use a new key such as `rates:v2`"
+                        .to_owned(),
+                );
+            }
+            if !split.rollout.settings.accepts_untried() {
+                details.extend(users.jobs.iter().map(|name| {
+                    format!(
+                        "only the live version runs the job of module `{name}`, so the rollout pauses before its \
+                         commit: resume it then, or start it with `--on-untried accept`"
+                    )
+                }));
+            }
+            warnings.extend(details.into_iter().map(|detail| {
+                let key = key.clone();
+                Warning { key, detail }
+            }));
+        }
+        warnings
+    }
+}
