@@ -44,11 +44,14 @@ test("a new module, the tests of dgate/test and the declarations themselves pass
   assertPasses(root, "--skipLibCheck", "false");
 });
 
-const CONTEXTS = `import type { Context, ErrorHandler, Module, RequestContext, RequestModifier } from "dgate";
+const CONTEXTS = `import type { Context, ErrorHandler, Module, RequestModifier } from "dgate";
+import type { HandlerContext, RequestContext, ResponseContext, UpstreamContext } from "dgate";
 
 interface WithUser extends Context { user?: string }
 const helper = (ctx: WithUser) => ctx.user;
 const annotated: RequestModifier = (ctx: Context) => void helper(ctx);
+interface WithPlan extends Context { plan: string }
+export const inferred: RequestModifier = (ctx) => void [(ctx as WithPlan).plan, ctx.response?.status];
 export const fromAnyHook = (ctx: Context) => annotated(ctx);
 export const errorHandler: ErrorHandler = (ctx) => ctx.next("http://pages/error", { service: "pages" });
 
@@ -59,7 +62,7 @@ export function authenticate(ctx: RequestContext<{ service: string }>) {
 }
 
 export default {
-  requestModifier(ctx) {
+  requestModifier(ctx: RequestContext) {
     helper(ctx);
     // @ts-expect-error
     ctx.response.headers.set("a", "b");
@@ -68,17 +71,17 @@ export default {
     // @ts-expect-error
     ctx.next();
   },
-  fetchUpstream(ctx) {
+  fetchUpstream(ctx: UpstreamContext) {
     // @ts-expect-error
     ctx.response.ok;
   },
-  async requestHandler(ctx) {
+  async requestHandler(ctx: HandlerContext) {
     await annotated(ctx);
     // @ts-expect-error
     ctx.response.ok;
     return (await ctx.next()).trailers?.get("grpc-status") ?? null;
   },
-  responseModifier(ctx) {
+  responseModifier(ctx: ResponseContext) {
     helper(ctx);
     ctx.response.status = 201;
     // @ts-expect-error

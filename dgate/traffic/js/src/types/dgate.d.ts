@@ -312,7 +312,7 @@ declare module "dgate" {
    * Identifies the consumer, if the module is listed as `module/NAME` in `plugins`. It runs before the module's
    * `requestModifier`, and can change the request headers. An exception gives a 500, even with `on_error: continue`.
    */
-  export type Authenticate<Config = any> = (ctx: RequestContext<Config>) => MaybePromise<Authentication | void>;
+  export type Authenticate<Config = any> = (ctx: Context<Config>) => MaybePromise<Authentication | void>;
 
   /** The value of a top-level field in the entry's `config`. */
   export interface FromConfig {
@@ -352,7 +352,7 @@ declare module "dgate" {
    * return a replacement `Request`. Return a `Response` to respond immediately without calling the upstream; only the
    * response modifiers of earlier modules see that response.
    */
-  export type RequestModifier<Config = any> = (ctx: RequestContext<Config>) => MaybePromise<Request | Response | void>;
+  export type RequestModifier<Config = any> = (ctx: Context<Config>) => MaybePromise<Request | Response | void>;
 
   /**
    * Selects the upstream before each attempt; `ctx.attempt` counts from 0. Return a base URL, to which the request
@@ -361,40 +361,34 @@ declare module "dgate" {
    * For custom load balancing, return an item of `ctx.endpoints`.
    */
   export type FetchUpstream<Config = any> = (
-    ctx: UpstreamContext<Config>,
+    ctx: Context<Config>,
   ) => MaybePromise<string | URL | Endpoint | null | void>;
 
   /**
    * Handles the request instead of the upstream, and must return a value. Only the first module with a request handler
    * is called.
    */
-  export type RequestHandler<Config = any> = (ctx: HandlerContext<Config>) => MaybePromise<HandlerResult>;
+  export type RequestHandler<Config = any> = (ctx: Context<Config>) => MaybePromise<HandlerResult>;
 
   /**
    * Runs on the final response after any retries, including responses with an error status. Return nothing to send the
    * response with your changes to `ctx.response`, or return a replacement `Response`.
    */
-  export type ResponseModifier<Config = any> = (ctx: ResponseContext<Config>) => MaybePromise<Response | void>;
+  export type ResponseModifier<Config = any> = (ctx: Context<Config>) => MaybePromise<Response | void>;
 
   /**
    * Runs after any retries when a network error, timeout, open circuit breaker, module exception or module limit
    * prevents a response. Return a `Response`, which skips the response modifiers, or return nothing to let the next
    * module decide. If no handler responds, the client gets a problem document.
    */
-  export type ErrorHandler<Config = any> = (
-    ctx: ErrorContext<Config>,
-    error: GatewayError,
-  ) => MaybePromise<Response | void>;
+  export type ErrorHandler<Config = any> = (ctx: Context<Config>, error: GatewayError) => MaybePromise<Response | void>;
 
   /**
    * Runs once for each client request that reached the `module/NAME` entry, after the response has ended or the client
    * has disconnected. `ctx.request` has no body. The hook cannot delay or change the response, and graceful shutdown
    * waits for it.
    */
-  export type RequestComplete<Config = any> = (
-    ctx: CompletionContext<Config>,
-    result: Completion,
-  ) => MaybePromise<unknown>;
+  export type RequestComplete<Config = any> = (ctx: Context<Config>, result: Completion) => MaybePromise<unknown>;
 
   /** A call to a language model. It is the first argument of `tokenCost`. */
   export interface ModelCall {

@@ -11,7 +11,7 @@ interface Env {
 }
 
 /** The third argument of `fetch` and `scheduled`. */
-type ExecutionContext = import("dgate").HandlerContext;
+type ExecutionContext = import("dgate").Context;
 
 /** A default export in the style of Cloudflare Workers. Use it with `satisfies`. */
 interface ExportedHandler<E = Env> {
