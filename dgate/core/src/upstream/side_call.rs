@@ -6,6 +6,7 @@ use crate::authenticate::{X_CONSUMER_USERNAME, set_identity_headers, share_hidde
 use crate::body::{BoxError, Request, Response};
 use crate::exchange::Exchange;
 use crate::exchange::features::choice::LatestService;
+use crate::exchange::features::observer::Observers;
 use crate::exchange::features::side_call::{EntryId, SideCallOrigin};
 use crate::exchange::features::spans;
 use crate::pipeline::choice::{ChoiceError, FoundService, find_service};
@@ -36,6 +37,9 @@ impl SideCall {
         share_hidden_credentials(caller, &ctx);
         share_placeholder_values(caller, &ctx);
         ctx.share_request_local::<ClientHeaders>(caller);
+        if let Some(recorder) = Observers::use_recorder(caller) {
+            Observers::report_uses_to(&ctx, recorder);
+        }
         Ok(Self {
             service: find_service(&ctx, service, &[])?,
             caller: caller.clone(),

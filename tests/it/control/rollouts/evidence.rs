@@ -345,6 +345,36 @@ async fn library_is_proven_by_its_importer_but_the_job_is_not_tried() {
 }
 
 #[tokio::test]
+async fn side_calls_prove_a_service() {
+    let site = Site::new().await;
+    let [old, new] = [200, 200].map(upstream_with_status);
+    let source = "export async function requestModifier(ctx) {
+        await (await ctx.next(new Request(ctx.request.url), { service: 'payments' })).text();
+    }";
+    let bundle = |url: String| {
+        let mut bundle = module_bundle(source, json!({}));
+        bundle["services"] = json!([{"name": "payments", "urls": [url]}]);
+        bundle
+    };
+    site.apply(bundle(old.url())).await;
+    let id = site.start_quick(bundle(new.url()), json!({})).await;
+    let ended = site.send_traffic_until_decided(id).await;
+    assert_eq!(ended["status"], "completed", "{ended}");
+    assert_eq!(evidence(&ended), ["service payments: succeeded"]);
+}
+
+#[tokio::test]
+async fn promotion_warns_about_resource_that_has_only_failed() {
+    let site = Site::new().await;
+    let id = site
+        .start(json!({"changes": mock_bundle(500, "next"), "preview": preview()}))
+        .await;
+    site.send_previews(1).await;
+    let warnings = site.control(id, "promote").await["warnings"].to_string();
+    assert!(warnings.contains("route all has only failed"), "{warnings}");
+}
+
+#[tokio::test]
 async fn mirrored_copies_prove_a_service() {
     let site = Site::new().await;
     let [old, new] = [200, 200].map(upstream_with_status);

@@ -10,9 +10,10 @@ mod supervisor;
 use super::{Applied, ChangeSet, Control, Options, Rejection};
 use dgate_ledger::rollouts::Action;
 use dgate_ledger::{Entry, Op, RolloutCommand};
+use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::{Rollout, Settings, Status};
 use dgate_model::resource::{Key, State};
-use dgate_model::rollout_stats::RolloutStats;
+use dgate_model::rollout_stats::{Proof, RolloutStats};
 use dgate_snapshot::CandidateError;
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -108,16 +109,19 @@ impl Control {
         {
             *baseline = stage::next_baseline(rollout, figures);
         }
-        let figures = figures.to_json();
-        self.command(
-            change,
-            RolloutCommand::Steer {
-                id,
-                action,
-                figures,
-            },
-            options,
-        )
+        let command = RolloutCommand::Steer {
+            id,
+            action,
+            figures: figures.to_json(),
+        };
+        let mut applied = self.command(change, command, options)?;
+        if let Some(rollout) = applied.resulting_state().rollouts().get(&id)
+            && rollout.status == Status::Completed
+        {
+            let warnings = failing_resources(rollout, figures);
+            applied.warnings.extend(warnings);
+        }
+        Ok(applied)
     }
 
     fn command(
@@ -186,6 +190,21 @@ impl Control {
             observed,
         }
     }
+}
+
+/// Warns about the resources that `promote` or `next` has committed although they had only failed.
+fn failing_resources(rollout: &Rollout, stats: &RolloutStats) -> Vec<Warning> {
+    let changes = stats.changes.iter();
+    changes
+        .filter(|resource| stats.proof_of(resource) == Proof::Failing)
+        .map(|resource| Warning {
+            key: Key::namespace(&rollout.settings.namespace),
+            detail: format!(
+                "{} has only failed on the candidate, and now serves all requests",
+                resource.key
+            ),
+        })
+        .collect()
 }
 
 /// The error for a new rollout whose candidate cannot serve requests.

@@ -101,6 +101,25 @@ impl Observers {
     }
 }
 
+/// Observes only the uses of a side call or a mirrored copy, because no client gets its response.
+struct UsesObserver(Arc<dyn UseRecorder>);
+
+impl Observer for UsesObserver {
+    fn responded(&self, _: &mut Response, _: Option<ErrorKind>) {}
+
+    fn module_limit(&self) {}
+
+    fn ended(&self, _: Option<ErrorKind>) {}
+
+    fn candidate(&self) -> Option<(u64, &RouteMetrics)> {
+        None
+    }
+
+    fn use_recorder(&self) -> Option<Arc<dyn UseRecorder>> {
+        Some(self.0.clone())
+    }
+}
+
 /// Reports the result of one pass through the router to a rollout. Layers around the router may
 /// discard that result, for example to retry, but it still counts for the version that produced it.
 pub struct RoutedCall {
@@ -217,6 +236,11 @@ impl Observers {
     #[inline]
     pub fn use_recorder(ctx: &Exchange) -> Option<Arc<dyn UseRecorder>> {
         ctx.slots().get::<Self>()?.rollout(ctx)?.use_recorder()
+    }
+
+    /// Passes the uses of an exchange that works for another request to that request's recorder.
+    pub(crate) fn report_uses_to(ctx: &Exchange, recorder: Arc<dyn UseRecorder>) {
+        Self::set_rollout(ctx, Box::new(UsesObserver(recorder)));
     }
 
     /// Calls `notify` with each observer.

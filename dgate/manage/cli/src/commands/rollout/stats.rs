@@ -72,6 +72,7 @@ pub(super) fn by_resource(stats: &RolloutFigures, is_in_progress: bool) -> Strin
             None => format!("{} {name}", resource.kind),
         };
         let state = match &*resource.state {
+            "not_tried" if resource.candidate.uses > 0 => "no success".to_owned(),
             "not_tried" if is_in_progress => "not tried yet".to_owned(),
             state => state.replace('_', " "),
         };

@@ -136,7 +136,10 @@ pub(super) fn warm_up(interval: Duration, has_new_endpoints: bool) -> Duration {
 }
 
 impl Wait {
-    const REQUESTS: &str = "requests";
+    /// Whether the step waits for requests or successes, which may never come.
+    fn is_for_traffic(&self) -> bool {
+        matches!(self.code, "requests" | "success")
+    }
 
     fn new(code: &'static str, detail: impl Into<String>) -> Self {
         let detail = detail.into();
@@ -309,7 +312,7 @@ impl StepContext<'_> {
             }
             missing => format!("{missing} more requests on the candidate"),
         };
-        wait(Wait::REQUESTS, detail)
+        wait("requests", detail)
     }
 
     /// Returns a reason to wait for more evidence. A small step defers inconclusive faults to the

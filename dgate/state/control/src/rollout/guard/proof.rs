@@ -132,7 +132,7 @@ impl<'a> MissingProof<'a> {
             return true;
         }
         if let Some(unmet) = unmet {
-            let is_idle = unmet.code == Wait::REQUESTS && !self.has_success();
+            let is_idle = unmet.is_for_traffic() && !self.has_success();
             return is_idle && step.has_clients && step.has_waited_long();
         }
         self.open.iter().all(|(proof, resource)| match proof {

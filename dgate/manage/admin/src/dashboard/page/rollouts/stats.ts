@@ -84,14 +84,24 @@ export function comparisonPanel(title: string, namespace: string, { live, candid
   return panel(title, h("div", { class: "groups" }, table("Statistics", columns, rows)));
 }
 
-const EVIDENCE_TONES: Partial<Record<Evidence["state"], Tone>> = { succeeded: "good", failing: "bad", not_tried: "warn" };
+const EVIDENCE_TONES: Partial<Record<Evidence["state"], Tone>> = {
+  succeeded: "good",
+  failing: "bad",
+  not_tried: "warn",
+};
+
+function describeEvidence(state: Evidence["state"], candidate: Uses, isActive: boolean): string {
+  if (state !== "not_tried") return state;
+  if (candidate.uses > 0) return "no success";
+  return isActive ? "not tried yet" : "not tried";
+}
 
 /** Shows what requests have shown about each changed resource, in all steps so far. */
 export function evidencePanel({ resources = [] }: Versions, isActive: boolean): Child {
   if (resources.length === 0) return;
   const rows = resources.map(({ kind, name, url, state, live, candidate }) => [
     url ? `endpoint ${url} of ${name}` : `${kind} ${name}`,
-    badge(state === "not_tried" && isActive ? "not tried yet" : state.replace("_", " "), EVIDENCE_TONES[state]),
+    badge(describeEvidence(state, candidate, isActive), EVIDENCE_TONES[state]),
     formatCount(candidate.uses),
     h("span", { class: candidate.errors > 0 && "bad" }, formatCount(candidate.errors)),
     formatCount(live.uses),
