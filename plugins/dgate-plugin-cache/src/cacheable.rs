@@ -12,6 +12,7 @@ use crate::custom_headers::{self, ADDED_CREDENTIALS, CUSTOM, SELECTION_CONTEXT};
 use crate::entry::Entry;
 use crate::flights::Flights;
 use crate::policy::{IdentityLevel, Policy};
+use crate::refresh_log::RefreshLog;
 use crate::review::SubrequestTracker;
 use crate::status::Reporter;
 use crate::store::Store;
@@ -41,6 +42,7 @@ pub(crate) struct CacheState {
     pub(crate) flights: Arc<Flights>,
     pub(crate) reporter: Reporter,
     pub(crate) background: Arc<Semaphore>,
+    pub(crate) refresh_log: RefreshLog,
     /// Limits the total bytes buffered for incomplete bodies.
     pub(crate) fill_budget: Arc<Semaphore>,
 }
@@ -67,6 +69,7 @@ impl CacheState {
             )),
             reporter: Reporter::new(setup),
             background: Arc::new(Semaphore::new(MAX_BACKGROUND_FETCHES)),
+            refresh_log: RefreshLog::new(),
             fill_budget: Arc::new(Semaphore::new(
                 (max_size.as_usize() / 4).min(Semaphore::MAX_PERMITS),
             )),

@@ -15,6 +15,7 @@ use crate::entry::{Entry, EntryDraft, StoredHead};
 use crate::fill::{Fill, FillStop, MAX_FILL_TIME};
 use crate::flights::{FailedRequest, Failure, Flight, FlightRole};
 use crate::policy::{LifetimeSource, ReusePolicy};
+use crate::refresh_log::RefreshFailure;
 use crate::review::{PendingEntry, ReviewGuard};
 use crate::stale_if_error::StaleFallback;
 use crate::store::Checkpoint;
@@ -65,6 +66,11 @@ enum FetchOutcome {
 /// Whether a status lets `stale-if-error` apply (RFC 5861 §4).
 fn is_failure(status: StatusCode) -> bool {
     matches!(status.as_u16(), 500 | 502..=504)
+}
+
+/// Whether a status says that the resource no longer exists.
+fn is_gone(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 404 | 410 | 451)
 }
 
 fn failure_in(result: &Result<FetchOutcome, Error>) -> Option<Failure> {
@@ -554,10 +560,9 @@ impl Fetch {
         let Some(stale) = &self.stale else {
             return;
         };
-        let is_gone = matches!(status.as_u16(), 404 | 410 | 451);
         let is_superseded =
             status.as_u16() < 400 && stale.age(Instant::now()) >= stale.reuse.lifetime;
-        if is_gone || is_superseded || cacheable.was_rejected(status) {
+        if is_gone(status) || is_superseded || cacheable.was_rejected(status) {
             shared.store.remove(cacheable.url, stale);
         }
     }
@@ -805,20 +810,45 @@ impl Fetch {
     }
 
     async fn store_background_response(mut self, result: Result<FetchOutcome, Error>) {
-        let Ok(FetchOutcome::Received(response, tags)) = result else {
-            return;
+        let (response, tags) = match result {
+            Ok(FetchOutcome::Received(response, tags)) => (response, tags),
+            Ok(FetchOutcome::Forwarded(response)) => {
+                return self.log_error_status(response.status());
+            }
+            Ok(FetchOutcome::Revalidated(..)) => return,
+            Ok(FetchOutcome::Fallback(_)) => return self.log_failure(RefreshFailure::Fallback),
+            Err(error) => return self.log_failure(RefreshFailure::Request(&error)),
         };
         let (head, body) = response.into_parts();
         if is_failure(head.status) {
-            return;
+            return self.log_error_status(head.status);
         }
         let Some(mut draft) = self.draft(head.status, &head.headers, tags) else {
+            self.log_error_status(head.status);
             self.record_not_stored(head.status);
             return;
         };
         draft.is_from_files = head.extensions.get::<FromFiles>().is_some();
         let mut fill = self.fill(body);
         let stop = fill.read(Instant::now() + MAX_FILL_TIME, |_| {}).await;
+        match &stop {
+            FillStop::Broken(error) => self.log_failure(RefreshFailure::Body(&**error)),
+            FillStop::TimedOut => self.log_failure(RefreshFailure::BodyTimeout),
+            FillStop::Complete | FillStop::Unstorable(_) | FillStop::OverBudget(_) => {}
+        }
         self.finish(draft, &fill, &stop);
+    }
+
+    /// Logs a background response that is not stored, if it is an error. A resource that no longer
+    /// exists is not a failure, because it removes the stale entry.
+    fn log_error_status(&self, status: StatusCode) {
+        if status.as_u16() >= 400 && !is_gone(status) {
+            self.log_failure(RefreshFailure::Status(status));
+        }
+    }
+
+    fn log_failure(&self, failure: RefreshFailure<'_>) {
+        let log = &self.cacheable.shared.refresh_log;
+        log.write(&self.cacheable.ctx, self.request_head.uri().path(), failure);
     }
 }

@@ -4,8 +4,8 @@
 //! - `directives`, `vary`, `conditions`: the headers of requests and responses
 //! - `consumers`: the keys for `per_consumer`
 //! - `entry`, `store`, `invalidations`, `flights`: cached responses and in-flight fetches
-//! - `client_request`, `cacheable`, `lookup`, `fetch`, `stale_if_error`, `fill`, `status`: request
-//!   processing
+//! - `client_request`, `cacheable`, `lookup`, `fetch`, `stale_if_error`, `fill`, `status`,
+//!   `refresh_log`: request processing
 //! - `handlers`, `authentication`, `custom_headers`: authentication in modules and request handlers
 //! - `review`, `constraints`: how a handler's response affects the caching of its subrequests
 //! - `selection`, `purge`: cluster-wide purging
@@ -39,6 +39,7 @@ mod invalidations;
 mod lookup;
 mod policy;
 mod purge;
+mod refresh_log;
 mod review;
 mod selection;
 mod stale_if_error;

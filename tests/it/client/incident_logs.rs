@@ -177,6 +177,65 @@ async fn logs_who_closed_websocket() {
 }
 
 #[tokio::test]
+async fn logs_failed_background_refresh_of_cache() {
+    const STALE: &str = "HTTP/1.1 200 OK\r\nConnection: close\r\nAge: 5\r\n\
+        Cache-Control: max-age=1, stale-while-revalidate=600\r\nContent-Length: 3\r\n\r\nold";
+    for (refresh, expected) in [
+        ("HTTP/1.1 500 Oops\r\nContent-Length: 0\r\n\r\n", "500"),
+        ("HTTP/1.1 429 Wait\r\nContent-Length: 0\r\n\r\n", "429"),
+        ("", "upstream_reset"),
+        (&STALE[..STALE.len() - 1], "body is incomplete"),
+    ] {
+        let upstream = RawUpstream::start(move |mut conn| async move {
+            conn.read_head().await?;
+            let response = if conn.index() == 0 { STALE } else { refresh };
+            conn.write(response).await?;
+            conn.close().await
+        });
+        let mut resources = proxy_to(upstream.url());
+        resources["routes"][0]["plugins"] = json!(["cache"]);
+        let gateway = Process::start(json!({"resources": resources}));
+        for _ in 0..2 {
+            assert_eq!(get(gateway.addr(), "/news").await.text(), "old");
+        }
+        let record = gateway.wait_for_line("cache refresh failed");
+        assert!(
+            record.contains(expected) && record.contains("/news"),
+            "{record}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn logs_why_require_auth_rejects_a_known_consumer() {
+    let upstream = RawUpstream::silent();
+    let supplier = "export function requestModifier({ url, request }) {
+        if (url.pathname === '/supplied') request.headers.set('apikey', 'key-of-ann-0123456789');
+    }";
+    let mut resources = proxy_to(upstream.url());
+    resources["services"][0]["require_auth"] = true.into();
+    resources["modules"] = json!([{"name": "m", "source": supplier}]);
+    resources["consumers"] = json!([
+        {"name": "ann", "credentials": [{"key": "key-of-ann-0123456789"}]},
+        {"name": "guest"},
+    ]);
+    resources["routes"][0]["plugins"] =
+        json!(["module/m", {"name": "key-auth", "config": {"anonymous": "guest"}}]);
+    let gateway = Process::start(json!({"resources": resources, "log": {"format": "json"}}));
+    for (path, cause) in [
+        (
+            "/supplied",
+            "`key-auth` checked the `apikey` that a module or transform supplied",
+        ),
+        ("/anonymous", "the anonymous consumer does not count"),
+    ] {
+        assert_eq!(get(gateway.addr(), path).await.status, 403);
+        let record = gateway.wait_for_line(&format!("\"path\":\"{path}\""));
+        assert!(record.contains(cause), "{record}");
+    }
+}
+
+#[tokio::test]
 async fn logs_library_output_only_at_trace_level() {
     for (level, is_shown) in [("debug", false), ("trace", true)] {
         let gateway = Process::start(json!({"log": {"level": level}}));

@@ -1,9 +1,9 @@
 //! Tests of graceful shutdown behind a load balancer, and of the status listener for probes.
 
-use dgate_tests::client::{Conn, DEADLINE, get, poll_until, send_raw};
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until, send_raw, start_get};
 use dgate_tests::gateway::proxy_to;
 use dgate_tests::process::{PROCESS_TIMEOUT, Process, ReservedPort, TestDir};
-use dgate_tests::upstream::TestUpstream;
+use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -171,6 +171,34 @@ async fn second_sigint_closes_open_requests() {
     assert!(line.contains("\"connections\":2"), "{line}");
     // The request's log record names the shutdown as the reason.
     assert!(process.wait_for_line("\"/held\"").contains("shutdown"));
+}
+
+#[tokio::test]
+async fn logs_who_cut_download_before_its_first_byte() {
+    let upstream = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write("HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n")
+            .await?;
+        conn.hold().await
+    });
+    let process = Process::start(json!({
+        "proxy": {"shutdown_timeout": "100ms"}, "log": {"format": "json"},
+        "resources": proxy_to(upstream.url()),
+    }));
+    let start_download = async |path: &str| {
+        let mut client = start_get(process.addr(), path).await;
+        assert_eq!(client.read_head().await.status, 200);
+        client
+    };
+    let logged_error = |path: &str| {
+        let record: Value = serde_json::from_str(&process.wait_for_line(path)).unwrap();
+        record["error.kind"].clone()
+    };
+    start_download("/left").await.reset();
+    assert_eq!(logged_error("/left"), "client_closed");
+    let _client = start_download("/cut").await;
+    process.signal("TERM");
+    assert_eq!(logged_error("/cut"), "shutdown");
 }
 
 #[tokio::test]

@@ -41,6 +41,25 @@ async fn aborts_upstream_request_on_reset_upload() {
     assert_eq!(with_deadline(events.recv()).await, Some("closed"));
     // Without the last chunk, the upstream cannot mistake the body for complete.
     assert!(!upstream.received(0).ends_with(b"0\r\n\r\n"));
+    assert_eq!(access_record(&gateway)["error.kind"], "client_closed");
+}
+
+fn access_record(gateway: &Http3Gateway) -> Value {
+    serde_json::from_str(&gateway.process.wait_for_line("latency_ms")).unwrap()
+}
+
+#[tokio::test]
+async fn logs_shutdown_as_cause_of_cut_upload() {
+    let (upstream, mut events) = stalling_upstream(String::new());
+    let gateway = Http3Gateway::start(
+        proxy_to(upstream.url()),
+        json!({"shutdown_timeout": "100ms"}),
+    );
+    let (quic, _socket) = gateway.connect_quic().await;
+    let _stream = open_raw_stream(&quic, &[head("POST", &[]), frame(DATA, b"ab")].concat()).await;
+    assert_eq!(with_deadline(events.recv()).await, Some("request"));
+    gateway.process.signal("TERM");
+    assert_eq!(access_record(&gateway)["error.kind"], "shutdown");
 }
 
 #[tokio::test]

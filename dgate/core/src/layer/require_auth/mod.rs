@@ -16,6 +16,8 @@ use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
 
+const NOT_AUTHENTICATED: &str = "the request was not authenticated";
+
 /// Rejects a request with 403 unless it is [verified](Exchange::is_verified). The layer checks no
 /// credentials itself, so put it inside the authentication layers, and inside any layer that
 /// rewrites the path. Unlike a service's `require_auth`, it also accepts a credential that an outer
@@ -75,14 +77,7 @@ impl RequireAuthLayer {
 
     /// The error for a rejected request.
     pub fn error() -> Error {
-        let reason = "the request was not authenticated";
-        Error::from_setting(
-            ErrorKind::Forbidden,
-            "`require_auth` of the service",
-            reason,
-        )
-        .with_detail("this path requires authentication")
-        .with_cause("`require_auth` covers the path, and the request was not authenticated")
+        rejection(NOT_AUTHENTICATED.to_owned())
     }
 
     /// Checks a request whose upstream receives `path` without its first `stripped_bytes`.
@@ -106,7 +101,7 @@ impl RequireAuthLayer {
             return Ok(());
         }
         log_rejection(ctx, service);
-        Err(Self::error())
+        Err(rejection(rejection_reason(ctx)))
     }
 }
 
@@ -150,6 +145,32 @@ impl<S: CompatibleService> Service<Request> for RequireAuth<S> {
             }
         })
     }
+}
+
+fn rejection(reason: String) -> Error {
+    let cause = format!("`require_auth` covers the path, and {reason}");
+    Error::from_setting(
+        ErrorKind::Forbidden,
+        "`require_auth` of the service",
+        reason,
+    )
+    .with_detail("this path requires authentication")
+    .with_cause(cause)
+}
+
+/// Explains why a request is not verified, even if it has a consumer.
+#[cold]
+fn rejection_reason(ctx: &Exchange) -> String {
+    if let Some(supplied) = ctx.supplied_credential() {
+        return format!(
+            "`{}` checked the `{}` that a module or transform supplied, but only a credential from the client counts",
+            supplied.plugin, supplied.field
+        );
+    }
+    if ctx.identity().is_some() && !ctx.is_authenticated() {
+        return format!("{NOT_AUTHENTICATED}, and the anonymous consumer does not count");
+    }
+    NOT_AUTHENTICATED.to_owned()
 }
 
 /// Other 403 responses are logged at debug level, but this one usually reveals a configuration

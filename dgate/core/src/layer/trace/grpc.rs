@@ -83,7 +83,7 @@ impl Record {
             body,
             pending: None,
             bytes: 0,
-            exact_length: None,
+            is_unread: false,
             expected_length: None,
         })
     }

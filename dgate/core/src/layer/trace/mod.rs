@@ -529,7 +529,7 @@ impl Record {
                 error,
             }),
             bytes: 0,
-            exact_length,
+            is_unread: exact_length.is_some(),
             expected_length,
         })
     }
@@ -598,14 +598,14 @@ impl Record {
         }
     }
 
+    /// Whether the server sends only the head of a response with this status.
+    fn omits_body(&self, status: StatusCode) -> bool {
+        self.is_head_request || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
+    }
+
     /// The number of bytes after which the server drops a body of unknown size.
     fn declared_length(&self, response: &Response) -> Option<u64> {
-        if self.is_head_request
-            || matches!(
-                response.status(),
-                StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED
-            )
-        {
+        if self.omits_body(response.status()) {
             return Some(0);
         }
         let length = response.headers().get(http::header::CONTENT_LENGTH)?;
@@ -768,8 +768,8 @@ pub struct Recorded {
     body: Body,
     pending: Option<PendingRecord>,
     bytes: u64,
-    /// The exact length from the body's size hint.
-    exact_length: Option<u64>,
+    /// Whether the body has an exact length, and has never been polled.
+    is_unread: bool,
     /// The expected length, from the size hint or else the response head.
     expected_length: Option<u64>,
 }
@@ -802,6 +802,7 @@ impl http_body::Body for Recorded {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<http_body::Frame<bytes::Bytes>, Self::Error>>> {
+        self.is_unread = false;
         let polled = match catch_panic(|| Pin::new(&mut self.body).poll_frame(cx)) {
             Ok(polled) => ready!(polled),
             Err(panic) => {
@@ -855,14 +856,15 @@ impl http_body::Body for Recorded {
 
 impl Drop for Recorded {
     fn drop(&mut self) {
-        if self.pending.is_none() {
+        let Some(pending) = &self.pending else {
             return;
-        }
-        // Servers drop a body after its last frame without polling for the end, and never read the
-        // body for a HEAD request.
-        let is_unread = self.bytes == 0 && self.exact_length.is_some();
-        let is_complete =
-            self.body.is_end_stream() || self.expected_length == Some(self.bytes) || is_unread;
+        };
+        // Servers drop a body after its last frame without polling for the end. An application that
+        // calls the gateway directly may use only the head.
+        let is_complete = self.body.is_end_stream()
+            || self.expected_length == Some(self.bytes)
+            || pending.record.omits_body(pending.status)
+            || self.is_unread && !shutdown::is_forced();
         if is_complete {
             self.end(None);
         } else {

@@ -35,7 +35,8 @@ pub(super) fn reclassify_disconnect(
     (status, Some(ErrorKind::Shutdown))
 }
 
-fn is_forced() -> bool {
+/// Whether this thread's server is forcibly closing connections.
+pub(super) fn is_forced() -> bool {
     // Use `try_with` because a request may be dropped during thread-local destruction.
     let result = IS_FORCED.try_with(|check| check.get().is_some_and(|is_forced| is_forced()));
     result.unwrap_or(false)

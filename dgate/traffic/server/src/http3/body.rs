@@ -28,10 +28,14 @@ pub(super) enum ReadError {
 
 impl ReadError {
     fn into_upload_error(self) -> BoxError {
-        let is_aborted = matches!(
-            self,
-            Self::Stream(StreamError::RemoteTerminate { .. } | StreamError::ConnectionError { .. })
-        );
+        let is_aborted = match &self {
+            // The transport reports a reset stream or a closed connection with quinn's error.
+            Self::Stream(StreamError::Undefined { 0: cause, .. }) => cause.is::<quinn::ReadError>(),
+            Self::Stream(
+                StreamError::RemoteTerminate { .. } | StreamError::ConnectionError { .. },
+            ) => true,
+            Self::Stream(_) | Self::Violation(_) => false,
+        };
         upload_error(self, is_aborted)
     }
 }
