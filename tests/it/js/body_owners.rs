@@ -1,11 +1,12 @@
-//! Tests of how long a received body stays open. The modules keep their objects in global
-//! variables, so the garbage collector cannot release anything.
+//! Tests of which requests own a received body. The modules keep their objects in global
+//! variables, so the garbage collector cannot release anything. `kept_bodies.rs` covers the bodies
+//! that may finish without an owner.
 
 use super::{gateway, loopback_permissions, modules_bundle};
 use dgate_tests::client::{Conn, get, poll_until, start_get};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::RawUpstream;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -19,15 +20,15 @@ const UNFINISHED_RESPONSE: &str =
 
 /// An upstream that sends the chunk `first`, and waits for a permit of `finish` before it sends
 /// the chunk `-last`.
-struct PausedUpstream {
-    server: RawUpstream,
-    finish: Arc<Semaphore>,
+pub(super) struct PausedUpstream {
+    pub(super) server: RawUpstream,
+    pub(super) finish: Arc<Semaphore>,
     /// Gets a permit for each response that the gateway cancels.
     cancelled: Arc<Semaphore>,
 }
 
 impl PausedUpstream {
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         let finish = Arc::new(Semaphore::new(0));
         let cancelled = Arc::new(Semaphore::new(0));
         let shared = (finish.clone(), cancelled.clone());
@@ -38,7 +39,10 @@ impl PausedUpstream {
                 conn.write(UNFINISHED_RESPONSE).await?;
                 tokio::select! {
                     _ = conn.hold() => cancelled.add_permits(1),
-                    _ = finish.acquire() => conn.write("5\r\n-last\r\n0\r\n\r\n").await?,
+                    permit = finish.acquire() => {
+                        permit.unwrap().forget();
+                        conn.write("5\r\n-last\r\n0\r\n\r\n").await?;
+                    }
                 }
                 Ok(())
             }
@@ -52,21 +56,27 @@ impl PausedUpstream {
 
     /// A gateway whose module reaches this upstream through the constant `UP` or through
     /// `ctx.next()`. The module can store objects in the global array `retained`.
-    fn gateway(&self, source: &str) -> TestGateway {
+    pub(super) fn gateway(&self, source: &str) -> TestGateway {
+        self.gateway_with_limits(source, json!({}))
+    }
+
+    pub(super) fn gateway_with_limits(&self, source: &str, limits: Value) -> TestGateway {
+        let mut fields = loopback_permissions();
+        fields["limits"] = limits;
         let url = self.server.url();
         let source = format!("const UP = '{url}', retained = []; {source}");
-        gateway(&[("m", &source, loopback_permissions())], Some(&url))
+        gateway(&[("m", &source, fields)], Some(&url))
     }
 
     /// Waits until the gateway has cancelled one response.
-    async fn expect_cancelled(&self, case: &str) {
+    pub(super) async fn expect_cancelled(&self, case: &str) {
         let permit = timeout(WAIT_LIMIT, self.cancelled.acquire()).await;
         permit.expect(case).unwrap().forget();
     }
 }
 
 /// Sends a request, and reads the response up to its first chunk.
-async fn start_stream(gateway: &TestGateway) -> Conn {
+pub(super) async fn start_stream(gateway: &TestGateway) -> Conn {
     let mut client = start_get(gateway.addr(), "/m/").await;
     client.read_head().await;
     assert_eq!(client.read_exact(10).await, b"5\r\nfirst\r\n");
@@ -82,12 +92,13 @@ async fn expect_result(gateway: &TestGateway, expected: &str) {
 }
 
 #[tokio::test]
-async fn cancels_unused_bodies_when_request_ends() {
+async fn cancels_unused_service_bodies_when_request_ends() {
     for source in [
-        "export async function requestHandler() { retained.push(await fetch(UP)); return 'done'; }",
-        "export async function requestHandler() { retained.push((await fetch(UP)).clone()); return 'done'; }",
+        "export async function requestHandler(ctx) { retained.push(await ctx.next()); return 'done'; }",
+        "export async function requestHandler(ctx) { retained.push((await ctx.next()).clone()); return 'done'; }",
         "export async function requestHandler(ctx) { retained.push(await ctx.next()); throw new Error('no'); }",
-        "export async function requestModifier() { retained.push(await fetch(UP)); return new Response('done'); }",
+        "export async function requestHandler(ctx) { retained.push((await ctx.next()).body.tee()); return 'done'; }",
+        "export async function requestModifier(ctx) { retained.push(await ctx.next(UP, { service: 'svc' })); return new Response('done'); }",
         "export function responseModifier(ctx) { retained.push(ctx); return new Response('done'); }",
     ] {
         let upstream = PausedUpstream::start();
@@ -107,12 +118,12 @@ async fn cancels_only_upstream_of_disconnected_client() {
             reader.releaseLock();
             retained.push(ctx);
         }",
-        "export async function requestHandler() {
-            const { body } = await fetch(UP);
+        "export async function requestHandler(ctx) {
+            const { body } = await ctx.next();
             return new Response(ReadableStream.from((async function* () { yield* body; })()));
         }",
-        "export async function requestHandler() {
-            const reader = (await fetch(UP)).body.getReader(), { readable, writable } = new TransformStream();
+        "export async function requestHandler(ctx) {
+            const reader = (await ctx.next()).body.getReader(), { readable, writable } = new TransformStream();
             const writer = writable.getWriter();
             (async () => {
                 for (let read; !(read = await reader.read()).done; ) await writer.write(read.value);
@@ -151,7 +162,7 @@ async fn rejects_reading_cancelled_body_later() {
     let gateway = upstream.gateway(
         "export async function requestHandler(ctx) {
             if (ctx.query.has('result')) return retained[0].text().catch(String);
-            return retained.push(await fetch(UP));
+            return retained.push(await ctx.next());
         }",
     );
     get(gateway.addr(), "/m/").await;
@@ -216,7 +227,7 @@ async fn keeps_shared_response_open_for_each_clone() {
     let upstream = PausedUpstream::start();
     let gateway = upstream.gateway(
         "let shared;
-        export const requestHandler = async () => (await (shared ??= fetch(UP))).clone();",
+        export const requestHandler = async (ctx) => (await (shared ??= ctx.next())).clone();",
     );
 
     // The one upstream response stays open until the last of three overlapping clients has left.
@@ -228,6 +239,29 @@ async fn keeps_shared_response_open_for_each_clone() {
     third.reset();
     upstream.expect_cancelled("the last client").await;
     assert_eq!(upstream.server.connections(), 1);
+}
+
+/// The second client never reads the service's body itself, because a read is already pending.
+#[tokio::test]
+async fn keeps_service_response_open_for_derived_streams() {
+    for origin in ["body", "body.pipeThrough(new TransformStream())"] {
+        let upstream = PausedUpstream::start();
+        let gateway = upstream.gateway(&format!(
+            "let rest;
+            export async function requestHandler(ctx) {{
+                const branches = (rest ?? (await ctx.next()).{origin}).tee();
+                rest = branches[0];
+                return new Response(branches[1]);
+            }}"
+        ));
+        let first = start_stream(&gateway).await;
+        let mut second = start_stream(&gateway).await;
+        first.reset();
+        // The gateway has noticed the reset when it has served a later client.
+        start_stream(&gateway).await.reset();
+        upstream.finish.add_permits(1);
+        assert_eq!(second.read_exact(15).await, b"5\r\n-last\r\n0\r\n\r\n");
+    }
 }
 
 /// These bodies are created in the module instead of received, so later requests can read them.

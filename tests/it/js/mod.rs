@@ -23,6 +23,7 @@ mod error_causes;
 mod events;
 mod fetches;
 mod headers;
+mod kept_bodies;
 mod language;
 mod lifetimes;
 mod limits;

@@ -6,6 +6,7 @@
 //! Envoy's Lua filter and OpenResty.
 
 use super::body_buffer::{BODY_CONSUMED_MESSAGE, BodyCursor, BodySource, BodyStart, UnreadBody};
+use super::body_grace::GracePeriod;
 use super::budget::BufferBudget;
 use super::coding::Coding;
 use super::json::{self, from_json};
@@ -16,7 +17,7 @@ use super::streams::{self, Sink, StreamSource, start_read};
 use crate::engine::channel::Channel;
 use crate::engine::glue::Glue;
 use crate::engine::grpc_trailers::BodyTrailers;
-use crate::engine::operation::{OperationError, Outcome};
+use crate::engine::operation::{OperationError, Outcome, throw_dom};
 use crate::engine::raw::{self, MemoryCharge, native};
 use crate::engine::text::{Text, coerced, decoded, text};
 use crate::engine::vm::{Vm, vm};
@@ -196,6 +197,22 @@ impl<'js> BodyCell<'js> {
         if let Some(call) = &*vm.current.borrow() {
             call.own_body(self.origin.lease());
         }
+    }
+
+    /// Lets a fetched body finish within the running call's limits after its last owner has ended.
+    pub(super) fn allow_grace_period(&self, ctx: &Ctx<'js>, vm: &Vm<'js>) {
+        let Some(duration) = vm
+            .current
+            .borrow()
+            .as_ref()
+            .map(|call| call.module.limits.wall)
+        else {
+            return;
+        };
+        self.origin.set_grace(|| GracePeriod {
+            duration,
+            budget: Some(BufferBudget::current(ctx, vm)),
+        });
     }
 
     /// Returns the trailers of a received body. Call this before the body is read.
@@ -503,6 +520,10 @@ impl<'js> BodyCell<'js> {
                 let cursor = unread
                     .or_else(|| self.origin.rewind())
                     .ok_or_else(consumed_error)?;
+                // Fail before a head is sent, which would announce a body that cannot follow.
+                if let Some(reason) = cursor.cancellation() {
+                    return Err(throw_dom(ctx, "AbortError", &reason.to_string()));
+                }
                 if cursor.source() == BodySource::Constructed
                     && let Some(bytes) = cursor.bytes()
                 {

@@ -6,8 +6,9 @@
 //! Buffered frames count towards a [`BufferBudget`]. A body that no module reads is forwarded
 //! without buffering.
 //!
-//! A cursor that JavaScript holds does not keep the body open: see `engine/body_owners.rs`.
+//! A cursor that JavaScript holds does not own the body: see `engine/body_owners.rs`.
 
+use super::body_grace::{GracePeriod, UnownedBody};
 use super::budget::{BufferBudget, BufferReservation};
 use super::coding::Coding;
 use crate::engine::body_owners::{BodyLease, LeasedBody, RequestBodies};
@@ -26,6 +27,8 @@ use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
 
 /// An unread native body, which a message shares with its stream. `None` after one of them has
 /// taken it.
@@ -64,18 +67,29 @@ impl UnreadBody {
 /// The error message for a body that was already consumed.
 pub(super) const BODY_CONSUMED_MESSAGE: &str = "the body has been read or sent: call clone() first, or create a new Request or Response with a different body";
 
-/// The most data that is read from a response before it is cancelled.
+/// The largest upload that a module can keep, and the most data that is read from a response
+/// before it is cancelled.
 const MAX_DRAINED_BYTES: u64 = 64 * 1024;
 
-/// The cause of the error that the readers of a cancelled body get.
-#[derive(Debug, thiserror::Error)]
-#[error("the request that received this body has ended: read the body in `ctx.waitUntil`")]
-pub(super) struct BodyCancelled;
+/// The grace period of an upload without a length, which may be endless. It lets the connection
+/// deliver the chunks that have already arrived.
+const UNSIZED_UPLOAD_GRACE: Duration = Duration::from_millis(250);
 
-fn cancelled_error() -> BoxError {
-    Error::new(ErrorKind::Module)
-        .with_cause(BodyCancelled)
-        .into()
+/// The cause of the error that the readers of a cancelled body get.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(super) enum BodyCancelled {
+    #[error("the request that received this body has ended: read the body in `ctx.waitUntil`")]
+    RequestEnded,
+    #[error(
+        "no request was using this body, and it did not finish within the module's `limits.wall` and half of its `limits.memory`: fetch it again"
+    )]
+    GraceExpired,
+}
+
+impl BodyCancelled {
+    fn into_error(self) -> BoxError {
+        Error::new(ErrorKind::Module).with_cause(self).into()
+    }
 }
 
 /// Where a body comes from.
@@ -131,6 +145,10 @@ struct SharedBodyBuffer {
     wakers: Vec<Waker>,
     /// Set for a gRPC response that a module has accessed.
     trailers: Option<Arc<BodyTrailers>>,
+    /// Set if the body may finish without an owner.
+    grace: Option<GracePeriod>,
+    /// Set while the task of the grace period runs.
+    grace_ends_at: Option<Instant>,
 }
 
 enum Input {
@@ -139,7 +157,7 @@ enum Input {
     Failed(Error),
     /// The gateway has taken the body out of the buffer, to send it directly.
     Taken,
-    Cancelled,
+    Cancelled(BodyCancelled),
 }
 
 struct BufferedFrame {
@@ -244,7 +262,7 @@ impl SharedBodyBuffer {
                 let error = Error::new(ErrorKind::Module).with_cause(BODY_CONSUMED_MESSAGE);
                 return Poll::Ready(Err(error.into()));
             }
-            Input::Cancelled => return Poll::Ready(Err(cancelled_error())),
+            Input::Cancelled(reason) => return Poll::Ready(Err(reason.into_error())),
         };
         self.wakers.retain(|waker| !waker.will_wake(cx.waker()));
         let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
@@ -292,29 +310,73 @@ impl SharedBodyBuffer {
         Error::from_response_body(error)
     }
 
-    /// Drops the source, and fails its readers. A small response that has already arrived is read
-    /// instead, so that its connection is reused, and a module can keep it for later requests.
+    /// Buffers a small body that has already arrived, so that its connection is reused, and a
+    /// module can keep it for later requests.
     #[cold]
-    fn cancel(&mut self) {
-        // A body may start a timer when it is polled.
-        if !self.source.is_upload() && tokio::runtime::Handle::try_current().is_ok() {
-            let limit = self.length + MAX_DRAINED_BYTES;
-            let mut noop_cx = Context::from_waker(Waker::noop());
-            while self.is_open() && self.length < limit {
-                let length = self.length;
-                if self.poll_source(&mut noop_cx, true).is_pending() || self.length == length {
-                    break;
-                }
+    fn receive_arrived(&mut self) {
+        let limit = self.length + MAX_DRAINED_BYTES;
+        if self.source.is_upload() && self.declared_length().is_some_and(|all| all > limit) {
+            return;
+        }
+        let mut noop_cx = Context::from_waker(Waker::noop());
+        while self.is_open() && self.length < limit {
+            let length = self.length;
+            if self.poll_source(&mut noop_cx, true).is_pending() || self.length == length {
+                break;
             }
         }
-        if self.is_open() {
-            self.input = Input::Cancelled;
-            self.retains_all = false;
-            while !self.frames.is_empty() {
-                self.drop_first();
-            }
-            self.wake();
+        // The source no longer has the waker of a waiting reader.
+        self.wake();
+    }
+
+    /// Buffers the data that arrives while the body has no owner. Half of the budget is left for
+    /// the bodies of active requests.
+    fn poll_unowned(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(budget) = self.grace.as_ref().and_then(|grace| grace.budget.as_ref()) {
+            self.reservation
+                .get_or_insert_with(|| budget.new_reservation());
         }
+        while self.is_open() {
+            let has_expired = self.grace_ends_at.is_none_or(|end| Instant::now() >= end);
+            if self.source.is_upload() && (has_expired || self.length > MAX_DRAINED_BYTES) {
+                self.cancel(BodyCancelled::RequestEnded);
+                break;
+            }
+            if has_expired {
+                self.cancel(BodyCancelled::GraceExpired);
+                break;
+            }
+            let reservation = self.reservation.as_ref();
+            if reservation.is_some_and(BufferReservation::is_budget_half_used) {
+                self.wake();
+                return Poll::Pending;
+            }
+            // The buffer keeps an error for the readers.
+            let _ = std::task::ready!(self.poll_source(cx, true));
+        }
+        Poll::Ready(())
+    }
+
+    /// Drops the source of an open body, and fails its readers.
+    #[cold]
+    fn cancel(&mut self, reason: BodyCancelled) {
+        if !self.is_open() {
+            return;
+        }
+        self.input = Input::Cancelled(reason);
+        self.retains_all = false;
+        while !self.frames.is_empty() {
+            self.drop_first();
+        }
+        self.wake();
+    }
+
+    /// The total length of an open body, if it is known.
+    fn declared_length(&self) -> Option<u64> {
+        let Input::Open(body) = &self.input else {
+            return None;
+        };
+        body.size_hint().exact()?.checked_add(self.length)
     }
 
     fn store(&mut self, frame: Frame<Bytes>, is_retained: bool) {
@@ -369,16 +431,6 @@ impl SharedBody {
     fn lock(&self) -> MutexGuard<'_, SharedBodyBuffer> {
         self.buffer.lock()
     }
-
-    /// Creates a lease, unless the body has ended.
-    fn lease(self: &Arc<Self>) -> Option<BodyLease> {
-        let buffer = self.lock();
-        if !buffer.is_open() {
-            return None;
-        }
-        self.leases.fetch_add(1, SeqCst);
-        Some(BodyLease::new(Arc::<Self>::downgrade(self)))
-    }
 }
 
 impl LeasedBody for SharedBody {
@@ -386,15 +438,53 @@ impl LeasedBody for SharedBody {
         self.lock().is_open()
     }
 
-    fn release(&self) {
+    fn lease(self: Arc<Self>) -> Option<BodyLease> {
+        let buffer = self.lock();
+        if !buffer.is_open() {
+            return None;
+        }
+        self.leases.fetch_add(1, SeqCst);
+        Some(BodyLease::new(Arc::<Self>::downgrade(&self)))
+    }
+
+    fn release(self: Arc<Self>) {
         if self.leases.fetch_sub(1, SeqCst) > 1 {
             return;
         }
         let mut buffer = self.lock();
         // Another thread may have taken a lease in the meantime.
-        if buffer.is_open() && self.leases.load(SeqCst) == 0 {
-            buffer.cancel();
+        if !buffer.is_open() || self.leases.load(SeqCst) > 0 {
+            return;
         }
+        // A body may start a timer when it is polled.
+        let Ok(runtime) = Handle::try_current() else {
+            return buffer.cancel(BodyCancelled::RequestEnded);
+        };
+        buffer.receive_arrived();
+        let may_finish = buffer.is_open() && buffer.has_readers();
+        let Some(grace) = buffer.grace.clone().filter(|_| may_finish) else {
+            return buffer.cancel(BodyCancelled::RequestEnded);
+        };
+        let previous_end = buffer
+            .grace_ends_at
+            .replace(Instant::now() + grace.duration);
+        drop(buffer);
+        if previous_end.is_none() {
+            runtime.spawn(grace.run(Arc::downgrade(&self)));
+        }
+    }
+}
+
+impl UnownedBody for SharedBody {
+    fn poll_grace(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut buffer = self.lock();
+        if self.leases.load(SeqCst) == 0 {
+            std::task::ready!(buffer.poll_unowned(cx));
+        }
+        buffer.grace_ends_at = None;
+        // The source may have only this task's waker.
+        buffer.wake();
+        Poll::Ready(())
     }
 }
 
@@ -432,6 +522,8 @@ impl BodyCursor {
                     reservation: None,
                     wakers: Vec::new(),
                     trailers: None,
+                    grace: None,
+                    grace_ends_at: None,
                 }),
             }),
             source,
@@ -493,7 +585,15 @@ impl BodyCursor {
 
     /// Keeps the body open. Returns `None` if it has ended.
     pub(super) fn lease(&self) -> Option<BodyLease> {
-        self.buffer.lease()
+        self.buffer.clone().lease()
+    }
+
+    /// Returns why the body was cancelled, if it was.
+    pub(super) fn cancellation(&self) -> Option<BodyCancelled> {
+        match self.buffer.lock().input {
+            Input::Cancelled(reason) => Some(reason),
+            _ => None,
+        }
     }
 
     pub(crate) fn origin(&self) -> BodyStart {
@@ -566,6 +666,7 @@ impl BodyCursor {
             // buffer, because `upload.rs` may have to finish receiving it on that reader's behalf.
             buffer.retains_all = false;
         } else if buffer.reservation.is_none()
+            && buffer.length == 0
             && let Input::Open(body) = &mut buffer.input
         {
             let body = std::mem::take(body);
@@ -599,7 +700,7 @@ impl Drop for BodyCursor {
         drop(buffer);
         // If this is the last reference, dropping it also drops the source.
         if self.is_sending && Arc::strong_count(&self.buffer) > 1 {
-            self.buffer.release();
+            self.buffer.clone().release();
         }
     }
 }
@@ -619,8 +720,8 @@ impl http_body::Body for BodyCursor {
             std::task::ready!(buffer.poll_source(cx, false))?;
         }
         let Some(index) = this.position.checked_sub(buffer.first_frame) else {
-            if matches!(buffer.input, Input::Cancelled) {
-                return Poll::Ready(Some(Err(cancelled_error())));
+            if let Input::Cancelled(reason) = buffer.input {
+                return Poll::Ready(Some(Err(reason.into_error())));
             }
             let cause = "the unread part of a cloned body exceeded `limits.memory`";
             let error = Error::new(ErrorKind::ModuleLimit).with_cause(cause);
@@ -674,6 +775,19 @@ impl BodyStart {
     /// Like [`BodyCursor::lease`].
     pub(super) fn lease(&self) -> Option<BodyLease> {
         self.0.upgrade()?.lease()
+    }
+
+    /// Returns a handle with which a lease can be taken later.
+    pub(super) fn leasable(&self) -> Weak<dyn LeasedBody> {
+        self.0.clone()
+    }
+
+    /// Lets the body finish after its last owner has ended.
+    pub(super) fn set_grace(&self, grace: impl FnOnce() -> GracePeriod) {
+        if let Some(shared) = self.0.upgrade() {
+            let grace = grace();
+            shared.lock().grace = Some(grace);
+        }
     }
 
     /// Fails the rest of an upload with 408 if the client pauses for longer than `limit`.
@@ -741,7 +855,7 @@ impl BodyReceiver {
     pub(super) fn failure(&self) -> Option<Error> {
         match &self.0.lock().input {
             Input::Failed(error) => Some(error.duplicate()),
-            Input::Open(_) | Input::Ended | Input::Taken | Input::Cancelled => None,
+            Input::Open(_) | Input::Ended | Input::Taken | Input::Cancelled(_) => None,
         }
     }
 }
@@ -801,6 +915,20 @@ impl<'a> BodyBackup<'a> {
     }
 }
 
+/// Returns the grace period of an upload. The server receives a small one anyway, in order to reuse
+/// the connection.
+fn upload_grace(length: Option<u64>, wall: Duration) -> Option<GracePeriod> {
+    let duration = match length {
+        Some(..=MAX_DRAINED_BYTES) => wall,
+        Some(_) => return None,
+        None => wall.min(UNSIZED_UPLOAD_GRACE),
+    };
+    Some(GracePeriod {
+        duration,
+        budget: None,
+    })
+}
+
 impl Drop for BodyBackup<'_> {
     fn drop(&mut self) {
         let Some(shared) = &self.buffer else {
@@ -810,6 +938,9 @@ impl Drop for BodyBackup<'_> {
         buffer.release_backup();
         // Without readers, the body is dropped together with the buffer.
         if buffer.is_open() && buffer.has_readers() {
+            if buffer.source.is_upload() {
+                buffer.grace = upload_grace(buffer.declared_length(), self.module.limits.wall);
+            }
             drop(buffer);
             let lease = BodyLease::new(Arc::<SharedBody>::downgrade(shared));
             RequestBodies::adopt(self.exchange, self.module, lease);

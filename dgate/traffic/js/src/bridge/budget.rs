@@ -7,8 +7,8 @@
 use crate::engine::vm::{BufferUsage, Vm};
 use dgate_core::{Error, ErrorKind};
 use rquickjs::Ctx;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 
 /// Bodies up to this size may exceed the limit by a quarter, so that large uploads do not starve
 /// them.
@@ -59,6 +59,13 @@ impl BufferBudget {
             &self.buffered.windows
         } else {
             &self.buffered.bodies
+        }
+    }
+
+    /// Frees the bodies that JavaScript can no longer reach. Call this outside the engine.
+    pub(super) fn collect_garbage(&self) {
+        if let Some(collector) = self.buffered.collector.get().and_then(Weak::upgrade) {
+            collector.collect_garbage();
         }
     }
 
@@ -117,7 +124,12 @@ impl BufferReservation {
 
     /// Whether memory is scarce enough that optional data should be dropped.
     pub(super) fn is_under_pressure(&self) -> bool {
-        self.size > SMALL_BODY_BYTES && self.budget.used().load(Relaxed) > self.budget.limit / 2
+        self.size > SMALL_BODY_BYTES && self.is_budget_half_used()
+    }
+
+    /// Whether all bodies together use more than half of the budget.
+    pub(super) fn is_budget_half_used(&self) -> bool {
+        self.budget.used().load(Relaxed) > self.budget.limit / 2
     }
 
     /// Checks the limit. `additional` is the number of bytes that the same body holds in another

@@ -3,7 +3,7 @@
 
 use super::framing::set_header;
 use super::next::service_name;
-use super::operation::{self, FetchResponse};
+use super::operation::{self, FetchResponse, SideResponse};
 use super::request::Request;
 use crate::engine::call::Call;
 use crate::engine::links::JobServices;
@@ -99,9 +99,9 @@ async fn send(
         call.module.log(&call.exchange(), "warn", &message);
         problem(&error, exchange.id())
     });
-    Outcome::Object(Box::new(FetchResponse {
+    Outcome::Object(Box::new(SideResponse(FetchResponse {
         response,
         url,
         redirected: false,
-    }))
+    })))
 }

@@ -6,6 +6,7 @@
 mod assets;
 pub(super) mod body;
 pub(super) mod body_buffer;
+mod body_grace;
 mod budget;
 pub(super) mod cf;
 pub(super) mod class;

@@ -23,13 +23,16 @@ pub(super) struct ServiceResponse {
     pub(super) call_number: u32,
 }
 
+/// The response to `ctx.next` in a side call or a scheduled run. It is like a fetched response, but
+/// its body has no grace period, because it holds a slot of the service.
+pub(super) struct SideResponse(pub(super) FetchResponse);
+
 /// A response to `node:http` that keeps its `Content-Encoding`.
 pub(crate) struct UndecodedResponse(pub(crate) dgate_core::Response);
 
 impl FetchResponse {
-    fn into_value<'js>(self, ctx: &Ctx<'js>, source: BodySource) -> Result<Value<'js>> {
-        let response = Response::fetched(self.response, self.url, self.redirected, source);
-        received(ctx, response)
+    fn into_response<'js>(self, source: BodySource) -> Response<'js> {
+        Response::fetched(self.response, self.url, self.redirected, source)
     }
 }
 
@@ -40,22 +43,35 @@ fn received<'js>(ctx: &Ctx<'js>, response: Response<'js>) -> Result<Value<'js>> 
     instance(&vm, |glue| &glue.response, response).map(Class::into_value)
 }
 
+/// Like [`received`], for a body that may finish after its request.
+fn received_with_grace<'js>(ctx: &Ctx<'js>, response: Response<'js>) -> Result<Value<'js>> {
+    let vm = vm(ctx)?;
+    response.body.allow_grace_period(ctx, &vm);
+    received(ctx, response)
+}
+
+impl IntoObject for SideResponse {
+    fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        received(ctx, self.0.into_response(BodySource::Fetched))
+    }
+}
+
 impl IntoObject for FetchResponse {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        self.into_value(ctx, BodySource::Fetched)
+        received_with_grace(ctx, self.into_response(BodySource::Fetched))
     }
 }
 
 impl IntoObject for ServiceResponse {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        self.fetched
-            .into_value(ctx, BodySource::Service(self.call_number))
+        let source = BodySource::Service(self.call_number);
+        received(ctx, self.fetched.into_response(source))
     }
 }
 
 impl IntoObject for UndecodedResponse {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        received(ctx, Response::undecoded(self.0))
+        received_with_grace(ctx, Response::undecoded(self.0))
     }
 }
 

@@ -11,11 +11,11 @@ use rquickjs::{Ctx, Result, Value};
 /// Returns the result of a read that has failed with `error`.
 #[cold]
 pub(super) fn read_failure(call: &Call, source: BodySource, error: Error) -> Outcome {
-    if has_cause::<BodyCancelled>(&error) {
-        return Outcome::Object(Box::new(BodyCancelled));
+    if let Some(reason) = find_cause::<BodyCancelled>(&error) {
+        return Outcome::Object(Box::new(*reason));
     }
     let message = format!("reading the body failed: {}", error.detail());
-    if !source.is_upload() && has_cause::<OverBudget>(&error) {
+    if !source.is_upload() && find_cause::<OverBudget>(&error).is_some() {
         // An oversized response is the module's error, not the client's.
         return Outcome::Fail(OperationError {
             code: Some(error.code()),
@@ -28,9 +28,9 @@ pub(super) fn read_failure(call: &Call, source: BodySource, error: Error) -> Out
     GatewayException::new(message, error).into()
 }
 
-fn has_cause<E: std::error::Error + 'static>(error: &Error) -> bool {
+fn find_cause<E: std::error::Error + 'static>(error: &Error) -> Option<&E> {
     let mut causes = std::iter::successors(std::error::Error::source(error), |e| e.source());
-    causes.any(|cause| cause.is::<E>())
+    causes.find_map(|cause| cause.downcast_ref())
 }
 
 impl IntoObject for BodyCancelled {

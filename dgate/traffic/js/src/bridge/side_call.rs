@@ -5,7 +5,7 @@
 use super::coding::{narrow_accept_encoding, offers_unsupported};
 use super::message::ReceivedResponses;
 use super::next::unusable_service;
-use super::operation::{self, FetchResponse};
+use super::operation::{self, FetchResponse, SideResponse};
 use super::request::Request;
 use super::validators::restore_if_match;
 use crate::engine::call::{Call, Wait};
@@ -101,9 +101,9 @@ async fn send(
         problem(&error, exchange.id())
     });
     ReceivedResponses::record_fetched(&call, &response);
-    Outcome::Object(Box::new(FetchResponse {
+    Outcome::Object(Box::new(SideResponse(FetchResponse {
         response,
         url,
         redirected: false,
-    }))
+    })))
 }

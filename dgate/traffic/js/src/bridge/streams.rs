@@ -5,7 +5,7 @@ use super::body_buffer::{BODY_CONSUMED_MESSAGE, BodyCursor, BodySource, BodyStar
 use super::budget::BufferBudget;
 use super::grpc::record_trailers;
 use super::read_failure::read_failure;
-use crate::engine::call::{Call, Wait};
+use crate::engine::call::{Call, FetchedRead, Wait};
 use crate::engine::channel::Channel;
 use crate::engine::exception::thrown;
 use crate::engine::operation::Outcome;
@@ -146,6 +146,7 @@ impl<'js> StreamSource<'js> {
         }
         let rest = self.rest.clone();
         let owner = call.clone();
+        let fetched_read = (body.source == BodySource::Fetched).then(|| FetchedRead::start(&call));
         let work = async move {
             let _wait = body
                 .wait_kind
@@ -176,12 +177,23 @@ impl<'js> StreamSource<'js> {
                     if renews_limits {
                         owner.record_chunk();
                     }
+                    if fetched_read.is_some() {
+                        owner.bodies.set_streamed(body.start.leasable());
+                    }
                     *rest.body.lock() = Some(body);
                     return Outcome::Bytes(data);
                 }
             }
         };
         start_read(&ctx, &vm, &call, self.signal.as_ref(), work)
+    }
+
+    /// Makes the running call an owner of the body, because it uses a stream derived from it.
+    pub fn share(&self, ctx: Ctx<'js>) -> Result<()> {
+        if let Some(call) = &*vm(&ctx)?.current.borrow() {
+            call.own_body(self.origin.lease());
+        }
+        Ok(())
     }
 
     /// Discards the rest of the body.
@@ -215,6 +227,16 @@ fn reset_owner_limits(owner: &Weak<Call>, current: Option<u64>) {
     }
 }
 
+/// Makes the stream's owner an owner of the fetched body that another call reads for it.
+fn subscribe_owner(owner: &Weak<Call>, vm: &Vm<'_>) {
+    if let Some(reader) = vm.initiator()
+        && Arc::as_ptr(&reader) != owner.as_ptr()
+        && let Some(owner) = owner.upgrade()
+    {
+        owner.own_body(reader.bodies.lease_for_subscriber());
+    }
+}
+
 #[rquickjs::methods]
 impl Sink {
     /// Sends a chunk and returns whether the receiver is still reading. Returns a promise if the
@@ -233,6 +255,7 @@ impl Sink {
         let mut noop_cx = Context::from_waker(Waker::noop());
         if let Poll::Ready(is_open) = channel.poll_send(&mut noop_cx, &mut chunk) {
             if is_open && has_data {
+                subscribe_owner(&self.owner, &vm);
                 reset_owner_limits(
                     &self.owner,
                     vm.current.borrow().as_ref().map(|call| call.id),
@@ -240,6 +263,7 @@ impl Sink {
             }
             return Ok(Value::new_bool(ctx.clone(), is_open));
         }
+        subscribe_owner(&self.owner, &vm);
         let call = vm.call(&ctx, "sending a stream")?;
         let owner = self.owner.clone();
         let current = call.id;

@@ -1,16 +1,17 @@
-//! Decides how long a received body stays open, independently of the garbage collector.
+//! Tracks which requests need a received body.
 //!
 //! An open body holds a connection, and often a concurrency permit. JavaScript objects may refer to
 //! it for much longer than it is needed, in a global variable or an uncollected cycle. They
-//! therefore do not keep it open. Only a [`BodyLease`] does, and these owners hold one:
+//! therefore do not own it. An owner holds a [`BodyLease`]:
 //!
-//! - The hook that was passed the body, and each call that has fetched, cloned or read it
-//!   ([`CallBodies`]).
+//! - The hook that was passed the body, and each call that has fetched, cloned or read it, or a
+//!   stream derived from it ([`CallBodies`]).
 //! - Afterwards, their request ([`RequestBodies`]), because the module's later hooks and its
 //!   `waitUntil` work may still use the body.
 //! - The gateway while it sends the body, and a method such as `text()` while it reads the body.
 //!
-//! The body is cancelled when its last lease is dropped.
+//! When the last lease is dropped, the body is cancelled, unless it has a grace period in which it
+//! can finish (`bridge/body_grace.rs`).
 
 use super::module_info::ModuleInfo;
 use dgate_core::Exchange;
@@ -19,7 +20,7 @@ use dgate_core::internal::exchange::CompletionHooks;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -33,8 +34,11 @@ pub(crate) trait LeasedBody: Send + Sync {
     /// Whether more data can arrive.
     fn is_open(&self) -> bool;
 
-    /// Removes a lease, and cancels the body if that was the last one.
-    fn release(&self);
+    /// Creates a lease, unless the body has ended.
+    fn lease(self: Arc<Self>) -> Option<BodyLease>;
+
+    /// Removes a lease. After the last one, the body is cancelled or starts its grace period.
+    fn release(self: Arc<Self>);
 }
 
 /// Keeps a body from being cancelled. The reference is weak, so that a body without readers is
@@ -80,6 +84,12 @@ pub(crate) struct CallBodies {
     leases: Mutex<Leases>,
     /// Lets calls without bodies avoid the lock.
     has_leases: AtomicBool,
+    /// The fetched body from which the call has most recently received a chunk.
+    streamed: Mutex<Option<Weak<dyn LeasedBody>>>,
+    /// Whether the call has passed data to the stream of another call.
+    has_fed_others: AtomicBool,
+    /// Counts the call's `FetchedRead`s.
+    pub(super) fetched_reads: AtomicU32,
 }
 
 impl CallBodies {
@@ -91,6 +101,31 @@ impl CallBodies {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         !self.has_leases.load(Relaxed)
+    }
+
+    /// Whether the call is waiting for a chunk of a fetched body.
+    pub(crate) fn is_reading_fetched(&self) -> bool {
+        self.fetched_reads.load(Relaxed) > 0
+    }
+
+    /// Records that the call has received a chunk of a fetched body.
+    pub(crate) fn set_streamed(&self, body: Weak<dyn LeasedBody>) {
+        *self.streamed.lock() = Some(body);
+    }
+
+    /// Returns a lease for another call, into whose stream this call writes while it reads a
+    /// fetched body. A module can fan out a body in any way, so no link between the two streams
+    /// needs to exist.
+    pub(crate) fn lease_for_subscriber(&self) -> Option<BodyLease> {
+        let body = self.streamed.lock().as_ref()?.upgrade()?;
+        let lease = body.lease()?;
+        self.has_fed_others.store(true, Relaxed);
+        Some(lease)
+    }
+
+    /// Whether [`Self::lease_for_subscriber`] has returned a lease since the last check.
+    pub(crate) fn take_has_fed_others(&self) -> bool {
+        self.has_fed_others.swap(false, Relaxed)
     }
 
     /// Removes all leases, and returns the ones for open bodies.

@@ -561,6 +561,23 @@ impl Drop for UnsharedOperation {
     }
 }
 
+/// Marks a pending read of a fetched stream. Cancelling the read would fail the stream for later
+/// requests, so the invocation waits for it.
+pub(crate) struct FetchedRead(Arc<Call>);
+
+impl FetchedRead {
+    pub(crate) fn start(call: &Arc<Call>) -> Self {
+        call.bodies.fetched_reads.fetch_add(1, Relaxed);
+        Self(call.clone())
+    }
+}
+
+impl Drop for FetchedRead {
+    fn drop(&mut self) {
+        self.0.bodies.fetched_reads.fetch_sub(1, Relaxed);
+    }
+}
+
 /// A guard for a wait that `limits.wall` excludes. One of the call's operations must own it, so
 /// that the invocation wakes when the wait ends.
 pub(crate) struct Wait {

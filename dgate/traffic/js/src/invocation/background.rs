@@ -4,7 +4,8 @@
 //! An invocation owns the operations and streams that its code starts. After the hook returns or
 //! the client disconnects, they continue in a separate task for as long as something may need them:
 //! the active request, `waitUntil`, a stream's receiver, or another hook in the same engine that
-//! awaits a promise stored in a global. Exceeding a limit cancels them immediately.
+//! awaits a promise stored in a global. Exceeding a limit cancels them immediately. A pending read of
+//! a fetched stream continues even if nothing needs it yet, because a later request may.
 //!
 //! Each engine counts its *awaited* invocations: those whose result a request, `waitUntil` or a
 //! stream still needs. The gateway cannot tell which promises they depend on, so it keeps other
@@ -110,8 +111,20 @@ impl Invocation {
         self.request_bodies = None;
     }
 
+    /// Whether a finished hook has left a read pending on a stream that the module may have kept.
+    fn reads_fetched_stream(&self) -> bool {
+        self.call.bodies.is_reading_fetched()
+            && self.finished_hook.is_some()
+            && self.call.exceeded.get().is_none()
+    }
+
     /// Continues until the remaining operations are no longer needed.
     pub(super) async fn run_remaining(&mut self) -> Result<(), Failure> {
+        self.run_while_needed_or(|_| false).await
+    }
+
+    /// Like [`Self::run_remaining`], but also continues while `condition` holds.
+    async fn run_while_needed_or(&mut self, condition: fn(&Self) -> bool) -> Result<(), Failure> {
         let engine = self.engine.clone();
         let occupancy = &engine.occupancy;
         let mut none_awaited = pin!(occupancy.none_awaited.notified());
@@ -147,6 +160,9 @@ impl Invocation {
                     }
                     self.shadow_work = None;
                     self.stop_awaiting();
+                    if condition(self) {
+                        return Poll::Pending;
+                    }
                     if !self.has_shareable_operations() || occupancy.awaited.load(SeqCst) == 0 {
                         return Poll::Ready(Ok(false));
                     }
@@ -162,9 +178,10 @@ impl Invocation {
     }
 
     /// Whether `limits.wall` cancelled only work that was not passed to `waitUntil`, such as a
-    /// forgotten timer. This is not a failure.
+    /// forgotten timer. This is not a failure. It includes the cancellation of a stream, which in
+    /// a `tee` waits for the other branch.
     fn is_harmless_timeout(&self) -> bool {
-        self.call.exceeded.get() == Some(&Limit::Wall) && self.call.background.load(Relaxed) == 0
+        self.call.exceeded.get() == Some(&Limit::Wall) && !self.call.has_wanted_work()
     }
 
     /// Awaits `waitUntil` work in the current task instead of spawning one.
@@ -194,6 +211,12 @@ impl Invocation {
             let ended = self.run_remaining().await;
             self.report_background(ended);
             drop(shutdown_guard);
+            // Only a later request could use these reads, so a shutdown does not wait for them.
+            if self.reads_fetched_stream() {
+                let reads = self.run_while_needed_or(Self::reads_fetched_stream);
+                let ended = Box::pin(reads).await;
+                self.report_background(ended);
+            }
         }
     }
 
@@ -204,7 +227,7 @@ impl Invocation {
             self.call.role != Role::Hook && !matches!(failure, Failure::Limit(Limit::Wall));
         // Work that nothing depends on is expected to reach `limits.wall`.
         let is_needed = self.is_awaited
-            || self.call.background.load(Relaxed) > 0
+            || self.call.has_wanted_work()
             || matches!(failure, Failure::Limit(Limit::Cpu | Limit::Memory));
         if is_needed && !is_reported && !self.engine.resources.discards_shadow_requests() {
             let what = match self.call.open_streams() {
@@ -307,7 +330,8 @@ impl Drop for Invocation {
         if self.stage == Stage::Running && self.continue_without_client() {
             return;
         }
-        let continues = self.is_needed() && tokio::runtime::Handle::try_current().is_ok();
+        let has_work = self.is_needed() || self.reads_fetched_stream();
+        let continues = has_work && tokio::runtime::Handle::try_current().is_ok();
         let remaining = continues.then(|| self.split_off_remaining());
         self.stop_awaiting();
         match remaining {

@@ -22,9 +22,10 @@ use crate::engine::raw::interrupts::InterruptHandler;
 use crate::engine::raw::promises::address;
 use crate::engine::raw::{self, Memory, fiber};
 use crate::engine::resources::{EngineResources, SocketLifetime};
-use crate::engine::vm::{Rejection, Vm, vm};
+use crate::engine::vm::{GarbageCollector, Rejection, Vm, vm};
 use crate::engine::watchdog::{self, BLOCKING_THRESHOLD};
 use dgate_core::hook::HookSet;
+use parking_lot::Mutex;
 use rquickjs::{CaughtError, Context, Ctx};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -32,13 +33,17 @@ use std::sync::atomic::{
     AtomicBool, AtomicU32, AtomicUsize,
     Ordering::{Relaxed, SeqCst},
 };
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 const LOG_TARGET: &str = "dgate::js::invocation::slot";
 
 /// When an entry takes longer than this, waiting requests look for another engine.
 pub(super) const STALL_THRESHOLD: Duration = Duration::from_millis(250);
+
+/// After a requested garbage collection, the next one waits this many times its duration, so that
+/// such collections take at most 2 % of the engine's time.
+const COLLECTION_PAUSE_FACTOR: u32 = 50;
 
 /// Number of engines in the process.
 static COUNT: AtomicUsize = AtomicUsize::new(0);
@@ -59,6 +64,29 @@ pub(crate) struct EngineInstance {
     slow: AtomicBool,
     pub(crate) queue: Arc<EngineQueue>,
     pub(crate) occupancy: Occupancy,
+    /// The earliest time for the next [requested](GarbageCollector) garbage collection.
+    next_collection: Mutex<Instant>,
+}
+
+impl GarbageCollector for EngineInstance {
+    fn collect_garbage(&self) {
+        let Some(mut next_collection) = self.next_collection.try_lock() else {
+            return;
+        };
+        let started_at = Instant::now();
+        let is_in_use = self.queue.is_busy() || self.is_entered();
+        // A panic in a host function poisons the engine's lock, and retires the engine.
+        if started_at < *next_collection || is_in_use || self.is_retired() {
+            return;
+        }
+        self.context.with(|ctx| {
+            if let Ok(vm) = vm(&ctx) {
+                vm.states.borrow_mut().free_unused();
+            }
+            ctx.run_gc();
+        });
+        *next_collection = started_at + started_at.elapsed() * COLLECTION_PAUSE_FACTOR;
+    }
 }
 
 impl Drop for EngineInstance {
@@ -97,7 +125,7 @@ impl Occupancy {
 
 impl EngineInstance {
     /// Creates the runtime and evaluates the modules of the group.
-    pub(crate) fn new(code: &Arc<Code>) -> Result<Self, Failure> {
+    pub(crate) fn new(code: &Arc<Code>) -> Result<Arc<Self>, Failure> {
         let (context, memory) =
             raw::engine(code.memory).map_err(|_| Failure::Limit(Limit::Memory))?;
         if code.isolated.is_none() {
@@ -134,7 +162,7 @@ impl EngineInstance {
             },
         )));
         COUNT.fetch_add(1, Relaxed);
-        let engine = Self {
+        let engine = Arc::new(Self {
             interrupts,
             code: code.clone(),
             queue,
@@ -148,7 +176,8 @@ impl EngineInstance {
             affinity: WorkerAffinity::new(),
             slow: AtomicBool::new(false),
             occupancy: Occupancy::default(),
-        };
+            next_collection: Mutex::new(Instant::now()),
+        });
         on_large_stack(|| engine.load(code))?;
         Ok(engine)
     }
@@ -169,7 +198,7 @@ impl EngineInstance {
         }
     }
 
-    fn load(&self, code: &Arc<Code>) -> Result<(), Failure> {
+    fn load(self: &Arc<Self>, code: &Arc<Code>) -> Result<(), Failure> {
         self.start_clock(usize::MAX, code.load_time);
         let loaded = catch_unwind(AssertUnwindSafe(|| {
             self.context.with(|ctx| {
@@ -179,6 +208,9 @@ impl EngineInstance {
                 }
                 if self.memory.exceeded() {
                     return Err(Failure::Limit(Limit::Memory));
+                }
+                if let Ok(vm) = vm(&ctx) {
+                    let _ = vm.buffered.collector.set(Arc::<Self>::downgrade(self));
                 }
                 result.map_err(|e| failure(&ctx, e))
             })

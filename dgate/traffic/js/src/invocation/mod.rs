@@ -278,12 +278,9 @@ impl Invocation {
             self.call.take_inherited(&mut self.started);
             self.operations
                 .poll_all(cx, &mut self.started, &mut self.ended);
-            // Stream activity resets the limits only while the hook is running or sending a stream.
-            // Otherwise, background work that reads an endless stream would never time out.
-            if self.call.take_stream_activity()
-                && self.renews_limits
-                && (self.stage == Stage::Running || self.call.open_streams() > 0)
-            {
+            // Stream activity resets the limits only while a client depends on it. Otherwise,
+            // background work that reads an endless stream would never time out.
+            if self.call.take_stream_activity() && self.renews_limits && self.serves_a_client() {
                 streamed += self.call.restart_limits(self.age());
                 if streamed > STREAM_TIME_SLICE
                     && pin!(tokio::task::yield_now()).poll(cx).is_pending()
@@ -308,6 +305,13 @@ impl Invocation {
                 return Poll::Ready(Ok(Some(value)));
             }
         }
+    }
+
+    /// Whether the hook is running, or is writing to a stream of its own or of another request.
+    fn serves_a_client(&self) -> bool {
+        self.stage == Stage::Running
+            || self.call.open_streams() > 0
+            || self.call.bodies.take_has_fed_others()
     }
 
     /// Enters the engine with the results of operations, and then calls `done`.

@@ -149,7 +149,6 @@ impl TestFile {
         let load_error =
             |failure: &Failure| TestLoadError::Failed(file_context.failed(failure, TIMEOUT));
         let instance = EngineInstance::new(&Arc::new(code)).map_err(|f| load_error(&f))?;
-        let instance = Arc::new(instance);
         // This cannot fail, because the cell is set only here.
         let _ = file_context.instance.set(Arc::downgrade(&instance));
         let call = file_context.call(TIMEOUT);

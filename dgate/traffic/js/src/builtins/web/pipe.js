@@ -64,7 +64,10 @@ export function tee(source) {
     };
     branches.push(newReadable({ pull: () => pull(i), cancel: stop }, undefined, source.bytes ? 0 : 1, source.bytes));
   }
-  for (const branch of branches) begin(branch, Promise.resolve());
+  for (const branch of branches) {
+    branch.origin = source.origin;
+    begin(branch, Promise.resolve());
+  }
   reader.closed.promise.then(undefined, (error) => {
     for (const branch of branches) fail(branch, error);
     if (!canceled[0] || !canceled[1]) done.resolve();
@@ -165,7 +168,8 @@ export const pipeTo = (source, destination, options) => start(source, destinatio
 
 export function pipeThrough(source, transform, options) {
   const { readable } = dictionary(transform, "the transform");
-  stateOf(readable);
+  const output = stateOf(readable);
   markHandled(start(source, transform.writable, options, "the writable side"));
+  output.origin = source.origin;
   return readable;
 }

@@ -17,10 +17,11 @@ export let stateOf, nativeBodyOf, isDisturbed, isUnusable;
 const withPulls = (stream, name) => (stream.pulls?.length > 0 ? buffers()[name](stream, stream.pulls) : null);
 
 // The state of a stream. `source` is {pull, cancel}, which both return promises; `bytes` marks a byte stream.
+// `origin` is the native body that the stream reads, directly or through `tee` and `pipeThrough`.
 function create(self, source, size, mark, bytes = false) {
   return {
     self, source, size, mark, bytes, state: "readable", error: undefined, reader: null, disturbed: false, queue: new Queue(),
-    started: false, closing: false, pulling: false, pullAgain: false, controller: null,
+    started: false, closing: false, pulling: false, pullAgain: false, controller: null, origin: null,
   };
 }
 
@@ -141,6 +142,7 @@ export function cancel(stream, reason) {
 // Locks the stream and returns a reader's internal state. Pipes, tees and the gateway use it without a reader object.
 export function acquire(stream) {
   if (stream.reader !== null) throw new TypeError("the stream is locked to a reader");
+  stream.origin?.share?.();
   const reader = { stream, requests: [], closed: new Deferred() };
   markHandled(reader.closed.promise);
   stream.reader = reader;
@@ -420,7 +422,8 @@ export const isStream = (value) => value instanceof ReadableStream;
 export const isLocked = (instance) => stateOf(instance).reader !== null;
 
 // A byte stream that pulls only when it is read. `body.pull()` returns a promise of a Uint8Array, or
-// of null at the end, and `body.cancel()` is optional.
+// of null at the end. `body.cancel()` is optional, and so is `body.share()`, which keeps the body open for the running
+// request.
 /** @returns {any} The class gets its async iterator at run time. */
 export const streamFrom = (body) => new ReadableStream(NATIVE, body);
 
@@ -435,6 +438,7 @@ function nativeState(instance, body) {
     },
     cancel: () => callAsPromise(body.cancel ?? noop, body, []),
   }, undefined, 0, true);
+  stream.origin = body;
   begin(stream, Promise.resolve());
   return stream;
 }

@@ -39,7 +39,7 @@ use std::borrow::Cow;
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use url::Url;
 
 /// The longest cached URL, in bytes.
@@ -134,6 +134,14 @@ pub(crate) struct BufferUsage {
     pub(crate) bodies: AtomicUsize,
     /// Decompression windows for request bodies.
     pub(crate) windows: AtomicUsize,
+    /// The engine, once it has loaded.
+    pub(crate) collector: OnceLock<Weak<dyn GarbageCollector>>,
+}
+
+/// Lets code outside an engine free the objects that only reference cycles keep alive.
+pub(crate) trait GarbageCollector: Send + Sync {
+    /// Collects garbage, unless the engine is in use or has done so recently.
+    fn collect_garbage(&self);
 }
 
 /// The functions of one module, in the order of [`Hook`].

@@ -86,7 +86,7 @@ impl<'js> Vm<'js> {
     }
 
     /// Returns the call that started the current entry.
-    pub(super) fn initiator(&self) -> Option<Arc<Call>> {
+    pub(crate) fn initiator(&self) -> Option<Arc<Call>> {
         let initiator = self.owners.initiator.borrow().clone();
         initiator.or_else(|| self.current.borrow().clone())
     }

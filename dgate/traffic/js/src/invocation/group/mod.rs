@@ -235,7 +235,7 @@ impl Group {
         services: Arc<Services>,
         previous_version: Option<&Self>,
     ) -> Result<Arc<Self>, Failure> {
-        let first = Arc::new(EngineInstance::new(&code)?);
+        let first = EngineInstance::new(&code)?;
         let workers = dgate_core::upstream::workers();
         let exports = first.exports();
         let hooks = (0..HOOKS.len()).map(Hook::set);
@@ -455,7 +455,7 @@ impl Group {
 
     /// Creates an engine without adding it to a pool, as `isolation: request` requires.
     pub(crate) fn new_engine(&self) -> EngineResult {
-        let created = EngineInstance::new(&self.code).map(Arc::new);
+        let created = EngineInstance::new(&self.code);
         // Always run shadow requests on a blocking thread. Their latency does not matter, and an
         // infinite loop in one must not delay the worker's live requests.
         if self.is_shadow
