@@ -109,6 +109,10 @@ impl PendingHook {
             {
                 tunnels.closed().await;
                 result.duration = ctx.started().elapsed();
+                if let Some(counts) = &*tunnels.borrow() {
+                    result.socket_bytes_in = Some(counts.read());
+                    result.socket_bytes_out = Some(counts.written());
+                }
             }
             let hook = self.run(&ctx, &result);
             if module_guard.is_some() {
@@ -128,6 +132,8 @@ impl PendingHook {
             duration: end.duration,
             bytes_in: end.bytes_in.unwrap_or_else(|| self.request_size.bytes()),
             bytes_out: end.bytes_out,
+            socket_bytes_in: None,
+            socket_bytes_out: None,
             attempts: if request.has_reached_upstream() {
                 LastAttempt::number(request) + 1
             } else {

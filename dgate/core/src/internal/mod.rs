@@ -35,11 +35,11 @@ pub mod exchange {
     pub use crate::exchange::authentication::SuppliedCredential;
     pub use crate::exchange::features::cache_scope::Miss;
     pub use crate::exchange::features::choice::LatestService;
-    pub use crate::exchange::features::completion::CompletionHooks;
+    pub use crate::exchange::features::completion::{CompletionHooks, TunnelToken};
     pub use crate::exchange::features::consumer_metrics::ConsumerCount;
     pub use crate::exchange::features::log_fields::CustomFields;
     pub use crate::exchange::features::observer::{Observers, RoutedCall};
-    pub use crate::exchange::features::redaction::redact;
+    pub use crate::exchange::features::redaction::{redact, redact_credentials};
     pub use crate::exchange::features::shadow::{Background, Shadow};
     pub use crate::exchange::features::side_call::{EntryId, SideCallOrigin};
     pub use crate::exchange::features::socket_claim::{ClaimedUpgrade, ClientIo, SocketClaim};
@@ -142,7 +142,7 @@ pub mod upstream {
     pub use crate::upstream::client::{
         CertificateFault, DialError, Dialer, Duplex, SocketTls, TlsConnection,
     };
-    pub use crate::upstream::client::{RelayEnd, RelaySummary, SwitchedConnection};
+    pub use crate::upstream::client::{RelayEnd, RelaySummary, SwitchedConnection, WebSocketLog};
     pub use crate::upstream::config::TlsFields;
     pub use crate::upstream::endpoint::Resolvers;
     pub use crate::upstream::forward::{AssignedHeader, ClientHeaders, CookieRules, HeaderSetter};

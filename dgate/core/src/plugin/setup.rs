@@ -20,7 +20,7 @@ use crate::metrics::{Counter, Gauge};
 use crate::pipeline::{CompatibleService, Pipeline, PipelineLayer};
 use crate::placeholder::{Escape, RequestParts, Template, foreign_variable, unknown_parameter};
 use crate::quota::Quota;
-use crate::timeline::live::CredentialName;
+use crate::secrets::{CredentialName, Location};
 use axum_core::response::IntoResponse;
 use bytes::Bytes;
 use ipnet::IpNet;
@@ -566,10 +566,14 @@ impl Setup {
     pub fn authenticates(&self, login: Login) {
         let mut declared = self.link.declared.lock();
         for credential in &login.credentials {
-            let (Fact::Header(name) | Fact::Query(name)) = credential else {
-                continue;
+            let (location, name) = match credential {
+                Fact::Header(name) if login.is_delegated => (Location::DelegatedHeader, name),
+                Fact::Header(name) => (Location::Header, name),
+                Fact::Query(name) => (Location::Query, name),
+                Fact::Cookie(name) => (Location::Cookie, name),
+                _ => continue,
             };
-            let name = CredentialName::declare(&self.namespace, name);
+            let name = CredentialName::declare(&self.namespace, location, name);
             if self.link.plugin.is_empty() && self.namespace.is_empty() {
                 // In a stack that an application builds, the plugin outlives its declarations.
                 name.keep_forever();

@@ -2,6 +2,7 @@
 //! certificates.
 
 pub mod buffer;
+pub(crate) mod counted;
 pub mod frames;
 pub mod headers;
 pub mod hop_by_hop;

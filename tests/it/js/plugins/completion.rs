@@ -2,11 +2,11 @@
 
 use super::{assert_contains, module_plugin_bundle, push, start};
 use crate::tables::assert_responses;
-use dgate_tests::client::{DEADLINE, get, poll_until, send_raw};
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until, send_raw};
 use dgate_tests::fixtures::plugin;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::{Process, TestDir};
-use dgate_tests::upstream::TestUpstream;
+use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 
 /// A `requestComplete` hook that posts its result to `config.url`.
@@ -201,4 +201,64 @@ async fn http_log_sends_its_last_batch_during_shutdown() {
     process.signal("TERM");
     assert_eq!(process.wait(DEADLINE), Some(0));
     assert_eq!(received_reports(&sink)[0][0]["path"], "/last");
+}
+
+/// The client's text frame `hi`, masked with zeros.
+const CLIENT_FRAME: &[u8] = b"\x81\x82\0\0\0\0hi";
+const SERVER_FRAME: &[u8] = b"\x81\x05hello";
+
+/// Exchanges one frame in each direction, and checks the counts in the log and in the hook.
+async fn assert_counts_websocket_bytes(handler: &str) {
+    let upstream = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write("HTTP/1.1 101 OK\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n")
+            .await?;
+        conn.read_exact(CLIENT_FRAME.len()).await?;
+        conn.write(SERVER_FRAME).await?;
+        conn.read_to_end().await?;
+        conn.close().await
+    });
+    let sink = TestUpstream::echo();
+    let mut resources = reporting_bundle(&sink, &sink, &[REPORT, handler].concat());
+    resources["services"][0]["urls"] = json!([upstream.url()]);
+    push(&mut resources["routes"][0]["plugins"], json!("key-auth"));
+    let process = Process::start(json!({"resources": resources, "log": {"format": "json"}}));
+
+    let mut client = Conn::open(process.addr()).await;
+    let handshake = "GET / HTTP/1.1\r\nHost: h\r\napikey: key-of-ann-0123456789\r\n\
+        Connection: upgrade\r\nUpgrade: websocket\r\n\
+        Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+    client.send(handshake).await;
+    assert_eq!(client.read_head().await.status, 101);
+    client.send(CLIENT_FRAME).await;
+    assert_eq!(client.read_exact(SERVER_FRAME.len()).await, SERVER_FRAME);
+    drop(client);
+
+    let record: Value = serde_json::from_str(&process.wait_for_line("websocket closed")).unwrap();
+    assert_eq!(record["bytes_in"], CLIENT_FRAME.len(), "{record}");
+    assert_eq!(record["bytes_out"], SERVER_FRAME.len(), "{record}");
+    assert_eq!(record["closed_by"], "client");
+    assert_eq!(record["consumer"], "ann");
+    poll_until(DEADLINE, "the report", async || !sink.requests().is_empty()).await;
+    let report = &received_reports(&sink)[0];
+    assert_eq!(report["socketBytesIn"], CLIENT_FRAME.len(), "{report}");
+    assert_eq!(report["socketBytesOut"], SERVER_FRAME.len(), "{report}");
+}
+
+#[tokio::test]
+async fn counts_bytes_of_proxied_websocket() {
+    assert_counts_websocket_bytes("").await;
+}
+
+#[tokio::test]
+async fn counts_bytes_of_websocket_that_module_accepts() {
+    assert_counts_websocket_bytes(
+        "export function requestHandler() {
+            const [client, server] = Object.values(new WebSocketPair());
+            server.accept();
+            server.addEventListener('message', () => server.send('hello'));
+            return new Response(null, { status: 101, webSocket: client });
+        }",
+    )
+    .await;
 }

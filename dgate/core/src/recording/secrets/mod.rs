@@ -8,10 +8,12 @@
 //! A secret is redacted only in output from its own namespace. Otherwise, a team could blank out
 //! other teams' logs or test guesses against their secrets.
 //!
-//! A request's own credentials are collected in `RequestSecrets`, and apply only to that request.
+//! `credential_names` lists where clients send credentials. A request's own values are collected in
+//! `RequestSecrets`, and apply only to that request.
 //!
 //! This module is public only for DGate's internal crates.
 
+mod credential_names;
 mod escapes;
 mod fragments;
 mod index;
@@ -26,6 +28,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
+pub(crate) use credential_names::{CredentialName, CredentialNames, Location};
+pub use credential_names::{is_credential_header, is_credential_name};
 pub use index::Scope;
 pub(crate) use request::{RequestSecrets, is_auth_scheme};
 

@@ -52,7 +52,7 @@ pub(super) use stage::{StageCell, StageReportGuard};
 pub(super) use tls::Tls;
 pub(super) use transfer::{HeadReceived, TransferContext, UpstreamReply};
 pub(super) use tunnel::tunnel;
-pub(super) use websocket_log::WebSocketLog;
+pub use websocket_log::WebSocketLog;
 
 use super::config::{ConnectionLimits, HeaderCase, Protocol, ProxyProtocol};
 use crate::exchange::{self, Connection};

@@ -8,6 +8,7 @@
 use super::connect::Stream;
 use super::direction::{CopyOutcome, Direction, Stage};
 use super::websocket_log::{ABNORMAL_CLOSURE, Closure, GOING_AWAY_CODE, NO_STATUS, WebSocketLog};
+use crate::exchange::features::completion::TunnelToken;
 use crate::exchange::features::socket_claim::ClaimedUpgrade;
 use crate::log_limit::LogRateLimit;
 use crate::wire::write_batching;
@@ -93,6 +94,7 @@ pub(crate) fn tunnel(
     (upstream_io, prefetched): (Stream, Bytes),
     websocket: Option<WebSocketLog>,
     guard: Option<TunnelGuard>,
+    completion: TunnelToken,
     load: impl Send + 'static,
 ) {
     // Detect a dead upstream by missing acknowledgements, so that a slow reader is not
@@ -108,7 +110,7 @@ pub(crate) fn tunnel(
     let Registration { token, shutdown } = TunnelGuard::register(guard);
     tokio::spawn(async move {
         let _held = (token, load);
-        let Some(client) = client.open().await else {
+        let Some(client) = client.open(&completion).await else {
             return;
         };
         let mut tunnel = pin!(copy_bidirectional(
@@ -124,7 +126,7 @@ pub(crate) fn tunnel(
         if let Some(log) = &websocket
             && let Some(closure) = closure
         {
-            log.closed(closure);
+            log.closed(closure.by, closure.code, closure.reason, &completion);
         }
     });
 }

@@ -1,7 +1,8 @@
-//! Logs which side closed a proxied WebSocket, and how. The access record cannot contain this,
-//! because it is written when the handshake ends.
+//! Logs which side closed a WebSocket, and how much it carried. The access record cannot contain
+//! this, because it is written when the handshake ends.
 
 use crate::exchange::Exchange;
+use crate::exchange::features::completion::TunnelToken;
 use crate::layer::trace::policy;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -25,45 +26,49 @@ pub(super) struct Closure {
 }
 
 /// The fields that identify a WebSocket. They are copies, so the exchange can be freed.
-pub(crate) struct WebSocketLog {
+pub struct WebSocketLog {
     request_id: Box<str>,
     namespace: Option<Arc<str>>,
     route: Option<Arc<str>>,
     service: Option<Box<str>>,
-    endpoint: Box<str>,
+    endpoint: Option<Box<str>>,
+    consumer: Option<Box<str>>,
     opened: Instant,
 }
 
 impl WebSocketLog {
-    pub(crate) fn new(ctx: &Exchange, service: Option<&str>, endpoint: &str) -> Self {
+    /// Starts the record. A socket that a module accepts has no service and no endpoint.
+    pub fn new(ctx: &Exchange, service: Option<&str>, endpoint: Option<&str>) -> Self {
         Self {
             request_id: ctx.id().into(),
             namespace: ctx.namespace(),
             route: ctx.route().map(|route| route.name.clone()),
             service: service.map(Box::from),
-            endpoint: endpoint.into(),
+            endpoint: endpoint.map(Box::from),
+            consumer: ctx.identity().map(|identity| identity.name.as_str().into()),
             opened: Instant::now(),
         }
     }
 
     /// Writes the record. `log.access` applies, and an abnormal end counts as a failed request.
-    pub(super) fn closed(&self, closure: Closure) {
-        if !policy::should_log(|| {
-            !matches!(closure.code, NORMAL_CLOSURE | GOING_AWAY_CODE | NO_STATUS)
-        }) {
+    pub fn closed(&self, by: &'static str, code: u16, reason: &str, token: &TunnelToken) {
+        if !policy::should_log(|| !matches!(code, NORMAL_CLOSURE | GOING_AWAY_CODE | NO_STATUS)) {
             return;
         }
         tracing::info!(
             target: LOG_TARGET,
-            closed_by = closure.by,
-            close_code = closure.code,
-            reason = closure.reason,
+            closed_by = by,
+            close_code = code,
+            reason,
             duration_ms = self.opened.elapsed().as_millis() as u64,
+            bytes_in = token.counts.read(),
+            bytes_out = token.counts.written(),
             exchange.id = &*self.request_id,
             namespace = self.namespace.as_deref(),
             route = self.route.as_deref(),
             service = self.service.as_deref(),
-            endpoint = &*self.endpoint,
+            endpoint = self.endpoint.as_deref(),
+            consumer = self.consumer.as_deref(),
             "websocket closed"
         );
     }

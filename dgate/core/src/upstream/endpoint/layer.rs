@@ -458,15 +458,12 @@ impl BalanceLayer {
             WebSocketLog::new(
                 ctx,
                 self.endpoints.service_name(),
-                &String::from_utf8_lossy(&endpoint),
+                Some(&String::from_utf8_lossy(&endpoint)),
             )
         });
-        let guards = (
-            load,
-            attempt.start_streaming(&call.ctx),
-            CompletionHooks::tunnel_token(ctx),
-        );
-        client::tunnel(client, *connection, log, guard, guards);
+        let guards = (load, attempt.start_streaming(&call.ctx));
+        let completion = CompletionHooks::tunnel_token(ctx);
+        client::tunnel(client, *connection, log, guard, completion, guards);
         Ok(())
     }
 

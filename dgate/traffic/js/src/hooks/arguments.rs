@@ -178,6 +178,12 @@ fn completion_object<'js>(ctx: &Ctx<'js>, result: Completion) -> rquickjs::Resul
     object.set("durationMs", result.duration.as_micros() as f64 / 1000.0)?;
     object.set("bytesIn", result.bytes_in as f64)?;
     object.set("bytesOut", result.bytes_out as f64)?;
+    if let Some(bytes) = result.socket_bytes_in {
+        object.set("socketBytesIn", bytes as f64)?;
+    }
+    if let Some(bytes) = result.socket_bytes_out {
+        object.set("socketBytesOut", bytes as f64)?;
+    }
     object.set("attempts", result.attempts)?;
     if let Some(error) = result.error {
         object.set("error", error.code())?;

@@ -20,7 +20,7 @@ use crate::invocation::{Convert, FirstEntry, Invocation, exported};
 use dgate_core::exchange::Client;
 use dgate_core::hook::Flow;
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::internal::exchange::UseResult;
+use dgate_core::internal::exchange::{UseResult, redact_credentials};
 use dgate_core::internal::hook::Modification;
 use dgate_core::{Error, Exchange};
 use dgate_model::resource::Isolation;
@@ -104,6 +104,10 @@ impl JsModule {
         + Send
         + 'static,
     ) -> HookFuture<Result<T, Error>> {
+        if let Some(request) = &arguments.request {
+            let head = &request.head;
+            redact_credentials(ctx, &self.0.meta.namespace, &head.uri, &head.headers);
+        }
         let hook = arguments.hook;
         let isolation = self.0.isolation;
         let (exchange, started_at) = match isolation {

@@ -270,6 +270,10 @@ declare module "dgate" {
     readonly bytesIn: number;
     /** The number of response body bytes sent, after compression. */
     readonly bytesOut: number;
+    /** The number of bytes that the client sent over its WebSocket, including frame headers. Absent without a WebSocket. */
+    readonly socketBytesIn?: number;
+    /** The number of bytes sent to the client over its WebSocket, including frame headers. Absent without a WebSocket. */
+    readonly socketBytesOut?: number;
     /** The number of upstream attempts, including retries. It is 0 for rejections and cache hits. */
     readonly attempts: number;
     /** The error's code, even if an error handler replaced the response. */

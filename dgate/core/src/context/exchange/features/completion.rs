@@ -6,6 +6,7 @@
 
 use crate::error::ErrorKind;
 use crate::exchange::Exchange;
+use crate::wire::counted::{ByteCounts, CountedIo};
 use http::StatusCode;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::{Arc, Weak};
@@ -24,6 +25,11 @@ pub struct Completion {
     pub bytes_in: u64,
     /// The number of response body bytes sent.
     pub bytes_out: u64,
+    /// The number of bytes that the client sent over a WebSocket or another upgraded connection,
+    /// including frame headers. `None` if the connection was not upgraded.
+    pub socket_bytes_in: Option<u64>,
+    /// Like [`Self::socket_bytes_in`], for the bytes that were sent to the client.
+    pub socket_bytes_out: Option<u64>,
     /// The number of upstream attempts, including retries.
     pub attempts: u32,
     /// The kind of error, even if an error handler replaced the response.
@@ -57,6 +63,27 @@ struct RegisteredListener {
     listener: Listener,
 }
 
+/// A channel of which each open tunnel holds a receiver. Its value is the traffic of the client's
+/// connection, once that has been upgraded.
+type Tunnels = watch::Sender<Option<Arc<ByteCounts>>>;
+
+/// Delays a request's completion hooks while its tunnel is open, and counts the tunnel's bytes.
+pub struct TunnelToken {
+    /// Set if the request has completion hooks.
+    hooks: Option<(Tunnels, watch::Receiver<Option<Arc<ByteCounts>>>)>,
+    pub(crate) counts: Arc<ByteCounts>,
+}
+
+impl TunnelToken {
+    /// Wraps the client's upgraded connection, so that its bytes are counted.
+    pub(super) fn count<T>(&self, client: T) -> CountedIo<T> {
+        if let Some((tunnels, _)) = &self.hooks {
+            tunnels.send_replace(Some(self.counts.clone()));
+        }
+        CountedIo::new(client, self.counts.clone())
+    }
+}
+
 /// The completion hooks of one client request.
 #[derive(Default)]
 pub struct CompletionHooks(Mutex<CompletionState>);
@@ -67,8 +94,7 @@ struct CompletionState {
     /// Set once the listeners have been called. Its strong count is nonzero while any hook is
     /// running.
     running: Option<Weak<()>>,
-    /// Each open tunnel holds a receiver of this channel.
-    tunnels: Option<watch::Sender<()>>,
+    tunnels: Option<Tunnels>,
 }
 
 impl CompletionHooks {
@@ -147,8 +173,11 @@ impl CompletionHooks {
     }
 
     /// A token that an upgraded connection holds, so that completion hooks run after it has closed.
-    pub fn tunnel_token(ctx: &Exchange) -> Option<watch::Receiver<()>> {
-        Some(Self::tunnels(ctx)?.subscribe())
+    pub fn tunnel_token(ctx: &Exchange) -> TunnelToken {
+        TunnelToken {
+            hooks: Self::tunnels(ctx).map(|tunnels| (tunnels.clone(), tunnels.subscribe())),
+            counts: Arc::default(),
+        }
     }
 
     /// Makes this request's completion hooks wait for a tunnel that `subrequest` opens.
@@ -160,7 +189,7 @@ impl CompletionHooks {
 
     /// Returns a channel that closes when all [tunnel tokens](Self::tunnel_token) have been
     /// dropped.
-    pub(crate) fn tunnels(ctx: &Exchange) -> Option<watch::Sender<()>> {
+    pub(crate) fn tunnels(ctx: &Exchange) -> Option<Tunnels> {
         Self::existing(ctx)?.tunnels.clone()
     }
 }

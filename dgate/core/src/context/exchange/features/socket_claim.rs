@@ -5,6 +5,7 @@
 //! connection. Until the response has been sent, an outer module can [divert](SocketClaim::divert)
 //! that claim: its owner then gets an in-memory pipe, and the client's upgrade is pending again.
 
+use super::completion::TunnelToken;
 use crate::exchange::Exchange;
 use http::HeaderMap;
 use http::header::{SEC_WEBSOCKET_EXTENSIONS, SEC_WEBSOCKET_PROTOCOL};
@@ -65,20 +66,25 @@ impl ClaimedUpgrade {
     }
 
     /// Waits until the response has been sent, or a module has diverted the claim. Returns `None` if
-    /// the client has disconnected or received another response.
-    pub async fn open(self) -> Option<Box<dyn ClientIo>> {
-        poll_fn(|cx| self.poll_open(cx)).await
+    /// the client has disconnected or received another response. `token` counts the bytes of the
+    /// client's connection, but not those of a pipe.
+    pub async fn open(self, token: &TunnelToken) -> Option<Box<dyn ClientIo>> {
+        poll_fn(|cx| self.poll_open(cx, token)).await
     }
 
     /// Polls the upgrade under the lock, so that it never has two owners.
-    fn poll_open(&self, cx: &mut Context<'_>) -> Poll<Option<Box<dyn ClientIo>>> {
+    fn poll_open(
+        &self,
+        cx: &mut Context<'_>,
+        token: &TunnelToken,
+    ) -> Poll<Option<Box<dyn ClientIo>>> {
         let mut state = self.0.state.lock();
         if let ClaimState::Waiting(upgrade, waker) = &mut *state {
             *waker = Some(cx.waker().clone());
             let result = ready!(Pin::new(upgrade).poll(cx));
             *state = ClaimState::Ended;
             return Poll::Ready(match result {
-                Ok(connection) => Some(Box::new(TokioIo::new(connection))),
+                Ok(connection) => Some(Box::new(token.count(TokioIo::new(connection)))),
                 Err(error) => {
                     tracing::debug!(%error, "the client disconnected before the upgrade completed");
                     None

@@ -2,10 +2,10 @@
 //! attempt, stores the request and response heads that entered and left it. The data is unredacted,
 //! and is kept only until the request ends.
 
-use super::credential_names::CredentialNames;
 use super::record::TraceStep;
 use crate::body::{BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, chain};
+use crate::recording::secrets::CredentialNames;
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use std::sync::Arc;

@@ -7,7 +7,6 @@
 //!    [`TraceRecord`] outlives the request.
 
 mod capture;
-mod credential_names;
 mod filter;
 mod record;
 mod redact;
@@ -15,8 +14,6 @@ mod render;
 mod traces;
 
 pub(crate) use capture::{Capture, Phase, Reply, RequestHead, Step};
-pub(crate) use credential_names::CredentialName;
-pub use credential_names::is_credential_header;
 pub use filter::{ClientNetwork, Filter};
 pub use record::{HeaderChanges, TraceRecord, TraceStep, UnreachableNode};
 pub(crate) use redact::RequestPrivacy;

@@ -33,6 +33,33 @@ enum CloseCause {
     Forced(CloseStatus),
 }
 
+/// Which side has ended a connection, and how.
+pub(super) struct Closure {
+    /// For the log of an accepted socket: `client`, `module` or `gateway`.
+    pub(super) by: &'static str,
+    pub(super) code: u16,
+    pub(super) reason: String,
+}
+
+impl From<&CloseCause> for Closure {
+    fn from(cause: &CloseCause) -> Self {
+        // The reason in a close frame is application data, so it is not logged.
+        let (by, close_status, reason) = match cause {
+            CloseCause::Local(close_status) => ("module", close_status, "close frame"),
+            CloseCause::Remote(lost) if lost.code == code::ABNORMAL => {
+                ("client", lost, "connection closed without a close frame")
+            }
+            CloseCause::Remote(close_status) => ("client", close_status, "close frame"),
+            CloseCause::Forced(close_status) => ("gateway", close_status, &*close_status.reason),
+        };
+        Self {
+            by,
+            code: close_status.code,
+            reason: reason.to_owned(),
+        }
+    }
+}
+
 /// A network connection attached to one end of a link.
 pub(super) struct Connection {
     transport: Transport,
@@ -60,7 +87,7 @@ impl Connection {
         mut self,
         idle_timeout: Duration,
         stop: impl Future<Output = CloseStatus>,
-    ) {
+    ) -> Closure {
         let mut stop = pin!(stop);
         let mut idle = idle_timeout;
         let cause = loop {
@@ -78,6 +105,7 @@ impl Connection {
                 ));
             }
         };
+        let closure = Closure::from(&cause);
         let unsent = match cause {
             CloseCause::Local(close_status) => {
                 let response = timeout(CLOSE_TIMEOUT, self.close_and_wait(&close_status)).await;
@@ -95,6 +123,7 @@ impl Connection {
             }
         };
         let _ = timeout(LINGER, self.shut_down(unsent)).await;
+        closure
     }
 
     fn poll_messages(&mut self, cx: &mut Context<'_>) -> Poll<CloseCause> {

@@ -16,7 +16,8 @@ use crate::engine::module_info::ModuleInfo;
 use crate::engine::operation::Outcome;
 use crate::engine::vm::Vm;
 use crate::engine::websockets::SocketReservation;
-use dgate_core::internal::exchange::{ClaimedUpgrade, CompletionHooks, SocketClaim};
+use dgate_core::internal::exchange::{ClaimedUpgrade, CompletionHooks, SocketClaim, TunnelToken};
+use dgate_core::internal::upstream::WebSocketLog;
 use dgate_core::upstream::TunnelGuard;
 use dgate_core::{Error, ErrorKind};
 use http::header::{
@@ -94,17 +95,19 @@ pub(crate) fn serve<'js>(
             HandshakeSource::Network(upgrade.ok_or(rquickjs::Error::Unknown)?)
         }
     };
+    let is_from_network = matches!(receiver, HandshakeSource::Network(_));
     let client = Client {
         receiver,
+        log: is_from_network.then(|| WebSocketLog::new(&exchange, None, None)),
+        completion: CompletionHooks::tunnel_token(&exchange),
         module: module.clone(),
         end,
         permit,
     };
     let guard = exchange.vars().get::<TunnelGuard>().cloned();
     let registration = TunnelGuard::register(guard);
-    let completion_token = CompletionHooks::tunnel_token(&exchange);
     tokio::spawn(async move {
-        let _tokens = (registration.token, completion_token);
+        let _token = registration.token;
         client.run(registration.shutdown).await;
     });
     Ok(())
@@ -167,9 +170,9 @@ enum HandshakeSource {
 impl HandshakeSource {
     /// Returns the upgraded stream. For a network client, this waits until the response has been
     /// sent.
-    async fn open(self) -> Option<Box<dyn Io>> {
+    async fn open(self, completion: &TunnelToken) -> Option<Box<dyn Io>> {
         match self {
-            Self::Network(upgrade) => Some(Box::new(upgrade.open().await?)),
+            Self::Network(upgrade) => Some(Box::new(upgrade.open(completion).await?)),
             Self::Module(stream) => Some(Box::new(stream)),
         }
     }
@@ -178,6 +181,9 @@ impl HandshakeSource {
 /// A client whose handshake was accepted.
 struct Client {
     receiver: HandshakeSource,
+    /// `None` if the client is another module.
+    log: Option<WebSocketLog>,
+    completion: TunnelToken,
     module: Arc<ModuleInfo>,
     end: LinkEnd,
     permit: SocketReservation,
@@ -187,7 +193,8 @@ impl Client {
     async fn run(self, shutdown: impl Future<Output = ()>) {
         let module = &self.module;
         // A later hook can replace the response, and the upgrade then never happens.
-        let Ok(Some(io)) = timeout(module.limits.wall, self.receiver.open()).await else {
+        let opened = self.receiver.open(&self.completion);
+        let Ok(Some(io)) = timeout(module.limits.wall, opened).await else {
             return self.end.disconnect(CloseStatus::lost());
         };
         let transport = Transport::new(io, &[], Role::Server, module);
@@ -199,9 +206,12 @@ impl Client {
             }
         };
         let connection = Connection::new(transport, self.end.clone());
-        connection
+        let closure = connection
             .run(module.limits.socket_idle_timeout(), stop)
             .await;
+        if let Some(log) = &self.log {
+            log.closed(closure.by, closure.code, &closure.reason, &self.completion);
+        }
         drop(self.permit);
         let _ = timeout(
             CLOSE_EVENT_TIMEOUT,

@@ -13,11 +13,10 @@ const value = (names) => (object) => ({ fields: pick(object, names) });
 const message = (names) => (object) => ({ fields: pick(object, names), body: () => native.peekBody(object) });
 const unique = (names) => (object) => ({ fields: pick(object, names), unique: true });
 
-const CREDENTIALS = ["authorization", "proxy-authorization", "cookie", "set-cookie", "x-api-key", "apikey"];
 const EVENT = ["type", "defaultPrevented", "cancelable", "timeStamp"];
 const { Context, Headers, Request, Response } = native.prototypes ?? {};
 const readers = new Map([
-  [Headers, (headers) => ({ ...list(headers), hidden: CREDENTIALS })],
+  [Headers, (headers) => ({ ...list(headers), hidden: (name) => native.isCredential(name) })],
   [URLSearchParams.prototype, list],
   [URL.prototype, value(["href", "origin", "protocol", "username", "password", "host", "hostname", "port", "pathname", "search", "searchParams", "hash"])],
   [Request, message(["method", "url", "headers", "redirect", "bodyUsed"])],
@@ -58,7 +57,7 @@ function getters(object, prototype) {
 // - `pairs` or `fields`: a list of `[name, value]` entries.
 // - `unique`: set if the object has further state, so that it only equals itself.
 // - `body()`: returns the body's bytes, null if there is no body, or undefined if it is unread.
-// - `hidden`: the names whose values must not be logged.
+// - `hidden(name)`: whether the value of a pair must not be logged.
 export function contents(object) {
   for (let prototype = getPrototypeOf(object); prototype !== null; prototype = getPrototypeOf(prototype)) {
     if (readers.has(prototype)) return readers.get(prototype)(object);

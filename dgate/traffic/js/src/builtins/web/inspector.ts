@@ -10,8 +10,8 @@ type Entry = [key: unknown, value: unknown];
 export interface Contents {
   pairs?: Entry[];
   fields: Entry[];
-  /** The keys of the pairs whose values are credentials. */
-  hidden?: unknown[];
+  /** Whether the value of a pair is a credential. */
+  hidden?: (key: unknown) => boolean;
 }
 
 /** Maps built-in proxies, such as `env`, to the object to display instead of their target. */
@@ -105,8 +105,8 @@ export abstract class Inspector {
   }
 
   /** Formats a map or header entry. Redacts the values of `hidden` keys, because the output is often logged. */
-  protected pair([key, value]: Entry, hidden?: unknown[]): string {
-    return `${this.value(key)} => ${hidden?.includes(key) ? "<hidden>" : this.value(value)}`;
+  protected pair([key, value]: Entry, hidden?: Contents["hidden"]): string {
+    return `${this.value(key)} => ${hidden?.(key) ? "<hidden>" : this.value(value)}`;
   }
 
   protected promiseEntries(promise: object): string[] {

@@ -1,5 +1,5 @@
-//! Identifies the headers and query parameters that carry credentials, so that live traces can
-//! redact them.
+//! The list of headers, query parameters and cookies that carry credentials. Every authentication
+//! plugin adds its names, and the console, the log and live traces all redact by this list.
 //!
 //! A name that a plugin declares counts in the plugin's whole namespace, because clients also send
 //! their credentials in requests that never reach the plugin, such as those without a route.
@@ -28,13 +28,47 @@ const DATA_KEYS: &str = "cache idempotency object partition row shard sort surro
 /// `X-Auth-Request-Groups`.
 const USER_ATTRIBUTES: &str = "email group groups role roles user username";
 
+/// The part of a request to which a declared name refers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Location {
+    Header,
+    /// A header for an external authentication service, which may use it as a credential or only
+    /// as context.
+    DelegatedHeader,
+    Query,
+    Cookie,
+}
+
+/// A normalized name, in which a trailing `*` matches any suffix.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NamePattern {
+    pub(crate) location: Location,
+    name: String,
+}
+
+impl NamePattern {
+    pub(crate) fn matches(&self, name: &[u8]) -> bool {
+        let (expected, name) = match self.name.strip_suffix('*') {
+            Some(prefix) => (prefix, &name[..prefix.len().min(name.len())]),
+            None => (&*self.name, name),
+        };
+        expected.len() == name.len() && expected.bytes().eq(name.iter().copied().map(normalize))
+    }
+}
+
 /// The number of plugins that declare each name, by namespace. Global plugins use the empty
 /// namespace.
-type Counts = BTreeMap<String, BTreeMap<String, usize>>;
+type Counts = BTreeMap<String, BTreeMap<NamePattern, usize>>;
 
 static DECLARED: Mutex<Counts> = Mutex::new(BTreeMap::new());
 /// A copy that requests read without the lock. A change clears it.
 static PUBLISHED: ArcSwapOption<Counts> = ArcSwapOption::const_empty();
+
+/// Whether a header or query parameter carries a credential, by convention or because a plugin of
+/// the namespace reads it.
+pub fn is_credential_name(namespace: &str, name: &str) -> bool {
+    CredentialNames::current().contains(Some(namespace), name)
+}
 
 /// Whether a lowercase header name is conventionally used for credentials.
 pub fn is_credential_header(name: &str) -> bool {
@@ -66,34 +100,45 @@ fn without_data_key(name: &str) -> &str {
     }
 }
 
-/// Lowercases a name and replaces `_` with `-`. Plugins accept credentials under both spellings,
+/// Lowercases one byte of a name, and replaces `_` with `-`. Plugins accept credentials under both spellings,
 /// because some servers treat them alike.
-fn normalize(name: &str) -> String {
-    name.to_ascii_lowercase().replace('_', "-")
+fn normalize(byte: u8) -> u8 {
+    if byte == b'_' {
+        return b'-';
+    }
+    byte.to_ascii_lowercase()
 }
 
-/// Keeps a header or parameter redacted while this value exists.
+fn normalized(name: &str) -> String {
+    let bytes: Vec<u8> = name.bytes().map(normalize).collect();
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Keeps a name in the list while this value exists.
 pub(crate) struct CredentialName {
     namespace: String,
-    name: String,
+    pattern: NamePattern,
 }
 
 impl CredentialName {
     /// A trailing `*` in `name` matches any suffix.
-    pub(crate) fn declare(namespace: &str, name: &str) -> Self {
+    pub(crate) fn declare(namespace: &str, location: Location, name: &str) -> Self {
         let namespace = namespace.to_owned();
-        let name = normalize(name);
+        let pattern = NamePattern {
+            location,
+            name: normalized(name),
+        };
         let mut declared = DECLARED.lock();
         let names = declared.entry(namespace.clone()).or_default();
-        *names.entry(name.clone()).or_default() += 1;
+        *names.entry(pattern.clone()).or_default() += 1;
         PUBLISHED.store(None);
-        Self { namespace, name }
+        Self { namespace, pattern }
     }
 
     /// Keeps the name redacted until the process ends.
     pub(crate) fn keep_forever(mut self) {
         // Without a name, `drop` finds nothing to remove.
-        self.name.clear();
+        self.pattern.name.clear();
     }
 }
 
@@ -103,11 +148,11 @@ impl Drop for CredentialName {
         let Some(names) = declared.get_mut(&self.namespace) else {
             return;
         };
-        if let Some(count @ 2..) = names.get_mut(&self.name) {
+        if let Some(count @ 2..) = names.get_mut(&self.pattern) {
             *count -= 1;
             return;
         }
-        names.remove(&self.name);
+        names.remove(&self.pattern);
         if names.is_empty() {
             declared.remove(&self.namespace);
         }
@@ -116,10 +161,10 @@ impl Drop for CredentialName {
 }
 
 /// The names that were declared when a request arrived.
-pub(super) struct CredentialNames(Arc<Counts>);
+pub(crate) struct CredentialNames(Arc<Counts>);
 
 impl CredentialNames {
-    pub(super) fn current() -> Self {
+    pub(crate) fn current() -> Self {
         Self(PUBLISHED.load_full().unwrap_or_else(|| {
             let declared = DECLARED.lock();
             let copy = Arc::new(declared.clone());
@@ -128,24 +173,35 @@ impl CredentialNames {
         }))
     }
 
-    /// Whether `name` carries a credential in the namespace, or in any namespace if that is `None`.
-    pub(super) fn contains(&self, namespace: Option<&str>, name: &str) -> bool {
-        let name = normalize(name);
-        let has_name = |names: &BTreeMap<String, usize>| {
-            names.keys().any(|pattern| match pattern.strip_suffix('*') {
-                Some(prefix) => name.starts_with(prefix),
-                None => *pattern == name,
-            })
+    /// Visits the names that count in a namespace. Unlike [`Self::current`], this writes no memory
+    /// that workers share.
+    #[inline]
+    pub(crate) fn for_each_declared(namespace: &str, visit: impl FnMut(&NamePattern)) {
+        match &*PUBLISHED.load() {
+            Some(counts) if counts.is_empty() => {}
+            Some(counts) => declared_in(counts, namespace).for_each(visit),
+            None => declared_in(&Self::current().0, namespace).for_each(visit),
+        }
+    }
+
+    /// Whether a header or query parameter carries a credential in the namespace, or in any
+    /// namespace if that is `None`.
+    pub(crate) fn contains(&self, namespace: Option<&str>, name: &str) -> bool {
+        let matches = |pattern: &NamePattern| {
+            pattern.location != Location::Cookie && pattern.matches(name.as_bytes())
         };
         let is_declared = match namespace {
-            Some(namespace_name) => ["", namespace_name]
-                .iter()
-                .filter_map(|key| self.0.get(*key))
-                .any(has_name),
-            None => self.0.values().any(has_name),
+            Some(namespace) => declared_in(&self.0, namespace).any(matches),
+            None => self.0.values().flat_map(BTreeMap::keys).any(matches),
         };
-        is_declared || is_credential_header(&name)
+        is_declared || is_credential_header(&normalized(name))
     }
+}
+
+/// The names of the global plugins and of a namespace's plugins.
+fn declared_in<'a>(counts: &'a Counts, namespace: &str) -> impl Iterator<Item = &'a NamePattern> {
+    let lists = [counts.get(""), counts.get(namespace)];
+    lists.into_iter().flatten().flat_map(BTreeMap::keys)
 }
 
 #[cfg(test)]
