@@ -11,6 +11,7 @@ mod subrequest;
 use dgate_core::condition::{Condition, ConditionFlag};
 use dgate_core::exchange::random_id;
 use dgate_core::plugin::{CacheRole, Fact, Login};
+use dgate_core::reply::ResponseCause;
 use dgate_core::transform::declare_empty_body;
 use dgate_core::units::Duration;
 use dgate_core::upstream::{PassProxyAuthorization, Via};
@@ -274,11 +275,12 @@ impl Plugin for ForwardAuth {
                 redirect.headers_mut().remove(header::SET_COOKIE);
             }
             discard(body, deadline).await;
-            return Err(Interrupt::reply(redirect));
+            return Err(denial(redirect, head.status));
         }
         if !head.status.is_success() {
             if self.style == Style::Forward {
-                return Err(Interrupt::reply(Response::from_parts(head, body)));
+                let status = head.status;
+                return Err(denial(Response::from_parts(head, body), status));
             }
             discard(body, deadline).await;
             return Err(rejection::auth_request_error(&head, &self.origin).into());
@@ -392,6 +394,18 @@ impl ForwardAuth {
         }
         Ok(req)
     }
+}
+
+/// Responds to a request that the authentication service has denied with `status`.
+fn denial(mut response: Response, status: StatusCode) -> Interrupt {
+    let reason = format!(
+        "the authentication service responded with status {}",
+        status.as_u16()
+    );
+    response
+        .extensions_mut()
+        .insert(ResponseCause::from_plugin("forward-auth", reason));
+    Interrupt::reply(response)
 }
 
 /// Drains a body so that its connection can be reused. Errors are ignored because only the status

@@ -48,6 +48,7 @@ use client::{Client, Clients, Endpoint};
 use cookies::CookieJar;
 use dgate_core::authenticate::{Access, refusal};
 use dgate_core::plugin::{CacheRole, Fact, Login};
+use dgate_core::reply::ResponseCause;
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, Flow, Guard, Interrupt, Pipeline, Plugin, Request,
     Response, Setup, plugin,
@@ -154,7 +155,9 @@ impl Plugin for Oidc {
             return Err(self.login_required_error().into());
         }
         let target = site::target(ctx, &req);
-        let redirect = login::begin(&self.client, &browser, target).await?;
+        let mut redirect = login::begin(&self.client, &browser, target).await?;
+        let cause = ResponseCause::from_plugin(Self::NAME, "the browser has no valid session");
+        redirect.extensions_mut().insert(cause);
         Err(Interrupt::reply(redirect))
     }
 

@@ -19,7 +19,8 @@ use crate::pipeline::next::{self, Handler};
 use crate::pipeline::outline::{End, WarnOnce};
 use crate::pipeline::{Answer, CompatibleService, Pipeline};
 use crate::reply::{
-    CallOutcome, is_early, is_for_error, mark_handled, mark_plugin_reply, restore_error, take_error,
+    describe_error, is_early, is_for_error, mark_handled, mark_plugin_reply, restore_error,
+    take_error,
 };
 use http_body::Body as _;
 use std::future::ready;
@@ -415,9 +416,9 @@ async fn handle_error(
     error: BoxError,
 ) -> Result<Response, BoxError> {
     let error = Error::classify(error);
-    let ending = CallOutcome::from_error(ctx, &error);
+    let description = describe_error(ctx, &error);
     let mut response = hooks.error_handler(ctx, error).await?;
-    mark_handled(ctx, &mut response, ending);
+    mark_handled(ctx, &mut response, description);
     Ok(response)
 }
 

@@ -4,7 +4,7 @@
 use super::Hooks;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, panic_to_error};
-use crate::exchange::LastAttempt;
+use crate::exchange::CallRecord;
 use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::{Completion, Exchange, ResponseEnd};
 use crate::layer::trace::Record;
@@ -126,7 +126,7 @@ impl PendingHook {
 
     fn completion(&self, ctx: &Exchange, end: ResponseEnd) -> Completion {
         let request = ctx.root();
-        let upstream = LastAttempt::endpoint_name(ctx);
+        let upstream = CallRecord::endpoint_name(ctx);
         Completion {
             status: end.status,
             duration: end.duration,
@@ -135,7 +135,7 @@ impl PendingHook {
             socket_bytes_in: None,
             socket_bytes_out: None,
             attempts: if request.has_reached_upstream() {
-                LastAttempt::number(request) + 1
+                request.last_attempt_number() + 1
             } else {
                 0
             },

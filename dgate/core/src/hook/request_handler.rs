@@ -18,10 +18,8 @@
 use super::single::hook_layer;
 use super::{Flow, Hooks, Interrupt, partial, prepare};
 use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::error::{Error, ErrorKind};
-use crate::exchange::ResponseSource;
-use crate::exchange::features::responder::Responder;
-use crate::exchange::{Destination, Exchange};
+use crate::error::{Error, ErrorKind, Origin};
+use crate::exchange::{CallRecord, Destination, Exchange, RespondedBy};
 use crate::pipeline::next::{self, Handler, Next, Purpose};
 use crate::pipeline::{Answer, Pipeline};
 use crate::reply::{adopt_response, is_for_error};
@@ -79,17 +77,35 @@ impl Destination for Arc<dyn Hooks> {
     }
 }
 
-/// Records the handler as a possible source of the response, reported as `responded_by`. A handler
-/// that only relays an error response is not recorded.
+/// Makes a handler's response the result of its call. A handler that only relays an error response
+/// is not named in `responded_by`.
 #[inline]
-fn record_handler_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &Response) {
-    let source = ResponseSource::of(ctx);
+fn record_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &mut Response) {
+    let mut record = CallRecord::for_result(ctx, response.extensions());
     if is_for_error(response) {
-        source.begin(response.status());
+        record.status = Some(response.status());
     } else if !handler.is_internal() {
         let may_replace = !handler.admits_everybody();
-        source.pass_handler(handler, response.status(), may_replace);
+        record.pass_handler(handler, response, may_replace);
     }
+    adopt_response(ctx, response, record);
+}
+
+/// Names the handler in its own error. An error from `Next` already carries its call's record.
+#[cold]
+fn record_error(ctx: &Exchange, handler: &dyn Hooks, error: BoxError) -> Error {
+    let mut error = Error::module(error, handler.name(), "request_handler");
+    // The cache repeats the failure of a request that it has coalesced with this one.
+    let is_relayed = handler.is_internal()
+        || CallRecord::carried(ctx, error.attachments()).is_some()
+        || handler.admits_everybody() && error.origin() == Origin::Upstream;
+    if is_relayed || error.kind() == ErrorKind::ClientClosed {
+        return error;
+    }
+    let mut record = CallRecord::for_result(ctx, error.attachments());
+    record.responded_by = RespondedBy::Named(handler.name().into());
+    record.attach(ctx, error.attachments_mut());
+    error.with_default_plugin(handler.name())
 }
 
 impl Handler for Arc<dyn Hooks> {
@@ -110,29 +126,22 @@ impl Handler for Arc<dyn Hooks> {
                 // Verify that a 206 body still matches its range. Built-in handlers such as `cache`
                 // are exempt, because they only relay the upstream's response and must not be
                 // blamed if it is inconsistent.
-                Ok(part)
+                Ok(mut part)
                     if part.status() == StatusCode::PARTIAL_CONTENT && !self.admits_everybody() =>
                 {
-                    record_handler_response(&ctx, self.clone(), &part);
+                    record_response(&ctx, self.clone(), &mut part);
                     partial::check(&ctx, part, self.name(), "request_handler")
+                        .map_err(|error| record_error(&ctx, &**self, error).into())
                 }
                 Ok(mut response) => {
-                    adopt_response(&ctx, &mut response);
-                    record_handler_response(&ctx, self, &response);
+                    record_response(&ctx, self, &mut response);
                     Ok(response)
                 }
-                Err(Interrupt::Reply(response)) => {
-                    record_handler_response(&ctx, self, &response);
+                Err(Interrupt::Reply(mut response)) => {
+                    record_response(&ctx, self, &mut response);
                     Ok(*response)
                 }
-                // The handler may only be propagating an inner error, so do not attribute the error
-                // to it with `with_plugin`.
-                Err(Interrupt::Fail(error)) => {
-                    if !self.is_internal() {
-                        Responder::record_failed_handler(&ctx, self.name());
-                    }
-                    Err(Error::module(error, self.name(), "request_handler").into())
-                }
+                Err(Interrupt::Fail(error)) => Err(record_error(&ctx, &**self, error).into()),
             }
         })
     }

@@ -9,7 +9,6 @@
 
 mod exchange_methods;
 
-pub use crate::message::cause::ResponseCause;
 pub use crate::message::retry_after::retry_after;
 pub use crate::recording::{secrets, timeline};
 pub use crate::sharing::buckets;
@@ -34,7 +33,6 @@ pub mod clock {
 pub mod exchange {
     pub use crate::exchange::authentication::SuppliedCredential;
     pub use crate::exchange::features::cache_scope::Miss;
-    pub use crate::exchange::features::choice::LatestService;
     pub use crate::exchange::features::completion::{CompletionHooks, TunnelToken};
     pub use crate::exchange::features::consumer_metrics::ConsumerCount;
     pub use crate::exchange::features::log_fields::CustomFields;
@@ -49,6 +47,7 @@ pub mod exchange {
     pub use crate::exchange::locals::Locals;
     pub use crate::exchange::origin::{has_nonstandard_separator, is_origin_header, is_variant_of};
     pub use crate::exchange::original_path::OriginalPath;
+    pub use crate::exchange::record::CallRecord;
     pub use crate::exchange::route_internals::{Extractors, NestPrefix, Recipient};
 }
 
@@ -117,9 +116,8 @@ pub mod plugin {
     };
 }
 
-/// Error response markers and response causes, used by modules and the gateway's layers.
+/// Error response markers, used by modules and the gateway's layers.
 pub mod reply {
-    pub use crate::exchange::features::responder::Responder;
     pub use crate::reply::early::{remove_error_marks, set_relayed};
 }
 

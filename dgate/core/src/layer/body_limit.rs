@@ -217,7 +217,9 @@ fn too_large(limit: u64, field: Option<&'static str>) -> Error {
     let reason = format!("the request body is larger than {limit} bytes");
     let Some(field) = field else {
         // A plugin or an application has set the limit.
-        return Error::from(ErrorKind::BodyTooLarge).with_detail(reason);
+        return Error::from(ErrorKind::BodyTooLarge)
+            .with_detail(reason)
+            .with_responsible("a body limit");
     };
     let detail = format!("{reason} ({field})");
     Error::from_setting(ErrorKind::BodyTooLarge, field, reason).with_detail(detail)

@@ -22,8 +22,8 @@
 
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::content::is_signed;
+use crate::exchange::CallRecord;
 use crate::exchange::Exchange;
-use crate::exchange::features::choice::LatestService;
 use crate::pipeline::{Answer, CompatibleService, Pipeline};
 use bytes::{Buf, Bytes};
 use http::{HeaderValue, Method, StatusCode, header};
@@ -94,7 +94,7 @@ impl Intervals {
             Self::Fixed(interval) => return Some(*interval),
             Self::ByService(intervals) => intervals,
         };
-        let by_handler = LatestService::get(ctx).map(|choice| choice.name);
+        let by_handler = CallRecord::selected_name(ctx);
         let chosen = by_handler.or_else(|| ctx.chosen_service());
         let service = chosen.or_else(|| ctx.route()?.service.clone())?;
         intervals.get(&service).copied()

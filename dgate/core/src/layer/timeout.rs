@@ -36,6 +36,7 @@ pub struct TimeoutLayer {
     limit: Duration,
     follows_upload: bool,
     setting: Option<&'static str>,
+    is_set_by_route: bool,
 }
 
 impl TimeoutLayer {
@@ -45,6 +46,7 @@ impl TimeoutLayer {
             limit,
             follows_upload: false,
             setting: None,
+            is_set_by_route: false,
         }
     }
 
@@ -56,6 +58,7 @@ impl TimeoutLayer {
             limit,
             follows_upload: true,
             setting: None,
+            is_set_by_route: false,
         }
     }
 
@@ -65,6 +68,14 @@ impl TimeoutLayer {
     pub fn named(self, setting: &'static str) -> Self {
         Self {
             setting: Some(setting),
+            ..self
+        }
+    }
+
+    /// Makes the cause say that the [named](Self::named) setting is the route's.
+    pub(crate) fn set_by_route(self, is_set_by_route: bool) -> Self {
+        Self {
+            is_set_by_route,
             ..self
         }
     }
@@ -132,7 +143,9 @@ impl<X: Send, S: Step<X>> Step<X> for Timeout<S> {
         } else {
             Upload::default()
         };
-        let timer = Timer::new(self.layer.limit, upload).named(self.layer.setting);
+        let timer = Timer::new(self.layer.limit, upload)
+            .named(self.layer.setting)
+            .set_by_route(self.layer.is_set_by_route);
         run_within(timer, &self.inner, call, state)
     }
 }

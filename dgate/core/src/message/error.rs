@@ -13,7 +13,7 @@
 //! ```
 
 use super::cause::ResponseCause;
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{Extensions, HeaderName, HeaderValue, StatusCode};
 use std::borrow::Cow;
 use std::error::Error as _;
 use std::fmt;
@@ -45,9 +45,8 @@ impl Origin {
     }
 }
 
-/// Each kind must name who is responsible for it, so that every error has a [`ResponseCause`].
 macro_rules! kinds {
-    ($($(#[$doc:meta])* $name:ident = $status:literal $code:literal $origin:ident $title:literal, by $responsible:literal;)*) => {
+    ($($(#[$doc:meta])* $name:ident = $status:literal $code:literal $origin:ident $title:literal;)*) => {
         /// The category of an error. Each kind has an HTTP status, a stable `code` and a
         /// client-facing title.
         #[non_exhaustive]
@@ -76,126 +75,86 @@ macro_rules! kinds {
             pub fn origin(self) -> Origin {
                 match self { $(Self::$name => Origin::$origin,)* }
             }
-            /// The setting or party that is responsible, unless the error names another one.
-            fn responsible(self) -> &'static str {
-                match self { $(Self::$name => $responsible,)* }
-            }
         }
     };
 }
 
 kinds! {
     /// Malformed or ambiguous HTTP (RFC 9112), or a request that a plugin finds invalid.
-    BadRequest = 400 "bad_request" Client "The request is invalid",
-        by "the client";
+    BadRequest = 400 "bad_request" Client "The request is invalid";
     /// The request has no credentials, or invalid ones. `WWW-Authenticate` names the accepted
     /// scheme (RFC 9110 §15.5.2).
-    Unauthorized = 401 "unauthorized" Client "The request is not authenticated",
-        by "the route's authentication";
+    Unauthorized = 401 "unauthorized" Client "The request is not authenticated";
     /// The client is not allowed to make this request.
-    Forbidden = 403 "forbidden" Client "The request is not allowed",
-        by "the route's access control";
+    Forbidden = 403 "forbidden" Client "The request is not allowed";
     /// No domain, namespace or route matches the request.
-    NoRoute = 404 "no_route" Client "No route matches this request",
-        by "`paths`, `hosts` and conditions of the routes";
+    NoRoute = 404 "no_route" Client "No route matches this request";
     /// A route matches the path, but not the method. `Allow` lists the supported methods.
-    MethodNotAllowed = 405 "method_not_allowed" Client "The method is not allowed on this path",
-        by "`methods` of the route";
+    MethodNotAllowed = 405 "method_not_allowed" Client "The method is not allowed on this path";
     /// The request did not arrive in time.
-    RequestTimeout = 408 "request_timeout" Client "The request did not arrive in time",
-        by "the client";
+    RequestTimeout = 408 "request_timeout" Client "The request did not arrive in time";
     /// The request does not declare the length of its body, which is required here (RFC 9110
     /// §15.5.12).
-    LengthRequired = 411 "length_required" Client "The length of the request body must be declared",
-        by "the client";
+    LengthRequired = 411 "length_required" Client "The length of the request body must be declared";
     /// The body is larger than `max_body`.
-    BodyTooLarge = 413 "body_too_large" Client "The request body is too large",
-        by "a body limit";
+    BodyTooLarge = 413 "body_too_large" Client "The request body is too large";
     /// The request target is longer than `max_uri`.
-    UriTooLong = 414 "uri_too_long" Client "The request target is too long",
-        by "`proxy.limits.max_uri`";
+    UriTooLong = 414 "uri_too_long" Client "The request target is too long";
     /// The host requires client certificates, and the connection was made for another host (RFC
     /// 9110 §15.5.20).
-    Misdirected = 421 "misdirected" Client "The connection does not serve the host of the request",
-        by "the client";
+    Misdirected = 421 "misdirected" Client "The connection does not serve the host of the request";
     /// The request exceeds a rate limit.
-    RateLimited = 429 "rate_limited" Client "Too many requests",
-        by "a rate limit";
+    RateLimited = 429 "rate_limited" Client "Too many requests";
     /// The headers exceed `max_header_bytes` or `max_headers`.
-    HeadersTooLarge = 431 "headers_too_large" Client "The request headers are too large",
-        by "`proxy.limits.max_header_bytes` or `max_headers`";
+    HeadersTooLarge = 431 "headers_too_large" Client "The request headers are too large";
     /// The client disconnected before the response was ready. It appears in logs only.
-    ClientClosed = 499 "client_closed" Client "The client closed the connection",
-        by "the client";
+    ClientClosed = 499 "client_closed" Client "The client closed the connection";
     /// A bug in the gateway, or an unclassified error.
-    Internal = 500 "internal" Gateway "The gateway failed",
-        by "the gateway";
+    Internal = 500 "internal" Gateway "The gateway failed";
     /// A module or a plugin failed.
-    Module = 500 "module_error" Module "A module failed",
-        by "a module";
+    Module = 500 "module_error" Module "A module failed";
     /// A module or a plugin exceeded one of its limits.
-    ModuleLimit = 500 "module_limit" Module "A module reached a limit",
-        by "`limits` of the module";
+    ModuleLimit = 500 "module_limit" Module "A module reached a limit";
     /// The gateway does not support this request.
-    NotImplemented = 501 "not_implemented" Client "The gateway does not support this request",
-        by "the client";
+    NotImplemented = 501 "not_implemented" Client "The gateway does not support this request";
     /// No connection to the upstream was possible, so nothing was sent.
-    UpstreamConnect = 502 "upstream_connect_failed" Upstream "The upstream cannot be reached",
-        by "the endpoint in the service's `urls`";
+    UpstreamConnect = 502 "upstream_connect_failed" Upstream "The upstream cannot be reached";
     /// The upstream closed or reset the connection before its response.
-    UpstreamReset = 502 "upstream_reset" Upstream "The upstream closed the connection",
-        by "the endpoint in the service's `urls`";
+    UpstreamReset = 502 "upstream_reset" Upstream "The upstream closed the connection";
     /// The upstream sent invalid HTTP.
-    UpstreamProtocol = 502 "upstream_protocol" Upstream "The upstream sent an invalid answer",
-        by "the endpoint in the service's `urls`";
+    UpstreamProtocol = 502 "upstream_protocol" Upstream "The upstream sent an invalid answer";
     /// A concurrency limit was reached and its queue is full.
-    Overloaded = 503 "overloaded" Gateway "The gateway is overloaded",
-        by "a concurrency limit";
+    Overloaded = 503 "overloaded" Gateway "The gateway is overloaded";
     /// The credentials cannot be verified because the authentication service is unavailable.
-    AuthUnavailable = 503 "auth_unavailable" Gateway "Credentials cannot be checked at the moment",
-        by "the route's authentication";
+    AuthUnavailable = 503 "auth_unavailable" Gateway "Credentials cannot be checked at the moment";
     /// The circuit breaker is open.
-    CircuitOpen = 503 "circuit_open" Upstream "The circuit breaker is open",
-        by "`circuit_breaker` of the service";
+    CircuitOpen = 503 "circuit_open" Upstream "The circuit breaker is open";
     /// The service has no endpoint for the request.
-    NoEndpoint = 503 "no_endpoint" Upstream "The service has no endpoint",
-        by "`urls` of the service";
+    NoEndpoint = 503 "no_endpoint" Upstream "The service has no endpoint";
     /// The connection to the upstream took longer than `timeouts.connect`, so nothing was sent.
-    ConnectTimeout = 504 "upstream_connect_timeout" Upstream "The upstream did not accept a connection in time",
-        by "`timeouts.connect`";
+    ConnectTimeout = 504 "upstream_connect_timeout" Upstream "The upstream did not accept a connection in time";
     /// The upstream did not respond in time.
-    UpstreamTimeout = 504 "upstream_timeout" Upstream "The upstream did not answer in time",
-        by "a timeout";
+    UpstreamTimeout = 504 "upstream_timeout" Upstream "The upstream did not answer in time";
     /// The request was forwarded back to this gateway, forming a loop.
-    LoopDetected = 508 "loop_detected" Gateway "The request came back to this gateway",
-        by "`urls` of the service";
+    LoopDetected = 508 "loop_detected" Gateway "The request came back to this gateway";
     /// A new cluster node has not received all routes yet. Another node can serve the request.
-    NotReady = 503 "not_ready" Gateway "The gateway does not have its configuration yet",
-        by "the gateway's startup";
+    NotReady = 503 "not_ready" Gateway "The gateway does not have its configuration yet";
     /// A shutdown closed the connection before the end of the response. It appears in logs only.
-    Shutdown = 503 "shutdown" Gateway "The gateway shut down before the end of the response",
-        by "`proxy.shutdown_timeout`";
+    Shutdown = 503 "shutdown" Gateway "The gateway shut down before the end of the response";
     /// The `files` plugin found no file for the path.
-    NoFile = 404 "no_file" Client "No file matches this request",
-        by "plugin `files`";
+    NoFile = 404 "no_file" Client "No file matches this request";
     /// The route does not accept the media type or the encoding of the request body.
-    UnsupportedMediaType = 415 "unsupported_media_type" Client "The type of the request body is not supported",
-        by "the client";
+    UnsupportedMediaType = 415 "unsupported_media_type" Client "The type of the request body is not supported";
     /// The request body does not match the schema of the route.
-    InvalidBody = 422 "invalid_body" Client "The request body is invalid",
-        by "the route's body schema";
+    InvalidBody = 422 "invalid_body" Client "The request body is invalid";
     /// The `fault-injection` plugin aborted the request with its configured status.
-    Injected = 503 "fault_injected" Gateway "The gateway has injected a fault",
-        by "plugin `fault-injection`";
+    Injected = 503 "fault_injected" Gateway "The gateway has injected a fault";
     /// The request has `Cache-Control: only-if-cached`, and the cache has no response for it.
-    NotCached = 504 "not_cached" Client "No stored response matches this request",
-        by "plugin `cache`";
+    NotCached = 504 "not_cached" Client "No stored response matches this request";
     /// A module rejected the request with a 4xx status that has no more specific kind.
-    Rejected = 400 "rejected" Client "The request was rejected",
-        by "a module";
+    Rejected = 400 "rejected" Client "The request was rejected";
     /// A module deliberately failed the request with a 5xx status.
-    Unavailable = 503 "unavailable" Module "The request cannot be served at the moment",
-        by "a module";
+    Unavailable = 503 "unavailable" Module "The request cannot be served at the moment";
 }
 
 impl ErrorKind {
@@ -330,6 +289,7 @@ struct Inner {
     plugin: Option<Box<str>>,
     /// Set if a specific setting is responsible.
     setting_cause: Option<ResponseCause>,
+    attachments: Extensions,
     has_another_endpoint: bool,
     is_backup_next: bool,
     is_rejection: bool,
@@ -353,6 +313,7 @@ impl Error {
             upstream: None,
             plugin: None,
             setting_cause: None,
+            attachments: Extensions::new(),
             has_another_endpoint: false,
             is_backup_next: false,
             is_rejection: false,
@@ -509,6 +470,7 @@ impl Error {
                 let mut copy = Self::new(classified.kind()).with_detail(classified.detail());
                 copy.0.is_detail_private = classified.0.is_detail_private;
                 copy.0.errors.clone_from(&classified.0.errors);
+                copy.0.attachments.clone_from(&classified.0.attachments);
                 return copy.with_setting_of(classified).with_cause(error);
             }
             if let Some(kind) = ErrorKind::from_foreign(link) {
@@ -645,32 +607,54 @@ impl Error {
         self
     }
 
+    /// Makes a plugin responsible for an error that names nobody else.
+    pub(crate) fn with_default_plugin(mut self, name: &str) -> Self {
+        let cause = self.response_cause();
+        let own = || ResponseCause::from_plugin(name, self.detail().to_owned());
+        self.0.setting_cause = Some(cause.unwrap_or_else(own));
+        self
+    }
+
     /// Keeps the responsible setting of the error that this one replaces.
     pub(crate) fn with_setting_of(mut self, original: &Self) -> Self {
         self.0.setting_cause.clone_from(&original.0.setting_cause);
         self
     }
 
-    /// Returns the cause that operators see: the error's setting, or else its plugin, the request
-    /// `handler` that returned it, or whoever is responsible for its kind.
-    pub fn response_cause(&self, handler: Option<&str>) -> ResponseCause {
-        if let Some(cause) = &self.0.setting_cause {
-            return cause.clone();
-        }
-        // The titles of these kinds hide what to repair, such as a certificate for another name.
-        // A plugin's causes stay out, because the access log does not redact global secrets.
-        let is_vague = matches!(
-            self.0.kind,
-            ErrorKind::UpstreamConnect | ErrorKind::UpstreamReset
-        ) && self.0.detail.is_none();
+    /// Makes a setting or party responsible for this error, with the error's message as the reason.
+    #[cold]
+    pub fn with_responsible(self, responsible: impl Into<Cow<'static, str>>) -> Self {
+        // The titles of an upstream's errors hide what to repair, such as a certificate for
+        // another name.
+        let is_vague = self.0.origin == Origin::Upstream && self.0.detail.is_none();
         let reason = match self.cause_text() {
-            Some(text) if is_vague && self.plugin().is_none() => text,
+            Some(text) if is_vague => text,
             _ => self.detail().to_owned(),
         };
-        match self.plugin().or(handler) {
-            Some(plugin) => ResponseCause::new(format!("plugin `{plugin}`"), reason),
-            None => ResponseCause::new(self.0.kind.responsible(), reason),
+        self.with_setting(responsible, reason)
+    }
+
+    /// Returns the cause that operators see, if the error names a responsible setting or plugin.
+    pub fn response_cause(&self) -> Option<ResponseCause> {
+        if let Some(cause) = &self.0.setting_cause {
+            return Some(cause.clone());
         }
+        // A plugin's underlying errors stay out, because the access log does not redact global
+        // secrets.
+        Some(ResponseCause::from_plugin(
+            self.plugin()?,
+            self.detail().to_owned(),
+        ))
+    }
+
+    /// The values that travel with the error, like the extensions of a response.
+    pub fn attachments(&self) -> &Extensions {
+        &self.0.attachments
+    }
+
+    /// See [`Self::attachments`].
+    pub fn attachments_mut(&mut self) -> &mut Extensions {
+        &mut self.0.attachments
     }
 
     /// Classifies the error of a request body. An [`Error`], such as an exceeded limit, is returned
@@ -708,6 +692,7 @@ impl Error {
             upstream: self.0.upstream.clone(),
             plugin: self.0.plugin.clone(),
             setting_cause: self.0.setting_cause.clone(),
+            attachments: self.0.attachments.clone(),
             cause: self.cause_text().map(BoxError::from),
             ..*self.0
         }))

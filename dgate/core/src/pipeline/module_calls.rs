@@ -3,7 +3,8 @@
 
 use super::Next;
 use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::exchange::{Cancellation, Exchange};
+use crate::error::Error;
+use crate::exchange::{CallRecord, Cancellation, Exchange};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -37,10 +38,12 @@ impl Next {
             Some(ModuleCallInterceptor(wrapper)) => {
                 let next = self.in_new_call(&mut req);
                 let call = next.exchange().clone();
+                CallRecord::begin(&call, req.extensions().get());
                 (call.clone(), wrapper(call, req, next))
             }
             None => {
                 let call = self.exchange().new_handler_call(&mut req);
+                CallRecord::begin(&call, req.extensions().get());
                 (call.clone(), self.run_call(call, req))
             }
         };
@@ -51,7 +54,7 @@ impl Next {
     }
 }
 
-/// A module's call, which states why it is cancelled.
+/// A module's call, which adds its record to its result, and states why it is cancelled.
 struct ModuleCall {
     /// `None` once the call has a result.
     running: Option<Exchange>,
@@ -62,9 +65,15 @@ impl Future for ModuleCall {
     type Output = Result<Response, BoxError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = ready!(self.response.as_mut().poll(cx));
-        self.running = None;
-        Poll::Ready(result)
+        let mut result = ready!(self.response.as_mut().poll(cx)).map_err(Error::classify);
+        if let Some(call) = self.running.take() {
+            let extensions = match &mut result {
+                Ok(response) => response.extensions_mut(),
+                Err(error) => error.attachments_mut(),
+            };
+            CallRecord::attach_own(&call, extensions);
+        }
+        Poll::Ready(result.map_err(Into::into))
     }
 }
 

@@ -9,8 +9,9 @@ use super::handler_report::HandlerReport;
 use super::{Answer, Pipeline};
 use crate::authenticate::set_identity_headers;
 use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::exchange::Exchange;
+use crate::error::Error;
 use crate::exchange::features::live_trace;
+use crate::exchange::{CallRecord, Exchange};
 use crate::timeline::live::{Phase, Reply, Step};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -150,7 +151,15 @@ impl Next {
         let service = self.service.clone();
         let Some((first, handlers)) = self.handlers.split_first() else {
             // A handler may create the future long before it wants the request to start.
-            return Box::pin(async move { service.answer_in(ctx, req).await });
+            return Box::pin(async move {
+                let mut result = service.answer_in(ctx.clone(), req).await;
+                if let Err(error) = &mut result
+                    && let Some(error) = error.downcast_mut::<Error>()
+                {
+                    CallRecord::attach_own(&ctx, error.attachments_mut());
+                }
+                result
+            });
         };
         let rest = Self {
             ctx,

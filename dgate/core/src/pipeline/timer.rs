@@ -19,6 +19,7 @@ pub(crate) struct Timer {
     limit: Duration,
     /// The name of the setting that configures the timeout, for error messages.
     setting: Option<&'static str>,
+    is_set_by_route: bool,
     upload: Upload,
     /// Created on the first poll, unless the timer was started explicitly.
     sleep: Option<PooledSleep>,
@@ -30,6 +31,7 @@ impl Timer {
         Self {
             limit,
             setting: None,
+            is_set_by_route: false,
             upload,
             sleep: None,
         }
@@ -37,6 +39,11 @@ impl Timer {
 
     pub(crate) fn named(mut self, setting: Option<&'static str>) -> Self {
         self.setting = setting;
+        self
+    }
+
+    pub(crate) fn set_by_route(mut self, is_set_by_route: bool) -> Self {
+        self.is_set_by_route = is_set_by_route;
         self
     }
 
@@ -86,11 +93,25 @@ impl Timer {
         };
         let reason = format!("{missing} {:?}", self.limit);
         let Some(setting) = self.setting else {
-            return Error::new(kind).with_cause(reason);
+            return Error::from_setting(kind, "a `TimeoutLayer`", reason.clone())
+                .with_cause(reason);
         };
-        let cause = format!("{reason} (`{setting}`)");
-        Error::from_setting(kind, format!("`{setting}`"), reason).with_cause(cause)
+        timeout_error(kind, setting, self.is_set_by_route, reason)
     }
+}
+
+/// Creates the error of a timeout that `setting` configures.
+#[cold]
+pub(crate) fn timeout_error(
+    kind: ErrorKind,
+    setting: &str,
+    is_set_by_route: bool,
+    reason: String,
+) -> Error {
+    let place = if is_set_by_route { " of the route" } else { "" };
+    let setting = format!("`{setting}`{place}");
+    let cause = format!("{reason} ({setting})");
+    Error::from_setting(kind, setting, reason).with_cause(cause)
 }
 
 fn sleep_for(limit: Duration) -> PooledSleep {

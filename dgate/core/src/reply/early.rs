@@ -3,23 +3,25 @@
 //! Normally an error propagates as `Err` to the outermost layer, which renders it. Layers such as
 //! CORS, compression and metrics must also process error responses, so they render the error
 //! themselves. The response carries the typed error in its extensions, where the access log, error
-//! handlers and retries can retrieve it. It also carries a `CallOutcome`, which names the
-//! component that failed.
+//! handlers and retries can retrieve it. It also carries the error's `CallOutcome`, cause
+//! and call record.
 //!
 //! The *handler depth* is the number of request handlers that have forwarded the request with
 //! `Next::run`. At depth 0, a response goes to the client. At a greater depth, it goes to a
 //! handler, which may return it or discard it.
 
-use super::{CallOutcome, problem, problem_exposed};
+use super::{CallOutcome, ResponseCause, problem, problem_exposed};
 use crate::body::{BoxError, Response};
 use crate::error::Error;
-use crate::exchange::{CallPath, ErrorSlot, Exchange};
+use crate::exchange::{CallLog, CallPath, CallRecord, ConvertedError, Exchange};
+use http::Extensions;
+use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// Marks a response that was generated from an error.
 #[derive(Clone)]
 struct EarlyErrorResponse {
-    slot: Arc<ErrorSlot>,
+    error: ConvertedError,
     /// See [`is_relayed_error`].
     is_relayed: bool,
 }
@@ -34,20 +36,27 @@ pub fn respond_early(ctx: &Exchange, error: BoxError, expose_details: bool) -> R
     } else {
         problem(&error, ctx.id())
     };
-    response
-        .extensions_mut()
-        .insert(CallOutcome::from_error(ctx, &error));
-    let slot = ErrorSlot::new(error);
-    // Inside a request handler, the response may still be discarded, so the error must not be
-    // logged yet. `adopt_response` records it if the handler returns this response.
-    if ctx.handler_depth() == 0 {
-        ErrorSlot::set_last(ctx, slot.clone());
-    }
+    *response.extensions_mut() = describe_error(ctx, &error);
+    let error = Arc::new(Mutex::new(Some(error)));
+    CallLog::update(ctx, |log| {
+        log.error = Some(error.clone());
+        log.is_error_superseded = false;
+    });
     response.extensions_mut().insert(EarlyErrorResponse {
-        slot,
+        error,
         is_relayed: false,
     });
     response
+}
+
+/// Returns the extensions for a response that stands for `error`.
+pub(crate) fn describe_error(ctx: &Exchange, error: &Error) -> Extensions {
+    let mut extensions = error.attachments().clone();
+    extensions.insert(CallOutcome::from_error(ctx, error));
+    if let Some(cause) = error.response_cause() {
+        extensions.insert(cause);
+    }
+    extensions
 }
 
 /// Marks an exchange whose client may see module error details.
@@ -98,11 +107,11 @@ pub fn complete_handled(
     callbacks.push((CallPath::of(ctx), ctx.handler_depth(), Arc::new(callback)));
 }
 
-/// Marks a response as produced by an error handler, and runs the registered callbacks. `ending`
-/// describes the original error.
-pub(crate) fn mark_handled(ctx: &Exchange, response: &mut Response, ending: CallOutcome) {
+/// Marks a response as produced by an error handler, and runs the registered callbacks.
+/// `description` is the result of [`describe_error`] for the original error.
+pub(crate) fn mark_handled(ctx: &Exchange, response: &mut Response, description: Extensions) {
     response.extensions_mut().insert(FromErrorHandler);
-    response.extensions_mut().insert(ending);
+    response.extensions_mut().extend(description);
     run_callbacks(ctx, response);
 }
 
@@ -124,21 +133,19 @@ fn run_callbacks(ctx: &Exchange, response: &mut Response) {
     }
 }
 
-/// Processes the response that a request handler returned. If it is an error response from
-/// `Next::run`, runs the callbacks and records the error, which were both postponed in case the
-/// handler discarded it.
+/// Makes the response that a request handler returned the result of its call, with `record` as its
+/// description. For an error handler's response, runs the callbacks, which were postponed in case
+/// the handler discarded it.
 #[inline]
-pub(crate) fn adopt_response(ctx: &Exchange, response: &mut Response) {
-    if response.extensions().is_empty() {
-        return;
-    }
+pub(crate) fn adopt_response(ctx: &Exchange, response: &mut Response, record: CallRecord) {
     if response.extensions().get::<FromErrorHandler>().is_some() {
         run_callbacks(ctx, response);
     }
-    if ctx.handler_depth() == 0
-        && let Some(marker) = response.extensions().get::<EarlyErrorResponse>()
-    {
-        ErrorSlot::set_last(ctx, marker.slot.clone());
+    let marker = response.extensions().get::<EarlyErrorResponse>();
+    CallLog::respond(ctx, &record, marker.map(|marker| &marker.error));
+    // Other responses get no extension, which would cost an allocation.
+    if CallRecord::carried(ctx, response.extensions()).is_some() {
+        record.attach(ctx, response.extensions_mut());
     }
 }
 
@@ -177,6 +184,7 @@ pub fn remove_error_marks(response: &mut Response) {
     extensions.remove::<EarlyErrorResponse>();
     extensions.remove::<FromErrorHandler>();
     extensions.remove::<CallOutcome>();
+    extensions.remove::<ResponseCause>();
 }
 
 /// Takes the typed error from which a response was generated.
@@ -185,13 +193,14 @@ pub(crate) fn take_error(response: &Response) -> Option<Error> {
     response
         .extensions()
         .get::<EarlyErrorResponse>()?
-        .slot
+        .error
+        .lock()
         .take()
 }
 
 /// Puts back the error that [`take_error`] returned.
 pub(crate) fn restore_error(response: &Response, error: Error) {
     if let Some(marker) = response.extensions().get::<EarlyErrorResponse>() {
-        *marker.slot.error.lock() = Some(error);
+        *marker.error.lock() = Some(error);
     }
 }

@@ -6,13 +6,10 @@
 
 use crate::body::{BoxError, Response};
 use crate::cause::ResponseCause;
-use crate::error::{Error, ErrorKind, Origin};
-use crate::exchange::ResponseSource;
-use crate::exchange::features::responder::Responder;
-use crate::exchange::{CacheResult, Exchange};
+use crate::error::{Error, ErrorKind, Origin, chain};
+use crate::exchange::{AttemptRecord, CacheResult, CallLog, CallRecord, Exchange, RespondedBy};
+use http::Extensions;
 use std::sync::Arc;
-
-const GATEWAY: &str = "gateway";
 
 /// The component that ended a call, and the error if there was one. It is preserved when an error
 /// is converted to a response, including an error page or an error handler's response.
@@ -83,16 +80,28 @@ impl CallOutcome {
         ending
     }
 
-    /// Stores the client request's responder for [`write_responder`]. The error response for an
-    /// upstream failure is attributed to the gateway.
-    pub(crate) fn record(&self, ctx: &Exchange) {
-        let name = match &self.by {
-            EndedBy::Plugin(name) => Some(name.clone()),
-            _ if self.error.is_none() => return,
-            EndedBy::Handler => Responder::failed_handler(ctx),
-            EndedBy::Upstream | EndedBy::Gateway => None,
+    /// Makes the log describe the result that the client receives. `ctx` is the outermost call. The
+    /// error response for an upstream failure is attributed to the gateway.
+    pub(crate) fn adopt(&self, ctx: &Exchange, result: &Result<Response, BoxError>) {
+        let no_extensions = Extensions::new();
+        let extensions = match result {
+            Ok(response) => response.extensions(),
+            Err(error) => chain(Some(&**error))
+                .find_map(|link| link.downcast_ref())
+                .map_or(&no_extensions, Error::attachments),
         };
-        Responder::set_name(ctx, name.unwrap_or_else(|| GATEWAY.into()));
+        let mut record = CallRecord::for_result(ctx, extensions);
+        let names_failed_handler = CallRecord::carried(ctx, extensions).is_some()
+            && matches!(record.responded_by, RespondedBy::Named(_));
+        if let EndedBy::Plugin(name) = &self.by {
+            record.responded_by = RespondedBy::Named(name.clone());
+        } else if self.error.is_some() && !names_failed_handler {
+            record.responded_by = RespondedBy::gateway();
+        }
+        CallLog::respond(ctx, &record, None);
+        if let Some(cause) = extensions.get::<ResponseCause>() {
+            CallRecord::set_cause(ctx, cause.clone());
+        }
     }
 
     /// `kind` is `None` for an application's own error type.
@@ -117,49 +126,20 @@ impl CallOutcome {
 
 /// Appends the `responded_by` value for logs and traces, or nothing if an upstream responded.
 #[inline]
-pub(crate) fn write_responder(ctx: &Exchange, has_upstream_response: bool, out: &mut Vec<u8>) {
-    if let Some(name) = Responder::name(ctx) {
-        return out.extend_from_slice(name.as_bytes());
-    }
-    let source = ResponseSource::of(ctx);
-    match ctx.cache_result() {
+pub(crate) fn write_responder(ctx: &Exchange, record: &CallRecord, out: &mut Vec<u8>) {
+    match (&record.responded_by, ctx.cache_result()) {
+        (RespondedBy::Named(name), _) => out.extend_from_slice(name.as_bytes()),
         // A stale response comes from the cache even if an upstream or handler was called, because
         // the cache did not use that result.
-        Some(CacheResult::Stale) => return out.extend_from_slice(b"cache"),
-        _ if source.is_replaced() => {}
-        Some(CacheResult::Hit) => return out.extend_from_slice(b"cache"),
-        _ if has_upstream_response => return,
-        _ => {}
-    }
-    match &*source.handler() {
-        Some(handler) if ctx.fallbacks().fixed == 0 => handler.write_name(true, out),
-        _ => out.extend_from_slice(GATEWAY.as_bytes()),
-    }
-}
-
-/// Stores the cause of the client request's error for [`response_cause`].
-#[cold]
-pub(crate) fn record_cause(ctx: &Exchange, error: &Error) {
-    let handler = Responder::name(ctx).filter(|name| **name != *GATEWAY);
-    Responder::set_cause(ctx, error.response_cause(handler.as_deref()));
-}
-
-/// Returns the `cause` value for logs and traces, if the request has failed or the gateway has
-/// responded. `responder` is the output of [`write_responder`].
-#[inline]
-pub(crate) fn response_cause(
-    ctx: &Exchange,
-    responder: &[u8],
-    error: Option<ErrorKind>,
-) -> Option<ResponseCause> {
-    match error {
-        None if responder != GATEWAY.as_bytes() => None,
-        None => Responder::cause(ctx),
-        // These end a request without an error value, possibly after another failure.
-        Some(kind @ (ErrorKind::ClientClosed | ErrorKind::Shutdown)) => {
-            Some(Error::new(kind).response_cause(None))
-        }
-        Some(kind) => Responder::cause(ctx).or_else(|| Some(Error::new(kind).response_cause(None))),
+        (_, Some(CacheResult::Stale)) => out.extend_from_slice(b"cache"),
+        (RespondedBy::Replacement(handler), _) => handler.write_name(true, out),
+        (_, Some(CacheResult::Hit)) => out.extend_from_slice(b"cache"),
+        (RespondedBy::Handler(handler), _) => handler.write_name(true, out),
+        _ if record
+            .attempt
+            .as_ref()
+            .is_some_and(AttemptRecord::has_response) => {}
+        _ => out.extend_from_slice(b"gateway"),
     }
 }
 

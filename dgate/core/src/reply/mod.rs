@@ -9,14 +9,15 @@ mod ending;
 pub(crate) mod grpc;
 mod on_response;
 
+pub use crate::cause::ResponseCause;
 pub(crate) use early::{
-    adopt_response, mark_handled, restore_error, result_to_response, take_error,
+    adopt_response, describe_error, mark_handled, restore_error, result_to_response, take_error,
 };
 pub use early::{
     complete_handled, expose_module_errors, is_early, is_for_error, is_relayed_error, respond_early,
 };
+pub(crate) use ending::write_responder;
 pub use ending::{CallOutcome, EndedBy, mark_plugin_reply};
-pub(crate) use ending::{record_cause, response_cause, write_responder};
 pub use on_response::OnResponseLayer;
 
 use crate::body::{Body, BoxError, Request, Response};

@@ -361,6 +361,16 @@ pub(crate) struct Timeouts {
     pub(crate) attempt: Option<Duration>,
     pub(crate) idle: Option<Duration>,
     pub(crate) ping: Option<Duration>,
+    pub(crate) from_route: RouteTimeouts,
+}
+
+/// Which timeouts a route overrides, so that a cause can say where to change them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RouteTimeouts {
+    pub(crate) connect: bool,
+    pub(crate) request: bool,
+    pub(crate) attempt: bool,
+    pub(crate) idle: bool,
 }
 
 impl Default for Timeouts {
@@ -373,11 +383,20 @@ impl Default for Timeouts {
             attempt: None,
             idle: secs(60),
             ping: None,
+            from_route: RouteTimeouts::default(),
         }
     }
 }
 
 impl Timeouts {
+    pub(crate) fn for_route(mut self, config: &TimeoutsConfig) -> Self {
+        self.from_route.connect |= config.connect.is_some();
+        self.from_route.request |= config.request.is_some();
+        self.from_route.attempt |= config.attempt.is_some();
+        self.from_route.idle |= config.idle.is_some();
+        self.overridden_by(config)
+    }
+
     pub(crate) fn overridden_by(self, config: &TimeoutsConfig) -> Self {
         let override_with = |field: &Option<Limit<ConfigDuration>>, base| {
             field.as_ref().map_or(base, |l| l.get().map(Into::into))
@@ -388,6 +407,7 @@ impl Timeouts {
             attempt: override_with(&config.attempt, self.attempt),
             idle: override_with(&config.idle, self.idle),
             ping: override_with(&config.ping, self.ping),
+            from_route: self.from_route,
         }
     }
 }

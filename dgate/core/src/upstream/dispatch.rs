@@ -56,6 +56,7 @@ impl Dispatch {
                 client: ctx.waiting_client(),
                 via: self.via.as_ref().map(ViaName::get),
                 idle_timeout: self.timeouts.idle,
+                is_idle_set_by_route: self.timeouts.from_route.idle,
                 upload: Some(upload),
             },
             connect_timeout: connect_timeout(&self.timeouts, has_alternatives),

@@ -191,7 +191,7 @@ impl Upstream {
         self.with(|parts| {
             parts.strip_rule = StripRule::Segments(strip_segments);
             parts.forward.preserve_host = preserve_host.unwrap_or(parts.forward.preserve_host);
-            parts.timeouts = parts.timeouts.overridden_by(timeouts);
+            parts.timeouts = parts.timeouts.for_route(timeouts);
         })
     }
 

@@ -4,8 +4,8 @@
 use super::forward::ClientHeaders;
 use crate::authenticate::{X_CONSUMER_USERNAME, set_identity_headers, share_hidden_credentials};
 use crate::body::{BoxError, Request, Response};
+use crate::exchange::CallRecord;
 use crate::exchange::Exchange;
-use crate::exchange::features::choice::LatestService;
 use crate::exchange::features::observer::Observers;
 use crate::exchange::features::side_call::{EntryId, SideCallOrigin};
 use crate::exchange::features::spans;
@@ -66,7 +66,7 @@ impl SideCall {
         if let Some(context) = spans::trace_context(&self.caller) {
             context.add(req.headers_mut());
         }
-        LatestService::set(&self.ctx, Some(choice.clone()));
+        CallRecord::begin(&self.ctx, Some(&choice));
         req.extensions_mut().insert(choice);
         let result = stack.answer_in(self.ctx.clone(), req).await;
         SideCallOrigin::report(&self.ctx, &self.caller);

@@ -100,11 +100,17 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
     let timeouts = parts.timeouts;
     let retry = parts.retry.clone();
     let attempt_timeout = parts.attempt_timeout();
-    let attempt_setting = if attempt_timeout == timeouts.attempt {
-        "timeouts.attempt"
-    } else {
-        "retry.per_try_timeout"
-    };
+    let from_route = timeouts.from_route;
+    let attempt_layer = attempt_timeout.map(|limit| {
+        let layer = TimeoutLayer::after_upload(limit);
+        if attempt_timeout == timeouts.attempt {
+            layer
+                .named("timeouts.attempt")
+                .set_by_route(from_route.attempt)
+        } else {
+            layer.named("retry.per_try_timeout")
+        }
+    });
     let inflight = parts.protection.inflight.clone();
     let breaker = parts.protection.breaker.clone();
     let slow_call = breaker
@@ -123,9 +129,7 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
         // The path and `Host` depend on the endpoint.
         .inside(parts.forward.clone())
         // Inside the balancer, so that a timeout counts against the endpoint.
-        .inside_if(
-            attempt_timeout.map(|limit| TimeoutLayer::after_upload(limit).named(attempt_setting)),
-        )
+        .inside_if(attempt_layer)
         // The balancer also applies per-endpoint breakers, because an open circuit affects the
         // selection.
         .inside(
@@ -136,6 +140,7 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
                 slow_call,
                 parts.require_auth.clone(),
             )
+            .with_route_connect_timeout(from_route.connect)
             .with_custom_policy(parts.custom_policy.clone()),
         )
         // Hooks run for each attempt, before the balancer.
@@ -143,11 +148,11 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
         // Each retry chooses an endpoint again.
         .inside_if(retry.map(RetryLayer::shared))
         // One timeout covers all attempts, but not the queue time.
-        .inside_if(
-            timeouts
-                .request
-                .map(|limit| TimeoutLayer::after_upload(limit).named("timeouts.request")),
-        )
+        .inside_if(timeouts.request.map(|limit| {
+            TimeoutLayer::after_upload(limit)
+                .named("timeouts.request")
+                .set_by_route(from_route.request)
+        }))
         // A request keeps its concurrency slot between attempts.
         .inside_if(inflight.map(MaxInflightLayer::shared))
         // An open circuit rejects before the queue. It counts requests, not attempts.

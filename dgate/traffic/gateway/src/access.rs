@@ -2,9 +2,8 @@
 //! without the required client certificate or over a connection for another name. This happens
 //! before routes and hooks see the request.
 
-use dgate_core::internal::ResponseCause;
-use dgate_core::internal::reply::Responder;
 use dgate_core::pipeline::Answer;
+use dgate_core::reply::ResponseCause;
 use dgate_core::{
     Body, BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response,
 };
@@ -90,11 +89,6 @@ pub(super) fn check(
         && !skips_redirect()
         && let Ok(location) = HeaderValue::from_str(&location(host, https, req))
     {
-        let reason = "the request arrived over plain HTTP, and no peer in `proxy.trusted_proxies` reported HTTPS";
-        Responder::set_cause(
-            ctx,
-            ResponseCause::new("`redirect_https` of the domain", reason),
-        );
         return Ok(Some(Pipeline::of(Redirect(location))));
     }
     if access.is_misdirected {
@@ -166,6 +160,9 @@ impl Answer for Redirect {
         response
             .headers_mut()
             .insert(header::LOCATION, self.0.clone());
+        let reason = "the request arrived over plain HTTP, and no peer in `proxy.trusted_proxies` reported HTTPS";
+        let cause = ResponseCause::new("`redirect_https` of the domain", reason);
+        response.extensions_mut().insert(cause);
         Box::pin(ready(Ok(response)))
     }
 }

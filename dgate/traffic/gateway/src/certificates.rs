@@ -4,6 +4,7 @@
 use super::DataPlane;
 use crate::Gateway;
 use dgate_acme::{self as acme, Acme};
+use dgate_core::reply::ResponseCause;
 use dgate_core::{Body, Pipeline, Request, Response};
 use http::{HeaderValue, header};
 use std::sync::Arc;
@@ -49,6 +50,8 @@ impl DataPlane {
             let mut response = Response::new(Body::from(text.clone()));
             let media = HeaderValue::from_static("application/octet-stream");
             response.headers_mut().insert(header::CONTENT_TYPE, media);
+            let cause = ResponseCause::new("`proxy.tls.acme`", "the request is an ACME challenge");
+            response.extensions_mut().insert(cause);
             std::future::ready(response)
         }))
     }

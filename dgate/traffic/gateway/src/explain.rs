@@ -6,7 +6,6 @@ use super::{access, debug_token, ingress};
 use crate::Gateway;
 use dgate_api::explanation::{ExplainedRequest, Explanation};
 use dgate_core::Request;
-use dgate_core::internal::reply::Responder;
 use dgate_core::layer::trace;
 use dgate_server::{ConnInfo, TlsInfo};
 use dgate_snapshot::Snapshot;
@@ -86,7 +85,7 @@ impl Gateway {
         if matches!(report.response.as_ref().map(|r| r.status), Some(404 | 405))
             && self.0.data_plane.lacks_routes()
         {
-            report.reject(&dgate_core::ErrorKind::NotReady.into());
+            report.reject(&crate::ingress::not_ready());
         }
         report
     }
@@ -130,9 +129,9 @@ impl Gateway {
             Err(error) => report.reject(&error),
             Ok(Some(redirect)) => {
                 if let Some(Ok(response)) = redirect.answer_in(ctx.clone(), req).now_or_never()
-                    && let Some(cause) = Responder::cause(ctx)
+                    && let Some(cause) = response.extensions().get()
                 {
-                    report.redirect(&response, &cause);
+                    report.redirect(&response, cause);
                 }
                 if snapshot.lacks_https() {
                     let note = "this gateway has no HTTPS listener: start it with `proxy.tls` or `dgate serve --domain NAME[:PORT] --upstream URL`, or change or delete the domain";

@@ -397,7 +397,9 @@ fn host_value(authority: &str) -> Option<HeaderValue> {
 /// Creates the error returned until the gateway has received its routes.
 #[cold]
 pub(super) fn not_ready() -> Error {
-    Error::new(ErrorKind::NotReady).with_header(header::RETRY_AFTER, HeaderValue::from_static("1"))
+    Error::new(ErrorKind::NotReady)
+        .with_responsible("the gateway's startup")
+        .with_header(header::RETRY_AFTER, HeaderValue::from_static("1"))
 }
 
 /// Rejects requests that exceed a limit or are ambiguous. `has_connection` is false for requests
@@ -504,11 +506,11 @@ fn same_host(host: &[u8], authority: &str, scheme: Option<&str>) -> bool {
 }
 
 fn too_large(status: StatusCode) -> Error {
-    Error::new(if status == StatusCode::URI_TOO_LONG {
-        ErrorKind::UriTooLong
-    } else {
-        ErrorKind::HeadersTooLarge
-    })
+    if status == StatusCode::URI_TOO_LONG {
+        return Error::new(ErrorKind::UriTooLong).with_responsible("`proxy.limits.max_uri`");
+    }
+    Error::new(ErrorKind::HeadersTooLarge)
+        .with_responsible("`proxy.limits.max_header_bytes` or `max_headers`")
 }
 
 /// Records a request head that the HTTP parser rejected, and returns the problem details body.
@@ -533,11 +535,15 @@ pub(super) fn reject(
     let mut client = Client::default();
     client.peer = peer;
     client.ip = peer.map(|peer| peer.ip());
-    let mut error = Error::new(kind).with_status(status).with_detail(detail);
-    if kind == ErrorKind::RequestTimeout {
-        let reason = "the request head did not arrive in time";
-        error = error.with_setting("`proxy.limits.header_timeout`", reason);
-    }
+    let error = match kind {
+        ErrorKind::RequestTimeout => {
+            let reason = "the request head did not arrive in time";
+            Error::from_setting(kind, "`proxy.limits.header_timeout`", reason)
+        }
+        ErrorKind::UriTooLong | ErrorKind::HeadersTooLarge => too_large(status),
+        _ => Error::new(kind),
+    };
+    let error = error.with_status(status).with_detail(detail);
     Record::rejected(client, head, &error, body.len() as u64, namespace_of);
     body
 }

@@ -273,9 +273,6 @@ impl Gateway {
         #[cfg(feature = "acme")]
         if let Some(challenge) = data_plane.challenge(req) {
             data_plane.note_namespace(ctx, host);
-            let reason = "the request is an ACME challenge";
-            let cause = dgate_core::internal::ResponseCause::new("`proxy.tls.acme`", reason);
-            dgate_core::internal::reply::Responder::set_cause(ctx, cause);
             return Ok(Cow::Owned(challenge));
         }
         if let Some(layered) = &self.0.layered {

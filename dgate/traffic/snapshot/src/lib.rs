@@ -308,8 +308,9 @@ pub fn method_not_allowed_error(methods: &Methods) -> Error {
         methods.insert(Method::HEAD);
     }
     let allow = methods.allow_header();
-    let error =
-        Error::new(ErrorKind::MethodNotAllowed).with_detail(format!("this path takes {allow}"));
+    let error = Error::new(ErrorKind::MethodNotAllowed)
+        .with_detail(format!("this path takes {allow}"))
+        .with_responsible("`methods` of the route");
     match HeaderValue::from_str(&allow) {
         Ok(value) => error.with_header(header::ALLOW, value),
         Err(_) => error,
@@ -319,7 +320,9 @@ pub fn method_not_allowed_error(methods: &Methods) -> Error {
 /// The error for [`Resolved::NotFound`].
 pub fn no_route(req: &Request) -> Error {
     let detail = format!("no route matches {} {}", req.method(), req.uri().path());
-    Error::new(ErrorKind::NoRoute).with_detail(detail)
+    Error::new(ErrorKind::NoRoute)
+        .with_detail(detail)
+        .with_responsible("`paths`, `hosts` and conditions of the routes")
 }
 
 /// The error for a host that belongs to no namespace.

@@ -12,16 +12,15 @@
 
 use super::order::PluginLayer;
 use dgate_core::hook::Handlers;
-use dgate_core::internal::ResponseCause;
 use dgate_core::internal::hook::{EarlyResponse, with_whole_responses};
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::internal::plugin::Declarations;
-use dgate_core::internal::reply::Responder;
 use dgate_core::layer::grpc_timeout::GrpcTimeoutLayer;
 use dgate_core::layer::rewrite::trailing_slash_redirect;
 use dgate_core::layer::{BodyLimitLayer, PingLayer, UpstreamPathLayer};
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::{Behavior, Plugged, RouteLookup};
+use dgate_core::reply::ResponseCause;
 use dgate_core::{BoxError, BoxFuture, Error, Exchange, Hooks, ModuleLayer, Pipeline};
 use dgate_core::{Flow, HookLayer, HookSet, Next, Request, Response, Upstream};
 use parking_lot::Mutex;
@@ -257,8 +256,10 @@ pub(super) fn redirect(exclusive: &[Plugged], outer: &OuterLayers) -> Pipeline {
         fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
             let ctx = Exchange::ensure(&mut req);
             let route = ctx.route().map_or("", |route| &route.name);
-            Responder::set_cause(&ctx, trailing_slash_cause(route));
-            let response = trailing_slash_redirect(&ctx, req.uri().path(), req.uri().query());
+            let mut response = trailing_slash_redirect(&ctx, req.uri().path(), req.uri().query());
+            response
+                .extensions_mut()
+                .insert(trailing_slash_cause(route));
             Box::pin(std::future::ready(Ok(response)))
         }
     }

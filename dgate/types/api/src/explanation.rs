@@ -1,7 +1,7 @@
 //! The response of `POST /api/v1/explain`, which describes how the gateway would handle a request.
 //! Field comments appear in the OpenAPI document.
 
-use dgate_core::internal::ResponseCause;
+use dgate_core::reply::ResponseCause;
 use dgate_core::{Error, ErrorKind, Response};
 use http::{HeaderName, HeaderValue};
 use schemars::JsonSchema;
@@ -328,7 +328,7 @@ impl Explanation {
             status: error.status().as_u16(),
             code: Some(error.code().to_owned()),
             detail: Some(detail.to_owned()),
-            cause: Some(error.response_cause(None).to_string()),
+            cause: error.response_cause().map(|cause| cause.to_string()),
             reason: error.cause_text(),
             headers: header_strings(error.headers().iter().map(|(name, value)| (name, value))),
         });

@@ -95,6 +95,115 @@ async fn names_setting_or_plugin_of_failure() {
 }
 
 #[tokio::test]
+async fn names_route_that_overrides_timeout() {
+    let silent = RawUpstream::silent();
+    for setting in ["request", "attempt"] {
+        let mut bundle = proxy_to(silent.url());
+        bundle["routes"][0]["timeouts"] = json!({setting: "50ms"});
+        let cause = cause_of(&serve(bundle), "GET /", &[]).await;
+        let expected = format!("`timeouts.{setting}` of the route: no response head within 50ms");
+        assert_eq!(cause, expected);
+    }
+}
+
+#[tokio::test]
+async fn describes_call_whose_result_handler_returns() {
+    let closed = ClosedPort::new();
+    let down = format!("http://{}", closed.addr());
+    let spare = TestUpstream::echo();
+    let source = "export async function requestHandler(ctx) {
+        const first = await ctx.next(ctx.request, { service: ctx.query.get('first') });
+        await ctx.next(ctx.request, { service: ctx.query.get('second') });
+        return first;
+    }";
+    let gateway = serve(json!({
+        "modules": [{"name": "m", "source": source}],
+        "services": [
+            {"name": "down", "urls": [down]},
+            {"name": "empty", "urls": []},
+            {"name": "spare", "urls": [spare.url()]},
+        ],
+        "routes": [{"name": "all", "paths": ["/**"], "plugins": ["module/m"]}],
+    }));
+    for (first, second, endpoint, phase) in [
+        ("down", "spare", json!(down), json!("connect")),
+        ("down", "empty", json!(down), json!("connect")),
+        ("empty", "down", Value::Null, Value::Null),
+        ("spare", "down", json!(spare.url()), Value::Null),
+    ] {
+        let request = format!("GET /?first={first}&second={second}");
+        let record = trace_request(&gateway, &request, &[]).await;
+        let access = access_record(&gateway, &record);
+        assert_eq!(access["service"], first, "{access}");
+        assert_eq!(access["endpoint"], endpoint, "{access}");
+        assert_eq!(access["failed_in"], phase, "{access}");
+        assert_eq!(access["cause"].is_null(), first == "spare", "{access}");
+    }
+}
+
+#[tokio::test]
+async fn names_handler_that_rejects_request() {
+    let source = r#"import { HttpError } from "dgate";
+        export function requestHandler() { throw new HttpError(409) }"#;
+    let upstream = TestUpstream::echo();
+    let gateway = serve(with_plugins(
+        &upstream,
+        json!(["cache", "module/m"]),
+        source,
+    ));
+    let record = trace_request(&gateway, "GET /", &[]).await;
+    assert_eq!(record["responded_by"], "module/m");
+}
+
+#[tokio::test]
+async fn names_own_fetch_of_module() {
+    let broken = RawUpstream::with_response(
+        "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\nnot a size\r\n",
+    );
+    let host = broken.url().replace("http://", "");
+    let source =
+        format!("export const requestHandler = async () => (await fetch('http://{host}')).text();");
+    let upstream = TestUpstream::echo();
+    let mut bundle = with_plugins(&upstream, json!(["module/m"]), &source);
+    bundle["modules"][0]["permissions"] = json!({"net": [host]});
+    let cause = cause_of(&serve(bundle), "GET /", &[]).await;
+    assert!(
+        cause.starts_with(&format!("`fetch` from {host} in module `m`: ")),
+        "{cause}"
+    );
+}
+
+#[tokio::test]
+async fn names_status_of_denying_authentication_service() {
+    let denying = RawUpstream::with_response("HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n");
+    let upstream = TestUpstream::echo();
+    let plugins = json!([{"name": "forward-auth", "config": {"address": denying.url()}}]);
+    let gateway = serve(with_plugins(&upstream, plugins, ""));
+    assert_eq!(
+        cause_of(&gateway, "GET /", &[]).await,
+        "plugin `forward-auth`: the authentication service responded with status 403"
+    );
+}
+
+#[tokio::test]
+async fn names_module_that_is_stuck_when_client_leaves() {
+    let source = "export async function requestHandler() {
+        console.log('stuck from now on');
+        await new Promise(() => {});
+    }";
+    let upstream = TestUpstream::echo();
+    let gateway = serve(with_plugins(&upstream, json!(["module/m"]), source));
+    let mut client = Conn::open(gateway.addr()).await;
+    client.send("GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
+    gateway.wait_for_line("stuck from now on");
+    drop(client);
+
+    let line = gateway.wait_for_line(r#""status":499"#);
+    let cause = "plugin `module/m`: the request was cancelled while the module awaited a promise";
+    assert!(line.contains(cause), "{line}");
+}
+
+#[tokio::test]
 async fn names_reason_of_failed_connection() {
     let closed = ClosedPort::new();
     let gateway = serve(proxy_to(format!("http://{}", closed.addr())));

@@ -12,8 +12,9 @@
 use super::authentication::AuthenticationRecord;
 use super::lazy_option::LazyOption;
 use super::original_path::OriginalPath;
+use super::record::RecordCell;
 use super::route::Routing;
-use super::{ClientRequest, ErrorSlot, Exchange, Inner, Locals};
+use super::{CallLog, ClientRequest, Exchange, Inner, Locals};
 use crate::body::Request;
 use crate::target::Target;
 use parking_lot::Mutex;
@@ -46,6 +47,7 @@ pub(super) struct CallState {
     /// See [`Exchange::detach_client`].
     pub(super) is_detached: AtomicBool,
     pub(super) results: Results,
+    pub(super) record: RecordCell,
 }
 
 /// What a call and its descendants have done. A new call starts without results.
@@ -98,7 +100,9 @@ impl Exchange {
     }
 
     fn child(&self, handler_depth: u16, req: &mut Request) -> Self {
-        ErrorSlot::supersede_last(self);
+        if CallLog::has_details(self) {
+            CallLog::update(self, |log| log.is_error_superseded = true);
+        }
         let parent = &self.0.call;
         let attempt = parent.attempt.load(Relaxed);
         let child = Self(Arc::new(Inner {
@@ -112,6 +116,7 @@ impl Exchange {
                 attempt: attempt.into(),
                 handler_depth,
                 is_detached: AtomicBool::new(false),
+                record: RecordCell::default(),
                 results: Results {
                     attempt: attempt.into(),
                     ..Results::default()
@@ -222,6 +227,14 @@ impl Exchange {
     #[inline]
     pub(crate) fn upstream_attempts(&self) -> u32 {
         self.0.call.results.upstream_attempts.load(Relaxed)
+    }
+
+    /// The zero-based number of the last attempt. It includes the attempts of all descendants,
+    /// because a tower layer retries by starting a new call.
+    #[inline]
+    pub(crate) fn last_attempt_number(&self) -> u32 {
+        self.attempt()
+            .max(self.upstream_attempts().saturating_sub(1))
     }
 
     #[inline]

@@ -25,23 +25,22 @@
 
 mod address;
 mod append_list;
+mod attempt;
 pub(crate) mod authentication;
 mod call;
 mod call_path;
 mod checked_path;
 mod client;
 mod connection;
-mod error_slot;
 pub(crate) mod features;
 mod id;
 pub(crate) mod interim;
-mod last_attempt;
 mod lazy_option;
 pub(crate) mod locals;
 pub(crate) mod origin;
 pub(crate) mod original_path;
 mod progress;
-mod response_source;
+pub(crate) mod record;
 mod route;
 pub(crate) mod route_internals;
 pub(crate) mod selection;
@@ -50,11 +49,11 @@ pub(crate) mod slots;
 mod trace_headers;
 
 pub use address::PublicAddress;
+pub(crate) use attempt::{AttemptFailure, AttemptRecord, AttemptState, Destination};
 pub(crate) use authentication::Authentication;
 pub(crate) use call_path::CallPath;
 pub use client::{Client, ClientCert, ClientTls};
 pub use connection::{Belongings, Connection, Link};
-pub(crate) use error_slot::ErrorSlot;
 pub use features::cache_scope::{CacheScope, MissEnd};
 pub use features::caching::{CacheResult, CredentialSource, DroppedParameters};
 pub use features::cancellation::Cancellation;
@@ -69,10 +68,9 @@ pub use features::selection_inputs::SelectionInputs;
 pub use features::usage::{TokenUsage, UsageMeter, UsagePayer, is_free_of_tokens};
 pub use id::random_id;
 pub(crate) use id::{ExchangeId, random_u128, write_hex};
-pub(crate) use last_attempt::{AttemptFailure, AttemptState, LastAttempt, RespondingAttempt};
 pub(crate) use locals::Locals;
 pub(crate) use origin::{is_origin_header, is_variant_of};
-pub(crate) use response_source::{Destination, ResponseSource};
+pub(crate) use record::{CallLog, CallRecord, ConvertedError, RespondedBy};
 pub(crate) use route_internals::Extractors;
 pub(crate) use trace_headers::carries_trace;
 
@@ -283,8 +281,6 @@ struct ClientRequest {
     max_body: AtomicU64,
     /// Present if the request is traced. It is not in `slots`, because every hook checks it.
     recording: Option<Box<Recording>>,
-    last_attempt: Mutex<Option<LastAttempt>>,
-    response_source: ResponseSource,
     slots: slots::Slots,
     upgrade: LazyOption<OnUpgrade>,
     /// See [`Exchange::client_left`].
@@ -402,8 +398,6 @@ impl Exchange {
                 buffer_limit_is_fixed: AtomicBool::new(false),
                 max_body: AtomicU64::new(u64::MAX),
                 recording: None,
-                last_attempt: Mutex::new(None),
-                response_source: ResponseSource::default(),
                 slots: slots::Slots::default(),
                 upgrade: LazyOption::none(),
                 client_disconnected: OnceLock::new(),

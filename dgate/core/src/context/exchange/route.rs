@@ -4,8 +4,7 @@
 //! route to its ancestors, so that outer layers such as the access log can see it.
 
 use super::append_list::AppendList;
-use super::features::choice::LatestService;
-use super::{Exchange, LastAttempt, MAX_RECORDED_ENTRIES, Params, RouteInfo};
+use super::{CallRecord, Exchange, MAX_RECORDED_ENTRIES, Params, RouteInfo};
 use std::sync::{Arc, OnceLock};
 
 /// The routing state of one call.
@@ -76,8 +75,7 @@ impl Exchange {
             }
             self.report_route(&Arc::new(matched.clone()));
             // The log must not attribute an earlier call's service and endpoint to this route.
-            LatestService::set(self, None);
-            *LastAttempt::of(self) = None;
+            CallRecord::begin(self, None);
         }
         let _ = self.0.call.routing.initial_match.set(matched);
     }

@@ -4,8 +4,7 @@ use super::config::FallbackConfig;
 use crate::body::{Body, BoxError, Request, RequestBody, Response, ReusableBody};
 use crate::cause::ResponseCause;
 use crate::error::{Error, ErrorKind};
-use crate::exchange::Fallbacks;
-use crate::exchange::features::responder::Responder;
+use crate::exchange::{CallLog, CallRecord, Fallbacks};
 use crate::grpc::SubstituteResponse;
 use crate::pipeline::Pipeline;
 use crate::pipeline::step::{Call, Step};
@@ -85,10 +84,11 @@ impl<X: Send, S: Step<X>> Step<X> for Fallback<S> {
                 }
                 response.extensions_mut().insert(SubstituteResponse);
                 let setting = "`circuit_breaker.fallback` of the service";
-                Responder::set_cause(
-                    &call.ctx,
-                    ResponseCause::new(setting, "the circuit is open"),
-                );
+                let cause = ResponseCause::new(setting, "the circuit is open");
+                response.extensions_mut().insert(cause);
+                // A handler that returns this status has only passed the response on.
+                CallLog::update(&call.ctx, |log| log.record.status = Some(*status));
+                CallRecord::attach_own(&call.ctx, response.extensions_mut());
                 Fallbacks::count(&call.ctx, |counts| counts.fixed += 1);
                 Ok(response)
             }

@@ -554,5 +554,6 @@ impl Drop for Permit {
 pub(crate) fn circuit_open(retry_in: Duration) -> Error {
     let seconds = retry_in.as_millis().div_ceil(1000).max(1);
     Error::new(ErrorKind::CircuitOpen)
+        .with_responsible("`circuit_breaker` of the service")
         .with_header(header::RETRY_AFTER, HeaderValue::from(seconds as u64))
 }

@@ -5,9 +5,8 @@
 
 use super::policy;
 use crate::error::{Error, ErrorKind, Origin};
+use crate::exchange::CallRecord;
 use crate::exchange::Exchange;
-use crate::exchange::LastAttempt;
-use crate::exchange::features::choice::LatestService;
 use crate::exchange::features::spans;
 use crate::log_limit::LogRateLimit;
 use http::StatusCode;
@@ -43,7 +42,7 @@ macro_rules! record {
         // drops the thread's next event.
         if let Some(suppressed) = $failed.admit($level, $kind) {
             let ctx = $failed.ctx;
-            let chosen = LatestService::get(&ctx).map(|choice| choice.name);
+            let chosen = CallRecord::selected_name(&ctx);
             tracing::event!(
                 target: $target,
                 $level,
@@ -100,7 +99,7 @@ impl RequestFailure<'_> {
 
     /// Logs a response whose body failed after the head was sent.
     pub(super) fn log_incomplete(&self, kind: ErrorKind, cause: &dyn Display) {
-        let upstream = LastAttempt::endpoint_name(self.ctx);
+        let upstream = CallRecord::endpoint_name(self.ctx);
         record!(
             self,
             Level::WARN,

@@ -3,12 +3,12 @@
 use super::access::Outcome;
 use super::policy;
 use crate::body::Request;
-use crate::exchange::features::choice::LatestService;
+use crate::exchange::CallRecord;
 use crate::exchange::features::live_trace;
 use crate::exchange::features::redaction::request_secrets;
 use crate::exchange::features::spans;
-use crate::exchange::{Exchange, LastAttempt};
-use crate::reply::{response_cause, write_responder};
+use crate::exchange::{CallLog, Exchange};
+use crate::reply::write_responder;
 use crate::timeline::live::{Capture, Phase, RequestPrivacy, TraceRecord, Traces, millis};
 use crate::timeline::{Context, LiveRecording, Span, TRACEPARENT, Timeline};
 
@@ -72,16 +72,16 @@ pub(super) fn end(ctx: &Exchange, outcome: &Outcome) {
 /// Builds the trace record's summary fields, such as route, status and duration.
 fn summarize(ctx: &Exchange, outcome: &Outcome) -> TraceRecord {
     let mut responder = Vec::new();
-    let has_response = LastAttempt::of(ctx)
-        .as_ref()
-        .is_some_and(LastAttempt::has_response);
-    write_responder(ctx, has_response, &mut responder);
+    let log = CallLog::of_request(ctx);
+    write_responder(ctx, &log.record, &mut responder);
+    let cause = log.cause.as_ref().map(ToString::to_string);
+    drop(log);
     if responder.is_empty() {
         responder.extend_from_slice(b"upstream");
     }
     let address = ctx.client().address.as_ref();
     let host = address.and_then(|address| address.host.to_str().ok());
-    let chosen = LatestService::get(ctx).map(|choice| choice.name);
+    let chosen = CallRecord::selected_name(ctx);
     let service = chosen.or_else(|| ctx.route()?.service.clone());
     TraceRecord {
         request_id: ctx.id().to_owned(),
@@ -97,7 +97,7 @@ fn summarize(ctx: &Exchange, outcome: &Outcome) -> TraceRecord {
         rollout: outcome.rollout,
         responded_by: String::from_utf8_lossy(&responder).into_owned(),
         error: outcome.error.map(|kind| kind.code().to_owned()),
-        cause: response_cause(ctx, &responder, outcome.error).map(|cause| cause.to_string()),
+        cause,
         ..TraceRecord::default()
     }
 }

@@ -29,24 +29,19 @@ pub use span::sample_by_route;
 use crate::authenticate::drop_all;
 use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic, chain};
-use crate::exchange::Cancellation;
-use crate::exchange::ErrorSlot;
-use crate::exchange::RespondingAttempt;
-use crate::exchange::features::choice::LatestService;
 use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::features::consumer_metrics::ConsumerCount;
 use crate::exchange::features::live_trace;
 use crate::exchange::features::observer::Observers;
 use crate::exchange::features::spans;
+use crate::exchange::{CallLog, CallRecord, Cancellation, RespondedBy};
 use crate::exchange::{Client, Exchange, ExchangeId, ResponseEnd, carries_trace, random_u128};
 use crate::grpc::Code;
 use crate::metrics::{HeadTiming, RequestAttributes, RouteMetrics, exports_durations};
 use crate::pipeline::CompatibleService;
 use crate::pipeline::compat::dropped::UnexplainedDrops;
 use crate::reply::grpc::GrpcClient;
-use crate::reply::{
-    CallOutcome, EndedBy, is_early, problem, problem_exposed, record_cause, take_error,
-};
+use crate::reply::{CallOutcome, ResponseCause, is_early, problem, problem_exposed, take_error};
 use crate::timeline::{self, IncomingTrace, Link, Tracer};
 use access::{AccessRecord, Outcome, Text};
 use axum_core::response::IntoResponse;
@@ -430,7 +425,7 @@ impl Record {
         let has_no_extensions = result
             .as_ref()
             .is_ok_and(|response| response.extensions().is_empty());
-        if !self.is_written && (!has_no_extensions || ErrorSlot::last(&self.ctx).is_some()) {
+        if !self.is_written && (!has_no_extensions || CallLog::has_details(&self.ctx)) {
             error = self.record_ending(&result);
         }
         let mut response = result.unwrap_or_else(|cause| {
@@ -465,33 +460,24 @@ impl Record {
     #[inline(never)]
     fn record_ending(&mut self, result: &Result<Response, BoxError>) -> Option<ErrorKind> {
         let ending = CallOutcome::from_result(&self.ctx, result);
-        if ending.error.is_some() && ending.by == EndedBy::Upstream {
-            RespondingAttempt::adopt_failure(&self.ctx);
-        } else if let Ok(response) = result {
-            RespondingAttempt::adopt(&self.ctx, response);
-        }
-        if result.as_ref().is_ok_and(|response| !is_early(response)) {
+        let response = result.as_ref().ok();
+        if response.is_some_and(|response| !is_early(response)) {
             self.replaced_error = ending.error;
         }
-        if self.access.is_some() || self.ctx.is_traced() {
-            ending.record(&self.ctx);
-        }
-        let response = result.as_ref().ok();
+        let log = CallLog::of_request(&self.ctx);
+        let converted_error = log.error.clone();
+        let was_superseded = log.is_error_superseded;
+        drop(log);
+        ending.adopt(self.ctx.root(), result);
         let (cause, is_superseded) = match response.and_then(take_error) {
             Some(cause) => (cause, false),
-            None => {
-                let replaced = ErrorSlot::last(&self.ctx)?;
-                (replaced.take()?, replaced.is_superseded())
-            }
+            None => (converted_error?.lock().take()?, was_superseded),
         };
         let status = response.map(Response::status);
         self.log_failure(status.unwrap_or(cause.status()), |failure| {
             failure.log(&cause)
         });
         if is_superseded || status?.as_u16() < 400 {
-            if self.replaced_error == Some(cause.kind()) {
-                record_cause(&self.ctx, &cause);
-            }
             return None;
         }
         self.record_error(&cause);
@@ -579,9 +565,10 @@ impl Record {
     /// Records the cause of a failure for the access log, the exchange's span and its live trace.
     fn trace_failure(&self, kind: ErrorKind, cause: &(dyn std::error::Error + 'static)) {
         if (self.access.is_some() || self.ctx.is_traced())
-            && let Some(error) = chain(Some(cause)).find_map(|link| link.downcast_ref())
+            && let Some(error) = chain(Some(cause)).find_map(|link| link.downcast_ref::<Error>())
+            && let Some(stated) = error.response_cause()
         {
-            record_cause(&self.ctx, error);
+            CallRecord::set_cause(&self.ctx, stated);
         }
         if let Some(timeline) = spans::timeline(&self.ctx) {
             timeline.record_exception(kind, cause);
@@ -628,7 +615,7 @@ impl Record {
             _ => Cancellation::ClientLeft,
         };
         self.ctx.set_cancellation(reason);
-        CallOutcome::from_error(&self.ctx, &Error::new(closed)).record(&self.ctx);
+        CallLog::of_request(&self.ctx).record.responded_by = RespondedBy::gateway();
         self.write_and_cancel(closed.status(), 0, Some(closed), Some(cancel));
     }
 
@@ -669,6 +656,11 @@ impl Record {
         // Do this after notifying the observers, so that a rollout does not blame a shutdown on the
         // version that served the request.
         let (status, error) = shutdown::reclassify_disconnect(status, error);
+        if let Some(kind @ (ErrorKind::ClientClosed | ErrorKind::Shutdown)) = error
+            && self.replaced_error.is_none()
+        {
+            record_interruption(ctx, kind);
+        }
         let grpc_code = self.grpc_failure(status, error);
         let status = match grpc_code {
             Some(code) => self.grpc_log_status(code, status, error),
@@ -680,7 +672,7 @@ impl Record {
             None => &RouteMetrics::default(),
         };
         let head = self.head.until(latency);
-        let chosen = LatestService::get(ctx).map(|choice| choice.name);
+        let chosen = CallRecord::selected_name(ctx);
         let exemplar = || spans::exemplar(ctx);
         metrics.ended(status, bytes, head, error, chosen.as_ref(), exemplar);
         if exports_durations() {
@@ -740,6 +732,17 @@ impl Record {
             error: self.replaced_error.or(error),
         });
     }
+}
+
+/// States the cause of a request that the client or a shutdown has cut off.
+#[cold]
+fn record_interruption(ctx: &Exchange, kind: ErrorKind) {
+    let responsible = if kind == ErrorKind::Shutdown {
+        "`proxy.shutdown_timeout`"
+    } else {
+        "the client"
+    };
+    CallRecord::set_cause(ctx, ResponseCause::new(responsible, kind.title()));
 }
 
 impl Drop for Record {

@@ -7,8 +7,8 @@ use super::access::Outcome;
 use super::policy;
 use crate::body::Request;
 use crate::error::ErrorKind;
+use crate::exchange::CallRecord;
 use crate::exchange::Exchange;
-use crate::exchange::features::choice::LatestService;
 use crate::exchange::features::spans;
 use crate::timeline::{
     IncomingTrace, Kind, Recording, SamplingDecision, Span, TRACESTATE, Timeline, Tracer,
@@ -175,7 +175,7 @@ pub(super) fn end(timeline: &Timeline, ctx: &Exchange, outcome: &Outcome) {
                     span.add_text("http.route", pattern);
                 }
                 span.add_text("dgate.route", &route.name);
-                let chosen = LatestService::get(ctx).map(|choice| choice.name);
+                let chosen = CallRecord::selected_name(ctx);
                 if let Some(service) = chosen.as_ref().or(route.service.as_ref()) {
                     span.add_text("dgate.service", service);
                 }

@@ -6,7 +6,7 @@
 use super::{Record, Recorded};
 use crate::body::{BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, chain};
-use crate::exchange::{Exchange, RespondingAttempt};
+use crate::exchange::Exchange;
 use crate::reply::CallOutcome;
 use http::Method;
 
@@ -26,9 +26,9 @@ impl Record {
         mut self,
         result: Result<Response, BoxError>,
     ) -> Result<Response, BoxError> {
+        CallOutcome::from_result(&self.ctx, &result).adopt(self.ctx.root(), &result);
         let error = match result {
             Ok(response) => {
-                RespondingAttempt::adopt(&self.ctx, &response);
                 let error = response
                     .extensions()
                     .get::<CallOutcome>()

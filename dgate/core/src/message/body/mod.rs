@@ -145,7 +145,8 @@ impl<F: FnMut(&PolledFrame, &Body) + Unpin> http_body::Body for Observed<F> {
 pub fn patient(body: Body, limit: Option<Duration>) -> Body {
     limit_pauses(body, limit, |limit| {
         let cause = format!("no request body data received for {limit:?}");
-        Error::new(ErrorKind::RequestTimeout).with_cause(cause)
+        Error::from_setting(ErrorKind::RequestTimeout, "the client", cause.clone())
+            .with_cause(cause)
     })
 }
 

@@ -6,7 +6,7 @@
 //! timeout, or if it is sent again although no upstream has responded.
 
 use crate::error::ErrorKind;
-use crate::exchange::{Exchange, ResponseSource};
+use crate::exchange::{CallLog, Exchange};
 use http::StatusCode;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -49,7 +49,7 @@ impl UnexplainedDrops {
     /// Postpones an attempt's outcome. `record` must not hold the exchange.
     pub(crate) fn add(ctx: &Exchange, record: RecordOutcome) {
         let mut pending = ctx.slots().get_or_default::<Self>().0.lock();
-        pending.earlier_status = ResponseSource::of(ctx).latest_status();
+        pending.earlier_status = CallLog::of_request(ctx).record.status;
         pending.attempts.push(record);
     }
 
@@ -57,7 +57,7 @@ impl UnexplainedDrops {
     #[inline]
     pub(crate) fn conclude_before_retry(ctx: &Exchange) {
         if let Some(cancelled) = ctx.slots().get::<Self>()
-            && ResponseSource::of(ctx).latest_status().is_none()
+            && CallLog::of_request(ctx).record.status.is_none()
         {
             cancelled.0.lock().retried = Some(Instant::now());
             cancelled.conclude(true);

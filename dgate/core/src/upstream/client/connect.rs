@@ -216,7 +216,9 @@ pub(super) async fn addresses(
             }
             Err(_) => {
                 let cause = format!("DNS lookup for {host} timed out after {LOOKUP_TIMEOUT:?}");
-                return Err(Error::new(ErrorKind::ConnectTimeout).with_cause(cause));
+                return Err(Error::new(ErrorKind::ConnectTimeout)
+                    .with_cause(cause)
+                    .with_responsible("the DNS resolver"));
             }
         },
     };

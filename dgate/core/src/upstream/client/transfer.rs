@@ -5,6 +5,7 @@ use super::connect::Stream;
 use crate::body::{Body, Response, Upload};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::{Connection, Exchange};
+use crate::pipeline::timer::timeout_error;
 use crate::upstream::hop::{self, Via};
 use bytes::Bytes;
 use http::StatusCode;
@@ -79,6 +80,7 @@ pub(crate) struct TransferContext<'a> {
     pub(crate) via: Option<&'a Via>,
     /// The maximum time between response body frames.
     pub(crate) idle_timeout: Option<Duration>,
+    pub(crate) is_idle_set_by_route: bool,
     /// The progress of the request body.
     pub(crate) upload: Option<&'a Upload>,
 }
@@ -93,6 +95,7 @@ impl TransferContext<'_> {
     pub(crate) fn idle_timer(&self) -> IdleTimer {
         IdleTimer {
             limit: self.idle_timeout,
+            is_set_by_route: self.is_idle_set_by_route,
             upload: self.upload.cloned().unwrap_or_default(),
             waiting_since: None,
             timer: None,
@@ -133,6 +136,7 @@ impl TransferContext<'_> {
 /// wait and reset only when it fires, so a body that is immediately available incurs no cost.
 pub(crate) struct IdleTimer {
     limit: Option<Duration>,
+    is_set_by_route: bool,
     upload: Upload,
     waiting_since: Option<Instant>,
     timer: Option<Pin<Box<Sleep>>>,
@@ -165,10 +169,13 @@ impl IdleTimer {
             let since = waiting_since.max(last_sent);
             if since.elapsed() >= limit {
                 let reason = format!("no response body data received for {limit:?}");
-                let cause = format!("{reason} (`timeouts.idle`)");
-                let setting = "`timeouts.idle`";
-                let error = Error::from_setting(ErrorKind::UpstreamTimeout, setting, reason);
-                return Poll::Ready(error.with_cause(cause));
+                let kind = ErrorKind::UpstreamTimeout;
+                return Poll::Ready(timeout_error(
+                    kind,
+                    "timeouts.idle",
+                    self.is_set_by_route,
+                    reason,
+                ));
             }
             timer.as_mut().reset(since + limit);
         }

@@ -81,7 +81,11 @@ impl EndpointSet {
         tried: &mut TriedEndpoints,
     ) -> Result<SelectedEndpoint, Error> {
         let choice = match &*self.list {
-            [] => return Err(ErrorKind::NoEndpoint.into()),
+            [] => {
+                return Err(
+                    Error::new(ErrorKind::NoEndpoint).with_responsible("`urls` of the service")
+                );
+            }
             [only] if only.state.is_none() => SelectedEndpoint {
                 endpoint: only.clone(),
                 admission: None,

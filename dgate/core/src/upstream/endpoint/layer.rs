@@ -15,13 +15,13 @@ use super::selection::{CustomPolicy, EndpointOffer};
 use super::span;
 use super::uses::{self, HasAttempt};
 use crate::body::{BoxError, Response, hold};
-use crate::error::{Error, ErrorKind};
-use crate::exchange::ResponseSource;
+use crate::error::{Error, ErrorKind, Origin};
 use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::features::socket_claim::ClaimedUpgrade;
 use crate::exchange::features::spans;
 use crate::exchange::{
-    AttemptFailure, AttemptState, Destination, Exchange, LastAttempt, RespondingAttempt,
+    AttemptFailure, AttemptRecord, AttemptState, CallLog, CallRecord, Destination, Exchange,
+    RespondedBy, ServiceChoice,
 };
 use crate::hook::fetch_upstream::OfferEndpoints;
 use crate::layer::retry::{AnotherEndpoint, RetryPolicy};
@@ -51,6 +51,8 @@ pub(crate) struct BalanceLayer {
     /// endpoint is unresponsive. A `u32` keeps the request future small.
     unanswered_threshold: u32,
     has_sticky_cookie: bool,
+    /// How a cause names `timeouts.connect`.
+    connect_setting: &'static str,
     custom_policy: Option<Arc<CustomPolicy>>,
     require_auth: Option<Arc<AuthRequirement>>,
 }
@@ -106,7 +108,7 @@ impl BalanceState {
         let Some(mut attempt) = self.attempt.take() else {
             return;
         };
-        record_cancellation(&call.ctx, &attempt);
+        record_cancellation(call, &attempt);
         attempt.release();
         let set = Arc::clone(&endpoints.current());
         let classifier = attempt.classifier.clone();
@@ -197,6 +199,7 @@ impl BalanceLayer {
             reachability::unanswered_threshold(request_timeout, slow_call, is_sticky);
         Self {
             has_sticky_cookie,
+            connect_setting: "`timeouts.connect`",
             custom_policy: None,
             require_auth,
             endpoints,
@@ -206,6 +209,14 @@ impl BalanceLayer {
                 .try_into()
                 .unwrap_or(u32::MAX),
         }
+    }
+
+    /// Makes causes name the route's `timeouts.connect` instead of the service's.
+    pub(crate) fn with_route_connect_timeout(mut self, is_from_route: bool) -> Self {
+        if is_from_route {
+            self.connect_setting = "`timeouts.connect` of the route";
+        }
+        self
     }
 
     pub(crate) fn with_custom_policy(self, custom_policy: Option<Arc<CustomPolicy>>) -> Self {
@@ -282,13 +293,15 @@ impl BalanceLayer {
         let span_guard = spans::timeline(ctx)
             .and_then(|all| span::begin(all, call, &endpoint.peer.target, is_balanced));
         if is_described(ctx) {
-            let running = LastAttempt {
-                endpoint: endpoint.clone(),
-                configured: is_balanced,
-                state: classifier.running_state(),
-                is_final: false,
-            };
-            running.store(ctx);
+            let service = selected_service(call);
+            CallLog::update(ctx, |log| {
+                log.record.service.clone_from(&service);
+                log.record.attempt = Some(AttemptRecord {
+                    endpoint: endpoint.clone(),
+                    configured: is_balanced,
+                    state: classifier.running_state(),
+                });
+            });
         }
         // An attempt is large, so the first one is constructed in place.
         let create = || Attempt {
@@ -393,10 +406,10 @@ impl BalanceLayer {
         let _waiting = attempt.waiting.take();
         let status = effective_status(response, call.is_grpc);
         let time = attempt.head.map_or_else(Instant::now, |head| head.time);
-        if is_described(ctx) {
+        // The guess about a dropped call needs the statuses of the other calls.
+        if is_described(ctx) || ctx.parent().is_some() || ctx.upstream_attempts() > 1 {
             record_response_time(call, attempt, time, response);
         }
-        ResponseSource::of(ctx).begin(response.status());
         if let Some(span_guard) = attempt.span_guard.take() {
             span::end_with_response(span_guard, attempt, response);
         }
@@ -447,7 +460,8 @@ impl BalanceLayer {
         let websocket = protocol.is_some_and(|p| p.as_bytes().eq_ignore_ascii_case(b"websocket"));
         let Some(client) = ClaimedUpgrade::take(ctx, websocket.then(|| response.headers())) else {
             return Err(Error::new(ErrorKind::UpstreamProtocol)
-                .with_cause("received status 101 although no upgrade was requested"));
+                .with_cause("received status 101 although no upgrade was requested")
+                .with_responsible("the endpoint"));
         };
         let guard = ctx.vars().get::<TunnelGuard>().cloned();
         let log = websocket.then(|| {
@@ -552,7 +566,15 @@ impl BalanceLayer {
             error = stage.connect_timeout(&error);
         }
         let outcome = attempt.classifier.error(call, &mut error);
-        record_failure(call, attempt, &error);
+        record_failure(call, attempt, &mut error);
+        if error.origin() == Origin::Upstream && error.response_cause().is_none() {
+            let responsible = match error.kind() {
+                ErrorKind::ConnectTimeout => self.connect_setting,
+                _ if attempt.is_balanced => "the endpoint in the service's `urls`",
+                _ => "the endpoint that a hook selected",
+            };
+            error = error.with_responsible(responsible);
+        }
         if error.unsent() {
             if attempt.needs_recording && client::is_endpoint_fault(&error) {
                 self.endpoints
@@ -584,8 +606,8 @@ fn is_described(ctx: &Exchange) -> bool {
 
 /// Describes an attempt that has ended at `time`.
 #[inline]
-fn ended(attempt: &Attempt, time: Instant, failure: Option<AttemptFailure>) -> LastAttempt {
-    LastAttempt {
+fn ended(attempt: &Attempt, time: Instant, failure: Option<AttemptFailure>) -> AttemptRecord {
+    AttemptRecord {
         endpoint: attempt.endpoint.clone(),
         configured: attempt.is_balanced,
         state: AttemptState::Ended {
@@ -593,39 +615,49 @@ fn ended(attempt: &Attempt, time: Instant, failure: Option<AttemptFailure>) -> L
             upload_micros: attempt.classifier.client_wait_micros(),
             failure: failure.map(Box::new),
         },
-        is_final: false,
     }
 }
 
-/// Pairs an attempt with the service that a handler has selected for its call.
-fn responding_attempt(call: &Call, attempt: &LastAttempt) -> RespondingAttempt {
-    RespondingAttempt {
-        attempt: attempt.clone(),
-        service: call.head.extensions.get().cloned(),
-    }
+/// The service that a handler has selected for this call.
+#[inline]
+fn selected_service(call: &Call) -> Option<Arc<ServiceChoice>> {
+    call.head.extensions.get().cloned().map(Arc::new)
 }
 
 /// Records the arrival of a response head for the access log.
 #[inline]
 fn record_response_time(call: &Call, attempt: &Attempt, time: Instant, response: &mut Response) {
-    let ended = ended(attempt, time, None);
+    let service = selected_service(call);
+    let status = Some(response.status());
+    let record = || CallRecord {
+        service: service.clone(),
+        attempt: Some(ended(attempt, time, None)),
+        status,
+        responded_by: RespondedBy::Default,
+    };
+    CallLog::update(&call.ctx, |log| log.record = record());
+    // The outermost call's response cannot be discarded, and an extension costs an allocation.
     if call.ctx.parent().is_some() {
-        response
-            .extensions_mut()
-            .insert(responding_attempt(call, &ended));
+        record().attach(&call.ctx, response.extensions_mut());
     }
-    ended.store(&call.ctx);
 }
 
-/// Records the failed phase in the access log and the attempt's span.
+/// Describes an attempt that has ended without a response.
+fn failed(call: &Call, attempt: &Attempt) -> CallRecord {
+    CallRecord {
+        service: selected_service(call),
+        attempt: Some(ended(attempt, Instant::now(), Some(attempt.failure()))),
+        ..CallRecord::default()
+    }
+}
+
+/// Records the failed phase in the error, the access log and the attempt's span.
 #[cold]
-fn record_failure(call: &Call, attempt: &mut Attempt, error: &Error) {
+fn record_failure(call: &Call, attempt: &mut Attempt, error: &mut Error) {
     if is_described(&call.ctx) {
-        let failed = ended(attempt, Instant::now(), Some(attempt.failure()));
-        if call.ctx.parent().is_some() {
-            responding_attempt(call, &failed).store_failure(&call.ctx);
-        }
-        failed.store(&call.ctx);
+        let failed = failed(call, attempt);
+        CallLog::update(&call.ctx, |log| log.record.copy_attempt(&failed));
+        failed.attach(&call.ctx, error.attachments_mut());
     }
     if let Some(span_guard) = attempt.span_guard.take() {
         span::end_with_error(span_guard, attempt, error);
@@ -634,18 +666,18 @@ fn record_failure(call: &Call, attempt: &mut Attempt, error: &Error) {
 
 /// Like [`record_failure`], for an attempt that a disconnect, a timeout or a handler has dropped.
 #[cold]
-fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
+fn record_cancellation(call: &Call, attempt: &Attempt) {
     if let Some(span_guard) = &attempt.span_guard {
         span::describe_transfer(span_guard, attempt, attempt.failure().phase);
     }
-    // Leave a finished record unchanged, because it may belong to a concurrent upstream request
-    // that produced the client's response.
-    let is_running = LastAttempt::of(ctx)
-        .as_ref()
-        .is_some_and(|last| matches!(last.state, AttemptState::Running { .. }));
-    if is_running {
-        ended(attempt, Instant::now(), Some(attempt.failure())).store(ctx);
-    }
+    let failed = failed(call, attempt);
+    CallLog::update(&call.ctx, |log| {
+        // A finished attempt belongs to a concurrent call, which may have produced the response.
+        let state = log.record.attempt.as_ref().map(|attempt| &attempt.state);
+        if matches!(state, Some(AttemptState::Running { .. })) {
+            log.record.copy_attempt(&failed);
+        }
+    });
 }
 
 impl Endpoint {

@@ -67,7 +67,7 @@ pub(super) fn outgoing(
         match *name {
             header::HOST if rules.preserve_host => host = Some(value.clone()),
             header::VIA if rules.via.get().is_in_via(value) => {
-                return Err(ErrorKind::LoopDetected.into());
+                return Err(loop_error());
             }
             header::UPGRADE => {
                 hop_headers.push(name.clone());
@@ -96,7 +96,7 @@ pub(super) fn outgoing(
             // These are not standard names in `http`, so they are cheapest to compare as strings.
             _ => match name.as_str() {
                 "cdn-loop" if rules.via.get().is_in_cdn_loop(value) => {
-                    return Err(ErrorKind::LoopDetected.into());
+                    return Err(loop_error());
                 }
                 "keep-alive" | "proxy-connection" => hop_headers.push(name.clone()),
                 _ => {}
@@ -192,4 +192,9 @@ fn tunnels_http(protocol: &HeaderValue) -> bool {
             .iter()
             .any(|other| name.eq_ignore_ascii_case(other))
     })
+}
+
+#[cold]
+fn loop_error() -> Error {
+    Error::new(ErrorKind::LoopDetected).with_responsible("`urls` of the service")
 }

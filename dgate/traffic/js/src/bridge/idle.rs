@@ -4,7 +4,7 @@
 use crate::engine::call::Call;
 use crate::engine::vm::Vm;
 use dgate_core::body::limit_pauses;
-use dgate_core::internal::exchange::LatestService;
+use dgate_core::internal::exchange::CallRecord;
 use dgate_core::{Body, Error, ErrorKind};
 use std::time::Duration;
 
@@ -16,21 +16,22 @@ pub(super) fn with_idle_timeout(vm: &Vm<'_>, body: Body) -> Body {
     let current = vm.current.borrow();
     let route_timeout = current
         .as_ref()
-        .and_then(|call| LatestService::idle_timeout(&call.exchange()));
+        .and_then(|call| CallRecord::idle_timeout(&call.exchange()));
     with_timeout(body, route_timeout.unwrap_or(Some(DEFAULT_IDLE_TIMEOUT)))
 }
 
 /// Applies the idle timeout to a body that the module reads. The timeout is at least `limits.wall`.
 pub(super) fn with_read_timeout(call: &Call, body: Body) -> Body {
     let exchange = call.exchange();
-    let route_timeout = LatestService::idle_timeout(&exchange);
+    let route_timeout = CallRecord::idle_timeout(&exchange);
     let idle = route_timeout.unwrap_or(Some(DEFAULT_IDLE_TIMEOUT));
     with_timeout(body, idle.map(|idle| idle.max(call.module.limits.wall)))
 }
 
 fn with_timeout(body: Body, limit: Option<Duration>) -> Body {
     limit_pauses(body, limit, |limit| {
-        let cause = format!("a fetched body was idle for {limit:?} (timeouts.idle)");
-        Error::new(ErrorKind::UpstreamTimeout).with_cause(cause)
+        let reason = format!("a fetched body was idle for {limit:?}");
+        let cause = format!("{reason} (timeouts.idle)");
+        Error::from_setting(ErrorKind::UpstreamTimeout, "`timeouts.idle`", reason).with_cause(cause)
     })
 }

@@ -21,7 +21,7 @@ use crate::engine::waits::WaitKind;
 use dgate_core::content::is_signed;
 use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::internal::exchange::LatestService;
+use dgate_core::internal::exchange::CallRecord;
 use dgate_core::internal::pipeline::{ChoiceError, FoundService};
 use dgate_core::internal::reply::{remove_error_marks, set_relayed};
 use dgate_core::internal::upstream::AssignedHeader;
@@ -257,9 +257,6 @@ pub(super) fn begin<'js>(
         if let Some(service) = service {
             next = next.choose_service(service, &mut request);
         }
-        // Read the choice from the request, because an earlier handler may have selected a service.
-        let choice = request.extensions().get().cloned();
-        LatestService::set(&call.exchange(), choice);
         if !request.method().is_idempotent() {
             let exchange = call.exchange();
             let mut locals = exchange.request_locals();
@@ -438,7 +435,7 @@ pub(crate) fn restore(call: &Call, response: &mut Response) {
             let (head, _) = respond_early(&call.exchange(), error.into(), false).into_parts();
             *response.extensions_mut() = head.extensions;
         }
-        Err(_) => return,
+        Err(error) => return CallRecord::pass_on(error.attachments(), response.extensions_mut()),
     }
     set_relayed(response, true);
 }

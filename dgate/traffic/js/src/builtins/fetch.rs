@@ -27,7 +27,7 @@ use dgate_core::exchange::WeakExchange;
 use dgate_core::internal::exchange::Shadow;
 use dgate_core::transform::declare_empty_body;
 use dgate_core::upstream::{PassProxyAuthorization, TimeoutsConfig};
-use dgate_core::{Body, BoxError, BoxFuture, Error, Target};
+use dgate_core::{Body, BoxError, BoxFuture, Error, Origin, Target};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode, Uri};
 use http_body::Body as _;
@@ -240,6 +240,7 @@ impl RunningFetch {
             let result = match self.send() {
                 Ok(PendingResponse::Network(pending)) => pending
                     .await
+                    .map(|response| response.map(|body| self.attribute_failure(body)))
                     .map_err(|error| self.to_operation_error(error)),
                 Ok(PendingResponse::InProcess(pending)) => {
                     pending.await.map_err(OperationError::type_error)
@@ -289,6 +290,23 @@ impl RunningFetch {
                 return Outcome::Fail(error);
             }
         }
+    }
+
+    /// Makes this `fetch` the cause if the response body fails, rather than the route's service.
+    fn attribute_failure(&self, body: Body) -> Body {
+        if body.is_end_stream() {
+            return body;
+        }
+        let module = self.owner.module.name.clone();
+        let host = self.url[url::Position::BeforeHost..url::Position::AfterPort].to_owned();
+        Body::new(body.map_err(move |error| {
+            let error = Error::from_response_body(error);
+            // The client's upload can also end the response.
+            if error.origin() != Origin::Upstream {
+                return error;
+            }
+            error.with_responsible(format!("`fetch` from {host} in module `{module}`"))
+        }))
     }
 
     /// Returns the result of a request that has failed. If its body is the reason, the exception

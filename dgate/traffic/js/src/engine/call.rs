@@ -502,14 +502,15 @@ impl Call {
     }
 
     fn stream_error(&self) -> Error {
-        match self.exceeded.get() {
+        let error = match self.exceeded.get() {
             Some(limit) => Error::new(ErrorKind::ModuleLimit)
                 .with_private_detail(self.module.limit_message(*limit)),
             None => Error::new(ErrorKind::Module).with_private_detail(format!(
                 "a stream of module `{}` ended before it was complete",
                 self.module.name
             )),
-        }
+        };
+        error.with_responsible(format!("plugin `module/{}`", self.module.name))
     }
 
     /// Returns the number of pending operations that are not kept alive for other invocations.

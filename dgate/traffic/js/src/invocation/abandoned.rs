@@ -8,6 +8,9 @@
 use super::Invocation;
 use crate::engine::failure::Failure;
 use crate::engine::pausable::Pausable;
+use dgate_core::exchange::Cancellation;
+use dgate_core::internal::exchange::CallRecord;
+use dgate_core::reply::ResponseCause;
 use std::future::poll_fn;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::runtime::Handle;
@@ -35,6 +38,30 @@ impl Invocation {
             drop(shutdown_guard);
         }));
         true
+    }
+
+    /// Names the module if its request is cancelled while the hook has nothing to wait for. QuickJS
+    /// has no stack trace for a suspended function, so the position of the `await` is unknown.
+    pub(super) fn report_stall(&self) {
+        if self.has_shareable_operations() || self.engine.resources.socket_count() > 0 {
+            return;
+        }
+        let exchange = self.call.exchange();
+        let module = &self.call.module;
+        let wait = "awaited a promise without any pending I/O or timer";
+        match exchange.cancellation() {
+            Some(Cancellation::ClientLeft | Cancellation::Shutdown) => {
+                let name = format!("module/{}", module.name);
+                let reason = format!("the request was cancelled while the module {wait}");
+                CallRecord::set_cause(&exchange, ResponseCause::from_plugin(&name, reason));
+            }
+            // The timeout's error has its own cause.
+            Some(Cancellation::TimedOut(_)) => {
+                let message = format!("the request timed out while the module {wait}");
+                module.log_uncaught(&exchange, "warn", &message);
+            }
+            _ => {}
+        }
     }
 
     /// Whether a promise that the hook passed to `waitUntil` is still pending.

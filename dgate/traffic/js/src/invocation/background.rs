@@ -327,8 +327,11 @@ impl Drop for Invocation {
             self.engine.occupancy.in_background.fetch_sub(1, Relaxed);
             return;
         }
-        if self.stage == Stage::Running && self.continue_without_client() {
-            return;
+        if self.stage == Stage::Running {
+            self.report_stall();
+            if self.continue_without_client() {
+                return;
+            }
         }
         let has_work = self.is_needed() || self.reads_fetched_stream();
         let continues = has_work && tokio::runtime::Handle::try_current().is_ok();

@@ -154,7 +154,8 @@ struct NotReady;
 impl Answer for NotReady {
     fn answer(&self, _: Request) -> BoxFuture<Result<Response, BoxError>> {
         let cause = "a plugin of the route references a missing secret, service or consumer";
-        let error = Error::new(ErrorKind::NotReady).with_cause(cause);
+        let error =
+            Error::from_setting(ErrorKind::NotReady, "the global plugins", cause).with_cause(cause);
         Box::pin(std::future::ready(Err(error.into())))
     }
 }

@@ -8,7 +8,7 @@ use super::{Compilation, Snapshot};
 use crate::choice::{self, Callers};
 use crate::on_request::on_request;
 use dgate_core::exchange::RouteInfo;
-use dgate_core::internal::exchange::LatestService;
+use dgate_core::internal::exchange::CallRecord;
 use dgate_core::internal::pipeline::{FoundService, ServiceFinder};
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::{Pipeline, Upstream};
@@ -127,7 +127,7 @@ impl CallableServices {
         let FoundService { choice, stack } = self.find(name, Callers::default())?;
         let enter = on_request(move |ctx, req| {
             ctx.set_route(info.clone(), Vec::new());
-            LatestService::set(ctx, Some(choice.clone()));
+            CallRecord::begin(ctx, Some(&choice));
             req.extensions_mut().insert(choice.clone());
         });
         // Save the job's original headers, because `require_auth` checks that a credential came

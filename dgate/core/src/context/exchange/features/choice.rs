@@ -2,8 +2,6 @@
 //! access log and timeouts depend on the selection.
 
 use super::side_call::EntryId;
-use crate::exchange::Exchange;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,34 +37,5 @@ impl ServiceChoice {
             idle_timeout: None,
             skipped_entries: Vec::new(),
         }
-    }
-}
-
-/// The service that the request's handlers most recently forwarded to.
-#[derive(Default)]
-pub struct LatestService(Mutex<Option<ServiceChoice>>);
-
-impl LatestService {
-    /// Records the service that a handler most recently forwarded to. `None` means the route's own
-    /// service.
-    pub fn set(ctx: &Exchange, choice: Option<ServiceChoice>) {
-        if choice.is_some() || ctx.slots().get::<Self>().is_some() {
-            *ctx.slots().get_or_default::<Self>().0.lock() = choice;
-        }
-    }
-
-    /// Returns the route's `timeouts.idle` setting, falling back to the most recently called
-    /// service's. Returns `None` if there is no route.
-    pub fn idle_timeout(ctx: &Exchange) -> Option<Option<Duration>> {
-        match Self::get(ctx) {
-            Some(choice) => Some(choice.idle_timeout),
-            None => Some(ctx.route()?.idle_timeout),
-        }
-    }
-
-    /// Returns the service that a handler most recently selected.
-    #[inline]
-    pub(crate) fn get(ctx: &Exchange) -> Option<ServiceChoice> {
-        ctx.slots().get::<Self>()?.0.lock().clone()
     }
 }

@@ -18,7 +18,6 @@ pub(crate) mod log_fields;
 pub(crate) mod observer;
 pub(crate) mod queue_time;
 pub(crate) mod redaction;
-pub(crate) mod responder;
 pub(crate) mod selection_inputs;
 pub(crate) mod shadow;
 pub(crate) mod side_call;

@@ -15,13 +15,11 @@ use super::request_size::RequestSize;
 use crate::body::Request;
 use crate::cause::ResponseCause;
 use crate::error::{Error, ErrorKind};
-use crate::exchange::LastAttempt;
-use crate::exchange::features::choice::LatestService;
 use crate::exchange::features::denial::Denial;
 use crate::exchange::features::log_fields::CustomFields;
 use crate::exchange::features::spans;
-use crate::exchange::{AttemptState, CacheResult, Exchange, LogFields};
-use crate::reply::{response_cause, write_responder};
+use crate::exchange::{AttemptState, CacheResult, CallLog, CallRecord, Exchange, LogFields};
+use crate::reply::write_responder;
 use crate::secrets::{self, Scope};
 use crate::timeline::Timeline;
 use http::{HeaderValue, StatusCode, Version, header};
@@ -289,7 +287,7 @@ impl AccessRecord {
         if let Some(route) = ctx.route() {
             self.set_text(Text::Namespace, route.namespace.as_bytes());
             self.set_text(Text::Route, route.name.as_bytes());
-            let chosen = LatestService::get(ctx).map(|choice| choice.name);
+            let chosen = CallRecord::selected_name(ctx);
             if let Some(service) = chosen.as_ref().or(route.service.as_ref()) {
                 self.set_text(Text::Service, service.as_bytes());
             }
@@ -299,23 +297,25 @@ impl AccessRecord {
         if let Some(identity) = ctx.identity() {
             self.set_text(Text::Consumer, identity.name.as_bytes());
         }
-        let mut has_upstream_response = false;
-        if let Some(last) = &*LastAttempt::of(ctx) {
-            has_upstream_response = last.has_response();
+        let log = CallLog::of_request(ctx);
+        if let Some(attempt) = &log.record.attempt {
             let start = self.texts.len();
-            last.endpoint.write_name(last.configured, &mut self.texts);
+            attempt
+                .endpoint
+                .write_name(attempt.configured, &mut self.texts);
             self.set_range(Text::Endpoint, start);
-            self.add_attempt(&last.state);
+            self.add_attempt(&attempt.state);
         }
         let start = self.texts.len();
-        write_responder(ctx, has_upstream_response, &mut self.texts);
+        write_responder(ctx, &log.record, &mut self.texts);
         self.set_range(Text::Responder, start);
-        if let Some(cause) = response_cause(ctx, &self.texts[start..], outcome.error) {
-            self.set_cause(ctx, &cause);
+        if let Some(cause) = &log.cause {
+            self.set_cause(ctx, cause);
         }
+        drop(log);
         self.request_bytes = self.request_size.bytes();
         self.client = ctx.client_ip().and_then(policy::mask_ip);
-        self.attempt = LastAttempt::number(ctx);
+        self.attempt = ctx.last_attempt_number();
         self.revision = ctx.revision();
         self.cache = ctx.cache_result();
         self.outcome = outcome;

@@ -90,7 +90,8 @@ impl Reply {
 
 /// An error's message and causes, without its code.
 fn describe(error: &(dyn std::error::Error + 'static)) -> String {
-    let Some(error) = error.downcast_ref::<Error>() else {
+    // A body's wrappers repeat the message of their error.
+    let Some(error) = chain(Some(error)).find_map(|link| link.downcast_ref::<Error>()) else {
         let causes: Vec<_> = chain(Some(error)).map(ToString::to_string).collect();
         return truncate_line(&causes.join(": "));
     };

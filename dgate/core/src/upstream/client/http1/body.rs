@@ -69,7 +69,9 @@ struct StreamedBody {
 }
 
 fn reset_error(cause: impl Into<BoxError>) -> Error {
-    Error::new(ErrorKind::UpstreamReset).with_cause(cause)
+    Error::new(ErrorKind::UpstreamReset)
+        .with_cause(cause)
+        .with_responsible("the endpoint")
 }
 
 /// Returns whether the error is a normal end of a close-delimited body. Many TLS servers omit

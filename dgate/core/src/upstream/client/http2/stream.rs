@@ -416,7 +416,9 @@ impl ResponseBody {
         {
             return upload_error;
         }
-        Error::new(ErrorKind::UpstreamReset).with_cause(error)
+        Error::new(ErrorKind::UpstreamReset)
+            .with_cause(error)
+            .with_responsible("the endpoint")
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {

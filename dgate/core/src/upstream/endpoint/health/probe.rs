@@ -224,6 +224,7 @@ async fn send(
             client: None,
             via: None,
             idle_timeout: None,
+            is_idle_set_by_route: false,
         },
         connect_timeout: None,
         is_repeatable: false,
