@@ -291,6 +291,10 @@ struct HiddenCookies(SmallVec<[HeaderValue; 1]>);
 /// A call's URI before a plugin removed credentials from it.
 struct UriWithCredentials(Uri);
 
+/// The query parameters that plugins have removed as credentials, as the client has encoded them.
+#[derive(Clone, Default)]
+struct HiddenParameters(Vec<String>);
+
 /// Lets the authentication plugins of a side call read the credentials that were hidden in `from`.
 pub(crate) fn share_hidden_credentials(from: &Exchange, to: &Exchange) {
     to.share_local::<HiddenHeaders>(from);
@@ -298,6 +302,7 @@ pub(crate) fn share_hidden_credentials(from: &Exchange, to: &Exchange) {
     to.share_local::<UriWithCredentials>(from);
     to.share_request_local::<HiddenHeaders>(from);
     to.share_request_local::<HiddenCookies>(from);
+    to.share_request_local::<HiddenParameters>(from);
 }
 
 /// Returns the values that the client sent in a credentials header, even if an outer plugin has
@@ -462,8 +467,37 @@ pub fn shown_path<'a>(ctx: &'a Exchange, path: &'a str) -> &'a str {
 /// [`shown_target`] still returns the original URI.
 pub fn hide_in_target(ctx: &Exchange, target: &mut Uri, stripped_uri: Uri) {
     let original_uri = std::mem::replace(target, stripped_uri);
+    let remaining: Vec<_> = raw_parameters(target).collect();
+    let removed = raw_parameters(&original_uri).filter(|raw| !remaining.contains(raw));
+    ctx.request_locals()
+        .get_or_insert_default::<HiddenParameters>()
+        .0
+        .extend(removed.map(str::to_owned));
     if ctx.call_var::<UriWithCredentials>().is_none() {
         ctx.set_call_var(UriWithCredentials(original_uri));
+    }
+}
+
+fn raw_parameters(uri: &Uri) -> impl Iterator<Item = &str> {
+    query::parameters(uri.query().unwrap_or_default()).map(|parameter| parameter.raw)
+}
+
+/// Removes the credentials that plugins have hidden in the query, from a URI that a module has
+/// received before that.
+pub(crate) fn hide_parameters_again(ctx: &Exchange, target: &mut Uri) {
+    let Some(HiddenParameters(hidden)) = ctx.request_locals().get().cloned() else {
+        return;
+    };
+    let is_hidden = |raw: &str| hidden.iter().any(|parameter| parameter == raw);
+    if !raw_parameters(target).any(is_hidden) {
+        return;
+    }
+    let rest: Vec<_> = raw_parameters(target)
+        .filter(|raw| !is_hidden(raw))
+        .collect();
+    // Removing parameters keeps a URI valid.
+    if let Ok(stripped_uri) = query::replace(target, &rest.join("&")) {
+        *target = stripped_uri;
     }
 }
 

@@ -128,6 +128,17 @@ async fn late_hook_sends_identity_from_later_authentication() {
 }
 
 #[tokio::test]
+async fn late_hook_does_not_send_key_from_query() {
+    let mut site = Site::new(
+        "export async function responseModifier(ctx) { await ctx.next(ctx.request, { service: 'side' }); }",
+    );
+    site.route()["plugins"] = json!(["module/m", key_auth()]);
+    let reply = send(&site.start(), &format!("GET /?x-key={KEY}&page=2")).await;
+    assert_eq!(reply.status, 200);
+    assert_eq!(last_request(&site.side).uri, "/?page=2");
+}
+
+#[tokio::test]
 async fn require_auth_rejects_side_call_for_unauthenticated_client() {
     let mut site = Site::new(REPORT_STATUS);
     site.side_service()["require_auth"] = true.into();

@@ -9,11 +9,12 @@
 //! run for a rejected request.
 
 use crate::body::{Body, BoxError, BoxFuture, Replay, Request, Response};
+use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::pipeline::next::PendingChecks;
 use crate::pipeline::{Answer, Pipeline};
 use crate::reply::is_for_error;
-use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_METHOD, CONTENT_LENGTH};
+use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_METHOD};
 use http::request::Parts;
 use http::{Method, StatusCode, Uri};
 use http_body::Body as _;
@@ -31,7 +32,7 @@ pub enum EarlyResponse {
     /// The entry may respond, so the checks run after it has done so.
     Possible {
         /// Whether a later entry authenticates requests. An early response skips that entry, so a
-        /// handler's own content must not replace the response.
+        /// handler must neither change data nor redirect.
         precedes_authentication: bool,
     },
 }
@@ -113,16 +114,20 @@ impl Answer for ChecksAfterResponse {
         Box::pin(async move {
             let response = response.await?;
             let saved = slot.lock().take();
-            let Some(saved) = saved.filter(|saved| needs_checks(&saved.head, &response)) else {
+            let Some(saved) =
+                saved.filter(|saved| needs_checks(&saved.head, &response, precedes_authentication))
+            else {
                 return Ok(response);
             };
-            let early = UncheckedResponse {
-                method: saved.head.method.clone(),
-                uri: saved.head.uri.clone(),
-                response: Arc::new(Mutex::new(Some(response))),
+            Box::pin(check(
+                ctx,
+                checks,
+                saved,
                 entry,
-            };
-            Box::pin(early.check(ctx, checks, saved, precedes_authentication)).await
+                response,
+                precedes_authentication,
+            ))
+            .await
         })
     }
 }
@@ -146,9 +151,11 @@ impl Answer for PassedOn {
 }
 
 /// Returns whether an early response admits the request.
-fn needs_checks(request: &Parts, response: &Response) -> bool {
-    // A redirect may lead to a login page, so no function may change data for that request.
-    let may_be_rejected_write = is_redirect(response) && !request.method.is_safe();
+fn needs_checks(request: &Parts, response: &Response, precedes_authentication: bool) -> bool {
+    // No function may change data for a request that has skipped authentication, or that is
+    // redirected, possibly to a login page.
+    let may_be_rejected_write =
+        (is_redirect(response) || precedes_authentication) && !request.method.is_safe();
     // Browsers send no credentials with a preflight.
     let is_preflight_response = request.method == Method::OPTIONS
         && request.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
@@ -178,49 +185,50 @@ struct UncheckedResponse {
     entry: Pipeline,
 }
 
-impl UncheckedResponse {
-    /// Runs the checks. If the entry has redirected the client or skipped authentication, they can
-    /// reject the request or pass it on, but cannot serve their own content.
-    async fn check(
-        self,
-        ctx: Exchange,
-        mut checks: PendingChecks,
-        saved: SavedRequest,
-        precedes_authentication: bool,
-    ) -> Result<Response, BoxError> {
-        let unused = self.response.clone();
-        let redirect = unused.lock().as_ref().and_then(copy_redirect);
-        let is_final = precedes_authentication || redirect.is_some();
-        let responder = Pipeline::of(self);
-        loop {
-            let body = saved.body.as_ref().map(Replay::rewound);
-            let req = Request::from_parts(saved.head.clone(), body.unwrap_or_default());
-            let checked = checks.run(ctx.clone(), responder.clone(), req).await?;
-            if !is_final || is_rejection(&checked) || is_redirect(&checked) {
-                return Ok(checked);
+/// Runs the checks for the response of `entry`. They can reject the request, but their own content
+/// never replaces that response, because it may be a login page or may have skipped later entries.
+async fn check(
+    ctx: Exchange,
+    mut checks: PendingChecks,
+    saved: SavedRequest,
+    entry: Pipeline,
+    response: Response,
+    precedes_authentication: bool,
+) -> Result<Response, BoxError> {
+    let was_redirected = is_redirect(&response);
+    let (head, body) = response.into_parts();
+    let content = Replay::new(body, ctx.max_buffered_body());
+    let copy = Response::from_parts(head.clone(), Body::new(content.attempt()));
+    let unused = Arc::new(Mutex::new(Some(copy)));
+    let responder = Pipeline::of(UncheckedResponse {
+        method: saved.head.method.clone(),
+        uri: saved.head.uri.clone(),
+        response: unused.clone(),
+        entry,
+    });
+    loop {
+        let body = saved.body.as_ref().map(Replay::rewound);
+        let req = Request::from_parts(saved.head.clone(), body.unwrap_or_default());
+        let checked = checks.run(ctx.clone(), responder.clone(), req).await?;
+        if is_rejection(&checked) {
+            return Ok(checked);
+        }
+        if is_redirect(&checked) && !was_redirected {
+            // The redirect may lead to a login page, or to content for authenticated clients.
+            if precedes_authentication {
+                let cause =
+                    "a request handler has redirected a request that has skipped authentication";
+                return Err(Error::new(ErrorKind::Forbidden).with_cause(cause).into());
             }
-            if unused.lock().is_none() {
-                return Ok(redirect.unwrap_or(checked));
-            }
-            // A handler has served its own content, so the checks after it have not decided yet.
-            if !checks.skip_first() {
-                return Ok(unused.lock().take().unwrap_or(checked));
-            }
+            return Ok(checked);
+        }
+        // If a handler has served its own content, the checks after it have not decided yet. Asking
+        // them can run that handler again, which only a safe method allows.
+        let is_undecided = unused.lock().is_some() && saved.head.method.is_safe();
+        if !is_undecided || !checks.skip_first() {
+            return Ok(Response::from_parts(head, content.rewound()));
         }
     }
-}
-
-/// Copies a response without its body if it is a redirect.
-fn copy_redirect(response: &Response) -> Option<Response> {
-    if !is_redirect(response) {
-        return None;
-    }
-    let mut copy = Response::new(Body::empty());
-    *copy.status_mut() = response.status();
-    copy.extensions_mut().clone_from(response.extensions());
-    copy.headers_mut().clone_from(response.headers());
-    copy.headers_mut().remove(CONTENT_LENGTH);
-    Some(copy)
 }
 
 impl Answer for UncheckedResponse {

@@ -2,7 +2,9 @@
 //! service's plugins. `exchange/features/side_call.rs` explains why it has its own exchange.
 
 use super::forward::ClientHeaders;
-use crate::authenticate::{X_CONSUMER_USERNAME, set_identity_headers, share_hidden_credentials};
+use crate::authenticate::{
+    X_CONSUMER_USERNAME, hide_parameters_again, set_identity_headers, share_hidden_credentials,
+};
 use crate::body::{BoxError, Request, Response};
 use crate::exchange::CallRecord;
 use crate::exchange::Exchange;
@@ -63,6 +65,7 @@ impl SideCall {
     /// Returns any error from the service or its plugins.
     pub async fn send(self, mut req: Request) -> Result<Response, BoxError> {
         let FoundService { choice, stack } = self.service;
+        hide_parameters_again(&self.ctx, req.uri_mut());
         if let Some(context) = spans::trace_context(&self.caller) {
             context.add(req.headers_mut());
         }

@@ -18,7 +18,15 @@ use serde_json::{Value, json};
 const CHAINS_PER_GATEWAY: u64 = 60;
 
 /// The sources of the modules. An entry that admits a request puts its name into `x-by`.
-const MODULES: [(&str, &str); 19] = [
+const MODULES: [(&str, &str); 21] = [
+    (
+        "merging",
+        "export const requestHandler = async (ctx) => new Response(await (await ctx.next()).text(), { headers: { 'x-by': 'merging' } });",
+    ),
+    (
+        "download",
+        "export const requestHandler = () => new Response(null, { status: 302, headers: { location: '/signed', 'x-by': 'download' } });",
+    ),
     (
         "deny-handler",
         "export const requestHandler = () => new Response(null, { status: 403 });",
@@ -441,11 +449,19 @@ async fn a_function_does_not_bypass_a_later_rejection() {
         assert_eq!(site.post(json!({})).await.status, status, "{later}");
         assert!(site.app.take_requests().is_empty(), "{later}");
     }
+    site.with_plugins(&["writer", "reply", "key-auth"]).await;
+    assert_eq!(admitted_by(&site.post(json!({})).await), Some("reply"));
+    assert!(site.app.take_requests().is_empty());
+
     for (plugins, expected) in [
         (&["function", "moved"][..], Some("moved")),
         (&["function", "reply", "key-auth"], Some("reply")),
         (&["function", "deny-handler", "moved"], None),
-        (&["function", "reply"], Some("function")),
+        (&["function", "reply"], Some("reply")),
+        (&["function", "reply", "ip-restriction"], Some("reply")),
+        (&["merging", "reply", "key-auth"], Some("reply")),
+        (&["download", "moved"], Some("moved")),
+        (&["download", "reply", "key-auth"], None),
     ] {
         let reply = site.with_plugins(plugins).await.get("/", &[]).await;
         assert_eq!(admitted_by(&reply), expected, "{plugins:?}");

@@ -278,7 +278,10 @@ fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<(Next, u32)> {
         (forwarding.next.clone(), calls)
     };
     let limit = call.module.limits.fetches.max(MAX_CALLS);
-    if calls > limit {
+    if call.serves_socket() {
+        // Each message resets this limit.
+        call.count_fetch(ctx)?;
+    } else if calls > limit {
         let message = format!(
             "ctx.next: this hook call has forwarded its request {limit} times (limits.fetches)"
         );

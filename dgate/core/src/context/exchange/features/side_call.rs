@@ -92,8 +92,10 @@ impl SideCallOrigin {
     /// Gives the caller the two results of a side call that concern it. A response can contain what
     /// the call has learned about a user, so caches must treat both alike.
     pub(crate) fn report(ctx: &Exchange, caller: &Exchange) {
-        let has_new_consumer = ctx.is_authenticated() && !caller.is_authenticated();
-        if has_new_consumer || ctx.is_personal() && !caller.is_personal() {
+        let has_new_consumer = ctx.is_authenticated() && !caller.is_authenticated()
+            || ctx.verified_consumers().count() > caller.verified_consumers().count();
+        let is_marked = ctx.request().is_personal.load(Relaxed);
+        if has_new_consumer || is_marked || ctx.is_personal() && !caller.is_personal() {
             caller.set_personal();
         }
         if Shadow::is_discarded(ctx) {
