@@ -127,7 +127,7 @@ async fn cancels_unreachable_fetched_body_before_wall_limit() {
 }
 
 #[tokio::test]
-async fn kept_body_leaves_half_of_memory_to_requests() {
+async fn kept_body_leaves_most_memory_to_requests() {
     const MIB: usize = 1024 * 1024;
     let upstream = RawUpstream::start(|mut conn| async move {
         let is_large = conn.read_head().await?.starts_with("GET /large");

@@ -81,7 +81,7 @@ pub(super) enum BodyCancelled {
     #[error("the request that received this body has ended: read the body in `ctx.waitUntil`")]
     RequestEnded,
     #[error(
-        "no request was using this body, and it did not finish within the module's `limits.wall` and half of its `limits.memory`: fetch it again"
+        "no request was using this body, and it did not finish within the module's `limits.wall` and a quarter of its `limits.memory`: fetch it again"
     )]
     GraceExpired,
 }
@@ -329,7 +329,7 @@ impl SharedBodyBuffer {
         self.wake();
     }
 
-    /// Buffers the data that arrives while the body has no owner. Half of the budget is left for
+    /// Buffers the data that arrives while the body has no owner. Most of the budget is left for
     /// the bodies of active requests.
     fn poll_unowned(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Some(budget) = self.grace.as_ref().and_then(|grace| grace.budget.as_ref()) {
@@ -347,7 +347,7 @@ impl SharedBodyBuffer {
                 break;
             }
             let reservation = self.reservation.as_ref();
-            if reservation.is_some_and(BufferReservation::is_budget_half_used) {
+            if reservation.is_some_and(BufferReservation::should_pause_unowned) {
                 self.wake();
                 return Poll::Pending;
             }

@@ -124,12 +124,13 @@ impl BufferReservation {
 
     /// Whether memory is scarce enough that optional data should be dropped.
     pub(super) fn is_under_pressure(&self) -> bool {
-        self.size > SMALL_BODY_BYTES && self.is_budget_half_used()
+        self.size > SMALL_BODY_BYTES && self.budget.used().load(Relaxed) > self.budget.limit / 2
     }
 
-    /// Whether all bodies together use more than half of the budget.
-    pub(super) fn is_budget_half_used(&self) -> bool {
-        self.budget.used().load(Relaxed) > self.budget.limit / 2
+    /// Whether a body without a request should stop reading ahead. That happens well before
+    /// [pressure](Self::is_under_pressure), which would make other requests fail.
+    pub(super) fn should_pause_unowned(&self) -> bool {
+        self.budget.used().load(Relaxed) > self.budget.limit / 4
     }
 
     /// Checks the limit. `additional` is the number of bytes that the same body holds in another

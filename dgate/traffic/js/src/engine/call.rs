@@ -334,6 +334,11 @@ impl Call {
         }
     }
 
+    /// Whether the engine serves only this request, as with `isolation: request`.
+    pub(crate) fn has_own_engine(&self) -> bool {
+        matches!(self.exchange, ExchangeRef::Weak(_))
+    }
+
     /// Returns a strong reference for the invocation to hold, if the call has only a weak one.
     pub(crate) fn upgrade_weak_exchange(&self) -> Option<Exchange> {
         match &self.exchange {

@@ -114,6 +114,7 @@ impl Invocation {
     /// Whether a finished hook has left a read pending on a stream that the module may have kept.
     fn reads_fetched_stream(&self) -> bool {
         self.call.bodies.is_reading_fetched()
+            && !self.call.has_own_engine()
             && self.finished_hook.is_some()
             && self.call.exceeded.get().is_none()
     }

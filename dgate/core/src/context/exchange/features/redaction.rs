@@ -49,6 +49,10 @@ pub fn redact_credentials(ctx: &Exchange, namespace: &str, target: &Uri, headers
             register(ctx, RawCredential::Pair(pair));
         }
     };
+    // A plugin marks the credentials that it adds, such as the token that `oidc` forwards.
+    for value in headers.values().filter(|value| value.is_sensitive()) {
+        register(ctx, RawCredential::Header(value.clone()));
+    }
     CredentialNames::for_each_declared(namespace, |pattern| match pattern.location {
         Location::Header | Location::DelegatedHeader => {
             for (name, value) in headers {
