@@ -43,7 +43,14 @@ impl Invocation {
     /// Names the module if its request is cancelled while the hook has nothing to wait for. QuickJS
     /// has no stack trace for a suspended function, so the position of the `await` is unknown.
     pub(super) fn report_stall(&self) {
-        if self.has_shareable_operations() || self.engine.resources.socket_count() > 0 {
+        // The hook may await an operation that another request has started.
+        let occupancy = &self.engine.occupancy;
+        let has_other_work =
+            occupancy.awaited.load(Relaxed) > 1 || occupancy.in_background.load(Relaxed) > 0;
+        if has_other_work
+            || self.has_shareable_operations()
+            || self.engine.resources.socket_count() > 0
+        {
             return;
         }
         let exchange = self.call.exchange();
