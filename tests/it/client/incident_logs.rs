@@ -276,3 +276,16 @@ async fn ranks_failures_despite_module_log_flood() {
     let top = json_output(&dir, &["logs", "--top", "path", "--status", "5xx"]);
     assert_eq!(top["requests"], 1);
 }
+
+#[tokio::test]
+async fn omits_credentials_in_host_header() {
+    let gateway = Process::start(json!({}));
+    let head = "GET / HTTP/1.1\r\nHost: user:private@a.test\r\n\r\n".to_owned();
+    assert_eq!(send_raw(gateway.addr(), head).await.status, 400);
+
+    let logged = assert_succeeds(&client(&gateway), &["logs", "--status", "400", "-n", "1"]);
+    assert!(
+        logged.contains("a.test") && !logged.contains("private"),
+        "{logged}"
+    );
+}

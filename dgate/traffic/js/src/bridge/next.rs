@@ -390,7 +390,7 @@ async fn run(
 /// Logs a failed background call, which neither the client nor the access log sees.
 fn warn_if_failed(call: &Call, result: &CallResult) {
     let reason = match &result.outcome {
-        Err(error) => format!("{}: {error}", error.code()),
+        Err(error) => error.to_string(),
         Ok(_) if result.status.is_server_error() => format!("status {}", result.status),
         Ok(_) => return,
     };

@@ -182,7 +182,9 @@ impl AccessRecord {
             ..Self::default()
         });
         record.set_text(Text::Method, head.method);
-        record.set_text(Text::Host, head.host);
+        // A `Host` with credentials is invalid, but the request is still logged.
+        let host = head.host.rsplit(|byte| *byte == b'@').next();
+        record.set_text(Text::Host, host.unwrap_or_default());
         record.set_text(Text::Path, head.path);
         record.set_text(Text::UserAgent, head.user_agent);
         record.set_text(Text::Referer, head.referer);
