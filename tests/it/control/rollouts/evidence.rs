@@ -16,7 +16,12 @@ pub(super) fn dead_url(port: &ClosedPort) -> String {
 
 /// The state of each changed resource, as `kind name: state`.
 pub(super) fn evidence(rollout: &Value) -> Vec<String> {
-    let rows = rollout["figures"]["resources"].as_array().unwrap().iter();
+    let versions = rollout["figures"].as_object().unwrap();
+    assert_eq!(versions.len(), 2, "clients iterate over the versions");
+    let rows = versions["candidate"]["resources"]
+        .as_array()
+        .unwrap()
+        .iter();
     rows.map(|row| format!("{} {}: {}", row["kind"], row["name"], row["state"]).replace('"', ""))
         .collect()
 }

@@ -117,9 +117,6 @@ pub struct NotificationCounts {
 pub struct RolloutFigures {
     pub live: VersionFigures,
     pub candidate: VersionFigures,
-    /// Up to 1,000 changed resources, starting with those that have not succeeded.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub resources: Vec<ResourceEvidence>,
 }
 
 /// What requests have shown about a changed resource since the rollout began.
@@ -161,6 +158,9 @@ pub struct VersionFigures {
     /// Up to 100 routes, in the same order for both versions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<RouteMeasurements>,
+    /// For the candidate: up to 1,000 changed resources, starting with those that have not succeeded.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resources: Vec<ResourceEvidence>,
 }
 
 /// Statistics for one route in one version.

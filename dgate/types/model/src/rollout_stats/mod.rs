@@ -405,11 +405,10 @@ impl RolloutStats {
             json["routes"] = routes.iter().map(route).collect();
             json
         };
-        json!({
-            "live": version(Version::Live, &self.live),
-            "candidate": version(Version::Candidate, &self.candidate),
-            "resources": self.changes_to_json(),
-        })
+        // Clients iterate over this object, so it contains only the two versions.
+        let mut candidate = version(Version::Candidate, &self.candidate);
+        candidate["resources"] = self.changes_to_json();
+        json!({"live": version(Version::Live, &self.live), "candidate": candidate})
     }
 }
 

@@ -57,7 +57,8 @@ pub(super) fn by_route(stats: &RolloutFigures) -> String {
 
 /// A table with one row per changed resource. It starts with an empty line.
 pub(super) fn by_resource(stats: &RolloutFigures, is_in_progress: bool) -> String {
-    if stats.resources.is_empty() {
+    let resources = &stats.candidate.resources;
+    if resources.is_empty() {
         return String::new();
     }
     let uses = |counts: &UseCounts| match (counts.uses, counts.errors) {
@@ -65,7 +66,7 @@ pub(super) fn by_resource(stats: &RolloutFigures, is_in_progress: bool) -> Strin
         (uses, errors) => format!("{uses} ({errors} failed)"),
     };
     let mut rows = Table::new(vec!["changed", "evidence", "candidate uses", "live uses"]);
-    for resource in &stats.resources {
+    for resource in resources {
         let name = &resource.name;
         let label = match &resource.url {
             Some(url) => format!("endpoint {url} of {name}"),

@@ -23,8 +23,7 @@ interface Version extends RequestStats {
 
 export interface Versions {
   live: Version;
-  candidate: Version;
-  resources?: Evidence[];
+  candidate: Version & { resources?: Evidence[] };
 }
 
 interface Uses {
@@ -97,7 +96,7 @@ function describeEvidence(state: Evidence["state"], candidate: Uses, isActive: b
 }
 
 /** Shows what requests have shown about each changed resource, in all steps so far. */
-export function evidencePanel({ resources = [] }: Versions, isActive: boolean): Child {
+export function evidencePanel({ candidate: { resources = [] } }: Versions, isActive: boolean): Child {
   if (resources.length === 0) return;
   const rows = resources.map(({ kind, name, url, state, live, candidate }) => [
     url ? `endpoint ${url} of ${name}` : `${kind} ${name}`,
