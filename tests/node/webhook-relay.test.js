@@ -101,7 +101,7 @@ test("each provider's events are verified, survive a restart, and arrive with th
   const { gateway, run } = await relay(t, service.url);
   for (const [id, signer] of Object.entries(signers)) {
     const env = { PROVIDER: id === "svix" ? "standard" : id };
-    await gateway.api("PATCH", "route/default/hooks", { modules: [{ name: "hooks", env }] });
+    await gateway.api("PATCH", "route/default/hooks", { plugins: null, modules: [{ name: "hooks", env }] });
     const headers = await signer(id);
     assert.equal(await post(gateway, id, {}), 401);
     assert.equal(await post(gateway, id, await signer(id, OTHER_SECRET)), 401);
@@ -172,7 +172,8 @@ test("a named sender has its own secret, and a correction of its service applies
   const env = { SHOP_PROVIDER: "stripe", SHOP_SECRET: OTHER_SECRET, SHOP_SERVICE: "hooks" };
   const { gateway, dgate, run } = await relay(t, usual.url, env);
   await dgate(`put service billing urls=${billing.url}`);
-  await gateway.api("PATCH", "route/default/hooks", { modules: [{ name: "hooks", env: { SENDER: "SHOP" } }] });
+  const plugins = [{ name: "module/hooks", config: { sender: "SHOP" } }];
+  await gateway.api("PATCH", "route/default/hooks", { plugins });
   assert.equal(await post(gateway, "a", await signers.stripe("a")), 401);
   assert.equal(await post(gateway, "a", await signers.stripe("a", OTHER_SECRET)), 202);
   await gateway.api("PATCH", "module/default/hooks", { env: { SHOP_SERVICE: "billing" } });
@@ -188,7 +189,7 @@ test("a route's own secret and service still apply to its events", async (t) => 
   const { gateway, dgate, run } = await relay(t, usual.url);
   await dgate(`put service billing urls=${billing.url}`);
   const env = { SECRET: OTHER_SECRET, SERVICE: "billing" };
-  await gateway.api("PATCH", "route/default/hooks", { modules: [{ name: "hooks", env }] });
+  await gateway.api("PATCH", "route/default/hooks", { plugins: null, modules: [{ name: "hooks", env }] });
   assert.equal(await post(gateway, "a", await signers.github("a", OTHER_SECRET)), 202);
   await run();
   assert.deepEqual(deliveredIds(usual), []);
@@ -238,7 +239,8 @@ test("a failing service gets one batch in a run, and does not hold up another se
   const { gateway, dgate, run } = await relay(t, failing.url, { SHOP_SECRET: SECRET, SHOP_SERVICE: "billing" });
   await dgate(`put service billing urls=${billing.url}`);
   for (let n = 0; n < 40; n++) assert.equal(await post(gateway, `e${n}`), 202);
-  await gateway.api("PATCH", "route/default/hooks", { modules: [{ name: "hooks", env: { SENDER: "SHOP" } }] });
+  const modules = [{ name: "hooks", env: { SENDER: "SHOP" } }];
+  await gateway.api("PATCH", "route/default/hooks", { plugins: null, modules });
   assert.equal(await post(gateway, "paid"), 202);
   await run();
   assert.deepEqual([failing.requests.length, deliveredIds(billing)], [16, ["paid"]]);
