@@ -39,20 +39,23 @@ pub(crate) enum Location {
     Cookie,
 }
 
-/// A normalized name, in which a trailing `*` matches any suffix.
+/// A normalized name, or the prefix of such names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NamePattern {
     pub(crate) location: Location,
     name: String,
+    is_prefix: bool,
 }
 
 impl NamePattern {
+    #[inline]
     pub(crate) fn matches(&self, name: &[u8]) -> bool {
-        let (expected, name) = match self.name.strip_suffix('*') {
-            Some(prefix) => (prefix, &name[..prefix.len().min(name.len())]),
-            None => (&*self.name, name),
-        };
-        expected.len() == name.len() && expected.bytes().eq(name.iter().copied().map(normalize))
+        let expected = self.name.as_bytes();
+        if name.len() < expected.len() || name.len() > expected.len() && !self.is_prefix {
+            return false;
+        }
+        let mut pairs = expected.iter().zip(name);
+        name == expected || pairs.all(|(expected, byte)| *expected == normalize(*byte))
     }
 }
 
@@ -60,9 +63,41 @@ impl NamePattern {
 /// namespace.
 type Counts = BTreeMap<String, BTreeMap<NamePattern, usize>>;
 
+/// The declared names, arranged for fast iteration.
+struct Lists {
+    global: Vec<NamePattern>,
+    by_namespace: BTreeMap<String, Vec<NamePattern>>,
+}
+
+impl Lists {
+    fn new(counts: &Counts) -> Self {
+        let mut by_namespace: BTreeMap<_, _> = counts
+            .iter()
+            .map(|(namespace, names)| (namespace.clone(), names.keys().cloned().collect()))
+            .collect();
+        Self {
+            global: by_namespace.remove("").unwrap_or_default(),
+            by_namespace,
+        }
+    }
+
+    /// The names of the global plugins and of a namespace's plugins.
+    #[inline]
+    fn declared_in(&self, namespace: &str) -> impl Iterator<Item = &NamePattern> {
+        let own = self.by_namespace.get(namespace);
+        self.global.iter().chain(own.map_or(&[][..], Vec::as_slice))
+    }
+
+    fn all(&self) -> impl Iterator<Item = &NamePattern> {
+        self.global
+            .iter()
+            .chain(self.by_namespace.values().flatten())
+    }
+}
+
 static DECLARED: Mutex<Counts> = Mutex::new(BTreeMap::new());
 /// A copy that requests read without the lock. A change clears it.
-static PUBLISHED: ArcSwapOption<Counts> = ArcSwapOption::const_empty();
+static PUBLISHED: ArcSwapOption<Lists> = ArcSwapOption::const_empty();
 
 /// Whether a header or query parameter carries a credential, by convention or because a plugin of
 /// the namespace reads it.
@@ -118,6 +153,7 @@ fn normalized(name: &str) -> String {
 pub(crate) struct CredentialName {
     namespace: String,
     pattern: NamePattern,
+    is_permanent: bool,
 }
 
 impl CredentialName {
@@ -126,24 +162,34 @@ impl CredentialName {
         let namespace = namespace.to_owned();
         let pattern = NamePattern {
             location,
-            name: normalized(name),
+            name: normalized(name.strip_suffix('*').unwrap_or(name)),
+            is_prefix: name.ends_with('*'),
         };
         let mut declared = DECLARED.lock();
         let names = declared.entry(namespace.clone()).or_default();
-        *names.entry(pattern.clone()).or_default() += 1;
-        PUBLISHED.store(None);
-        Self { namespace, pattern }
+        let count = names.entry(pattern.clone()).or_default();
+        *count += 1;
+        if *count == 1 {
+            PUBLISHED.store(None);
+        }
+        Self {
+            namespace,
+            pattern,
+            is_permanent: false,
+        }
     }
 
     /// Keeps the name redacted until the process ends.
     pub(crate) fn keep_forever(mut self) {
-        // Without a name, `drop` finds nothing to remove.
-        self.pattern.name.clear();
+        self.is_permanent = true;
     }
 }
 
 impl Drop for CredentialName {
     fn drop(&mut self) {
+        if self.is_permanent {
+            return;
+        }
         let mut declared = DECLARED.lock();
         let Some(names) = declared.get_mut(&self.namespace) else {
             return;
@@ -161,13 +207,15 @@ impl Drop for CredentialName {
 }
 
 /// The names that were declared when a request arrived.
-pub(crate) struct CredentialNames(Arc<Counts>);
+pub(crate) struct CredentialNames(Arc<Lists>);
 
 impl CredentialNames {
     pub(crate) fn current() -> Self {
         Self(PUBLISHED.load_full().unwrap_or_else(|| {
             let declared = DECLARED.lock();
-            let copy = Arc::new(declared.clone());
+            // Another thread may have published a copy while this one waited for the lock.
+            let copy = PUBLISHED.load_full();
+            let copy = copy.unwrap_or_else(|| Arc::new(Lists::new(&declared)));
             PUBLISHED.store(Some(copy.clone()));
             copy
         }))
@@ -177,11 +225,12 @@ impl CredentialNames {
     /// that workers share.
     #[inline]
     pub(crate) fn for_each_declared(namespace: &str, visit: impl FnMut(&NamePattern)) {
-        match &*PUBLISHED.load() {
-            Some(counts) if counts.is_empty() => {}
-            Some(counts) => declared_in(counts, namespace).for_each(visit),
-            None => declared_in(&Self::current().0, namespace).for_each(visit),
-        }
+        let published = PUBLISHED.load();
+        let lists = match &*published {
+            Some(lists) => lists,
+            None => &Self::current().0,
+        };
+        lists.declared_in(namespace).for_each(visit);
     }
 
     /// Whether a header or query parameter carries a credential in the namespace, or in any
@@ -191,22 +240,40 @@ impl CredentialNames {
             pattern.location != Location::Cookie && pattern.matches(name.as_bytes())
         };
         let is_declared = match namespace {
-            Some(namespace) => declared_in(&self.0, namespace).any(matches),
-            None => self.0.values().flat_map(BTreeMap::keys).any(matches),
+            Some(namespace) => self.0.declared_in(namespace).any(matches),
+            None => self.0.all().any(matches),
         };
         is_declared || is_credential_header(&normalized(name))
     }
 }
 
-/// The names of the global plugins and of a namespace's plugins.
-fn declared_in<'a>(counts: &'a Counts, namespace: &str) -> impl Iterator<Item = &'a NamePattern> {
-    let lists = [counts.get(""), counts.get(namespace)];
-    lists.into_iter().flatten().flat_map(BTreeMap::keys)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_namespace_has_its_own_names_and_the_global_ones() {
+        let declared = [("", "X_Lists-Global"), ("lists-a", "x-lists-a-*")];
+        let names = declared
+            .map(|(namespace, name)| CredentialName::declare(namespace, Location::Header, name));
+        for (namespace, name, expected) in [
+            ("lists-a", "x-lists-global", true),
+            ("lists-b", "X-Lists_Global", true),
+            ("lists-b", "x-lists-global-2", false),
+            ("lists-a", "x-lists-a-", true),
+            ("lists-a", "X_LISTS_A_ONE", true),
+            ("lists-a", "x-lists-a", false),
+            ("lists-b", "x-lists-a-one", false),
+        ] {
+            let is_credential = is_credential_name(namespace, name);
+            assert_eq!(is_credential, expected, "{name} in {namespace}");
+        }
+        let [global, prefix] = names;
+        drop(global);
+        prefix.keep_forever();
+        assert!(!is_credential_name("lists-a", "x-lists-global"));
+        assert!(is_credential_name("lists-a", "x-lists-a-one"));
+    }
 
     #[test]
     fn data_keys_and_user_attributes_are_not_credentials() {

@@ -55,8 +55,8 @@ pub fn redact_credentials(ctx: &Exchange, namespace: &str, target: &Uri, headers
     }
     CredentialNames::for_each_declared(namespace, |pattern| match pattern.location {
         Location::Header | Location::DelegatedHeader => {
-            for (name, value) in headers {
-                if pattern.matches(name.as_str().as_bytes()) {
+            for name in headers.keys().filter(|name| pattern.matches(name.as_ref())) {
+                for value in headers.get_all(name) {
                     register_header(ctx, pattern.location, name, value);
                 }
             }
