@@ -103,16 +103,19 @@ impl InterruptFlag {
         }
     }
 
+    /// Returns the counter's previous value.
+    ///
     /// # Safety
     /// The calling thread must hold the engine's lock, as it does in every callback from QuickJS.
     #[inline]
-    unsafe fn set_counter(&self, steps: i32) {
+    unsafe fn set_counter(&self, steps: i32) -> i32 {
         let counter = self.counter.load(Relaxed);
-        if !counter.is_null() {
-            // SAFETY: the context is alive, and no other thread accesses it. Each value of the
-            // counter is valid.
-            unsafe { counter.write(steps) };
+        if counter.is_null() {
+            return 0;
         }
+        // SAFETY: the context is alive, and no other thread accesses it. Each value of the counter
+        // is valid.
+        unsafe { counter.replace(steps) }
     }
 }
 
@@ -177,7 +180,13 @@ impl InterruptHandler {
                 (steps * 2).min(MAX_STEPS)
             };
             // SAFETY: QuickJS calls this closure with the engine's lock held.
-            unsafe { interrupt_flag.set_counter(steps) };
+            let steps_left = unsafe { interrupt_flag.set_counter(steps) };
+            // The interpreter resets the counter to 10,000 before it calls this closure. A lower
+            // value means that the caller is the regular expression matcher, which runs thousands
+            // of steps between calls. After a sample, the extra check is harmless.
+            if steps_left <= MAX_STEPS {
+                steps_since_check = MAX_STEPS_BETWEEN_CHECKS;
+            }
             should_stop
         };
         let runtime = context.runtime();
@@ -245,7 +254,7 @@ fn find_counter() -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::atomic::AtomicBool;
+    use std::sync::atomic::{AtomicBool, AtomicU32};
 
     /// Requests an interrupt in a loop's 1,000th iteration, and returns how many more iterations
     /// run.
@@ -268,6 +277,32 @@ mod tests {
             ctx.catch();
             ctx.globals().get("n").unwrap()
         })
+    }
+
+    /// Returns how often the engine checks its time limit while it runs `source`.
+    fn count_checks(source: &str) -> u32 {
+        let (context, memory) = crate::engine::raw::engine(usize::MAX).unwrap();
+        let checks = Arc::new(AtomicU32::new(0));
+        let counted = checks.clone();
+        let _handler = InterruptHandler::install(&context, &memory, move || {
+            counted.fetch_add(1, Relaxed);
+            false
+        });
+        context.with(|ctx| ctx.eval::<(), _>(source).unwrap());
+        checks.load(Relaxed)
+    }
+
+    #[test]
+    fn a_loop_checks_its_time_limit_every_few_thousand_steps() {
+        let checks = count_checks("for (let i = 0; i < 100_000; i++);");
+        assert!((30..=100).contains(&checks), "{checks}");
+    }
+
+    #[test]
+    fn a_backtracking_regular_expression_checks_its_time_limit_often() {
+        // This tries more than 260,000 alternatives, and calls the handler after each 10,000.
+        let checks = count_checks("/^(a+)+b/.test('a'.repeat(19));");
+        assert!(checks >= 25, "{checks}");
     }
 
     #[test]
