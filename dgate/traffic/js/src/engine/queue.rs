@@ -80,7 +80,12 @@ impl EngineQueue {
 
     /// Whether the next entry should be offloaded.
     pub(crate) fn should_offload(&self) -> bool {
-        self.offloads_left.load(Relaxed) > 0 && on_worker()
+        self.expects_slow_entry() && on_worker()
+    }
+
+    /// Whether the next entry is expected to be slow.
+    pub(crate) fn expects_slow_entry(&self) -> bool {
+        self.offloads_left.load(Relaxed) > 0
     }
 
     /// Whether the next entry needs an [`EnginePermit`].
@@ -132,6 +137,12 @@ impl EngineQueue {
     /// Treats the next entries as if they followed an expensive one.
     pub(crate) fn pace_next_entries(&self) {
         self.paced_left.store(PACED_AFTER_EXPENSIVE_ENTRY, Relaxed);
+    }
+
+    /// Treats the next entries as if they followed a slow one.
+    pub(crate) fn offload_next_entries(&self) {
+        self.offloads_left
+            .fetch_max(OFFLOADS_AFTER_LONG_ENTRY, Relaxed);
     }
 
     /// Offloads all future entries.

@@ -98,3 +98,28 @@ async fn later_hooks_of_a_per_request_engine_wait_for_their_turn() {
     assert!(modified.as_mut().now_or_never().is_none());
     assert!(modified.await.is_ok());
 }
+
+#[tokio::test]
+async fn the_engine_that_replaces_a_slow_one_expects_slow_entries() {
+    for is_swept in [false, true] {
+        let mut module = module("export const requestHandler = () => { for (;;); };");
+        module.limits.cpu = Some(dgate_core::units::Duration::from_millis(20));
+        let module = compiled(&module);
+        let group = &module.0.group;
+        let first = group.first_engine().wait().await.unwrap();
+        assert!(!first.queue.expects_slow_entry());
+
+        assert!(call_handler(&module).await.is_err());
+        assert!(first.is_retired());
+        drop(first);
+        if is_swept {
+            group.sweep(Duration::ZERO);
+        }
+        // Another pool must not take the retired engine, and with it the knowledge that it is slow.
+        let other = group.engine_for_thread(0).wait().await.unwrap();
+        assert!(!other.queue.expects_slow_entry());
+        let second = group.first_engine().wait().await.unwrap();
+        assert!(!second.is_retired());
+        assert!(second.queue.expects_slow_entry());
+    }
+}

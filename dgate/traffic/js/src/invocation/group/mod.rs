@@ -81,10 +81,20 @@ struct EnginePool {
     /// Requests that are waiting for a new engine.
     waiting: Vec<oneshot::Sender<EngineResult>>,
     replacements: Backoff,
+    /// Whether the next engine replaces a slow one. Otherwise, a hook that always exceeds its CPU
+    /// limit would always run on the worker, because each call gets a new engine.
+    replaces_slow_engine: bool,
 }
 
 impl EnginePool {
     fn add(&mut self, engine: Arc<EngineInstance>) {
+        let joins_slow_engine = self
+            .engines
+            .iter()
+            .any(|(s, _)| s.queue.expects_slow_entry());
+        if std::mem::take(&mut self.replaces_slow_engine) || joins_slow_engine {
+            engine.queue.offload_next_entries();
+        }
         self.engines.push((engine, Duration::ZERO));
     }
 
@@ -127,7 +137,14 @@ impl EnginePool {
                 engine.close_if_drained();
             }
         }
-        self.engines.retain(|(engine, _)| !engine.is_retired());
+        self.take_retired();
+    }
+
+    fn take_retired(&mut self) -> Vec<Arc<EngineInstance>> {
+        let retired = self.engines.extract_if(.., |(s, _)| s.is_retired());
+        let retired: Vec<_> = retired.map(|(engine, _)| engine).collect();
+        self.replaces_slow_engine |= retired.iter().any(|s| s.queue.expects_slow_entry());
+        retired
     }
 
     fn pin_for(&mut self, request: &Exchange) {
@@ -151,7 +168,8 @@ impl EnginePool {
     /// Removes an unused engine that is outdated or has been idle for `min_idle`.
     fn take_idle(&mut self, min_idle: Duration) -> Option<Arc<EngineInstance>> {
         let unused = |(engine, idle): &(Arc<EngineInstance>, Duration)| {
-            (*idle >= min_idle || engine.affinity.is_outdated()) && Arc::strong_count(engine) == 1
+            let is_idle = *idle >= min_idle || engine.affinity.is_outdated();
+            is_idle && Arc::strong_count(engine) == 1 && !engine.is_retired()
         };
         let index = self.engines.iter().position(unused)?;
         self.remove_finished_requests();
@@ -514,10 +532,7 @@ impl Group {
                 _ => IDLE_TIMEOUT,
             };
             let mut pool = pool.lock();
-            let retired: Vec<_> = pool
-                .engines
-                .extract_if(.., |(s, _)| s.is_retired())
-                .collect();
+            let retired = pool.take_retired();
             for (_, idle) in &mut pool.engines {
                 *idle += elapsed;
             }
