@@ -5,7 +5,7 @@ use crate::input::Within;
 use crate::resource::Key;
 
 /// An error in the configuration.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Problem {
     /// The resource with the error.
     pub key: Key,
