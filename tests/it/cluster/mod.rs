@@ -38,7 +38,6 @@ mod tls;
 mod top_level;
 mod trace;
 mod undo;
-mod vocabulary;
 
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until};
 use dgate_tests::gateway::call;

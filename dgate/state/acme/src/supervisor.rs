@@ -85,9 +85,7 @@ pub(super) async fn run(acme: Arc<Acme>) {
             // Under load, or while a node joins, the leader can be unknown for a moment. Running
             // orders continue then.
             Some(_) if leadership.is_none() => is_caught_up = false,
-            // ACME records cannot be written until every node supports log entry kind `h`, which
-            // introduced them.
-            Some(log) if leadership == Some(false) || !log.all_members_support('h') => {
+            Some(_) if leadership == Some(false) => {
                 leader = None;
                 is_caught_up = false;
             }

@@ -113,8 +113,10 @@ fn log_ids_conflict(a: LogId<u64>, b: LogId<u64>) -> bool {
 }
 
 impl Cluster {
-    /// Describes the defect of node `id` and how to repair it.
-    pub(super) fn describe_defect(&self, defect: LogDefect, id: u64, address: &str) -> String {
+    /// Describes this node's defect and how to repair it.
+    fn describe_defect(&self, defect: LogDefect) -> String {
+        let id = self.id;
+        let address = &self.me.address;
         let cause = match defect {
             LogDefect::LostEntries => {
                 "runs with an older copy of its storage, and has lost changes that it had acknowledged:"
@@ -139,7 +141,7 @@ impl Cluster {
     }
 
     pub(super) fn defect_problem(&self) -> Option<String> {
-        Some(self.describe_defect(self.defect.get()?, self.id, &self.me.address))
+        Some(self.describe_defect(self.defect.get()?))
     }
 
     /// Checks that this node may follow the sender of an append request. The check fails only after
@@ -171,9 +173,8 @@ impl Cluster {
         Err("this node has applied changes that the leader lacks")
     }
 
-    /// Returns whether the leader keeps expecting an entry that this node is missing. With a leader
-    /// of an older release, this is the only sign of lost entries. Lost responses cause the same
-    /// symptom, so the condition can be temporary.
+    /// Returns whether the leader keeps expecting an entry that this node is missing. Lost responses
+    /// can cause that too, so the condition can be temporary.
     pub(super) fn is_stuck_behind_leader(&self) -> bool {
         let Some(conflict) = *self.defect.conflict.lock() else {
             return false;

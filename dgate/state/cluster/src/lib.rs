@@ -102,7 +102,6 @@ pub use other_nodes::OtherNodes;
 pub use recovery::{MemberCondition, Recovery};
 pub use running::Running;
 pub use trace::TraceRelay;
-pub use vocabulary::Vocabulary;
 pub use wire::AdminAccess;
 pub use wire::MembershipChange;
 

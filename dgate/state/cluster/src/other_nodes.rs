@@ -55,7 +55,7 @@ impl OtherNodes<'_> {
     }
 
     /// Returns each node's ID with a service's requests in flight, for `dgate drain`. A result is
-    /// `None` if the node does not respond, or runs a release before 3.4.
+    /// `None` if the node does not respond.
     pub async fn service_load(
         &self,
         namespace: &str,

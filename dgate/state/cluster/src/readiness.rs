@@ -157,8 +157,6 @@ impl Cluster {
             return true;
         }
         // Deployments do not wait for a node marked as stopped, so wait until the mark is cleared.
-        // A leader of an older release cannot clear it, so a completed join also suffices.
-        let has_joined = self.membership.has_joined();
-        self.catch_up().await.is_ok() && (has_joined || !self.members().is_stopped(self.id))
+        self.catch_up().await.is_ok() && !self.members().is_stopped(self.id)
     }
 }

@@ -129,11 +129,9 @@ impl Recovery {
             |voters: &BTreeSet<u64>| 2 * voters.intersection(&running).count() > voters.len();
         let has_majority = contacts.iter().any(ProbedPeer::is_leader_with_quorum)
             || running.len() > 1 && applied_state.roster.voter_groups().iter().all(has_quorum);
-        // The tail of the local log may be uncommitted. Older releases do not report a term.
-        let is_ahead = |node: &NodeStatus| match node.applied_term {
-            0 => node.applied > applied.index,
-            term => (term, node.applied) > (last.term, last.index),
-        };
+        // The tail of the local log may be uncommitted.
+        let is_ahead =
+            |node: &NodeStatus| (node.applied_term, node.applied) > (last.term, last.index);
         for contact in contacts {
             let (status, condition) = match &contact.response {
                 ProbeResult::Node(status) if !status.has_state() => continue,

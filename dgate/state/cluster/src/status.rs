@@ -8,8 +8,7 @@ use super::{Cluster, clock};
 use serde_json::{Value as Json, json};
 
 impl Cluster {
-    /// Returns the status with complete member and contact lists, for older releases and other
-    /// clusters.
+    /// Returns the status with complete member and contact lists, for other clusters.
     pub(super) fn full_status(&self) -> NodeStatus {
         let mut status = self.status_with(|status, applied_state| {
             status.removed = applied_state.removed();
@@ -221,12 +220,9 @@ impl Cluster {
         if self.is_leader() {
             return self.has_quorum() && !self.lacks_majority();
         }
-        let lacks_majority = self.lacks_majority();
-        let leads = |status: &NodeStatus| {
-            status.is_leader_with_quorum()
-                || status.role == "leader" && status.cluster.is_empty() && !lacks_majority
-        };
-        self.statuses.find(leads).is_some()
+        self.statuses
+            .find(NodeStatus::is_leader_with_quorum)
+            .is_some()
     }
 
     /// Returns a problem description if this node can reach neither a quorum nor a leader with a

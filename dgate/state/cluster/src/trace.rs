@@ -120,9 +120,7 @@ impl TraceRelay<'_> {
 fn describe(error: &CallError, subscription: &Subscription) -> String {
     match error {
         _ if subscription.filter.team.is_none() => error.to_string(),
-        CallError::Rejected(..) => {
-            "it runs an older release, is stopping, or has too many traces".to_owned()
-        }
+        CallError::Rejected(..) => "it is stopping, or has too many traces".to_owned(),
         _ => "it does not respond".to_owned(),
     }
 }

@@ -35,14 +35,12 @@ pub struct Member {
     /// and its log.
     #[serde(rename = "storage")]
     pub(super) storage_id: String,
-    /// The node's [`known_command_kinds`] and, since 3.2, a digest of the fields and plugins that
-    /// it supports. Both share this field, because a leader of an older release would drop a new
-    /// field.
+    /// The node's [`known_command_kinds`] and a digest of the fields and plugins that it supports.
     pub(super) commands: String,
     /// The name of the node's machine or container.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) host: String,
-    /// Whether the node sets `cluster.voter: false`. Older releases drop this field and `stopped`.
+    /// Whether the node sets `cluster.voter: false`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) never_votes: bool,
     /// Whether the node was shut down gracefully and has not rejoined.
@@ -51,10 +49,12 @@ pub struct Member {
 }
 
 /// Returns the command kinds that this release supports, one letter each. A command needs a new
-/// letter if the previous release would apply it differently.
+/// letter if the previous release would apply it differently. No letter may be dropped, because
+/// other nodes would then apply entries by the rules of an older release.
 pub(super) fn known_command_kinds() -> String {
-    // `r` retires a node ID, and `n` renews one.
-    [Entry::KINDS, "rn"].concat()
+    // `r` retires a node ID, and `n` renews one. No command has `d`, which tells this release from
+    // 3.5 in the member list.
+    [Entry::KINDS, "rnd"].concat()
 }
 
 /// A serialized command: its ID, its kind letter and its payload, concatenated.

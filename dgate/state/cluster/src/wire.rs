@@ -255,7 +255,7 @@ pub(super) enum ElectionStance {
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotHead {
     pub(super) vote: Ballot,
-    /// The size of the sender's file in bytes. It is 0 in a response, and before release 3.3.
+    /// The size of the sender's file in bytes. It is 0 in a response.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) size: u64,
 }
@@ -298,8 +298,7 @@ pub(super) enum ReadIndexResponse {
 }
 
 /// Identifies the sender of a status request, in the request's second frame. If present, the
-/// response omits all other members from its lists. Older releases neither send nor read this
-/// frame.
+/// response omits all other members from its lists.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Requester {
     pub(super) id: u64,
@@ -326,7 +325,7 @@ pub(crate) struct NodeStatus {
     /// The node's uncorrected time in milliseconds since the Unix epoch.
     pub(super) time: i64,
     pub(super) problem: Option<String>,
-    /// The cluster ID. Older releases omit this field and all following fields.
+    /// The cluster ID.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) cluster: String,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -381,7 +380,7 @@ pub(crate) struct NodeStatus {
     /// The offset from `time` to cluster time, in milliseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) time_correction: i64,
-    /// Whether `time_correction` is based on a majority of the clocks. Release 3.4 does not say.
+    /// Whether `time_correction` is based on a majority of the clocks.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) has_cluster_time: bool,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -397,7 +396,7 @@ pub(crate) struct NodeStatus {
 pub enum AdminAccess {
     Open,
     Authenticated,
-    /// The node has no Admin API, or its release does not report this field.
+    /// The node has no Admin API.
     #[default]
     #[serde(other)]
     Unknown,
@@ -408,10 +407,9 @@ impl NodeStatus {
         self.role != "new"
     }
 
-    /// Returns whether the node is a leader with a quorum. Always `false` for older releases, which
-    /// do not report their quorum.
+    /// Returns whether the node is a leader with a quorum.
     pub(super) fn is_leader_with_quorum(&self) -> bool {
-        self.role == "leader" && !self.no_majority && !self.cluster.is_empty()
+        self.role == "leader" && !self.no_majority
     }
 }
 

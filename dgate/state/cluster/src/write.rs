@@ -5,7 +5,7 @@
 use super::peers::Recipient;
 use super::types::{Command, CommandAction};
 use super::wire::{self, ReadIndexResponse, WriteOutcome};
-use super::{Cluster, Node, random_id, releases, tasks};
+use super::{Cluster, Node, random_id, tasks};
 use dgate_control::{Applied, Rejection};
 use dgate_core::BoxFuture;
 use dgate_ledger::{Entry, Log};
@@ -138,16 +138,8 @@ impl Log for ClusterLog {
         Some(leader == cluster.id)
     }
 
-    fn assists_older_leader(&self, kind: char) -> bool {
-        self.0.cluster().assists_older_leader(kind)
-    }
-
     fn is_member(&self, node: u64) -> bool {
         self.0.cluster().members().get_node(&node).is_some()
-    }
-
-    fn all_members_support(&self, kind: char) -> bool {
-        self.0.cluster().all_members_support(kind)
     }
 
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection> {
@@ -162,8 +154,7 @@ impl Log for ClusterLog {
 
     fn accepts(&self, entry: &Entry) -> Result<(), Rejection> {
         self.check_fields(entry)?;
-        let command = command_for(&random_id(), entry)?;
-        releases::check_members_support_kind(&self.0.cluster().members(), &command).map_err(invalid)
+        command_for(&random_id(), entry).map(drop)
     }
 
     fn rollout_stats(&self) -> Vec<((u64, u64), RolloutStats)> {
@@ -191,8 +182,7 @@ fn invalid(reason: String) -> Rejection {
 
 /// Returns the timeout for each step of replicating a command.
 fn step_timeout(command: &Command) -> Duration {
-    let restores = [Entry::FULL_RESTORE, Entry::RESTORE_WITH_RULES];
-    if command.kind().starts_with(restores) {
+    if command.kind().starts_with(Entry::RESTORE_KINDS) {
         RESTORE_TIMEOUT
     } else {
         APPLY_TIMEOUT
@@ -288,9 +278,9 @@ impl Cluster {
                 _ => Err(Rejection::Unconfirmed),
             },
             WriteOutcome::Refused { after, reason } => {
-                // A leader of an older release cannot name the unsupported field.
-                let unknown = releases::check_members_support_kind(&self.members(), &command).err();
-                let reason = unknown.unwrap_or(reason);
+                // An outdated leader rejects every change, but cannot say why.
+                let outdated = self.check_no_outdated_member_runs().await.err();
+                let reason = outdated.unwrap_or(reason);
                 Err(self.rejection(entry, after, reason).await)
             }
             WriteOutcome::NotLeader { .. } | WriteOutcome::NoQuorum => Err(Rejection::NoQuorum),
@@ -382,7 +372,7 @@ impl Cluster {
         if !self.has_quorum() || self.membership.other_cluster().is_some() {
             return WriteOutcome::NoQuorum;
         }
-        if let Err(reason) = releases::check_members_support_kind(&self.members(), &command) {
+        if let Err(reason) = self.check_no_outdated_member_runs().await {
             return WriteOutcome::Refused {
                 after: None,
                 reason,
@@ -406,7 +396,7 @@ impl Cluster {
             return WriteOutcome::NoQuorum;
         }
         entry.stamp();
-        entry.agree_on_sweep(self.all_members_support(Entry::AFTER_3_4));
+        entry.make_sweep_explicit();
         let Ok((command, entry)) =
             tasks::blocking_if_large(bytes, move || (Command::change(&id, &entry), entry)).await
         else {
@@ -511,7 +501,7 @@ impl Cluster {
             let sender = sender.clone();
             let is_self = *id == self.id;
             tasks::spawn(async move {
-                // Followers of every release respond to this message immediately.
+                // Followers respond to this message immediately.
                 if is_self
                     || peers
                         .call_to(&to, "read", wire::message(&()), time_limit)

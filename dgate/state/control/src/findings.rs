@@ -2,20 +2,15 @@
 //!
 //! Every cluster node runs the *planner*, which computes the next state from a log entry, and all
 //! nodes must reach the same result. Some checks need data that differs between nodes, such as the
-//! retained revision history or plugin schemas. The node that receives a change therefore evaluates
+//! retained revision history. The node that receives a change therefore evaluates
 //! that data once and stores the results in `entry.options.findings`.
 //!
 //! A resource's *owner* is the configuration file or deployment pipeline (`dgate apply --owner`)
 //! that manages it.
 
 use super::{Control, Op, Options, Rejection};
-use dgate_core::Registry;
 use dgate_ledger::{BackupDocument, BackupError, Entry, Ledger, Ownership, Part};
-use dgate_model::config::{Node, PluginUse};
 use dgate_model::resource::{Key, Kind, Spec, State, is_plugin_record};
-
-/// The entry kind that introduced resource owners and `null` values in plugin configurations.
-const OWNERSHIP_ENTRY_KIND: char = 'w';
 
 impl Control {
     /// Records digests of the consumer credentials and secret data that an owner declares, so that
@@ -41,20 +36,6 @@ impl Control {
             Some((spec.key().to_string(), digest))
         });
         entry.options.findings.declared = digests.collect();
-    }
-
-    /// Records whether a plugin's configuration contains a `null` that an earlier release would
-    /// reject. This requires the plugin's schema.
-    pub(super) fn record_null_plugin_settings(&self, entry: &mut Entry) {
-        if self
-            .ledger
-            .log()
-            .is_some_and(|log| !log.all_members_support(OWNERSHIP_ENTRY_KIND))
-        {
-            let mut plugins = entry.change.ops.iter().flat_map(declared_plugins);
-            entry.options.findings.has_nulls =
-                plugins.any(|usage| has_nulls(usage, &self.registry));
-        }
     }
 
     /// For a restore, records whether this gateway contains data that did not come from its
@@ -143,12 +124,7 @@ impl Control {
             (Ownership::Pipeline(_), _) | (_, Ownership::Pipeline(_)) => {
                 earlier_owner != current_owner
             }
-            // Older nodes cannot restore ownership. During a cluster upgrade, restore the resource
-            // without its owner instead of failing the rollback.
-            (Ownership::File(_), _) if stored.is_none() => self
-                .ledger
-                .log()
-                .is_none_or(|log| log.all_members_support(OWNERSHIP_ENTRY_KIND)),
+            (Ownership::File(_), _) if stored.is_none() => true,
             // Keep the current owner. The file can gain or lose resources without a revision, so
             // the history does not reliably show whether it owned this one.
             _ => false,
@@ -213,44 +189,4 @@ fn undoes_rotation(state: &State, spec: &Spec, digest: &str) -> bool {
     };
     stored.ownership().declared(Kind::Secret) == Some(digest)
         && stored.spec.sensitive() != spec.sensitive()
-}
-
-/// The plugins of the resource that an operation writes.
-fn declared_plugins(op: &Op) -> &[PluginUse] {
-    match op {
-        Op::Put(spec, _) | Op::Restore(spec) => dgate_ledger::declared_plugins(spec),
-        Op::Write(_) | Op::Delete(_) => &[],
-    }
-}
-
-/// Whether the compiler removes a `null` from the configuration of a plugin.
-fn has_nulls(usage: &PluginUse, registry: &Registry) -> bool {
-    registry.get(&usage.name).is_some_and(|plugin| {
-        let mut node = Node::from_json(&usage.settings());
-        let original = node.to_json();
-        dgate_model::input::drop_nulls(&mut node, plugin.schema());
-        node.to_json() != original
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use dgate_ledger::ChangeSet;
-    use serde_json::json;
-
-    #[test]
-    fn only_a_null_that_was_invalid_needs_the_new_release() {
-        let mut registry = Registry::default();
-        registry.add::<dgate_plugin_mock::Mock>();
-        for (config, kind) in [
-            (json!({"status": 200}), 'c'),
-            (json!({"body": null}), 'c'),
-            (json!({"status": null}), 'w'),
-        ] {
-            let mut options = Options::default();
-            options.findings.has_nulls = has_nulls(&PluginUse::new("mock", config), &registry);
-            assert_eq!(Entry::now(ChangeSet::default(), options).kind(), kind);
-        }
-    }
 }

@@ -3,7 +3,7 @@
 
 use super::Control;
 use super::file_resource::put_spec;
-use dgate_ledger::{Entry, ReleaseRequirement, references, references_with};
+use dgate_ledger::{Entry, references, references_with};
 use dgate_model::resource::{Key, Kind, Spec};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,31 +37,6 @@ fn imported_names(_: &Spec) -> Vec<String> {
     Vec::new()
 }
 
-/// Returns the feature in a module's code that requires the newest release. Blocks the thread.
-#[cfg(feature = "js")]
-pub fn newest_value_in_code(spec: &Spec) -> Option<ReleaseRequirement> {
-    let Spec::Module(module) = spec else {
-        return None;
-    };
-    let feature = dgate_js::newest_feature(module)?;
-    let kind = match feature.release {
-        dgate_js::Release::Format4 => Entry::FORMAT_4,
-        dgate_js::Release::V3_2 => Entry::RELEASE_3_2,
-        dgate_js::Release::V3_3 => Entry::RELEASE_3_3,
-        dgate_js::Release::V3_4 => Entry::RELEASE_3_4,
-        dgate_js::Release::After3_4 => Entry::AFTER_3_4,
-        dgate_js::Release::V3_5 => Entry::RELEASE_3_5,
-    };
-    let description = format!("{} in {}", feature.description, spec.key());
-    Some(ReleaseRequirement { kind, description })
-}
-
-/// A build without the module runtime rejects all modules.
-#[cfg(not(feature = "js"))]
-pub fn newest_value_in_code(_: &Spec) -> Option<ReleaseRequirement> {
-    None
-}
-
 impl Control {
     /// Records the prunable modules that other modules mention but do not import, so that they can
     /// be deleted.
@@ -69,11 +44,6 @@ impl Control {
         let Some(owner) = entry.applying_owner() else {
             return;
         };
-        // An older release would keep such a module, and all nodes must reach the same result.
-        let log = self.ledger.log();
-        if log.is_some_and(|log| !log.all_members_support(Entry::RELEASE_3_3)) {
-            return;
-        }
         let state = self.committed();
         let new_specs = entry.change.ops.iter().filter_map(put_spec);
         let new_specs = new_specs.filter(|spec| matches!(spec, Spec::Module(_)));

@@ -91,7 +91,7 @@ pub use dgate_ledger::{
 pub use dgate_ledger::{DocumentPage, DocumentQuery, PAGE_BYTES, StoredDocument};
 pub use drift::Drift;
 pub use findings::has_own_writes;
-pub use imports::{newest_value_in_code, references_among};
+pub use imports::references_among;
 #[cfg(feature = "js")]
 pub use modules::ModuleStores;
 pub use plugins::PluginRecords;
@@ -215,7 +215,6 @@ impl Control {
     ) -> Result<Applied, Rejection> {
         self.record_credential_digests(&mut entry);
         self.protect_global_secrets(&mut entry)?;
-        self.record_null_plugin_settings(&mut entry);
         self.record_unimported_modules(&mut entry);
         self.record_user_data_presence(&mut entry);
         self.record_absent_resources(&mut entry)?;

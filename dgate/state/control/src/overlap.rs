@@ -11,9 +11,6 @@ use dgate_model::resource::Key;
 use std::collections::BTreeSet;
 
 impl Control {
-    /// The entry kind that lets a direct change complete a rollout.
-    const ROLLOUT_COMPLETION_KIND: char = 'o';
-
     /// Returns the keys in a changeset, or an empty set if no rollout is active.
     pub(super) fn keys_if_rollout_active(&self, change: &ChangeSet) -> BTreeSet<Key> {
         if self.committed().active_rollouts().next().is_none() {
@@ -27,9 +24,7 @@ impl Control {
         change.ops.iter().filter_map(key).collect()
     }
 
-    /// Sets `completes_rollouts` on a change that affects an active rollout's resources. The flag
-    /// stays unset while the cluster has an older node, which would mark the rollout as rolled back
-    /// instead of completed.
+    /// Sets `completes_rollouts` on a change that affects an active rollout's resources.
     pub(super) fn enable_rollout_completion(&self, entry: &mut Entry) {
         let input_keys = self.keys_if_rollout_active(&entry.change);
         let prune = entry.options.prune;
@@ -39,12 +34,8 @@ impl Control {
             completes_rollouts, ..
         } = &mut entry.command
         {
-            *completes_rollouts = rollouts
-                .any(|r| r.first_affected_key(&input_keys, prune).is_some())
-                && self
-                    .ledger
-                    .log()
-                    .is_none_or(|log| log.all_members_support(Self::ROLLOUT_COMPLETION_KIND));
+            *completes_rollouts =
+                rollouts.any(|r| r.first_affected_key(&input_keys, prune).is_some());
         }
     }
 }

@@ -28,7 +28,7 @@ impl Control {
                 self.check(entry.clone())?;
             }
             self.ledger.admit(&entry)?;
-            if may_split_entry(&**log, &entry) {
+            if may_split_entry(&entry) {
                 pieces::propose(&self.ledger, &**log, entry)?
             } else {
                 super::assets::propose(&**log, entry, &self.committed())?
@@ -194,10 +194,7 @@ impl Control {
     }
 }
 
-/// Returns whether this is an admin's restore that every member can reassemble from pieces.
-fn may_split_entry(log: &dyn Log, entry: &Entry) -> bool {
-    entry.options.bypass_document_validation
-        && entry.options.scope.is_none()
-        && log.all_members_support(Entry::FULL_RESTORE)
-        && log.all_members_support(entry.kind())
+/// Returns whether this is an admin's restore, which may be sent in pieces.
+fn may_split_entry(entry: &Entry) -> bool {
+    entry.options.bypass_document_validation && entry.options.scope.is_none()
 }

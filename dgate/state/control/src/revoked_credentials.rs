@@ -69,22 +69,9 @@ impl<'a> CredentialCheck<'a> {
     /// Makes the restore fail if a consumer changes between this check and the commit.
     fn require_unchanged_consumers(&self, entry: &mut Entry) {
         let consumers = entry.change.ops.iter().filter_map(bundled_consumer);
-        let revisions: BTreeMap<_, _> = consumers
+        entry.options.findings.checked_consumers = consumers
             .filter_map(|(key, _)| Some((key.to_string(), self.before.get(&key)?.revision)))
             .collect();
-        if self
-            .ledger
-            .log()
-            .is_none_or(|log| log.all_members_support(Entry::RELEASE_3_3))
-        {
-            entry.options.findings.checked_consumers = revisions;
-        } else if !revisions.is_empty() {
-            // Nodes before release 3.3 can only check the whole state.
-            entry
-                .options
-                .expected_revision
-                .get_or_insert(self.before.revision());
-        }
     }
 
     /// Adds the warnings. They are based on the result, because an owner's unchanged credentials

@@ -222,9 +222,6 @@ pub struct Findings {
     pub missing: BTreeSet<String>,
     /// The ownership to assign to restored resources.
     pub holders: BTreeMap<String, Ownership>,
-    /// Whether a plugin configuration uses `null` for an omitted field, which earlier releases
-    /// cannot compile.
-    pub has_nulls: bool,
     /// With `identity`, whether any document or the first revision has an author other than the
     /// configuration file.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -246,7 +243,6 @@ impl Findings {
             && self.holders.is_empty()
             && self.not_imported.is_empty()
             && self.checked_consumers.is_empty()
-            && !self.has_nulls
             && !self.has_own_documents
     }
 }
@@ -258,15 +254,6 @@ impl Options {
             return None;
         }
         self.owner.as_deref()
-    }
-
-    /// Whether a release without owners and roles would ignore one of the options, or fail to
-    /// compile the result.
-    pub(super) fn needs_ownership_support(&self) -> bool {
-        self.owner.is_some()
-            || self.unchanged_since.is_some()
-            || self.scope.is_some()
-            || !self.findings.is_empty()
     }
 }
 

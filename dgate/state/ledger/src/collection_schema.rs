@@ -1,6 +1,6 @@
 //! Validates documents against their collection's JSON Schema.
 
-use dgate_core::json_schema::{CompiledSchema, GuardedValidator, Instance, SchemaOptions};
+use dgate_core::json_schema::{CompiledSchema, Instance, SchemaOptions};
 use dgate_model::resource::{Collection, Document, Key, Stored};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,14 +40,4 @@ impl CollectionSchema {
             })
             .collect()
     }
-}
-
-/// Validates a document as releases up to 3.4 do, without a limit on work.
-pub(crate) fn is_valid_without_limit(collection: &Collection, document: &Document) -> bool {
-    let Some(schema) = &collection.schema else {
-        return true;
-    };
-    GuardedValidator::new(schema, false).is_ok_and(|validator| {
-        validator.run(&document.data, |library| library.is_valid(&document.data))
-    })
 }

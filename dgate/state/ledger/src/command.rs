@@ -119,29 +119,6 @@ pub enum Action {
     },
 }
 
-impl RolloutCommand {
-    /// Returns the settings of the rollout that this command starts.
-    pub(super) fn settings(&self) -> Option<&Settings> {
-        match self {
-            Self::Start(settings) | Self::Replace { settings, .. } => Some(settings),
-            Self::Overtake | Self::Settle(_) | Self::Steer { .. } => None,
-        }
-    }
-
-    /// Returns whether the first release that supported rollouts would apply this command
-    /// identically.
-    pub(super) fn is_supported_by_first_release(&self) -> bool {
-        match self {
-            Self::Start(settings) => settings.is_supported_by_first_release(),
-            Self::Replace { .. } | Self::Overtake | Self::Settle(_) => false,
-            Self::Steer { action, .. } => !matches!(
-                action,
-                Action::Next { .. } | Action::Question { .. } | Action::Expire { .. }
-            ),
-        }
-    }
-}
-
 /// The final outcome of delivering an event.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct DeliveryReceipt {

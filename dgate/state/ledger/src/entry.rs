@@ -3,15 +3,13 @@
 //! Entries are serialized so that a cluster can log and replicate them. The format starts with a
 //! version, because nodes from adjacent releases run together during an upgrade.
 
-use super::change::{ChangeSet, Op, Options, Part};
+use super::change::{ChangeSet, Op, Options};
 use super::clock::now;
 use super::command::{Command, RolloutCommand};
 use super::file::FileDeclarations;
-use super::releases::{FORMAT_4, ReleaseRequirement, new_kind, newest_value};
 use super::{Unreadable, layout};
 use dgate_model::config::Node;
 use dgate_model::resource::{FileDigest, Increment, Key, Kind, Ownership, Spec};
-use dgate_model::resource::{PLUGIN_RECORDS, is_plugin_record};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use serde_json::value::{RawValue, to_raw_value};
@@ -36,8 +34,8 @@ pub struct Entry {
     pub position: Option<Vec<u8>>,
     /// The cutoff for deleting expired documents, as a Unix timestamp in milliseconds.
     pub sweep_until: Option<u64>,
-    /// Whether the cluster has a member without [`Self::RELEASE_3_5`] at this log position, so that
-    /// documents must be written as in release 3.4. Each node sets this when it applies the entry.
+    /// Whether documents must be written as in release 3.4. Each node sets this with
+    /// [`Self::select_rules`] when it applies the entry.
     pub has_3_4_replicas: bool,
 }
 
@@ -95,36 +93,19 @@ struct SerializedFile {
 }
 
 impl Entry {
-    /// The one-letter tags of all entry kinds. The cluster's own commands use `r` and `n`.
+    /// The one-letter tags of all entry kinds, including those that only stored logs contain. The
+    /// cluster itself uses `r`, `n` and `d`.
     pub const KINDS: &str = "ciopuhwgfkbsatvxyz";
 
-    /// The tag for entries that require storage format 4.
-    pub const FORMAT_4: char = FORMAT_4;
+    /// The tag of an ordinary entry. A node before release 3.5 halts on it, instead of applying the
+    /// entry differently.
+    const CHANGE: char = 'y';
 
-    /// The tag for entries that require release 3.2.
-    pub const RELEASE_3_2: char = super::releases::RELEASE_3_2;
+    /// The tag of a restore or of an entry in pieces.
+    const RESTORE: char = 'z';
 
-    /// The tag for entries that require release 3.3.
-    pub const RELEASE_3_3: char = super::releases::RELEASE_3_3;
-
-    /// The tag for features that require release 3.4.
-    pub const RELEASE_3_4: char = 'v';
-
-    /// The tag of the releases after 3.4. No entry has it, but it tells a leader that a member
-    /// supports their snapshot format and [`Self::sweep_until`].
-    pub const AFTER_3_4: char = 'x';
-
-    /// The tag for features that require release 3.5.
-    pub const RELEASE_3_5: char = 'y';
-
-    /// The tag for a restore that includes the backup's identity.
-    pub const RESTORE: char = 'b';
-
-    /// The tag for a restore that includes authors and rollouts, or is sent in pieces.
-    pub const FULL_RESTORE: char = 'a';
-
-    /// The tag for a restore that looks for newer documents in its commit, since release 3.5.
-    pub const RESTORE_WITH_RULES: char = 'z';
+    /// The tags that give an entry the longer timeout of a restore. Release 3.5 also writes `a`.
+    pub const RESTORE_KINDS: [char; 2] = [Self::RESTORE, 'a'];
 
     /// Returns whether the resources are new Admin API input, rather than coming from a file, a
     /// backup or the history.
@@ -146,109 +127,15 @@ impl Entry {
 
     /// Returns the entry's one-letter kind tag. An entry needs a new tag if the previous release
     /// would apply it differently.
-    ///
-    /// | Tag | The entry contains |
-    /// | --- | --- |
-    /// | `c` | an ordinary change |
-    /// | `i` | an increment |
-    /// | `o` | a rollout command added after the first rollout release, or a rollout completion |
-    /// | `p` | a plugin record |
-    /// | `w` | ownership or RBAC options (`needs_ownership_support`), or a message for a rollout action |
-    /// | `g`, `f`, `s` | a value that earlier releases misread ([`Self::newest_value`]) |
-    /// | `u`, `h`, `k` | a field that was new at the time (only written before release 3.2) |
-    /// | `b` | a backup's identity |
-    /// | `a` | an identity with history or a restore stage, or piece IDs |
-    /// | `t` | findings about imports or restored consumers |
-    /// | `v` | a precondition on a document's revision |
-    /// | `z` | [rules](crate::RestoreRules) for documents that are newer than a backup |
     pub fn kind(&self) -> char {
-        // Newer tags are tested first. A release that supports a tag also supports those tested
-        // after it.
-        if self.options.restore_rules.is_some() {
-            return Self::RESTORE_WITH_RULES;
+        let is_restore = self.options.restore_rules.is_some()
+            || self.options.identity.is_some()
+            || matches!(self.command, Command::Assemble(_));
+        if is_restore {
+            Self::RESTORE
+        } else {
+            Self::CHANGE
         }
-        if self.options.if_document_revision.is_some() {
-            return Self::RELEASE_3_4;
-        }
-        let findings = &self.options.findings;
-        if !findings.not_imported.is_empty() || !findings.checked_consumers.is_empty() {
-            return Self::RELEASE_3_3;
-        }
-        let restore_tag = match (&self.command, &self.options.identity) {
-            (Command::Assemble(_), _) => Some(Self::FULL_RESTORE),
-            (_, Some(identity)) if identity.is_basic() => Some(Self::RESTORE),
-            (_, Some(_)) => Some(Self::FULL_RESTORE),
-            (_, None) => None,
-        };
-        let value_tag = self.newest_value().map(|value| value.kind);
-        let kinds = [restore_tag, value_tag].into_iter().flatten();
-        if let Some(kind) = kinds.max_by_key(|kind| Self::KINDS.find(*kind)) {
-            return kind;
-        }
-        let writes_record = |op: &Op| match op {
-            Op::Put(spec, _) | Op::Restore(spec) => is_plugin_record(&spec.key()),
-            Op::Write(document) => document.namespace == PLUGIN_RECORDS,
-            Op::Delete(_) => false,
-        };
-        match &self.command {
-            _ if self.options.needs_ownership_support() => 'w',
-            Command::Rollout(command)
-                if matches!(**command, RolloutCommand::Steer { .. })
-                    && !self.change.message.is_empty() =>
-            {
-                'w'
-            }
-            _ if self.change.ops.iter().any(writes_record) => 'p',
-            Command::Increment(counter) if is_plugin_record(&counter.0) => 'p',
-            Command::Increment(_) => 'i',
-            Command::Rollout(command) if !command.is_supported_by_first_release() => 'o',
-            _ if self.completes_rollouts() => 'o',
-            _ => 'c',
-        }
-    }
-
-    /// Returns the value in the entry that requires the most recent release.
-    pub fn newest_value(&self) -> Option<ReleaseRequirement> {
-        let values = self.change.ops.iter().filter_map(|op| match op {
-            Op::Put(spec, _) | Op::Restore(spec) => newest_value(spec),
-            Op::Delete(key) => new_kind(key),
-            Op::Write(_) => None,
-        });
-        let file = match &self.command {
-            Command::Change { file, .. } => file.as_ref(),
-            _ => None,
-        };
-        let file_keys = file
-            .into_iter()
-            .flat_map(|file| file.declares.keys().chain(&file.dropped));
-        let values = values.chain(file_keys.filter_map(new_kind));
-        let deletions = self.deletes_for_owner().then(|| ReleaseRequirement {
-            kind: FORMAT_4,
-            description: "`x-delete`".to_owned(),
-        });
-        let settings = match &self.command {
-            Command::Rollout(command) => command.settings(),
-            _ => None,
-        };
-        let on_untried = settings
-            .filter(|settings| !settings.on_untried.is_default())
-            .map(|_| ReleaseRequirement {
-                kind: Self::RELEASE_3_5,
-                description: "the rollout setting `on_untried`".to_owned(),
-            });
-        // Reverse, because `max_by_key` returns the last maximum and the message should name the
-        // first.
-        values
-            .chain(deletions)
-            .chain(on_untried)
-            .rev()
-            .max_by_key(|value| Self::KINDS.find(value.kind))
-    }
-
-    /// Returns whether the entry explicitly deletes resources that its owner no longer declares.
-    fn deletes_for_owner(&self) -> bool {
-        let is_deletion = |op: &Op| matches!(op, Op::Delete(_));
-        self.options.part == Some(Part::Changes) && self.change.ops.iter().any(is_deletion)
     }
 
     /// An entry that applies a changeset at the current time.
@@ -324,11 +211,7 @@ impl Entry {
             Command::Increment(increment) => Some(&**increment),
             Command::Change { .. } | Command::Rollout(_) | Command::Assemble(_) => None,
         };
-        let mut options = self.options.clone();
-        if options.part == Some(Part::Changes) && !self.deletes_for_owner() {
-            // `Documents` is equivalent here, and earlier releases support it.
-            options.part = Some(Part::Documents);
-        }
+        let options = self.options.clone();
         super::to_bytes(&SerializedEntry {
             version: VERSION,
             at: self.at,
@@ -478,7 +361,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn commands_keep_their_kind_and_their_written_form() {
+    fn commands_keep_their_written_form() {
         let file = Some(FileDeclarations {
             declares: Arc::default(),
             dropped: vec![Key::namespace("shop")],
@@ -494,29 +377,32 @@ mod tests {
             figures: Json::Null,
         };
         let paused = json!({"steer": {"id": 1, "action": "pause", "figures": null}});
-        for (command, kind, rollout) in [
-            (Command::CHANGE, 'c', Json::Null),
-            (completing, 'o', json!("overtake")),
-            (Command::Increment(Box::new(counter)), 'i', Json::Null),
-            (steer.into(), 'c', paused),
+        for (command, rollout) in [
+            (Command::CHANGE, Json::Null),
+            (completing, json!("overtake")),
+            (Command::Increment(Box::new(counter)), Json::Null),
+            (steer.into(), paused),
         ] {
             let bytes =
                 Entry::with_command(command, ChangeSet::default(), Options::default()).to_bytes();
             let json: Json = serde_json::from_slice(&bytes).unwrap();
             assert_eq!(json["options"]["rollout"], rollout);
             let read = Entry::from_bytes(&bytes).unwrap();
-            assert_eq!((read.kind(), read.to_bytes()), (kind, bytes));
+            assert_eq!(read.to_bytes(), bytes);
         }
     }
 
     #[test]
-    fn the_record_of_a_plugin_needs_a_release_that_accepts_it() {
-        let kind = |namespace: &str| {
-            let document =
-                dgate_model::resource::Document::new(namespace, "cache", "id", Json::Null);
-            let change = ChangeSet::put(Spec::Document(Box::new(document)));
-            Entry::now(change, Options::default()).kind()
+    fn only_a_restore_has_the_tag_of_a_restore() {
+        let kind =
+            |command, options| Entry::with_command(command, ChangeSet::default(), options).kind();
+        let restore = Options {
+            restore_rules: Some(Arc::default()),
+            ..Options::default()
         };
-        assert_eq!((kind(PLUGIN_RECORDS), kind("shop")), ('p', 'c'));
+        let pieces = Command::Assemble(vec!["piece".to_owned()]);
+        assert_eq!(kind(Command::CHANGE, Options::default()), 'y');
+        assert_eq!(kind(Command::CHANGE, restore), 'z');
+        assert_eq!(kind(pieces, Options::default()), 'z');
     }
 }

@@ -21,7 +21,7 @@ pub(super) const FILE: &str = "file/";
 /// Exists once the configuration file of this cluster node has declared something.
 pub(super) const HAD_FILE: &[u8] = b"had_file";
 /// An index of documents by owner. Each node maintains its own, and it may list deleted documents.
-pub(super) const OWNED: &str = "owned/";
+const OWNED: &str = "owned/";
 /// The position of the last applied entry in the cluster log.
 pub(super) const POSITION: &[u8] = b"position";
 /// Tombstones for deleted documents that this node has not yet removed. Not replicated.

@@ -62,7 +62,7 @@ mod plugin_records;
 mod record;
 mod referrers;
 mod rejection;
-mod releases;
+mod release_3_4;
 mod removal;
 mod revisions;
 pub mod rollouts;
@@ -91,7 +91,6 @@ pub use plan::{PlannedChange, is_in_use, is_reference};
 pub use record::Codec;
 pub use referrers::{references, references_with, secrets};
 pub use rejection::Rejection;
-pub use releases::{ReleaseRequirement, declared_plugins, newest_value};
 pub use revisions::{AddedCredential, AddedCredentials, CredentialRemoval};
 pub use revisions::{Changed, Revision, RevisionPage};
 
@@ -217,21 +216,14 @@ pub trait Log: Send + Sync {
     /// Returns whether this node is the leader, or `None` if it knows of no leader with a quorum.
     fn leadership(&self) -> Option<bool>;
 
-    /// Returns whether the leader's release predates this kind of entry, and this node is one of
-    /// the few that make up for that.
-    fn assists_older_leader(&self, kind: char) -> bool;
-
     /// Whether a node is a voter or a learner of the cluster.
     fn is_member(&self, node: u64) -> bool;
-
-    /// Whether all members can apply entries of this kind.
-    fn all_members_support(&self, kind: char) -> bool;
 
     /// Checks that all members support the plugins and fields that an entry uses. This call blocks.
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection>;
 
-    /// Checks that an entry is within the size limit, and that all members support its kind and
-    /// fields. This call blocks.
+    /// Checks that an entry is within the size limit, and that all members support its fields.
+    /// This call blocks.
     fn accepts(&self, entry: &Entry) -> Result<(), Rejection>;
 
     /// Fetches the other nodes' rollout statistics, keyed by rollout ID and round. This call
@@ -608,22 +600,6 @@ impl Ledger {
     /// Returns a random ID that is generated each time the ledger is opened.
     pub fn run_id(&self) -> u32 {
         self.run_id
-    }
-
-    /// Whether a pipeline owns a resource or a document. A deleted document may still count.
-    pub fn has_owners(&self) -> Result<bool, LedgerError> {
-        let mut found = self.committed().all().any(|(_, s)| s.owner.is_some());
-        let prefix = layout::OWNED.as_bytes();
-        scan(
-            &*self.store,
-            prefix,
-            &layout::prefix_end(prefix),
-            &mut |_, _| {
-                found = true;
-                Ok(false)
-            },
-        )?;
-        Ok(found)
     }
 
     /// Whether all revisions after this one are still stored.

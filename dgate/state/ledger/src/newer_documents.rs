@@ -5,13 +5,13 @@
 //! The comparison is part of the restore's commit, so no write can come between the two.
 
 use super::record::{DocumentHead, DocumentRecord, millis};
-use super::{Ledger, LedgerError, clock};
+use super::{Ledger, LedgerError};
 use dgate_model::resource::{
     Bundle, Document, Identity, Key, Kind, OnRestore, Ownership, PLUGIN_RECORDS, Spec, State,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use time::OffsetDateTime;
 
 /// What a restore needs to know to find newer documents.
@@ -50,45 +50,6 @@ impl RestoreRules {
             overwrite,
             written_at,
         }
-    }
-
-    /// Applies the rules to a bundle before its commit, for a cluster in which a node cannot apply
-    /// them. Writes that come after this call are not protected. Blocks the thread.
-    ///
-    /// # Errors
-    /// The store cannot be read.
-    pub fn apply_in_advance(
-        &self,
-        ledger: &Ledger,
-        bundle: &mut Bundle,
-        can_read: &dyn Fn(&Key) -> bool,
-    ) -> Result<NewerByCollection, LedgerError> {
-        let state = ledger.committed();
-        let mut protected_by_backup = HashSet::new();
-        for (spec, _) in bundle.iter_mut() {
-            retain_keep_newer(&state, spec);
-            if has_keep_newer(spec) {
-                protected_by_backup.insert(spec.key());
-            }
-        }
-        let now = clock::now();
-        let mut newer = NewerByCollection::new();
-        for (spec, pointer) in std::mem::take(bundle) {
-            let key = spec.key();
-            // A document that the caller cannot read stays in the bundle, so that the change fails.
-            if let Spec::Document(document) = &spec
-                && can_read(&key)
-            {
-                let is_protected =
-                    keeps_newer(&state, &key) || protected_by_backup.contains(&collection_of(&key));
-                let kept = self.kept_change(ledger, document, is_protected, now, &mut newer)?;
-                if kept.is_some() {
-                    continue;
-                }
-            }
-            bundle.push((spec, pointer));
-        }
-        Ok(newer)
     }
 
     /// Compares one document of the backup, and counts a newer change in `newer`. Returns the live

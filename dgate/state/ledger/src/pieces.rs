@@ -17,7 +17,6 @@ use data_encoding::HEXLOWER;
 use dgate_model::resource::{Document, Key, PLUGIN_RECORDS};
 use sha2::{Digest, Sha256};
 use std::iter::once;
-use std::sync::Arc;
 use time::{Duration, OffsetDateTime};
 
 pub(super) const COLLECTION: &str = "dgate.pieces.sealed";
@@ -33,8 +32,7 @@ const ENTRY_BYTES: usize = PIECES_PER_ENTRY * PIECE_BYTES;
 /// How long the pieces of an interrupted change are retained.
 const LIFETIME: Duration = Duration::hours(2);
 
-/// Proposes an entry, in pieces if it is large, and blocks until it is applied. All members must
-/// support its kind and [`Entry::FULL_RESTORE`].
+/// Proposes an entry, in pieces if it is large, and blocks until it is applied.
 ///
 /// # Errors
 /// As for [`Log::propose`].
@@ -54,13 +52,7 @@ pub fn propose(ledger: &Ledger, log: &dyn Log, mut entry: Entry) -> Result<Appli
     }
     drop(ops);
     let command = Command::Assemble(upload.ids.clone());
-    // Empty rules give the final entry the tag of the real one, so that the leader rejects it if an
-    // older node has joined during the upload.
-    let options = Options {
-        restore_rules: entry.options.restore_rules.map(|_| Arc::default()),
-        ..Options::default()
-    };
-    let final_entry = Entry::with_command(command, entry.change, options);
+    let final_entry = Entry::with_command(command, entry.change, Options::default());
     let outcome = upload_result.and_then(|()| log.propose(final_entry));
     // An unconfirmed entry may still need its pieces.
     if !matches!(outcome, Err(Rejection::Unconfirmed)) {

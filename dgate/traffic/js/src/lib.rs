@@ -105,7 +105,6 @@ pub use compile::files::{
 };
 pub use compile::limits::size_problem;
 pub use compile::private::{PrivateBinding, private_bindings};
-pub use compile::releases::{Feature, Release, newest_feature};
 pub use compile::siblings;
 pub use compile::{Engine, Failed, Fault, Modules, Preloaded, Source};
 pub use engine::config_schema::ConfigSchema;

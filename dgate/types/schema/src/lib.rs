@@ -39,7 +39,6 @@ pub use input_errors::{InvalidJson, InvalidSchema};
 pub use instance::Instance;
 pub use locate::{SchemaError, SchemaErrorKind};
 pub use options::SchemaOptions;
-pub use patterns::may_need_translation;
 pub use unique_items::are_items_unique;
 
 use jsonschema::error::ValidationErrorKind;

@@ -19,8 +19,8 @@ pub(crate) fn translate_patterns(schema: &Value) -> Option<Value> {
     Some(translated)
 }
 
-/// Whether a schema has patterns that releases up to 3.4 reject, or read differently.
-pub fn may_need_translation(part: &Value) -> bool {
+/// Whether a schema has patterns that the validator would reject, or read differently from JavaScript.
+fn may_need_translation(part: &Value) -> bool {
     let has_escapes = |pattern: &str| normalize_escapes(pattern) != pattern;
     let pattern = part["pattern"].as_str();
     let mut name_patterns = part["patternProperties"].as_object().into_iter().flatten();

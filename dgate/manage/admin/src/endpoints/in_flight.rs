@@ -70,7 +70,7 @@ fn drain_progress(
 
 fn describe(NodeLoad { node, load }: NodeLoad, service: &Service) -> NodeInFlight {
     let Some(mut load) = load else {
-        let error = "it does not respond, or runs a release before 3.4";
+        let error = "it does not respond";
         return NodeInFlight {
             node,
             revision: None,

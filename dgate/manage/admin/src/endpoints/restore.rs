@@ -4,7 +4,6 @@
 //! resource's owner and author. It may also contain a site: the domain, route and service that
 //! `dgate serve --domain` creates.
 
-use super::newer_documents;
 use crate::auth::Caller;
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
@@ -12,7 +11,7 @@ use crate::problem::ApiError;
 use dgate_api::messages::{ApplyQuery, ChangeWarning};
 use dgate_control::{Ledger, LedgerError, has_own_writes, is_long_expired_usage};
 use dgate_ledger::inventory::is_excluded_from_backups;
-use dgate_ledger::{Entry, RestoreRules, is_in_use};
+use dgate_ledger::{RestoreRules, is_in_use};
 use dgate_model::config::{Format, Node, parse};
 use dgate_model::resource::{Bundle, Identity, Key, Kind, Spec, State, is_sealed_record};
 use dgate_model::site;
@@ -95,10 +94,11 @@ impl Restore {
             .iter()
             .any(|(spec, _)| !matches!(spec, Spec::Document(_)));
         let has_certificates = bundle.iter().any(|(spec, _)| is_sealed_record(&spec.key()));
-        let mut restore = Self::default();
+        let mut restore = Self {
+            rules: Some(RestoreRules::new(&bundle, identity.as_ref(), overwrite)),
+            ..Self::default()
+        };
         let mut keeps_current_keys = false;
-        let rules = RestoreRules::new(&bundle, identity.as_ref(), overwrite);
-        restore.accept_rules(ledger, rules, &mut bundle, caller)?;
         restore.warn_of_expired_usage(&bundle);
         if has_resources || has_certificates {
             let state = ledger.committed();
@@ -122,7 +122,7 @@ impl Restore {
         }
         if let Some(identity) = identity {
             let is_admin = caller.require_admin("a restore").is_ok();
-            restore.accept_identity(ledger, identity, is_admin);
+            restore.accept_identity(identity, is_admin);
         }
         if keeps_current_keys && restore.identity.is_some() {
             let detail = "not restored, because this gateway is in use and keeps its own key: login sessions and sticky cookies from the \
@@ -130,31 +130,6 @@ impl Restore {
             restore.warn("key", detail);
         }
         Ok((restore, bundle))
-    }
-
-    /// Passes the rules for newer documents to the commit, or applies them now if a node could not.
-    fn accept_rules(
-        &mut self,
-        ledger: &Ledger,
-        rules: RestoreRules,
-        bundle: &mut Bundle,
-        caller: &Caller,
-    ) -> Result<(), LedgerError> {
-        let log = ledger.log();
-        if log.is_none_or(|log| log.all_members_support(Entry::RESTORE_WITH_RULES)) {
-            self.rules = Some(rules);
-            return Ok(());
-        }
-        let newer = rules.apply_in_advance(ledger, bundle, &|key| caller.can_read(key))?;
-        self.warnings.extend(newer_documents::warnings(&newer));
-        if newer.values().any(|changes| changes.are_kept) {
-            self.warn(
-                "keep_newer",
-                "a node runs an earlier release, so the restore can undo an earlier expiry, and writes that are made while \
-                 it runs: check such documents afterwards, or upgrade all nodes first",
-            );
-        }
-        Ok(())
     }
 
     /// A restore skips expired documents, so a clock that is ahead would drop totals unnoticed.
@@ -173,29 +148,16 @@ impl Restore {
         }
     }
 
-    /// Accepts the parts of the identity that the caller may set and that all nodes support.
-    fn accept_identity(&mut self, ledger: &Ledger, mut identity: Identity, is_admin: bool) {
-        let all_members_support =
-            |kind| ledger.log().is_none_or(|log| log.all_members_support(kind));
+    /// Accepts the identity if the caller may set it.
+    fn accept_identity(&mut self, identity: Identity, is_admin: bool) {
         // Anyone who sets the key can forge login sessions in every namespace.
-        if !is_admin || !all_members_support(Entry::RESTORE) {
-            let reason = if is_admin {
-                "a node runs an earlier release: to recover the owners, upgrade all nodes and restore the backup again"
-            } else {
-                "that needs the role `admin`: to recover the owners, restore the backup as an admin"
-            };
+        if !is_admin {
             self.warn(
                 "key and owners",
-                &format!("not restored, because {reason} before a pipeline runs"),
+                "not restored, because that needs the role `admin`: to recover the owners, restore the backup as an \
+                 admin before a pipeline runs",
             );
             return;
-        }
-        if !identity.is_basic() && !all_members_support(Entry::FULL_RESTORE) {
-            identity.make_basic();
-            self.warn(
-                "authors and rollouts",
-                "not restored, because a node runs an earlier release",
-            );
         }
         self.identity = Some(identity);
     }

@@ -77,11 +77,7 @@ fn commands_keep_their_fields() {
             (id, CommandAction::Change(entry)) => Command::change(id, &entry),
             (id, CommandAction::Id(change)) => Command::id_change(id, change),
         };
-        assert!(
-            new.kind() == old.kind() && is_superset(&json(&new), &json(&old)),
-            "{}",
-            new.0
-        );
+        assert!(is_superset(&json(&new), &json(&old)), "{}", new.0);
     }
 }
 

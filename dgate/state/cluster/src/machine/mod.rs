@@ -228,17 +228,7 @@ impl StateMachine {
                             if entry.changes_only_documents() {
                                 document_entries += 1;
                             }
-                            // A node of an older release may have joined after the leader set the
-                            // cutoff. That node ignores the cutoff, so all nodes must.
-                            if !applied_state
-                                .roster
-                                .all_support(dgate_ledger::Entry::AFTER_3_4)
-                            {
-                                entry.agree_on_sweep(false);
-                            }
-                            entry.has_3_4_replicas = !applied_state
-                                .roster
-                                .all_support(dgate_ledger::Entry::RELEASE_3_5);
+                            entry.select_rules(|kind| applied_state.roster.all_support(kind));
                             applied_state.changesets += 1;
                             // `unwritten` stays set while all changes come from configuration
                             // files.

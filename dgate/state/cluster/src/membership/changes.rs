@@ -6,7 +6,6 @@ use crate::peers::{CallError, Recipient};
 use crate::types::{Command, IdChange, Member};
 use crate::wire::{self, MembershipChange, MembershipOutcome, NodeStatus};
 use crate::{Cluster, random_id, releases};
-use dgate_model::input::DiagnosticKind::OlderNode;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
 use std::collections::BTreeSet;
@@ -229,6 +228,7 @@ impl Cluster {
     /// address or new release.
     async fn accept_join(&self, id: u64, member: Member) -> Result<(), MembershipOutcome> {
         self.check_not_retired(id)?;
+        releases::check_release(id, &member).map_err(MembershipOutcome::Refused)?;
         let Some(existing) = self.members().get_node(&id).cloned() else {
             let after = self.check_new_member(id, &member.address).await?;
             return self
@@ -288,13 +288,7 @@ impl Cluster {
         let Some(member) = members.get_node(&id) else {
             return Ok(());
         };
-        // Older releases omit `has_asker` from their status. Such a voter could be the leader when
-        // the node returns, and would be unable to clear `stopped`.
-        let mut voters = members
-            .voter_ids()
-            .filter_map(|voter| self.statuses.get(voter)?.status);
-        let has_earlier_release = voters.any(|status| status.has_asker.is_none());
-        if member.stopped || members.has_voter(id) || has_earlier_release {
+        if member.stopped || members.has_voter(id) {
             return Ok(());
         }
         let before = Some(member.clone());
@@ -350,8 +344,6 @@ impl Cluster {
             ));
         }
         let command = Command::id_change(&random_id(), IdChange::Renew(id));
-        releases::check_members_support_kind(&self.members(), &command)
-            .map_err(MembershipOutcome::Refused)?;
         self.raft
             .client_write(command)
             .await
@@ -448,15 +440,7 @@ impl Cluster {
             address: address.to_owned(),
             ..self.verify_address(id, address).await?.member
         };
-        // `w` is the log entry kind that introduced resource owners. A node that does not support
-        // it would drop the owners from its state, and after an upgrade would delete different
-        // resources than its peers.
-        let has_owners = || self.control.ledger().has_owners().unwrap_or(true);
-        if !member.commands.contains('w') && has_owners() {
-            return reject(format!(
-                "{OlderNode} {id} does not support resource owners, which this cluster uses: upgrade that node first"
-            ));
-        }
+        releases::check_release(id, &member).map_err(MembershipOutcome::Refused)?;
         self.check_supports_state(id, &member)
             .await
             .map_err(MembershipOutcome::Refused)?;

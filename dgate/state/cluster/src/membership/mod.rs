@@ -106,13 +106,10 @@ impl Membership {
 
     /// Records this node's membership status as reported by a peer that has cluster state.
     pub(crate) fn update_from_peer(&self, status: &NodeStatus) {
-        let is_retired = status.removed.contains(&self.id);
-        let is_member = match status.has_asker {
-            Some(is_member) => is_member,
-            // The first release does not send a member list.
-            None if status.members.is_empty() => !is_retired,
-            None => status.members.contains(&(self.id, self.storage_id.clone())),
+        let Some(is_member) = status.has_asker else {
+            return;
         };
+        let is_retired = status.removed.contains(&self.id);
         let mut last_report = self.reported.lock();
         if last_report.is_none_or(|last_report| last_report.applied < status.applied) {
             *last_report = Some(MembershipStatus {

@@ -7,7 +7,6 @@
 use super::PeerView;
 use crate::Cluster;
 use crate::clock::{PeerClock, is_majority};
-use crate::disk_reset::LogDefect;
 use crate::peers::Recipient;
 use crate::timeouts::POLL_INTERVAL;
 use crate::wire::NodeStatus;
@@ -140,10 +139,7 @@ impl Cluster {
         if let Ok(status) = &response {
             self.update_from_peer(status);
         }
-        let error = match &response {
-            Ok(status) => self.unreported_loss(&to, status),
-            Err(error) => Some(error.to_string()),
-        };
+        let error = response.as_ref().err().map(ToString::to_string);
         let view = self.statuses.update(id, |view| {
             if let Ok(status) = response {
                 let clock = PeerClock::new(&status, sent_at);
@@ -157,16 +153,6 @@ impl Cluster {
             self.correct_clock();
         }
         (id, view)
-    }
-
-    /// Describes the defect of a member that has lost this leader's entries but does not report it,
-    /// as is the case with older releases.
-    fn unreported_loss(&self, member: &Recipient, status: &NodeStatus) -> Option<String> {
-        let vote = self.raft.metrics().borrow().vote;
-        if status.halted || !self.peers.has_lost_entries(member, vote.into()) {
-            return None;
-        }
-        Some(self.describe_defect(LogDefect::LostEntries, status.id, &status.member.address))
     }
 
     /// Runs the loop that polls peers, logs new problems and performs leader maintenance.

@@ -91,28 +91,6 @@ fn a_reset_follower_counts_as_missing_and_never_votes_again() {
 }
 
 #[test]
-fn among_older_releases_a_reset_node_counts_as_missing_until_another_node_leads() {
-    for_each_seed(2, || async {
-        let (world, clients) = three_nodes().await;
-        // Stop the clients, because further writes would make the leader purge its log and send a
-        // snapshot.
-        clients.finish().await;
-        network::with(|network| network.unknown_message = Some("lost"));
-        let [leader, follower, other] = by_role();
-        reset(&world, &clients, &[follower]).await;
-        world.heal();
-        for id in [leader, follower, other] {
-            wait_until(id, "two voters", |node| node.voter_counts() == (2, 3)).await;
-        }
-        wait_until_not_ready(follower, "older copy of its storage").await;
-        world.crash(leader);
-        write(&clients, follower).await;
-        world.heal();
-        clients.finish().await;
-    });
-}
-
-#[test]
 fn with_expect_any_reset_node_returns_by_itself_and_no_write_is_lost() {
     for_each_seed(6, || async {
         let (world, clients) = form_cluster(3 + random_below(2)).await;

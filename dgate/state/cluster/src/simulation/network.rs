@@ -23,9 +23,8 @@ pub(super) struct Network {
     pub(super) hides_stopped: bool,
     /// A node that refuses all inbound connections.
     pub(super) rejects_inbound: Option<u64>,
-    /// The name of a message that is never delivered, to simulate a release that does not support
-    /// it.
-    pub(super) unknown_message: Option<&'static str>,
+    /// A node whose status reports the command kinds of release 3.4.
+    pub(super) outdated_node: Option<u64>,
     /// One-way partitions, as (sender, receiver) pairs.
     pub(super) cut: BTreeSet<(u64, u64)>,
     /// The percentage of messages that are dropped. The same percentage is delayed by up to three
@@ -105,8 +104,6 @@ pub(crate) async fn exchange(
 ) -> Result<(StatusCode, Bytes), CallError> {
     let to = machine_at(address);
     let to = to.filter(|id| with(|network| network.rejects_inbound != Some(*id)));
-    let name = request.uri().path().strip_prefix(wire::PATH_PREFIX);
-    let to = to.filter(|_| with(|network| network.unknown_message != name));
     let lost = |error: io::Error| CallError::Lost(address.to_owned(), error);
     let (head, body) = request.into_parts();
     let body = wire::collect(body).await.map_err(lost)?;
@@ -133,11 +130,23 @@ fn deliver(to: u64, request: Request<Bytes>) -> Option<PendingResponse> {
     Some(scheduler::spawn_on(to, async move {
         transmit(from, to).await?;
         let size = request.body().len();
+        let is_outdated_status = request.uri().path().ends_with("/status")
+            && with(|network| network.outdated_node == Some(to));
         let response = match listen::handle_message(&receiver, request.map(wire::full_body)).await {
+            Ok(body) if is_outdated_status => (StatusCode::OK, as_release_3_4(body)),
             Ok(body) => (StatusCode::OK, body),
             Err((status, text)) => (status, Bytes::from(text)),
         };
         with(|network| *network.traffic.entry((from, to)).or_default() += size + response.1.len());
         transmit(to, from).await.map(|()| response)
     }))
+}
+
+/// The command kinds of release 3.4.
+pub(super) const KINDS_OF_3_4: &str = "ciopuhwgfkbsatvrn";
+
+fn as_release_3_4(status: Bytes) -> Bytes {
+    let mut status: wire::NodeStatus = wire::parse_head(&wire::frames(status).unwrap()).unwrap();
+    status.member.commands = KINDS_OF_3_4.to_owned();
+    wire::message(&status)
 }

@@ -6,19 +6,14 @@ mod snapshots;
 
 use super::log::LogStore;
 use super::machine::StateMachine;
-use super::types::{Command, IdChange, Member, Members, StorageError, Types, known_command_kinds};
-use super::{clock, random_id, releases};
+use super::types::{Member, StorageError, Types, known_command_kinds};
+use super::{clock, releases};
 use dgate_control::{Codec, Control, Ledger};
-use dgate_ledger::{ChangeSet, Entry, Options};
-use dgate_model::config::Node;
-use dgate_model::resource::{Kind, Spec};
 use dgate_snapshot::{Compiler, Globals};
 use dgate_store::SledStore;
 use openraft::Vote;
 use openraft::storage::RaftLogStorage;
 use openraft::testing::{StoreBuilder, Suite};
-use serde_json::json;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -71,54 +66,18 @@ fn a_write_waits_while_the_disk_is_full() {
 }
 
 #[test]
-fn a_command_kind_requires_support_from_every_member() {
-    let member = |commands: &str| Member {
-        commands: commands.to_owned(),
-        ..Member::default()
+fn a_member_needs_every_command_kind_of_release_3_5() {
+    let is_accepted = |commands: &str| {
+        let member = Member {
+            commands: commands.to_owned(),
+            ..Member::default()
+        };
+        releases::check_release(2, &member).is_ok()
     };
-    let with_learner = |commands| {
-        Members::new(
-            vec![[1].into()],
-            BTreeMap::from([(1, member(&known_command_kinds())), (2, member(commands))]),
-        )
-    };
-    let command = Command::id_change(&random_id(), IdChange::Retire(3));
-    assert_eq!(
-        releases::check_members_support_kind(&with_learner("cr"), &command),
-        Ok(())
-    );
-    assert!(
-        releases::check_members_support_kind(&with_learner("c"), &command)
-            .unwrap_err()
-            .contains("node 2")
-    );
-}
-
-#[test]
-fn streams_and_their_services_need_every_member() {
-    let older = Member {
-        commands: known_command_kinds().replace('f', ""),
-        ..Member::default()
-    };
-    let members = Members::new(vec![[2].into()], BTreeMap::from([(2, older)]));
-    let read = |kind, fields| Spec::stored(kind, &Node::from_json(&fields)).unwrap();
-    let stream = read(
-        Kind::Stream,
-        json!({"name": "a", "ports": [1], "service": "a"}),
-    );
-    let service = read(
-        Kind::Service,
-        json!({"name": "a", "urls": [{"url": "tcp://a:1", "weight": 1}]}),
-    );
-    for (change, named) in [
-        (ChangeSet::delete(stream.key()), "streams"),
-        (ChangeSet::put(stream), "streams"),
-        (ChangeSet::put(service), "`tcp://` URLs"),
-    ] {
-        let command = Command::change(&random_id(), &Entry::now(change, Options::default()));
-        let rejection = releases::check_members_support_kind(&members, &command).unwrap_err();
-        assert!(rejection.contains(named), "{rejection}");
-    }
+    assert!(is_accepted(&known_command_kinds()));
+    assert!(is_accepted("ciopuhwgfkbsatvxyzrn-1"));
+    assert!(!is_accepted("ciopuhwgfkbsatvrn-1"));
+    assert!(!is_accepted("cr"));
 }
 
 #[test]

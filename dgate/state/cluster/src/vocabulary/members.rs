@@ -25,8 +25,6 @@ pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The vocabularies of this node and of members that run different builds.
 pub(crate) struct Vocabularies {
     own: Vocabulary,
-    /// The part of `own` for the plugins that are not built in.
-    custom_plugins: Vocabulary,
     own_digest: u64,
     by_digest: Mutex<BTreeMap<u64, Arc<Vocabulary>>>,
 }
@@ -34,16 +32,9 @@ pub(crate) struct Vocabularies {
 impl Vocabularies {
     pub(crate) fn new(plugins: &Registry) -> Self {
         let own = Vocabulary::new(plugins);
-        let mut custom_plugins = Vocabulary::default();
-        for plugin in plugins.names().filter_map(|name| plugins.get(name)) {
-            if !plugin.is_default() {
-                custom_plugins.add_plugin(plugin.name(), plugin.schema());
-            }
-        }
         Self {
             own_digest: own.digest(),
             own,
-            custom_plugins,
             by_digest: Mutex::default(),
         }
     }
@@ -69,18 +60,20 @@ impl Vocabularies {
         member.commands == self.own_commands()
     }
 
-    /// Fetches a member's vocabulary, unless it is cached or the member's release does not support
-    /// the query.
-    pub(crate) async fn fetch(&self, peers: &Peers, id: u64, member: &Member) {
-        let Some(digest) = vocabulary_digest(member) else {
-            return;
-        };
-        if digest == self.own_digest || self.by_digest.lock().contains_key(&digest) {
+    /// Fetches a member's vocabulary, unless it is cached. This corrects the digest in `member`,
+    /// which is stale between a node's restart with another build and its rejoining.
+    pub(crate) async fn fetch(&self, peers: &Peers, id: u64, member: &mut Member) {
+        if vocabulary_digest(member) == Some(self.own_digest)
+            || self.cached_vocabulary(member).is_some()
+        {
             return;
         }
         let to = Recipient::member(id, member);
-        let request = peers.query(&to, "vocabulary", wire::message(&()), RESPONSE_TIMEOUT);
+        let request =
+            peers.query::<Vocabulary>(&to, "vocabulary", wire::message(&()), RESPONSE_TIMEOUT);
         if let Ok(vocabulary) = request.await {
+            let kinds = member.commands.split(SEPARATOR).next().unwrap_or_default();
+            member.commands = format!("{kinds}{SEPARATOR}{}", vocabulary.digest());
             self.remember(vocabulary);
         }
     }
@@ -128,7 +121,7 @@ impl Vocabularies {
                 None => Ok(()),
             };
         }
-        let mut confirmed_terms = Vocabulary::released(&member.commands);
+        let mut confirmed_terms = Vocabulary::default();
         let mut accepted_modules = ShippedModules::default();
         accepted_modules.add(accepted_specs());
         for spec in accepted_specs() {
@@ -146,14 +139,8 @@ impl Vocabularies {
     }
 
     fn cached_vocabulary(&self, member: &Member) -> Option<Arc<Vocabulary>> {
-        if let Some(digest) = vocabulary_digest(member) {
-            return self.by_digest.lock().get(&digest).cloned();
-        }
-        // Nodes before 3.2 cannot report their custom plugins. Assume that they match this node's,
-        // so that the plugins remain usable.
-        let mut known = Vocabulary::released(&member.commands);
-        known.0.extend(self.custom_plugins.0.iter().cloned());
-        Some(Arc::new(known))
+        let digest = vocabulary_digest(member)?;
+        self.by_digest.lock().get(&digest).cloned()
     }
 
     fn first_unsupported_term(
@@ -172,7 +159,7 @@ impl Vocabularies {
     }
 }
 
-/// Returns a member's vocabulary digest, or `None` for a release before 3.2.
+/// Returns a member's vocabulary digest. A recovery records none until the node starts.
 fn vocabulary_digest(member: &Member) -> Option<u64> {
     member.commands.split_once(SEPARATOR)?.1.parse().ok()
 }

@@ -2,7 +2,7 @@
 //! of them a resource uses.
 
 use aws_lc_rs::digest::{Context, SHA256};
-use dgate_core::{Key, Registry};
+use dgate_core::Registry;
 use dgate_model::resource::{Kind, Spec};
 use dgate_model::shipped;
 use serde::{Deserialize, Serialize};
@@ -13,17 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// otherwise cause exponential work.
 const MAX_STEPS: usize = 10_000;
 
-/// The term for all `module/NAME` plugins. Their fields are defined by modules, which all nodes
-/// share.
-const MODULE_PLUGINS: &str = "plugin:module/NAME";
-
-/// The term for patterns such as lookaheads in a collection's schema. Each node validates documents
-/// itself, so a node that read them differently would store other documents.
-const JAVASCRIPT_PATTERNS: &str = "collection.schema=JavaScript patterns";
-
-/// The plugins that accept `by: metadata:NAME`. Their schemas have a pattern for `by`, from which no
-/// term can be derived.
-const PLUGINS_WITH_TEAMS: [&str; 2] = ["concurrency-limit", "rate-limit"];
+/// Terms that no schema yields. Nodes of release 3.5 look for them before they accept these features.
+const TERMS_OF_3_5: [&str; 4] = [
+    "collection.schema=JavaScript patterns",
+    "plugin:concurrency-limit.by=metadata:NAME",
+    "plugin:module/NAME",
+    "plugin:rate-limit.by=metadata:NAME",
+];
 
 /// The plugins, fields and enum values that a node supports. Each is a *term*:
 ///
@@ -36,34 +32,25 @@ const PLUGINS_WITH_TEAMS: [&str; 2] = ["concurrency-limit", "rate-limit"];
 ///
 /// Nodes of different releases compare terms, so their form must not change.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Vocabulary(pub(super) BTreeSet<String>);
+pub(crate) struct Vocabulary(pub(super) BTreeSet<String>);
 
 impl Vocabulary {
     /// Builds the vocabulary of this release with the given plugins.
-    pub fn new(plugins: &Registry) -> Self {
+    pub(super) fn new(plugins: &Registry) -> Self {
         let mut all = Self::default();
         for kind in Kind::all() {
             all.add_schema(kind.singular(), &kind.schema());
         }
         for plugin in plugins.names().filter_map(|name| plugins.get(name)) {
             all.add_plugin(plugin.name(), plugin.schema());
-            if PLUGINS_WITH_TEAMS.contains(&plugin.name()) {
-                all.0.insert(teams_term(plugin.name()));
-            }
         }
         for plugin in shipped::PLUGINS {
             let package = plugin.package();
             all.0.insert(format!("module.package={package}"));
             all.add_plugin(&package, plugin.schema());
         }
-        all.0.insert(MODULE_PLUGINS.to_owned());
-        all.0.insert(JAVASCRIPT_PATTERNS.to_owned());
+        all.0.extend(TERMS_OF_3_5.map(str::to_owned));
         all
-    }
-
-    /// The terms that `other` lacks.
-    pub fn beyond<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
-        self.0.difference(&other.0).map(String::as_str)
     }
 
     pub(super) fn add_plugin(&mut self, name: &str, schema: &Value) {
@@ -96,26 +83,13 @@ impl Vocabulary {
         let mut used = Vec::new();
         let key = spec.key();
         self.collect(key.kind.singular(), &spec.to_json(), &mut used);
-        if let Spec::Collection(collection) = spec
-            && collection
-                .schema
-                .as_ref()
-                .is_some_and(dgate_schema::may_need_translation)
-        {
-            used.push(JAVASCRIPT_PATTERNS);
-        }
-        for plugin in dgate_ledger::declared_plugins(spec) {
-            if let Some(module) = plugin.module() {
-                used.push(MODULE_PLUGINS);
-                if let Some(package) = modules.0.get(&(key.namespace.as_str(), module)).copied() {
-                    self.collect(&plugin_term(package), &plugin.config, &mut used);
-                }
+        for plugin in spec.plugins() {
+            if let Some(module) = plugin.module()
+                && let Some(package) = modules.0.get(&(key.namespace.as_str(), module))
+            {
+                self.collect(&plugin_term(package), &plugin.config, &mut used);
             }
             self.collect(&plugin_term(&plugin.name), &plugin.config, &mut used);
-            let by = plugin.config["by"].as_str().map(str::parse::<Key>);
-            if matches!(by, Some(Ok(Key::Metadata(_)))) {
-                used.extend(self.0.get(&teams_term(&plugin.name)).map(String::as_str));
-            }
         }
         used
     }
@@ -173,10 +147,6 @@ impl<'a> ShippedModules<'a> {
 
 fn plugin_term(name: &str) -> String {
     format!("plugin:{name}")
-}
-
-fn teams_term(plugin: &str) -> String {
-    format!("{}.by=metadata:NAME", plugin_term(plugin))
 }
 
 /// Formats a term for an error message, for example as "`ttl` of plugin `cache`".

@@ -1,6 +1,7 @@
 //! Tests that resources are rejected when another member does not support their plugins or fields.
 
-use super::{Vocabularies, Vocabulary};
+use super::Vocabularies;
+use super::terms::Vocabulary;
 use crate::types::Member;
 use dgate_core::Registry;
 use dgate_model::config::Node;
@@ -8,9 +9,6 @@ use dgate_model::input::DiagnosticKind;
 use dgate_model::resource::{Kind, Spec};
 use dgate_plugin_rate_limit::RateLimitLayer;
 use serde_json::{Value, json};
-
-/// The command kinds of the releases with storage formats 2, 3 and 4.
-const RELEASES: [&str; 3] = ["cr", "ciopuhwgrn", "ciopuhwgfkbrn"];
 
 fn with_custom_plugin() -> Registry {
     let mut plugins = Registry::default();
@@ -36,55 +34,14 @@ fn rejection(own: &Vocabularies, commands: &str, mut service: Value) -> Option<S
 }
 
 #[test]
-fn an_older_member_gets_no_collection_with_a_lookahead() {
-    let own = Vocabularies::new(&Registry::default());
-    let member = Member {
-        commands: RELEASES[2].to_owned(),
-        ..Member::default()
-    };
-    for (pattern, is_accepted) in [("^a", true), ("^(?!a)", false)] {
-        let collection = json!({"name": "c", "schema": {"pattern": pattern}});
-        let spec = Spec::stored(Kind::Collection, &Node::from_json(&collection)).unwrap();
-        let result = own.check((2, &member), [&spec].into_iter(), None);
-        assert_eq!(result.is_ok(), is_accepted, "{pattern}");
-    }
-}
-
-#[test]
-fn each_release_gets_only_the_fields_that_it_knows() {
-    let mut plugins = Registry::default();
-    plugins.add_defaults(with_custom_plugin());
-    let own = Vocabularies::new(&plugins);
-    let backup = json!({"url": "http://a", "weight": 1, "backup": true});
-    for (service, first_release, named) in [
-        (json!({"timeouts": {"idle": "1s"}}), 0, ""),
-        (limit(json!({"limit": 1})), 0, ""),
-        (limit(json!({"misspelt": 1})), 0, ""),
-        (json!({"plugins": ["module/m"]}), 3, "plugin `module/NAME`"),
-        (json!({"grpc_web": true}), 1, "`grpc_web`"),
-        (json!({"connections": {}}), 1, "`connections`"),
-        (json!({"hide_client": false}), 2, "`hide_client`"),
-        (json!({"urls": ["http://b", backup]}), 2, "`urls[].backup`"),
-        (
-            json!({"health_check": {"active": {"grpc": null}}}),
-            2,
-            "`health_check.active.grpc`",
-        ),
-        (
-            limit(json!({"zone": "a"})),
-            2,
-            "`zone` of plugin `rate-limit`",
-        ),
+fn advertises_the_terms_that_release_3_5_looks_for() {
+    let own = Vocabulary::new(&with_custom_plugin());
+    for term in [
+        "collection.schema=JavaScript patterns",
+        "plugin:module/NAME",
+        "plugin:rate-limit.by=metadata:NAME",
     ] {
-        for (release, letters) in RELEASES.into_iter().enumerate() {
-            let found = rejection(&own, letters, service.clone());
-            assert_eq!(
-                found.is_some(),
-                release < first_release,
-                "{service}: {found:?}"
-            );
-            assert!(found.is_none_or(|text| text.contains(named)), "{service}");
-        }
+        assert!(own.0.contains(term), "{term}");
     }
 }
 
@@ -93,7 +50,6 @@ fn a_custom_plugin_is_checked_against_reported_vocabularies() {
     let own = Vocabularies::new(&with_custom_plugin());
     let service = limit(json!({"zone": "a", "scope": "cluster"}));
     assert_eq!(rejection(&own, &own.own_commands(), service.clone()), None);
-    assert_eq!(rejection(&own, RELEASES[0], service.clone()), None);
     for (missing, named) in [
         ("plugin:rate-limit", Some("know plugin `rate-limit` in")),
         ("plugin:rate-limit.zone", Some("`zone` of plugin")),
@@ -182,9 +138,9 @@ fn other_command_kinds_mean_another_release_but_other_plugins_do_not() {
     };
     let custom_build = Vocabularies::new(&with_custom_plugin()).own_commands();
     assert!(has_same_kinds(&custom_build));
-    let older = custom_build.replace(dgate_ledger::Entry::RELEASE_3_5, "");
+    let release_3_5 = "ciopuhwgfkbsatvxyzrn-1";
     let newer = format!("A{custom_build}");
-    for commands in [RELEASES[2], &older, &newer] {
+    for commands in [release_3_5, &newer] {
         assert!(!has_same_kinds(commands), "{commands}");
     }
 }

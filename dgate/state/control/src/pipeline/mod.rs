@@ -253,7 +253,6 @@ impl Attempt<'_> {
             ..self.files.settings.clone()
         };
         let command = match older {
-            // Prefer `Start`, which every release supports.
             None if edit.deletes.is_empty() => RolloutCommand::Start(settings),
             _ => RolloutCommand::Replace {
                 settings,
@@ -352,8 +351,7 @@ impl Attempt<'_> {
             figures: self.figures(older),
         };
         let change = ChangeSet {
-            // The reason becomes `aborted by AUTHOR`. Older nodes do not support an action with a
-            // custom reason.
+            // The reason becomes `aborted by AUTHOR`.
             author: format!("{}, whose files do not have this change", files.author),
             ..ChangeSet::default()
         };

@@ -66,7 +66,7 @@ impl Control {
         settings: Settings,
         options: Options,
     ) -> Result<Applied, Rejection> {
-        // A node that supports only `Start` would complete the rollout without its deletions.
+        // `Replace` is the command for rollouts with deletions.
         let command = if change.ops.iter().any(|op| matches!(op, Op::Delete(_))) {
             RolloutCommand::Replace {
                 settings,
@@ -131,15 +131,6 @@ impl Control {
         options: Options,
     ) -> Result<Applied, Rejection> {
         self.apply_entry(Entry::with_command(command.into(), change, options), None)
-    }
-
-    /// Returns whether all nodes support the rollout commands added after the first release with
-    /// rollouts.
-    fn all_support_new_rollout_commands(&self) -> bool {
-        self.ledger
-            .log()
-            // `o` is the log entry kind that introduced these commands.
-            .is_none_or(|log| log.all_members_support('o'))
     }
 
     /// Reverts the gauges and conditions that modules have reported for a candidate that was not

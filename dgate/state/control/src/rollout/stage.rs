@@ -32,7 +32,6 @@ pub(super) fn step_context<'a>(
         is_sticky: settings.sticky.0.as_option().is_some(),
         is_last,
         accepts_untried: settings.accepts_untried(),
-        has_older_leader: false,
         interval: settings.interval.get(),
         elapsed,
         observed: elapsed,
@@ -48,7 +47,7 @@ pub(super) fn step_context<'a>(
 }
 
 /// Returns the subjects of earlier pauses, each of which lists one per line.
-pub(super) fn subjects(pauses: &[String]) -> Vec<String> {
+fn subjects(pauses: &[String]) -> Vec<String> {
     let lines = pauses.iter().flat_map(|subjects| subjects.lines());
     lines.map(str::to_owned).collect()
 }

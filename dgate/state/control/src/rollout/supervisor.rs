@@ -5,13 +5,11 @@
 //! *candidate*. A *round* is a period during which their statistics accumulate without being reset.
 //!
 //! In a cluster, only the leader makes decisions. A node without a leader evaluates its local
-//! statistics, and stops serving a candidate that fails. A leader from before release 3.5 ignores
-//! the uses of resources, so other nodes then fail or pause a rollout in its place.
+//! statistics, and stops serving a candidate that fails.
 
 use super::guard::{Baseline, RoundAnalysis, StepContext, Verdict};
 use super::stage;
 use crate::{Control, Rejection};
-use dgate_ledger::Entry;
 use dgate_ledger::rollouts::Action;
 use dgate_model::config::shortened;
 use dgate_model::resource::rollout::{OnFailure, Rollout};
@@ -39,9 +37,6 @@ struct Supervisor {
     leader_presence: Option<(bool, Instant)>,
     /// The monitors, keyed by rollout ID and round.
     monitors: BTreeMap<(u64, u64), RoundMonitor>,
-    /// For each rollout, the subjects that have already paused it for an operator's review.
-    /// They are tracked here only while older nodes prevent storing them with the rollout.
-    reviewed: BTreeMap<u64, Vec<String>>,
     /// When this node first saw each active rollout.
     first_seen: BTreeMap<u64, Instant>,
 }
@@ -52,8 +47,6 @@ struct RoundMonitor {
     first_seen: Instant,
     baseline: Baseline,
     analysis: RoundAnalysis,
-    /// The subjects that have already paused the rollout, whether stored or tracked in memory.
-    reviewed: Vec<String>,
     /// Whether this node stopped serving the candidate while it had no leader.
     stopped: bool,
 }
@@ -119,12 +112,10 @@ impl Supervisor {
         self.monitors.retain(|key, _| is_current(key));
         self.first_seen
             .retain(|id, _| snapshot.splits().any(|split| split.rollout.id == *id));
-        let mut has_older_leader = false;
         if let Some(log) = control.ledger.log() {
             let leads = log.leadership();
             self.evaluate_locally(&snapshot, leads.is_some());
-            has_older_leader = leads == Some(false) && log.assists_older_leader(Entry::RELEASE_3_5);
-            if leads != Some(true) && !has_older_leader {
+            if leads != Some(true) {
                 return TICK;
             }
         }
@@ -140,11 +131,7 @@ impl Supervisor {
                 }
             }
         };
-        for (id, error) in snapshot
-            .candidate_errors
-            .iter()
-            .filter(|_| !has_older_leader)
-        {
+        for (id, error) in &snapshot.candidate_errors {
             let reason = outdated_reason(error, snapshot.revision());
             store_decision(*id, Action::Outdate { reason }, &RolloutStats::default());
         }
@@ -152,23 +139,8 @@ impl Supervisor {
         for split in snapshot.splits() {
             let stats = all.for_rollout(&split.rollout);
             let monitor = self.monitor(&split.rollout);
-            if let Some(action) = monitor.decide(split, &stats, has_older_leader) {
+            if let Some(action) = monitor.decide(split, &stats) {
                 let failed = matches!(action, Action::Fail { .. });
-                let action = match action {
-                    // `Question` pauses the rollout for a review. Older releases do not support
-                    // it, so use a plain pause and remember its subjects locally.
-                    Action::Question { route, reason, .. }
-                        if !control.all_support_new_rollout_commands() =>
-                    {
-                        tracing::warn!(target: LOG_TARGET, namespace = &*split.rollout.settings.namespace, rollout = split.rollout.id, reason, "pausing a rollout");
-                        self.reviewed
-                            .entry(split.rollout.id)
-                            .or_default()
-                            .push(route);
-                        Action::Pause
-                    }
-                    action => action,
-                };
                 if !store_decision(split.rollout.id, action, &stats) && failed {
                     // A full disk must not keep a broken candidate in service.
                     split.suspend();
@@ -203,7 +175,7 @@ impl Supervisor {
                 || split.rollout.settings.on_failure == OnFailure::Pause
             {
                 split.counters.collect();
-            } else if let Verdict::Fail(reason) = monitor.evaluate(split, &split.stats(), false) {
+            } else if let Verdict::Fail(reason) = monitor.evaluate(split, &split.stats()) {
                 tracing::warn!(
                     target: LOG_TARGET,
                     namespace = &*split.rollout.settings.namespace,
@@ -227,23 +199,16 @@ impl Supervisor {
                     .or_insert_with(Instant::now),
                 baseline: stage::baseline(rollout),
                 analysis: RoundAnalysis::default(),
-                reviewed: [
-                    stage::subjects(&rollout.questioned),
-                    stage::subjects(self.reviewed.get(&rollout.id).map_or(&[], Vec::as_slice)),
-                ]
-                .concat(),
                 stopped: false,
             })
     }
 }
 
 impl RoundMonitor {
-    fn evaluate(&mut self, split: &Split, stats: &RolloutStats, has_older_leader: bool) -> Verdict {
+    fn evaluate(&mut self, split: &Split, stats: &RolloutStats) -> Verdict {
         let observed = split.counters.age();
         let stage = StepContext {
             observed,
-            reviewed: self.reviewed.clone(),
-            has_older_leader,
             ..stage::step_context(
                 &split.rollout,
                 &self.baseline,
@@ -255,15 +220,10 @@ impl RoundMonitor {
     }
 
     /// Evaluates the statistics, and returns the action to apply to the rollout, if any.
-    fn decide(
-        &mut self,
-        split: &Split,
-        stats: &RolloutStats,
-        has_older_leader: bool,
-    ) -> Option<Action> {
+    fn decide(&mut self, split: &Split, stats: &RolloutStats) -> Option<Action> {
         let rollout = &split.rollout;
         let round = split.rollout.round;
-        let verdict = self.evaluate(split, stats, has_older_leader);
+        let verdict = self.evaluate(split, stats);
         // A failure that only pauses the rollout is reported once.
         let is_reported = rollout.failed_round == Some(round);
         let is_past_deadline = rollout
@@ -273,8 +233,6 @@ impl RoundMonitor {
         let has_run_too_long = |deadline: Duration| self.first_seen.elapsed() >= deadline;
         match (verdict, rollout.settings.deadline) {
             (Verdict::Fail(reason), _) if !is_reported => Some(Action::Fail { round, reason }),
-            // The leader advances and expires the rollout itself.
-            (Verdict::Advance | Verdict::Wait(_), _) if has_older_leader => None,
             (verdict, Some(deadline)) if is_past_deadline || has_run_too_long(deadline.get()) => {
                 let mut reason = format!("the deadline of {deadline} has passed");
                 if let Verdict::Wait(wait) = verdict {

@@ -11,7 +11,7 @@ use super::registration::{self, Departed};
 use super::segment::{self, Position, Series};
 use super::totals;
 use dgate_core::internal::quota::{CalendarPeriod, PARTITIONS};
-use dgate_ledger::{Entry, Ledger, LedgerError, Op, Rejection};
+use dgate_ledger::{Ledger, LedgerError, Op, Rejection};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -68,11 +68,10 @@ impl BackgroundFolding {
     }
 }
 
-/// A running node of release 3.4 or earlier would add a fold to the writers that it replaces.
 fn may_fold(ledger: &Ledger) -> bool {
-    ledger.log().is_none_or(|log| {
-        log.leadership() == Some(true) && log.all_members_support(Entry::AFTER_3_4)
-    })
+    ledger
+        .log()
+        .is_none_or(|log| log.leadership() == Some(true))
 }
 
 fn find_departed(ledger: &Ledger) -> Result<Departed, LedgerError> {

@@ -2,9 +2,8 @@
 //! expired before its [cutoff]. The [timer] commits sweeps until no such document remains.
 //!
 //! All cluster nodes must delete the same documents. A later entry can have an earlier timestamp,
-//! so a document that remained on only some nodes would become live again there. The releases up
-//! to 3.4 sweep with every entry, up to its timestamp, so a replicated entry still does that unless
-//! its leader has set [`Entry::sweep_until`].
+//! so a document that remained on only some nodes would become live again there. The leader
+//! therefore sets [`Entry::sweep_until`] in every replicated entry.
 
 mod cutoff;
 mod timer;
@@ -24,26 +23,19 @@ const MAX_DELETIONS: usize = 256;
 const NO_SWEEP: u64 = 0;
 
 impl Entry {
-    /// Sets the cutoff for replication. If some member would ignore it, the entry must sweep as it
-    /// does in that member's release.
-    pub fn agree_on_sweep(&mut self, do_all_members_read_cutoff: bool) {
-        let cutoff = self.sweep_until.unwrap_or(NO_SWEEP);
-        self.sweep_until = do_all_members_read_cutoff.then_some(cutoff);
-    }
-
-    /// Whether a node of release 3.4 or earlier may apply this entry too.
-    pub(super) fn may_have_older_replicas(&self) -> bool {
-        self.position.is_some() && self.sweep_until.is_none()
+    /// Sets the cutoff for replication, because a replicated entry without one would sweep as in
+    /// release 3.4.
+    pub fn make_sweep_explicit(&mut self) {
+        self.sweep_until.get_or_insert(NO_SWEEP);
     }
 
     /// Returns the Unix timestamp in milliseconds before which this entry deletes expired
     /// documents, or `None` if it deletes none.
     pub(super) fn sweep_cutoff(&self) -> Option<u64> {
-        let has_replicas = self.index.is_some();
         match self.sweep_until {
             Some(NO_SWEEP) => None,
             Some(cutoff) => Some(cutoff.min(millis(self.at))),
-            None => has_replicas.then(|| millis(self.at)),
+            None => self.implicit_sweep_cutoff(),
         }
     }
 }
@@ -134,14 +126,15 @@ mod tests {
     use crate::{ChangeSet, Options};
 
     #[test]
-    fn ordinary_entries_sweep_only_while_a_member_runs_an_older_release() {
+    fn ordinary_entries_sweep_only_while_the_member_list_has_release_3_4() {
         let replicated = |sweep_until, are_all_upgraded| {
             let mut entry = Entry::now(ChangeSet::default(), Options::default());
             entry.at = time::OffsetDateTime::from_unix_timestamp(9).unwrap();
             entry.sweep_until = sweep_until;
-            entry.agree_on_sweep(are_all_upgraded);
+            entry.make_sweep_explicit();
             let mut received = Entry::from_bytes(&entry.to_bytes()).unwrap();
             received.index = Some(1);
+            received.select_rules(|_| are_all_upgraded);
             received.sweep_cutoff()
         };
         assert_eq!(replicated(None, true), None);

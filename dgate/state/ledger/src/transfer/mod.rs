@@ -18,7 +18,7 @@ mod tests;
 use super::pages::{Pages, Records};
 use super::record::seal_context;
 use super::revisions::ChangeRecord;
-use super::{Entry, Ledger, LedgerError, Revision, Unreadable, layout, sources, to_bytes};
+use super::{Ledger, LedgerError, Revision, Unreadable, layout, sources, to_bytes};
 use dgate_model::resource::rollout::Rollout;
 use dgate_model::resource::{FileDigest, ManualChange, Owner};
 use dgate_store::Batch;
@@ -29,7 +29,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 
-/// The snapshot version that all releases read. Each change contains its large values.
+/// The snapshot version of the releases up to 3.4, which is only read. Each change contains its large
+/// values.
 const EMBEDDED_VALUES: u32 = 1;
 
 /// The snapshot version in which changes refer to large values, so that each is sent once.
@@ -140,18 +141,6 @@ impl Ledger {
     /// Streams a point-in-time snapshot while writes continue. The first line is the snapshot's
     /// position in the cluster log. `write` can return `false` to stop early.
     pub fn copy(&self, write: &mut dyn FnMut(&str) -> bool) -> Result<(), LedgerError> {
-        let version = match self.log() {
-            Some(log) if log.all_members_support(Entry::AFTER_3_4) => SHARED_VALUES,
-            _ => EMBEDDED_VALUES,
-        };
-        self.copy_as(version, write)
-    }
-
-    fn copy_as(
-        &self,
-        version: u32,
-        write: &mut dyn FnMut(&str) -> bool,
-    ) -> Result<(), LedgerError> {
         // Remove most tombstoned documents before taking the lock, which blocks writers.
         self.remove_deleted(Duration::MAX);
         let mut inner = self.inner.lock();
@@ -172,7 +161,7 @@ impl Ledger {
         };
         let digest_key = self.codec.open("meta/digest_key", &meta.digest_key)?;
         let mut proceed = line(&Line::State {
-            version,
+            version: SHARED_VALUES,
             revision: state.revision(),
             applied: meta.applied,
             oldest: meta.oldest,
@@ -196,7 +185,7 @@ impl Ledger {
         for rollout in state.rollouts().values() {
             proceed = proceed && line(&Line::Rollout(Box::new(Rollout::clone(rollout))));
         }
-        if proceed && self.copy_records(&view, version, &mut line)? {
+        if proceed && self.copy_records(&view, &mut line)? {
             line(&Line::End { lines: lines.get() });
         }
         Ok(())
@@ -206,22 +195,12 @@ impl Ledger {
     fn copy_records(
         &self,
         records: &dyn Records,
-        version: u32,
         line: &mut dyn FnMut(&Line) -> bool,
     ) -> Result<bool, LedgerError> {
         for section in Section::ALL {
             let mut pages = Pages::new(records, section.prefix());
             while let Some((key, value)) = pages.next_if(|_| true)? {
-                let mut next = self.encode_line(records, section, &key, &value)?;
-                if version == EMBEDDED_VALUES {
-                    match &mut next {
-                        Line::Change { record, .. } => record
-                            .records_mut()
-                            .try_for_each(|record| sources::load_values(records, record))?,
-                        Line::Source { hash, .. } if sources::is_value(hash) => continue,
-                        _ => {}
-                    }
-                }
+                let next = self.encode_line(records, section, &key, &value)?;
                 if !line(&next) {
                     return Ok(false);
                 }

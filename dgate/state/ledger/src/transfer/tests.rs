@@ -1,6 +1,6 @@
 //! Tests that large values are stored once, and that migrations and snapshots keep them.
 
-use super::{EMBEDDED_VALUES, SHARED_VALUES};
+use super::{EMBEDDED_VALUES, Line};
 use crate::pages::Pages;
 use crate::record::{Meta, Record};
 use crate::revisions::ChangeRecord;
@@ -85,14 +85,33 @@ fn history(ledger: &Ledger) -> Vec<[Option<Spec>; 2]> {
         .collect()
 }
 
-fn snapshot(ledger: &Ledger, version: u32) -> Vec<String> {
+fn snapshot(ledger: &Ledger) -> Vec<String> {
     let mut lines = Vec::new();
     let mut add = |line: &str| {
         lines.push(line.to_owned());
         true
     };
-    ledger.copy_as(version, &mut add).unwrap();
+    ledger.copy(&mut add).unwrap();
     lines.split_off(1)
+}
+
+/// Returns the snapshot that release 3.4 writes, in which each change embeds its values.
+fn snapshot_of_3_4(ledger: &Ledger) -> Vec<String> {
+    let mut converted = Vec::new();
+    for text in snapshot(ledger) {
+        let mut line: Line = serde_json::from_str(&text).unwrap();
+        match &mut line {
+            Line::State { version, .. } => *version = EMBEDDED_VALUES,
+            Line::Change { record, .. } => record
+                .records_mut()
+                .for_each(|record| sources::load_values(&ledger.store, record).unwrap()),
+            Line::Source { hash, .. } if sources::is_value(hash) => continue,
+            Line::End { lines } => *lines = converted.len() as u64,
+            _ => {}
+        }
+        converted.push(serde_json::to_string(&line).unwrap());
+    }
+    converted
 }
 
 #[test]
@@ -130,9 +149,9 @@ fn a_value_is_deleted_with_its_last_reference() {
 #[test]
 fn both_snapshot_versions_replace_the_values_and_their_counts() {
     let leader = deployed("a", "b");
-    for version in [EMBEDDED_VALUES, SHARED_VALUES] {
+    for (version, lines) in [(1, snapshot_of_3_4(&leader)), (2, snapshot(&leader))] {
         for follower in [open(Arc::new(MemoryStore::new())), deployed("c", "a")] {
-            let mut lines = snapshot(&leader, version).into_iter().map(Ok);
+            let mut lines = lines.iter().cloned().map(Ok);
             follower.replace(&mut lines, b"{}".to_vec()).unwrap();
             assert!(replicated(&follower) == replicated(&leader), "{version}");
         }
@@ -140,12 +159,9 @@ fn both_snapshot_versions_replace_the_values_and_their_counts() {
 }
 
 #[test]
-fn only_the_snapshot_for_older_releases_repeats_values() {
+fn a_snapshot_does_not_repeat_values_in_the_history() {
     let ledger = deployed("a", "b");
-    let embedded = snapshot(&ledger, EMBEDDED_VALUES).concat();
-    assert!(!embedded.contains("value/"));
-    assert_eq!(embedded.len() / DOCUMENT_BYTES, 20);
-    let shared = snapshot(&ledger, SHARED_VALUES).concat();
+    let shared = snapshot(&ledger).concat();
     assert_eq!(shared.len() / DOCUMENT_BYTES, 3);
 }
 

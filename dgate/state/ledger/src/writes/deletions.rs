@@ -6,7 +6,7 @@
 //! document then disappears while a backup's version is still valid. The record lasts until all
 //! those versions have expired, or for [`RETENTION`].
 //!
-//! While a cluster has a node of release 3.4, all nodes write the records as that release does.
+//! Log entries from [release 3.4](crate::release_3_4) write the records as that release did.
 
 use super::Writes;
 use crate::deletion_records::{legacy_record_key, record_key, record_prefix};

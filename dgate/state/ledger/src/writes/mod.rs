@@ -6,7 +6,7 @@ mod owners;
 mod tests;
 
 use super::change::MAX_LISTED;
-use super::collection_schema::{CollectionSchema, SchemaCache, is_valid_without_limit};
+use super::collection_schema::{CollectionSchema, SchemaCache};
 use super::documents::{MAX_DATA, StoredDocument};
 use super::newer_documents::{NewerByCollection, is_initial_value, keeps_newer};
 use super::plan::{DeletedContainer, DocumentOp, WriteMode, check_preconditions};
@@ -410,7 +410,7 @@ impl<'a> Writes<'a> {
             return Some(ttl);
         }
         // All replicas must reach the same verdict.
-        if self.entry.may_have_older_replicas() && is_valid_without_limit(collection, document) {
+        if self.entry.is_valid_without_limit(collection, document) {
             return Some(ttl);
         }
         for violation in violations {

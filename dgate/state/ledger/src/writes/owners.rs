@@ -200,30 +200,3 @@ impl Writes<'_> {
         Ok(undeclared)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use crate::{ChangeSet, Ledger, Options};
-    use dgate_model::config::Node;
-    use dgate_model::resource::read_bundle;
-    use serde_json::json;
-
-    #[test]
-    fn a_document_alone_counts_as_a_use_of_owners() {
-        let ledger = Ledger::in_memory().unwrap();
-        let resources = json!({"namespaces": [{"name": "n"}], "collections": [{"namespace": "n", "name": "c"}]});
-        let documents =
-            json!({"documents": [{"namespace": "n", "collection": "c", "id": "a", "data": 1}]});
-        for (files, owner) in [(resources, None), (documents, Some("web"))] {
-            let change = ChangeSet::bundle(read_bundle(&Node::from_json(&files)).unwrap());
-            let options = Options {
-                owner: owner.map(str::to_owned),
-                ..Options::default()
-            };
-            let index = ledger.last_applied() + 1;
-            let now = time::OffsetDateTime::now_utc();
-            ledger.apply(index, now, change, &options).unwrap();
-            assert_eq!(ledger.has_owners().unwrap(), owner.is_some());
-        }
-    }
-}

@@ -155,7 +155,6 @@ fn a_write_between_the_request_and_the_commit_of_a_restore_is_kept() {
     for is_admin in [true, false] {
         let mut replacement = Gateway::new();
         let mut restore = backup.clone().into_entry();
-        assert_eq!(restore.kind(), Entry::RESTORE_WITH_RULES);
         restore.options.identity.take_if(|_| !is_admin);
         replacement.wait(Duration::HOUR);
         replacement.write(&key("ann"), json!("suspended"), None);
@@ -316,12 +315,7 @@ fn with_older_replicas_documents_and_records_are_written_as_in_their_release() {
     assert!(has_record(deletion_records::legacy_record_key(&key("ann"))));
     assert!(!has_record(deletion_records::record_key(&key("ann"))));
 
-    // The record counts before and after the upgrade.
-    let mut bundle = backup.bundle.clone();
-    let rules = RestoreRules::new(&bundle, Some(&backup.identity), None);
-    let newer = rules.apply_in_advance(&gateway.ledger, &mut bundle, &|_| true);
-    assert_eq!(newer.unwrap().into_values().next().unwrap().deletions, 1);
-    assert!(bundle.is_empty());
+    // The record still counts after the upgrade.
     gateway.has_3_4_replicas = false;
     gateway.restore(&backup);
     assert_eq!(gateway.read(&key("ann")), None);

@@ -19,7 +19,6 @@ mod links;
 mod loads;
 mod plugin_warnings;
 pub(crate) mod private;
-pub(crate) mod releases;
 mod sent_request;
 mod top_level;
 mod usage;

@@ -106,18 +106,6 @@ impl Identity {
         }
     }
 
-    /// Returns whether the history and restore stage are unset, so that every release that supports
-    /// identities can apply this one.
-    pub fn is_basic(&self) -> bool {
-        self.past.is_empty() && self.stage.is_none()
-    }
-
-    /// Removes the history and restore stage. See [`Self::is_basic`].
-    pub fn make_basic(&mut self) {
-        self.past = History::default();
-        self.stage = None;
-    }
-
     /// Records the authorship of a resource or document.
     pub fn set_authorship(&mut self, key: &Key, authorship: Authorship) {
         self.past.authors.insert(key.to_string(), authorship);

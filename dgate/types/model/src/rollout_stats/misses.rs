@@ -1,6 +1,6 @@
 //! Cache miss statistics for rollouts. The new version (the candidate) starts with an empty cache,
 //! so it can look slower than the live version even if it is not. These statistics let the latency
-//! comparison correct for that. Nodes on older releases neither send nor read them.
+//! comparison correct for that.
 
 use super::Latencies;
 use dgate_core::internal::exchange::Miss;
@@ -15,8 +15,7 @@ const EARLIER_MISS_FACTOR: u32 = 2;
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MissCounts {
-    /// The number of latency samples on nodes that count misses. Their miss ratio is extrapolated
-    /// to all nodes.
+    /// The number of latency samples for which the cache has reported a hit or a miss.
     timed: u64,
     /// The number of those samples that were cache misses.
     missed: u64,

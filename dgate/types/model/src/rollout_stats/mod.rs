@@ -52,26 +52,22 @@ pub struct RolloutStats {
     pub live: Counts,
     pub candidate: Counts,
     /// The counts of each route, indexed by [`Version`].
-    #[serde(default)]
     pub routes: BTreeMap<RouteKey, [Counts; 2]>,
     /// Recent cache misses for each route that uses a cache in the live version.
-    #[serde(default)]
     pub live_misses: BTreeMap<RouteKey, MissSample>,
     /// The counts of each kind of use, without latencies. Redirects count as client errors.
-    #[serde(default, with = "as_pairs")]
+    #[serde(with = "as_pairs")]
     pub uses: BTreeMap<UseKey, [Counts; 2]>,
     /// The results of the same uses since the rollout began.
-    #[serde(default, with = "as_pairs")]
+    #[serde(with = "as_pairs")]
     pub use_totals: BTreeMap<UseKey, [UseTotals; 2]>,
     /// For each route, the number of requests that have used a changed resource or a cached
     /// response, indexed by [`Version`].
-    #[serde(default)]
     pub exposed_requests: BTreeMap<Arc<str>, [u64; 2]>,
     /// What the rollout changes. Each node derives the list from its own snapshot.
     #[serde(skip)]
     pub changes: Arc<[ChangedResource]>,
     /// The number of slots retained per route and version, once sampling is in effect.
-    #[serde(default)]
     slots: Option<usize>,
 }
 
@@ -339,12 +335,6 @@ impl RolloutStats {
         self.live.add(&other.live);
         self.candidate.add(&other.candidate);
         add_rows(&mut self.routes, &other.routes, Counts::add);
-        // A node of the previous release reports only totals.
-        let totals = [&other.live, &other.candidate];
-        if other.routes.is_empty() && totals.iter().any(|counts| counts.latency.total() > 0) {
-            let row = [("*".to_owned().into(), totals.map(Counts::clone))];
-            add_rows(&mut self.routes, &row.into(), Counts::add);
-        }
         for (route, sample) in &other.live_misses {
             self.live_misses
                 .entry(route.clone())
@@ -506,18 +496,5 @@ mod tests {
                 .sum::<u64>(),
             50_000
         );
-    }
-
-    #[test]
-    fn totals_of_the_previous_release_count_as_one_route() {
-        let counts = json!({"requests": 3, "errors": 1, "module_limits": 0, "latency": [0, 3]});
-        let older = serde_json::from_value(json!({"live": counts, "candidate": counts})).unwrap();
-        let mut sum = RolloutStats::default();
-        sum.add(&older);
-        assert_eq!(sum.to_json()["candidate"]["routes"][0]["errors"], 1);
-        let serialized = serde_json::to_value(&sum).unwrap();
-        for (name, value) in counts.as_object().unwrap() {
-            assert_eq!(&serialized["live"][name], value);
-        }
     }
 }

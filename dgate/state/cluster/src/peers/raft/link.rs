@@ -232,7 +232,7 @@ impl Link {
         let transfer = self.holds().retain_during_transfer(self.id, next_index);
         // Avoid writing a file for a follower that cannot accept it.
         let progress = self.progress(self.timeout()).await?;
-        if progress.is_none_or(|progress| progress.busy) {
+        if progress.busy {
             return Err(CallError::Rejected(self.to.address.clone(), BUSY.into()));
         }
         let started = Instant::now();
@@ -296,12 +296,10 @@ impl Link {
                 continue;
             }
             let node_has_progressed = match self.progress(STALL_TIMEOUT / 4).await {
-                Ok(Some(progress)) => {
+                Ok(progress) => {
                     let steps_before = std::mem::replace(&mut steps, progress.steps);
                     steps != steps_before
                 }
-                // The node has its own timeout for the transfer.
-                Ok(None) => true,
                 Err(_) => false,
             };
             if node_has_progressed {
@@ -310,22 +308,10 @@ impl Link {
         }
     }
 
-    /// Queries the follower's snapshot progress. Returns `None` if it is busy and its release does
-    /// not report progress.
-    async fn progress(&self, time_limit: Duration) -> Result<Option<SnapshotProgress>, CallError> {
-        let call = self.call("snapshot", Bytes::new(), time_limit);
-        // A release without progress reports treats the query as a truncated snapshot.
-        let idle = || io::Error::from(io::ErrorKind::UnexpectedEof).to_string();
-        match call.await {
-            Ok(frames) => wire::parse_head(&frames)
-                .map(Some)
-                .map_err(|error| self.lost_error(error)),
-            Err(CallError::Rejected(_, reason)) if reason == BUSY => Ok(None),
-            Err(CallError::Rejected(_, reason)) if reason == idle() => {
-                Ok(Some(SnapshotProgress::default()))
-            }
-            Err(error) => Err(error),
-        }
+    /// Queries the follower's snapshot progress.
+    async fn progress(&self, time_limit: Duration) -> Result<SnapshotProgress, CallError> {
+        let frames = self.call("snapshot", Bytes::new(), time_limit).await?;
+        wire::parse_head(&frames).map_err(|error| self.lost_error(error))
     }
 }
 

@@ -76,8 +76,7 @@ impl Peer {
         }
     }
 
-    /// Records that the peer has lost acknowledged entries, and notifies it. Older releases reject
-    /// the notification.
+    /// Records that the peer has lost acknowledged entries, and notifies it.
     async fn report_loss(&self, time_limit: Duration) {
         let link = &self.link;
         if let Some(last) = link.peers.0.acknowledged.lock().get_mut(&link.to.identity) {

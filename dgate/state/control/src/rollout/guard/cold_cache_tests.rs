@@ -1,5 +1,4 @@
-//! Tests the rollout guard on a cached route, including in a cluster whose older nodes do not count
-//! misses.
+//! Tests the rollout guard on a cached route.
 
 use super::{Baseline, EndCondition, RoundAnalysis, StepContext, Verdict};
 use dgate_model::resource::rollout::Guard;
@@ -49,17 +48,10 @@ fn stats(candidate: Candidate, live_failures: u64, seconds: u16) -> RolloutStats
     stats
 }
 
-fn as_older_release(stats: &RolloutStats) -> RolloutStats {
-    let text = serde_json::to_string(stats).unwrap();
-    serde_json::from_str(&text.replace("misses", "unknown")).unwrap()
-}
-
-fn passes(candidate: Candidate, live_failures: u64, older_nodes: usize) -> bool {
+fn passes(candidate: Candidate, live_failures: u64) -> bool {
     let mut analysis = RoundAnalysis::default();
     for second in 1..=10 {
-        let mut sum = stats(candidate, live_failures, second);
-        let older = as_older_release(&sum);
-        (0..older_nodes).for_each(|_| sum.add(&older));
+        let sum = stats(candidate, live_failures, second);
         let stage = StepContext {
             guard: &Guard::default(),
             needs_requests: true,
@@ -75,7 +67,6 @@ fn passes(candidate: Candidate, live_failures: u64, older_nodes: usize) -> bool 
             is_sticky: true,
             is_last: true,
             accepts_untried: false,
-            has_older_leader: false,
         };
         match analysis.evaluate(&stage, &sum) {
             Verdict::Advance => return true,
@@ -88,47 +79,39 @@ fn passes(candidate: Candidate, live_failures: u64, older_nodes: usize) -> bool 
 
 #[test]
 fn misses_may_be_as_slow_and_fail_as_often_as_those_of_the_live_version() {
-    for older_nodes in [0, 2] {
-        assert!(passes(HARMLESS, 0, older_nodes));
-        assert!(passes(
-            Candidate {
-                errors: 4,
-                ..HARMLESS
-            },
-            20,
-            older_nodes
-        ));
-    }
+    assert!(passes(HARMLESS, 0));
+    assert!(passes(
+        Candidate {
+            errors: 4,
+            ..HARMLESS
+        },
+        20
+    ));
 }
 
 #[test]
 fn misses_that_are_slower_or_fail_more_often_end_the_rollout() {
-    for older_nodes in [0, 2] {
-        assert!(!passes(
-            Candidate {
-                miss_millis: 200,
-                ..HARMLESS
-            },
-            0,
-            older_nodes
-        ));
-        assert!(!passes(
-            Candidate {
-                errors: 4,
-                ..HARMLESS
-            },
-            0,
-            older_nodes
-        ));
-        assert!(!passes(
-            Candidate {
-                errors: 30,
-                ..HARMLESS
-            },
-            20,
-            older_nodes
-        ));
-    }
+    assert!(!passes(
+        Candidate {
+            miss_millis: 200,
+            ..HARMLESS
+        },
+        0
+    ));
+    assert!(!passes(
+        Candidate {
+            errors: 4,
+            ..HARMLESS
+        },
+        0
+    ));
+    assert!(!passes(
+        Candidate {
+            errors: 30,
+            ..HARMLESS
+        },
+        20
+    ));
 }
 
 #[test]
@@ -139,7 +122,6 @@ fn a_broken_page_of_the_live_version_does_not_excuse_a_broken_candidate() {
             errors: 30,
             ..HARMLESS
         },
-        200,
-        0
+        200
     ));
 }

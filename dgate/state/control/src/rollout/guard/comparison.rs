@@ -234,8 +234,6 @@ impl<'a> Comparison<'a> {
         let live = &subject.live.clients;
         let mut slots = subject.candidate.clients.keys();
         match (slots.next(), slots.next()) {
-            // Older releases report no per-client statistics.
-            (None, _) => true,
             _ if ranking.evidence > self.required_evidence() => true,
             _ if !ranking.all_worse_than_live || live.is_empty() => false,
             // A single client can only be compared with itself.

@@ -267,7 +267,6 @@ mod tests {
                 is_sticky: true,
                 is_last: true,
                 accepts_untried: false,
-                has_older_leader: false,
             };
             self.analysis.evaluate(&step, &self.stats)
         }

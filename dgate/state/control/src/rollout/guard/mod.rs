@@ -60,8 +60,6 @@ pub(super) struct StepContext<'a> {
     pub(super) is_last: bool,
     /// Whether a resource that no request has tried may be committed without a pause.
     pub(super) accepts_untried: bool,
-    /// Whether this node evaluates the step because the cluster's leader runs a release before 3.5.
-    pub(super) has_older_leader: bool,
     pub(super) interval: Duration,
     /// The time since the start of the round.
     pub(super) elapsed: Duration,

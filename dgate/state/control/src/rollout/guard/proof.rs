@@ -14,9 +14,6 @@ const SHORT_WAIT_INTERVALS: u32 = 3;
 const LONG_WAIT_INTERVALS: u32 = 12;
 const MIN_LONG_WAIT: Duration = Duration::from_secs(30);
 
-/// How long before an older leader could commit the change another node pauses the rollout.
-const MAX_HEAD_START: Duration = Duration::from_secs(10);
-
 /// The maximum number of resources that a message names.
 const MAX_NAMES: usize = 10;
 
@@ -35,12 +32,6 @@ impl StepContext<'_> {
 
     fn has_waited_briefly(&self) -> bool {
         self.observed >= self.interval * SHORT_WAIT_INTERVALS
-    }
-
-    /// Whether a leader from before release 3.5, which needs no proof, is about to end the step.
-    fn is_older_leader_due(&self) -> bool {
-        let head_start = (self.interval / 2).min(MAX_HEAD_START);
-        self.has_older_leader && self.is_last && self.elapsed + head_start >= self.interval
     }
 
     fn has_reviewed(&self, subject: &str) -> bool {
@@ -128,9 +119,6 @@ impl<'a> MissingProof<'a> {
         if self.open.is_empty() {
             return false;
         }
-        if step.is_older_leader_due() {
-            return true;
-        }
         if let Some(unmet) = unmet {
             let is_idle = unmet.is_for_traffic() && !self.has_success();
             return is_idle && step.has_clients && step.has_waited_long();
@@ -161,9 +149,6 @@ impl<'a> MissingProof<'a> {
         );
         let untried = self.names(&[Proof::LiveOnly, Proof::Unused]);
         parts.extend(untried.map(|names| format!("not tried: {names}")));
-        if self.step.has_older_leader {
-            parts.push("the leader's release would commit the change without waiting".to_owned());
-        }
         parts.push("resume the rollout to accept that".to_owned());
         parts.join("; ")
     }

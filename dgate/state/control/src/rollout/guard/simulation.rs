@@ -248,7 +248,6 @@ fn roll_out(model: TrafficModel, change: Change, seed: u64, tick: u64) -> Rollou
                 is_sticky: true,
                 is_last: Some(&share) == STEPS.last(),
                 accepts_untried: false,
-                has_older_leader: false,
             };
             match analysis.evaluate(&stage, &stats) {
                 Verdict::Wait(_) => {}

@@ -98,8 +98,8 @@ pub enum OnUntried {
 }
 
 impl OnUntried {
-    /// The default is not stored, because releases before 3.5 reject the field.
-    pub fn is_default(&self) -> bool {
+    /// The default is not stored, so that stored rollouts keep their form.
+    fn is_default(&self) -> bool {
         *self == Self::default()
     }
 }
@@ -141,14 +141,6 @@ impl Default for Guard {
 }
 
 impl Settings {
-    /// Returns whether the first release with rollouts, which rejects unknown fields, can read
-    /// these settings.
-    pub fn is_supported_by_first_release(&self) -> bool {
-        self.deadline.is_none()
-            && self.notify.is_none()
-            && self.steps.iter().all(|step| step.share().is_some())
-    }
-
     /// Returns whether the rollout may commit resources that no request has tried.
     pub fn accepts_untried(&self) -> bool {
         self.on_untried == OnUntried::Accept || self.guard.min_requests == 0
