@@ -57,8 +57,11 @@ test("writes honor their conditions, and revisions never repeat", async () => {
   for (const if_revision of [null, -1, 0.5, "3"])
     assert.equal(await call("delete", "a", { if_revision }), "invalid not_applied");
   assert.deepEqual(await call("list", { revision: true, consistent: true }), { items: [second], next: null });
-  assert.deepEqual(await call("get", "a", { strong: true }), { id: "a", data: 2, version: 1 });
-  await logged("unknown option `strong`");
+  assert.equal(await call("get", "a", { strong: true }), "invalid not_applied");
+  assert.equal(await call("list", { prefixes: ["b"] }), "invalid not_applied");
+  assert.equal(await call("put", "a", 3, { if_verison: 0 }), "invalid not_applied");
+  assert.equal(await call("delete", "a", { version: 7 }), "invalid not_applied");
+  assert.deepEqual(await call("get", "a"), { id: "a", data: 2, version: 1 });
 });
 
 test("the recipes for an update and a counter apply each request once", async () => {

@@ -83,7 +83,7 @@ async fn remove_applies_to_every_item_of_a_list() {
 
 #[tokio::test]
 async fn remove_uses_the_original_positions_of_list_items() {
-    for pointers in [["/0", "/1", "/2/p"], ["/2/p", "/0", "/0"]] {
+    for pointers in [&["/0", "/1", "/2/p"][..], &["/2/p", "/0", "/0", "/1"]] {
         let config = json!({"remove": {"json": pointers}});
         assert_eq!(
             transformed(config, JSON, br#"[0,1,{"p":2},3]"#).await,

@@ -72,7 +72,6 @@ pub mod transform;
 pub mod jwt;
 pub mod upstream;
 
-mod deprecated;
 #[doc(hidden)]
 pub mod internal;
 
@@ -120,8 +119,6 @@ use wire::proxy_protocol;
 use wire::trailers;
 
 pub use body::{Body, BoxError, BoxFuture, Request, Response};
-#[allow(deprecated)]
-pub use deprecated::{alive, batch, places};
 pub use dgate_macros::plugin;
 pub use error::{Error, ErrorKind, Origin};
 pub use exchange::Exchange;

@@ -292,13 +292,10 @@ fn only_an_unedited_copy_from_an_earlier_release_gets_a_notice() {
     let version = format!("DGate {}", env!("CARGO_PKG_VERSION"));
     assert!(current.lines().next().unwrap().contains(&version));
     let earlier = current.replacen(&version, "DGate 3.0.1", 1);
-    let unmarked = include_str!("../../data/ip-ban-3.4.ts.txt").replace("ip-ban", "bans");
     for (source, is_outdated) in [
         (current, false),
         (earlier.replace('\n', "\r\n"), true),
         (earlier + "// Edited.\n", false),
-        (unmarked.replace("default: 10", "default: 11"), false),
-        (unmarked, true),
     ] {
         std::fs::write(dir.path().join("bans.ts"), source).unwrap();
         let put = assert_exit_code(dir.run(&["put", "module", "bans", "source=@bans.ts"]), 0);

@@ -38,7 +38,7 @@ const CORE_FLOORS: &[&[&str]] = &[
     &["layer"],
     &["hook", "plugin", "registry", "shadow", "transform"],
     &["jwt", "upstream"],
-    &["deprecated", "internal"],
+    &["internal"],
 ];
 
 /// Dependencies that `dgate-core` must not have.

@@ -19,9 +19,6 @@ pub use crate::wire::{
 };
 pub use exchange_methods::ExchangeInternals;
 
-// Released documentation examples use these former names.
-pub use crate::wire::{peer_liveness as alive, write_batching as batch};
-
 /// Adjusts and inspects the gateway clock.
 pub mod clock {
     pub use crate::sharing::clock::steady::{

@@ -55,16 +55,6 @@ where
     }
 }
 
-/// The former name of [`InfalliblePipeline`].
-#[deprecated(note = "renamed to `InfalliblePipeline`")]
-#[cfg_attr(not(dgate_full_api), doc(hidden))]
-pub type Carrying = InfalliblePipeline;
-
-/// The former name of [`AxumService`].
-#[deprecated(note = "renamed to `AxumService`")]
-#[cfg_attr(not(dgate_full_api), doc(hidden))]
-pub type Delivering<S> = AxumService<S>;
-
 /// A pipeline that turns its errors and panics into responses.
 #[derive(Clone, Debug)]
 pub struct InfalliblePipeline(Pipeline);

@@ -132,10 +132,6 @@ pub trait CompatibleService:
     type Fut: Future<Output = Result<Self::Res, Self::Err>> + Send;
 }
 
-// Rust cannot deprecate a re-export, and a trait has no other kind of alias.
-/// Deprecated: the former name of [`CompatibleService`].
-pub use CompatibleService as Inner;
-
 #[diagnostic::do_not_recommend]
 impl<S> CompatibleService for S
 where

@@ -297,15 +297,7 @@ impl Node {
             }
             Self::Array(items) => match parse_index(segment) {
                 Some(at) if at >= items.len() => {}
-                Some(at) if rest.is_empty() => {
-                    // For backward compatibility, a repeated index removes the next item.
-                    if let Some(item) = items[at..]
-                        .iter_mut()
-                        .find(|item| !matches!(item, Self::Gap))
-                    {
-                        *item = Self::Gap;
-                    }
-                }
+                Some(at) if rest.is_empty() => items[at] = Self::Gap,
                 Some(at) => items[at].remove(rest, outer_lists)?,
                 None if outer_lists == MAX_NESTED_LISTS => {
                     return Err(serde_json::Error::custom(format!(

@@ -16,8 +16,6 @@ pub use dgate_schema::{
     SchemaErrorKind, SchemaOptions, are_items_unique, compile, recursion_problem,
     unchecked_formats,
 };
-#[allow(deprecated)]
-pub use dgate_schema::{can_explain, can_list_errors};
 
 use std::sync::Arc;
 use tokio::sync::Semaphore;

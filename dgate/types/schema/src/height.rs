@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 use std::ptr;
 
-pub(crate) const REFERENCE_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
+const REFERENCE_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
 /// The base URI that `jsonschema` gives to a schema without `$id`.
 const DEFAULT_BASE_URI: &str = "json-schema:///";
 /// The validator stops when a circular reference enters its target again with the same value. Until

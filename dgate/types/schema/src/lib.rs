@@ -17,7 +17,6 @@
 //! speed-optimized crate such as `dgate-core` would get a second copy.
 
 mod check;
-mod error_cost;
 mod failures;
 mod guard;
 mod height;
@@ -32,8 +31,6 @@ mod subschemas;
 mod unique_items;
 
 pub use check::CompiledSchema;
-#[allow(deprecated)]
-pub use error_cost::{can_explain, can_list_errors};
 pub use guard::{GuardedValidator, recursion_problem};
 pub use input_errors::{InvalidJson, InvalidSchema};
 pub use instance::Instance;

@@ -2,11 +2,8 @@
 //! names.
 //!
 //! The gateway lists the names in a [`Query`], and decides from the resulting [`Usage`] which
-//! optional runtime features the module needs. Many of those names are properties of the request
-//! *context*, the `ctx` object passed to the module's exported functions (*hooks*). `visitor`
-//! records each use, and `flow` finds the variables that hold a context.
+//! optional runtime features the module needs.
 
-mod flow;
 mod syntax;
 mod visitor;
 
@@ -19,8 +16,6 @@ pub(crate) use visitor::collect;
 pub struct Query {
     /// The names of properties and variables to report.
     pub names: &'static [&'static str],
-    /// For the name of a hook, the index of the parameter that receives the context.
-    pub context_parameter: fn(&str) -> Option<usize>,
     /// A filter that is called for global variables, property names and string literals. Each value
     /// that it returns is added to [`Usage::mentions`].
     pub mention: fn(&str) -> Option<&'static str>,
@@ -31,9 +26,6 @@ pub struct Query {
 pub struct Usage {
     /// The distinct uses of the requested names.
     pub uses: BTreeSet<Use>,
-    /// The parameters of named functions to which the module passes a context. They include
-    /// imported functions.
-    pub context_arguments: BTreeSet<Parameter>,
     /// The string literals in the arguments of `Symbol.for`.
     pub symbols: BTreeSet<String>,
     /// The results of [`Query::mention`].
@@ -53,15 +45,6 @@ pub struct NamespaceMember {
     pub name: String,
 }
 
-/// A parameter of a named function.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Parameter {
-    /// The name of the function.
-    pub function: String,
-    /// The position of the parameter, starting at 0.
-    pub index: usize,
-}
-
 /// One use of a name. An expression can have several: `a.name ??= 1` is a test and an assignment.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Use {
@@ -78,14 +61,8 @@ pub struct Use {
 /// The object or scope that a name belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
-    /// A hook's context.
-    Context,
-    /// A function parameter, to which another module may pass a context.
-    Parameter(Parameter),
-    /// An object that may be a context.
-    UnknownObject,
-    /// A global object, `this`, or an object that the module creates.
-    OtherObject,
+    /// Any object.
+    Object,
     /// The global scope.
     GlobalScope,
     /// A scope within the module.
@@ -101,16 +78,8 @@ pub enum Action {
     Test,
     /// `a.name = b`
     Assign,
-    /// Assigns `{}`, or falls back to it.
-    DefaultToEmptyObject,
-    /// Assigns `console`, or falls back to it.
-    DefaultToConsole,
     /// A call with this number of arguments. A spread counts as `usize::MAX`.
     Call(usize),
-    /// `a.name.b()`
-    CallMember,
-    /// `a.name.b = c`
-    AssignMember,
     /// `a.name[b]`
     Index,
     /// `b(a.name)`

@@ -1,6 +1,6 @@
 //! Extracts names and values from equivalent syntax forms, such as `a.b`, `a?.b` and `a["b"]`.
 
-use swc_core::ecma::ast::{Expr, Lit, MemberExpr, MemberProp, Pat, PropName};
+use swc_core::ecma::ast::{Expr, Lit, MemberExpr, MemberProp, PropName};
 
 /// The value of a string literal.
 pub(super) fn string(expression: &Expr) -> Option<&str> {
@@ -35,13 +35,5 @@ pub(super) fn key(key: &PropName) -> Option<&str> {
         PropName::Str(literal) => literal.value.as_str(),
         PropName::Computed(computed) => string(&computed.expr),
         PropName::Num(_) | PropName::BigInt(_) => None,
-    }
-}
-
-/// A parameter without its default value.
-pub(super) fn without_default(pattern: &Pat) -> &Pat {
-    match pattern {
-        Pat::Assign(with_default) => &with_default.left,
-        other => other,
     }
 }

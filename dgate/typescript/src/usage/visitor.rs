@@ -10,8 +10,7 @@ use swc_core::common::{Mark, Span};
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
-use super::flow::{Flow, FlowNode, patterns};
-use super::{Action, NamespaceMember, Owner, Parameter, Query, Usage, Use, syntax};
+use super::{Action, NamespaceMember, Owner, Query, Usage, Use, syntax};
 
 /// Runs a usage query. The module's scopes must be resolved and its types stripped.
 pub(crate) fn collect(module: &Module, unresolved: Mark, query: Query) -> Usage {
@@ -19,9 +18,8 @@ pub(crate) fn collect(module: &Module, unresolved: Mark, query: Query) -> Usage 
         query,
         unresolved,
         usage: Usage::default(),
-        flow: Flow::default(),
         deferred_uses: Vec::new(),
-        non_context_variables: HashMap::new(),
+        global_aliases: HashMap::new(),
         namespaces: namespace_imports(module),
         recorded_spans: HashSet::new(),
         is_in_symbol: false,
@@ -49,12 +47,10 @@ struct Collector {
     /// The mark that swc's resolver assigns to undeclared, and therefore global, identifiers.
     unresolved: Mark,
     usage: Usage,
-    /// Tracks which variables hold the request context (`ctx`) that the gateway passes to hooks.
-    flow: Flow,
-    /// Uses of properties whose owner is known only after the pass.
+    /// Uses of properties whose object's name is known only after the pass.
     deferred_uses: Vec<(Id, Use)>,
-    /// The variables that hold a new object or a global, with the name to report.
-    non_context_variables: HashMap<Id, String>,
+    /// The variables that hold a global, with the name of the global.
+    global_aliases: HashMap<Id, String>,
     /// The module specifier of each `import * as` variable.
     namespaces: HashMap<Id, String>,
     /// The nodes whose action has already been recorded.
@@ -64,27 +60,13 @@ struct Collector {
 }
 
 impl Collector {
-    /// Classifies the owners of the deferred uses, now that the data flow graph is complete.
+    /// Names the objects of the deferred uses, now that all aliases are known.
     fn finish(mut self) -> Usage {
-        let contexts = self.flow.contexts();
         for (id, mut name_use) in self.deferred_uses {
-            if contexts.contains(&FlowNode::Variable(id.clone())) {
-                name_use.owner = Owner::Context;
-            } else if let Some(parameter) = self.flow.parameter(&id) {
-                name_use.owner = Owner::Parameter(parameter);
-            } else if let Some(name) = self.non_context_variables.get(&id) {
-                name_use.owner = Owner::OtherObject;
+            if let Some(name) = self.global_aliases.get(&id) {
                 name_use.object.clone_from(name);
             }
             self.usage.uses.insert(name_use);
-        }
-        for node in contexts {
-            if let FlowNode::Argument((function, _), index) = node {
-                self.usage.context_arguments.insert(Parameter {
-                    function: function.to_string(),
-                    index: *index,
-                });
-            }
         }
         self.usage
     }
@@ -97,11 +79,6 @@ impl Collector {
 
     fn is_global(&self, name: &Ident) -> bool {
         name.ctxt.outer() == self.unresolved
-    }
-
-    /// If `name` is a hook, returns the index of the parameter that receives the context.
-    fn context_parameter(&self, name: Option<&str>) -> Option<usize> {
-        name.and_then(self.query.context_parameter)
     }
 
     /// Records that `name` occurs in the code, if the query's `mention` filter selects it.
@@ -144,7 +121,7 @@ impl Collector {
         };
         let mut name_use = Use {
             name,
-            owner: Owner::UnknownObject,
+            owner: Owner::Object,
             object: String::new(),
             action,
         };
@@ -155,9 +132,7 @@ impl Collector {
                     self.deferred_uses.push((variable.to_id(), name_use));
                     return;
                 }
-                name_use.owner = Owner::OtherObject;
             }
-            Expr::This(_) => name_use.owner = Owner::OtherObject,
             other => {
                 let last_name = syntax::member(other).and_then(syntax::property);
                 name_use.object.push_str(last_name.unwrap_or_default());
@@ -198,11 +173,6 @@ impl Collector {
             arguments.len()
         };
         self.record(callee, Action::Call(count));
-        if let Some(method) = syntax::member(callee) {
-            self.record(&method.obj, Action::CallMember);
-        } else if let Expr::Ident(function) = callee.unwrap_parens() {
-            self.flow.add_call(function, arguments);
-        }
         let action = if is_method(callee, "Array", "isArray") {
             Action::Test
         } else {
@@ -214,14 +184,13 @@ impl Collector {
     }
 
     fn record_assignment(&mut self, name: &Ident, value: &Expr) {
-        self.flow.add_assignment(name, value);
-        let reported = match value.unwrap_parens() {
-            Expr::Object(_) | Expr::Array(_) | Expr::New(_) => name,
-            Expr::Ident(global) if self.is_global(global) && &*global.sym != "undefined" => global,
-            _ => return,
-        };
-        self.non_context_variables
-            .insert(name.to_id(), reported.sym.to_string());
+        if let Expr::Ident(global) = value.unwrap_parens()
+            && self.is_global(global)
+            && &*global.sym != "undefined"
+        {
+            self.global_aliases
+                .insert(name.to_id(), global.sym.to_string());
+        }
     }
 
     fn record_destructuring(&mut self, pattern: &ObjectPat, value: &Expr) {
@@ -229,12 +198,6 @@ impl Collector {
         for property in &pattern.props {
             self.record_any_property(value, pattern_key(property));
             self.record_property(value, pattern_key(property), Action::Read);
-        }
-    }
-
-    fn record_method(&mut self, key: &PropName, function: &Function) {
-        if let Some(index) = self.context_parameter(syntax::key(key)) {
-            self.flow.add_hook_parameters(&patterns(function), index);
         }
     }
 
@@ -259,18 +222,6 @@ fn pattern_key(property: &ObjectPatProp) -> Option<&str> {
         ObjectPatProp::Assign(shorthand) => Some(&*shorthand.key.id.sym),
         ObjectPatProp::Rest(_) => None,
     }
-}
-
-/// Classifies an assigned or fallback value as `{}` or `console`.
-fn default_action(value: &Expr) -> Option<Action> {
-    let value = value.unwrap_parens();
-    if matches!(value, Expr::Object(object) if object.props.is_empty()) {
-        return Some(Action::DefaultToEmptyObject);
-    }
-    let object = syntax::member(value).map_or(value, |member| &*member.obj);
-    object
-        .is_ident_ref_to("console")
-        .then_some(Action::DefaultToConsole)
 }
 
 fn assigned_member(target: &AssignTarget) -> Option<&MemberExpr> {
@@ -331,13 +282,10 @@ impl Visit for Collector {
             BinaryOp::In => {
                 self.record_property(&binary.right, syntax::string(&binary.left), Action::Test);
             }
-            BinaryOp::NullishCoalescing | BinaryOp::LogicalOr => {
-                self.record(&binary.left, Action::Test);
-                if let Some(action) = default_action(&binary.right) {
-                    self.record(&binary.left, action);
-                }
-            }
-            BinaryOp::LogicalAnd | BinaryOp::InstanceOf => self.record(&binary.left, Action::Test),
+            BinaryOp::NullishCoalescing
+            | BinaryOp::LogicalOr
+            | BinaryOp::LogicalAnd
+            | BinaryOp::InstanceOf => self.record(&binary.left, Action::Test),
             BinaryOp::EqEq | BinaryOp::EqEqEq | BinaryOp::NotEq | BinaryOp::NotEqEq => {
                 self.record(&binary.left, Action::Test);
                 self.record(&binary.right, Action::Test);
@@ -350,12 +298,8 @@ impl Visit for Collector {
     fn visit_assign_expr(&mut self, assignment: &AssignExpr) {
         if let Some(member) = assigned_member(&assignment.left) {
             self.record_member(member, Action::Assign);
-            self.record(&member.obj, Action::AssignMember);
             if matches!(assignment.op, AssignOp::NullishAssign | AssignOp::OrAssign) {
                 self.record_member(member, Action::Test);
-            }
-            if let Some(action) = default_action(&assignment.right) {
-                self.record_member(member, action);
             }
         }
         match &assignment.left {
@@ -396,12 +340,7 @@ impl Visit for Collector {
 
     fn visit_var_declarator(&mut self, declarator: &VarDeclarator) {
         match (&declarator.name, declarator.init.as_deref()) {
-            (Pat::Ident(name), Some(value)) => {
-                self.record_assignment(&name.id, value);
-                if let Some(index) = self.context_parameter(Some(&*name.id.sym)) {
-                    self.flow.add_hook(value, index);
-                }
-            }
+            (Pat::Ident(name), Some(value)) => self.record_assignment(&name.id, value),
             (Pat::Object(pattern), Some(value)) => self.record_destructuring(pattern, value),
             _ => {}
         }
@@ -411,48 +350,20 @@ impl Visit for Collector {
     fn visit_object_pat(&mut self, pattern: &ObjectPat) {
         if !self.recorded_spans.contains(&pattern.span) {
             for property in &pattern.props {
-                self.record_name(pattern_key(property), Owner::UnknownObject, Action::Read);
+                self.record_name(pattern_key(property), Owner::Object, Action::Read);
             }
         }
         pattern.visit_children_with(self);
     }
 
-    fn visit_fn_decl(&mut self, declaration: &FnDecl) {
-        let name = &declaration.ident;
-        self.flow
-            .add_function(name, &patterns(&declaration.function));
-        if let Some(index) = self.context_parameter(Some(&*name.sym)) {
-            self.flow.add_named_hook(name, index);
-        }
-        declaration.visit_children_with(self);
-    }
-
-    fn visit_export_named_specifier(&mut self, export: &ExportNamedSpecifier) {
-        if let ModuleExportName::Ident(local) = &export.orig
-            && let Some(ModuleExportName::Ident(exported)) = &export.exported
-            && let Some(index) = self.context_parameter(Some(&*exported.sym))
-        {
-            self.flow.add_named_hook(local, index);
-        }
-    }
-
     fn visit_prop_name(&mut self, key: &PropName) {
-        self.record_name(syntax::key(key), Owner::OtherObject, Action::Define);
+        self.record_name(syntax::key(key), Owner::Object, Action::Define);
         key.visit_children_with(self);
     }
 
     fn visit_prop(&mut self, property: &Prop) {
-        match property {
-            Prop::Shorthand(name) => {
-                self.record_name(Some(&*name.sym), Owner::OtherObject, Action::Define);
-            }
-            Prop::KeyValue(pair) => {
-                if let Some(index) = self.context_parameter(syntax::key(&pair.key)) {
-                    self.flow.add_hook(&pair.value, index);
-                }
-            }
-            Prop::Method(method) => self.record_method(&method.key, &method.function),
-            _ => {}
+        if let Prop::Shorthand(name) = property {
+            self.record_name(Some(&*name.sym), Owner::Object, Action::Define);
         }
         property.visit_children_with(self);
     }
@@ -462,10 +373,5 @@ impl Visit for Collector {
             self.record(parent, Action::Extend);
         }
         class.visit_children_with(self);
-    }
-
-    fn visit_class_method(&mut self, method: &ClassMethod) {
-        self.record_method(&method.key, &method.function);
-        method.visit_children_with(self);
     }
 }

@@ -98,36 +98,31 @@ async fn gives_each_entry_a_frozen_config() {
     let upstream = TestUpstream::echo();
     let source = "const seen = new Set();
         export function requestHandler(ctx) {
-          ctx.next ??= 'own';
           const { config } = ctx;
           const changed = [Reflect.set(config.list[0], 'n', 9), Reflect.set(config, 'x', 1), Reflect.set(ctx, 'config', 1)];
           return [config.list[0].n, seen.add(config).size, changed.includes(true)].join();
         }";
     let entry = |n: u8| json!([plugin("module/m", json!({"list": [{"n": n}]}))]);
 
-    // `ctx.next ??=` looks like a custom property, for which the gateway adapts the context, so the
-    // module runs with and without that line.
-    for source in [source.to_owned(), source.replace("ctx.next ??= 'own';", "")] {
-        let mut resources = module_plugin_bundle(&upstream, &source, entry(1));
-        push(
-            &mut resources["routes"],
-            json!({"name": "two", "paths": ["/two"], "plugins": entry(2)}),
-        );
-        let gateway = start(resources);
+    let mut resources = module_plugin_bundle(&upstream, source, entry(1));
+    push(
+        &mut resources["routes"],
+        json!({"name": "two", "paths": ["/two"], "plugins": entry(2)}),
+    );
+    let gateway = start(resources);
 
-        // The body is `n`, the number of distinct config objects, and whether a write succeeded.
-        let rows = json!([
-            ["GET /", 200, {"body": "1,1,false"}],
-            ["GET /two", 200, {"body": "2,2,false"}],
-        ]);
-        assert_responses(&gateway, rows).await;
+    // The body is `n`, the number of distinct config objects, and whether a write succeeded.
+    let rows = json!([
+        ["GET /", 200, {"body": "1,1,false"}],
+        ["GET /two", 200, {"body": "2,2,false"}],
+    ]);
+    assert_responses(&gateway, rows).await;
 
-        // An unrelated change creates no further config object.
-        gateway
-            .apply(json!({"modules": [{"name": "unrelated", "source": STAMP}]}))
-            .await;
-        assert_responses(&gateway, json!([["GET /", 200, {"body": "1,2,false"}]])).await;
-    }
+    // An unrelated change creates no further config object.
+    gateway
+        .apply(json!({"modules": [{"name": "unrelated", "source": STAMP}]}))
+        .await;
+    assert_responses(&gateway, json!([["GET /", 200, {"body": "1,2,false"}]])).await;
 }
 
 /// Lists [`STAMP`] with [`SCHEMA`]. Its `text` is null, so the default `standard` applies.

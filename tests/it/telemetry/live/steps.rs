@@ -130,10 +130,10 @@ async fn names_responder_in_trace_and_access_log() {
 }
 
 #[tokio::test]
-async fn module_field_overrides_responder_only_in_log() {
+async fn module_cannot_forge_the_responder() {
     let upstream = TestUpstream::echo();
     let source = "export function requestHandler(ctx) {
-        ctx.log.responded_by = 'its own';
+        try { ctx.log.responded_by = 'its own'; } catch (error) { ctx.log.thrown = error.name; }
         return new Response('own');
     }";
     let gateway = serve(with_plugins(
@@ -143,7 +143,9 @@ async fn module_field_overrides_responder_only_in_log() {
     ));
     let record = trace_request(&gateway, "GET /", &[]).await;
     assert_eq!(record["responded_by"], "module/m");
-    assert_eq!(access_record(&gateway, &record)["responded_by"], "its own");
+    let access = access_record(&gateway, &record);
+    assert_eq!(access["responded_by"], "module/m");
+    assert_eq!(access["thrown"], "TypeError");
 }
 
 #[tokio::test]

@@ -117,7 +117,6 @@ struct Translation<'a> {
 struct PreflightTarget {
     pattern: String,
     service: String,
-    source_pos: SourcePos,
 }
 
 impl Translation<'_> {
@@ -146,21 +145,17 @@ impl Translation<'_> {
             let name = self
                 .draft
                 .reserve_name(Kind::Route, &names::preflights(service));
-            // Overlays for a 3.3 import refer to the route by its old name.
-            let text = format!("the preflight route is named `{name}` (`preflights` before 3.4)");
-            let warning = ImportWarning::note(&targets[0].source_pos, text);
             let paths = Vec::from_iter(targets.iter().map(|target| &target.pattern));
             let route = json!({
                 "name": name,
                 "paths": paths,
                 "methods": ["OPTIONS"],
-                // `Origin` also prevents a conflict with the `preflights` route of a 3.3 import.
                 "headers": {"Access-Control-Request-Method": "//", "Origin": "//"},
                 "service": service,
             });
             let purpose = "Forwards CORS preflight requests to the upstream.".to_owned();
             self.draft
-                .add_with_origins(Kind::Route, route, vec![warning], vec![purpose]);
+                .add_with_origins(Kind::Route, route, Vec::new(), vec![purpose]);
         }
     }
 
@@ -264,7 +259,6 @@ impl Translation<'_> {
             .or_insert_with(|| PreflightTarget {
                 pattern: template.pattern.clone(),
                 service: route["service"].as_str().unwrap_or_default().to_owned(),
-                source_pos: source_pos.clone(),
             });
         self.routes.push(UnnamedRoute {
             fields: route,

@@ -207,13 +207,3 @@ fn preflights_reach_the_upstream_unless_a_route_is_closed() {
     assert!(resources(&closed)["routes"][2].is_null());
     assert!(closed.contains("`cors`"), "{closed}");
 }
-
-#[test]
-fn the_preflight_route_name_is_reported_only_if_the_route_exists() {
-    let note = "api.yaml:3: the preflight route is named `preflights-app`";
-    for (method, is_reported) in [("get", true), ("options", false)] {
-        let file = format!("{HEAD}paths: {{/a: {{{method}: {{}}}}}}");
-        let output = translate(&file, None).unwrap();
-        assert_eq!(output.contains(note), is_reported, "{output}");
-    }
-}

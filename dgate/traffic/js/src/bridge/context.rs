@@ -78,35 +78,14 @@ impl<'js> Context<'js> {
         }
     }
 
-    /// Creates the JavaScript object, hiding any built-in properties that clash with names the
-    /// module assigns to `ctx` itself.
+    /// Creates the JavaScript object.
     #[inline]
     pub(crate) fn into_object(self, vm: &Vm<'js>) -> Result<Class<'js, Self>> {
-        let has_custom_properties = !self.call().module.custom_properties.hidden.is_empty();
         let prototype = match &self.call.module.plugin {
             Some(entry) => vm.entry_prototypes.get(entry, &*vm.glue()?)?,
             None => vm.glue()?.context.clone(),
         };
-        let object = Class::instance_proto(self, prototype)?;
-        if has_custom_properties {
-            Self::hide_colliding_builtins(&object, vm)?;
-        }
-        Ok(object)
-    }
-
-    #[cold]
-    fn hide_colliding_builtins(this: &Class<'js, Self>, vm: &Vm<'js>) -> Result<()> {
-        let module = this.try_borrow()?.call().module.clone();
-        let mut names = module.custom_properties.hidden.clone();
-        // A module with `env` values expects the built-in `ctx.env`. A route can add values, so
-        // this cannot be decided at compile time.
-        if !this.try_borrow()?.call().env().values.is_empty() {
-            names.retain(|name| *name != "env");
-        }
-        let load = vm.glue()?.load.clone();
-        let exports: Object = load.call(("dgate:own_names",))?;
-        let hide: Function = exports.get("hide")?;
-        hide.call((this.clone(), names.join(",")))
+        Class::instance_proto(self, prototype)
     }
 
     fn cached(&mut self) -> &mut CachedProperties<'js> {

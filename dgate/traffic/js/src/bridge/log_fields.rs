@@ -16,11 +16,7 @@ use std::sync::Arc;
 pub(super) fn object<'js>(ctx: &Ctx<'js>, call: &Arc<Call>) -> Result<Value<'js>> {
     let load = vm(ctx)?.glue()?.load.clone();
     let exports: Object = load.call(("dgate:log_fields",))?;
-    let create: Function = if call.module.custom_properties.shares_log {
-        exports.get("sharedLogFields")?
-    } else {
-        exports.get("logFields")?
-    };
+    let create: Function = exports.get("logFields")?;
     let reader = call.clone();
     let writer = call.clone();
     let get = move |ctx: Ctx<'js>| get(&ctx, &reader);

@@ -5,7 +5,7 @@
 type GetFields = () => Record<string, unknown>;
 type SetField = (name: string, value: unknown) => void;
 
-/** Creates the standard `ctx.log`, which throws if a field is invalid. */
+/** Creates `ctx.log`, which throws if a field is invalid. */
 export function logFields(get: GetFields, set: SetField): object {
   const setField = (name: string | symbol, value: unknown) => {
     if (typeof name !== "string") throw new TypeError("ctx.log: the name of a field must be a string");
@@ -24,23 +24,4 @@ export function logFields(get: GetFields, set: SetField): object {
       defineProperty: () => false,
     },
   );
-}
-
-/**
- * Creates a lenient `ctx.log` for modules that may also store their own data under that name. It stores any value, and
- * logs only the values that are valid fields.
- */
-export function sharedLogFields(get: GetFields, set: SetField): object {
-  const tryToLog = (name: string | symbol, value: unknown) => {
-    try {
-      if (typeof name === "string") set(name, value);
-    } catch {
-      // The name or the value is not meant for the log.
-    }
-    return true;
-  };
-  return new Proxy(get(), {
-    set: (target, name, value) => Reflect.set(target, name, value) && tryToLog(name, value),
-    deleteProperty: (target, name) => Reflect.deleteProperty(target, name) && tryToLog(name, undefined),
-  });
 }

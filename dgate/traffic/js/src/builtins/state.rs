@@ -101,7 +101,7 @@ fn start_request<'js>(
 ) -> Result<Promise<'js>> {
     let vm = vm(&ctx)?;
     let owner = vm.call(&ctx, "dgate/state")?;
-    let request = StateRequest::parse(&owner, &request)?;
+    let request = StateRequest::parse(&request)?;
     // Check this outside the future, which is never polled if the hook returns without awaiting it.
     let allowed = if request.is_write() {
         owner.check_side_effect("changing documents")

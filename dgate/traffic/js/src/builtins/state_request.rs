@@ -1,7 +1,6 @@
 //! Parses and executes the methods of a collection. `dgate/state`, KV bindings and `dgate/test`
 //! share this code, so an option means the same in all of them.
 
-use crate::engine::call::Call;
 use crate::engine::operation::{IntoObject, OperationError, Outcome};
 use crate::engine::store::{
     DocumentPath, DocumentStore, Precondition, Query, StateFailure, StateRecord, StoreError,
@@ -42,7 +41,7 @@ enum Action {
 
 impl StateRequest {
     /// Reads `{method, id, json, options}`, where `json` is the document or the increment.
-    pub(crate) fn parse(call: &Call, request: &Object<'_>) -> Result<Self> {
+    pub(crate) fn parse(request: &Object<'_>) -> Result<Self> {
         let ctx = request.ctx();
         let method: String = request.get("method")?;
         let mut options = OptionReader {
@@ -56,7 +55,7 @@ impl StateRequest {
                 condition: options.precondition()?,
                 ttl: super::cache::duration(ctx, options.get("ttl")?)?,
             },
-            // The Admin API shares these options, and both reject unknown ones.
+            // The Admin API shares these options.
             "increment" => {
                 let JsonText(json) = request.get("json")?;
                 let increment = read_increment(&serde_json::from_str(&json).unwrap_or_default());
@@ -74,7 +73,7 @@ impl StateRequest {
             returns_revision: !matches!(action, Action::Delete(_)) && options.flag("revision")?,
             action,
         };
-        options.warn_about_unknown(call, &method)?;
+        options.reject_unknown(&method)?;
         Ok(parsed)
     }
 
@@ -231,8 +230,8 @@ impl<'js> OptionReader<'js> {
         Err(throw_invalid(value.ctx(), message))
     }
 
-    /// An unknown option is not an error, because modules for earlier releases may pass some.
-    fn warn_about_unknown(&self, call: &Call, method: &str) -> Result<()> {
+    /// An ignored option could be a misspelt condition, without which a write overwrites a document.
+    fn reject_unknown(&self, method: &str) -> Result<()> {
         let Some(object) = &self.object else {
             return Ok(());
         };
@@ -241,9 +240,9 @@ impl<'js> OptionReader<'js> {
             if !self.known_names.contains(&name.as_str()) {
                 let expected = self.known_names.join(", ");
                 let message = format!(
-                    "collection.{method}: the unknown option `{name:.64}` is ignored: expected one of {expected}"
+                    "collection.{method}: unknown option `{name:.64}`: expected one of {expected}"
                 );
-                call.module.warn_once(&call.exchange(), &message);
+                return Err(throw_invalid(object.ctx(), message));
             }
         }
         Ok(())

@@ -45,7 +45,6 @@ const BASE: &[Builtin] = &[
     part!("event_stream/format"),
     module!("dgate/metrics", "metrics.ts").optional().natives(&[metrics::install]).public(),
     part!("log_fields").hints(&["log"]),
-    part!("own_names"),
     module!("dgate/secrets", "secrets.js").natives(&[secrets::install]).public(),
     module!("dgate/state", "state.js").natives(&[state::install]).public(),
     module!("dgate/usage", "usage.ts").optional().natives(&[usage::install]).public(),

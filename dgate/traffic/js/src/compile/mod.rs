@@ -6,7 +6,6 @@
 
 mod assets;
 mod bytecode;
-mod custom_properties;
 mod debugging;
 mod dependents;
 pub(super) mod files;
@@ -378,7 +377,6 @@ impl Engine {
                 failures: ModuleInfo::failure_rate_limit(),
                 warnings: Arc::default(),
                 read_secrets: Arc::default(),
-                custom_properties: custom_properties::for_module(member, members),
                 index,
             };
             let inner = Inner {

@@ -2,11 +2,10 @@
 //! variables have no effect.
 //!
 //! These features are enabled selectively because they would slow down other modules or change
-//! their behaviour. `custom_properties` and `legacy` use the same analysis.
+//! their behaviour. `plugin_warnings` and `legacy` use the same analysis.
 
 use super::{Modules, PreparedModule};
 use crate::builtins;
-use crate::engine::code::{HOOKS, Hook};
 use dgate_model::resource::ModuleApi;
 use dgate_typescript::usage::{Action, Owner, Query, Use};
 use std::sync::Arc;
@@ -17,10 +16,7 @@ pub(super) const QUERY: Query = Query {
     names: &[
         // For this file.
         "addEventListener", "cf", "Promise", "then", "waitUntil", "WebAssembly", "webSocket",
-        // For `custom_properties`.
-        "endpoints", "env", "log", "next", "passThroughOnException", "setPersonal",
-        // For `releases`.
-        "authenticate", "credentials", "if_revision", "ifRevision", "requestComplete",
+        "next", "passThroughOnException", "setPersonal",
         // For `plugin_warnings`.
         "append", "consumer", "Request", "set",
         // For `legacy`.
@@ -29,20 +25,11 @@ pub(super) const QUERY: Query = Query {
         "RegExp", "$1", "$2", "$3", "$4", "$5", "$6", "$7", "$8", "$9", "$_",
         "input", "lastMatch", "lastParen", "leftContext", "rightContext",
     ],
-    context_parameter,
     mention: builtins::find_hint,
 };
 
 /// `@opentelemetry/api` registers itself under a symbol with this prefix, which survives minifying.
 const TRACER_SYMBOL: &str = "opentelemetry.js.api.";
-
-fn context_parameter(function: &str) -> Option<usize> {
-    if function == Hook::Fetch.name() || function == Hook::Scheduled.name() {
-        return Some(2);
-    }
-    let is_hook = HOOKS.iter().any(|names| names.contains(&function));
-    (is_hook || matches!(function, "authenticate" | "requestComplete")).then_some(0)
-}
 
 /// Whether a use may access a property of an existing object.
 pub(super) fn is_access(occurrence: &Use) -> bool {

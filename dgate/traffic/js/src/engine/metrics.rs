@@ -262,13 +262,7 @@ impl ModuleMetrics {
             Label::new("module", module),
         ];
         let extra_label = extra_label.map(|(key, value)| Label::new(key, value));
-        match extra_label {
-            // Keep the released label order for compatibility.
-            Some(limit) if limit.key() == "limit" => {
-                [limit].into_iter().chain(module_labels).collect()
-            }
-            extra_label => module_labels.into_iter().chain(extra_label).collect(),
-        }
+        module_labels.into_iter().chain(extra_label).collect()
     }
 }
 

@@ -134,19 +134,8 @@ pub(crate) struct ModuleInfo {
     pub(crate) failures: Arc<LogRateLimit>,
     pub(crate) warnings: Arc<Warnings>,
     pub(crate) read_secrets: Arc<ReadSecrets>,
-    pub(crate) custom_properties: CustomProperties,
     /// The module's index in its group.
     pub(crate) index: usize,
-}
-
-/// The built-in `ctx` properties that a module overwrites with its own values, as detected by
-/// `compile/custom_properties.rs`.
-#[derive(Clone, Default)]
-pub(crate) struct CustomProperties {
-    /// The built-in properties to hide from the module.
-    pub(crate) hidden: Vec<&'static str>,
-    /// Whether `ctx.log` must serve both as the module's own object and as the access log fields.
-    pub(crate) shares_log: bool,
 }
 
 /// The source of a log record.

@@ -19,7 +19,7 @@ use crate::engine::failure::{Failure, Limit};
 use crate::engine::host_environment::LogRecord;
 use crate::engine::inspector::{self, Inspector};
 use crate::engine::links::ServiceBindings;
-use crate::engine::module_info::{CustomProperties, Limits, ModuleInfo, Permissions};
+use crate::engine::module_info::{Limits, ModuleInfo, Permissions};
 use crate::engine::services::Services;
 use crate::engine::source_maps::SourceMaps;
 use crate::invocation::Invocation;
@@ -394,7 +394,6 @@ impl FileContext {
             failures: ModuleInfo::failure_rate_limit(),
             warnings: Arc::default(),
             read_secrets: Arc::default(),
-            custom_properties: CustomProperties::default(),
             index: 0,
         };
         let exchange = ExchangeRef::Strong(Exchange::new(Client::default()));

@@ -171,7 +171,7 @@ fn state<'js>(
     let file_context = file_context(&ctx)?;
     let gateway = find_gateway(&ctx, &file_context, id)?;
     let call = vm.call(&ctx, "gateway.collection")?;
-    let request = StateRequest::parse(&call, &request)?;
+    let request = StateRequest::parse(&request)?;
     let work = async move {
         if let Err(reason) = gateway.serve(&file_context) {
             return Outcome::Fail(OperationError::type_error(format!("gateway: {reason}")));

@@ -1,7 +1,6 @@
 //! Recognizes unedited copies of the templates of earlier releases, which miss all later fixes.
 //!
-//! A copy starts with a comment that has its origin and a checksum. Release 3.4 and earlier ones
-//! wrote no such comment, so `unmarked_copies.txt` describes their templates.
+//! A copy starts with a comment that has its origin and a checksum.
 
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
@@ -12,10 +11,6 @@ const MARK_START: &str = "// Copied from ";
 
 /// No template is larger, so a larger source needs no checksum.
 const MAX_TEMPLATE_BYTES: usize = 64 * 1024;
-
-/// One line for each version of a template: its replacement, its number of lines, the indexes of
-/// the lines with the module's name, and the checksum of the other lines. The file never changes.
-const UNMARKED: &str = include_str!("unmarked_copies.txt");
 
 /// Adds the first line to a new copy of the plugin `package`.
 pub fn mark(package: &str, source: &str) -> String {
@@ -30,10 +25,7 @@ pub fn replacement(source: &str) -> Option<&str> {
     if source.len() > MAX_TEMPLATE_BYTES {
         return None;
     }
-    match source.strip_prefix(MARK_START) {
-        Some(marked) => replacement_of_marked(marked),
-        None => replacement_of_unmarked(source),
-    }
+    replacement_of_marked(source.strip_prefix(MARK_START)?)
 }
 
 /// The warning about a module for which [`replacement`] has returned `package`.
@@ -68,22 +60,6 @@ fn replacement_of_marked(text: &str) -> Option<&str> {
 fn version_numbers(version: &str) -> Vec<u32> {
     let numbers = version.split(['.', '-']).map(str::parse);
     numbers.map_while(Result::ok).collect()
-}
-
-fn replacement_of_unmarked(source: &str) -> Option<&'static str> {
-    let line_count = source.lines().count().to_string();
-    UNMARKED.lines().find_map(|template| {
-        let mut fields = template.split(' ');
-        let package = fields.next()?;
-        if fields.next()? != line_count {
-            return None;
-        }
-        let renamed = fields.next()?.split(',');
-        let renamed: Vec<usize> = renamed.filter_map(|at| at.parse().ok()).collect();
-        let lines = source.lines().enumerate();
-        let others = lines.filter(|(at, _)| !renamed.contains(at));
-        (checksum(others.map(|(_, line)| line)) == fields.next()?).then_some(package)
-    })
 }
 
 /// Hashes lines, so that Git's conversion of line endings does not count as an edit.

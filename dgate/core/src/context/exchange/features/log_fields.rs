@@ -12,17 +12,20 @@ const MAX_NAME_BYTES: usize = 64;
 const MAX_TEXT_BYTES: usize = 1024;
 
 /// The built-in log field names, with `.` replaced by `_` as in the output of `dgate logs`.
-const RESERVED: [&str; 43] = [
+const RESERVED: [&str; 48] = [
     "attempt",
     "bytes",
     "cache",
+    "cause",
     "client",
+    "connection",
     "consumer",
     "endpoint",
     "error",
     "error_detail",
     "error_kind",
     "exchange_id",
+    "failed_in",
     "fields",
     "grpc_status",
     "host",
@@ -38,6 +41,7 @@ const RESERVED: [&str; 43] = [
     "protocol",
     "referer",
     "request_bytes",
+    "responded_by",
     "revision",
     "rollout",
     "route",
@@ -54,6 +58,7 @@ const RESERVED: [&str; 43] = [
     "tokens_input",
     "tokens_output",
     "trace_id",
+    "upload_ms",
     "upstream_ms",
     "user_agent",
 ];
@@ -208,7 +213,7 @@ mod tests {
         for name in ["", "a b", "a.b", "a\"", "1a", &"a".repeat(65)] {
             assert_eq!(set(name), Err(LogFieldError::InvalidName), "{name}");
         }
-        for name in ["namespace", "exchange_id", "tokens_input"] {
+        for name in ["namespace", "exchange_id", "tokens_input", "cause"] {
             assert_eq!(set(name), Err(LogFieldError::Reserved), "{name}");
         }
         for number in 0..MAX_FIELDS {

@@ -252,22 +252,6 @@ impl AccessRecord {
         self.upload_micros = (upload_micros >= MIN_UPLOAD_MICROS).then_some(upload_micros);
     }
 
-    /// Omits built-in fields that a custom field overrides. These names are not reserved, because
-    /// existing modules may use them.
-    #[inline]
-    fn omit_overridden_fields(&mut self) {
-        for (name, _) in &self.added {
-            match &**name {
-                "responded_by" => self.ranges[Text::Responder as usize] = (0, 0),
-                "cause" => self.ranges[Text::Cause as usize] = (0, 0),
-                "failed_in" => self.ranges[Text::FailedIn as usize] = (0, 0),
-                "connection" => self.ranges[Text::Connection as usize] = (0, 0),
-                "upload_ms" => self.upload_micros = None,
-                _ => {}
-            }
-        }
-    }
-
     /// Completes the record and logs it.
     pub(super) fn write(mut self: Box<Self>, ctx: &Exchange, outcome: Outcome) {
         let denial_reason = Denial::detail(ctx);
@@ -324,7 +308,6 @@ impl AccessRecord {
         self.cache = ctx.cache_result();
         self.outcome = outcome;
         self.added = CustomFields::all(ctx);
-        self.omit_overridden_fields();
         self.send();
     }
 

@@ -30,9 +30,6 @@ const readers = new Map([
   })],
 ]);
 
-// Registers a copied prototype (see `own_names.ts`) with the same reader as the original.
-export const aliasPrototype = (copy, original) => void readers.set(copy, readers.get(original));
-
 // Classes from lazily loaded modules are matched by name, to avoid loading them.
 const blob = (names) => (object) => ({ fields: pick(object, names), body: () => load("dgate:web/blob").bytesIn(object) });
 const optional = new Map([
