@@ -108,29 +108,18 @@ async fn lists_auth_plugins_without_their_secrets() {
 }
 
 #[tokio::test]
-async fn bypass_degrades_health_except_for_old_clients() {
+async fn bypass_degrades_health() {
     let gateway = gateway_with_auth_bypass();
-    for (agent, health) in [
-        ("curl/8.5.0", "warning"),
-        ("dgate/3.2.0", "warning"),
-        ("dgate/3.10.0", "warning"),
-        // These versions get the problem too, but it does not change their `health`.
-        ("dgate/3.1.0", "ok"),
-        ("dgate/3.0.0", "ok"),
-    ] {
-        let headers = [("User-Agent", agent)];
-        let admin = gateway.admin_addr();
-        let status = call(admin, "GET", "/api/v1/status", &headers, None).await;
-        let status = status.json();
-        let mut problems = status["problems"].as_array().unwrap().iter();
-        let bypass = problems
-            .find(|problem| problem["code"] == "side_door")
-            .unwrap();
-        assert_eq!(bypass["subject"], "configuration");
-        // The detail suggests the tag that marks the bypass as intentional.
-        assert!(bypass["detail"].as_str().unwrap().contains("opens:api"));
-        assert_eq!(status["health"], health, "{agent}: {status}");
-    }
+    let status = call(gateway.admin_addr(), "GET", "/api/v1/status", &[], None).await;
+    let status = status.json();
+    let mut problems = status["problems"].as_array().unwrap().iter();
+    let bypass = problems
+        .find(|problem| problem["code"] == "side_door")
+        .unwrap();
+    assert_eq!(bypass["subject"], "configuration");
+    // The detail suggests the tag that marks the bypass as intentional.
+    assert!(bypass["detail"].as_str().unwrap().contains("opens:api"));
+    assert_eq!(status["health"], "warning", "{status}");
 }
 
 #[tokio::test]

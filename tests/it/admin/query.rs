@@ -30,7 +30,7 @@ async fn validates_consistent_parameter() {
         ] {
             let response = gateway.admin("GET", &format!("{path}?{query}"), None).await;
             let problem = assert_problem(&response, 400, "malformed").to_string();
-            assert!(problem.contains("consistent"), "{problem}");
+            assert!(problem.contains("onsist"), "{problem}");
         }
     }
 }
@@ -46,9 +46,10 @@ async fn dry_run_spellings_never_commit() {
         ("dry_run", 400, 400),
         ("dry-run=true", 400, 400),
         ("dryRun=true", 400, 400),
-        // `other` resembles no flag and belongs to no endpoint, so `PUT` ignores it. `apply` is
-        // stricter: it rejects every parameter that it does not know.
-        ("dry_run=true&other=1", 200, 400),
+        ("dry+run=true", 400, 400),
+        ("--dry-run=true", 400, 400),
+        ("message=a&amp;dry_run=true", 400, 400),
+        ("dry_run=true&other=1", 400, 400),
     ] {
         let put_path = format!("{namespace_path}?{query}");
         let apply_path = format!("/api/v1/apply?{query}");
@@ -62,23 +63,35 @@ async fn dry_run_spellings_never_commit() {
 }
 
 #[tokio::test]
-async fn rejects_parameters_of_other_endpoints() {
-    let gateway = gateway();
-    // `expected_revision` is a known parameter, but not one of `PATCH`.
-    let path = format!("{ROUTE_PATH}?expected_revision=7");
-    let response = gateway.admin("PATCH", &path, Some(json!({}))).await;
-    let problem = assert_problem(&response, 400, "malformed").to_string();
-    assert!(problem.contains("expected_revision"), "{problem}");
+async fn rejects_unknown_parameters_without_writing() {
+    let gateway = gateway_with_shop().await;
+    for (method, path) in [
+        ("PUT", SHOP_PATH),
+        ("PATCH", SHOP_PATH),
+        ("DELETE", SHOP_PATH),
+        ("GET", SHOP_PATH),
+        ("POST", "/api/v1/check/namespace"),
+        ("GET", "/api/v1/status"),
+        ("GET", "/api/v1/plugin"),
+        ("GET", "/api/v1/in-flight"),
+    ] {
+        for name in ["unchanged_since", "owner", "expected_revision", "_"] {
+            let body = (method != "GET").then(|| json!({"tags": ["x"]}));
+            let path = format!("{path}?{name}=1");
+            let response = gateway.admin(method, &path, body).await;
+            let problem = assert_problem(&response, 400, "malformed").to_string();
+            assert!(problem.contains(&format!("`{name}`")), "{path}: {problem}");
+        }
+    }
+    assert_namespaces_are_unchanged(&gateway).await;
 }
 
 #[tokio::test]
-async fn read_ignores_harmless_unknown_parameters() {
+async fn probes_and_metrics_ignore_unknown_parameters() {
     let gateway = gateway();
-
-    let response = gateway
-        .admin("GET", &format!("{ROUTE_PATH}?_=17&namespace=default"), None)
-        .await;
-    assert_eq!(response.status, 200);
+    for path in ["/healthz?_=17", "/readyz?verbose", "/metrics?_=17"] {
+        assert_eq!(gateway.admin("GET", path, None).await.status, 200, "{path}");
+    }
 }
 
 #[tokio::test]

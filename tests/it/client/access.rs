@@ -6,7 +6,6 @@
 //! for an invalid file.
 
 use super::*;
-use dgate_tests::upstream::TestUpstream;
 
 const SERVICE: &str = "services: [{ name: app, urls: ['http://127.0.0.1:9'] }]\n";
 const SITE: &str = "{ name: site, paths: ['/**'], service: app }";
@@ -300,35 +299,4 @@ fn restore_warns_when_exposing_route() {
     assert_succeeds(&dir, &["apply", "-f", "closed.yaml"]);
     assert_warns_of_exposure(&dir, &["diff", "-f", "backup", "--fail-on-open"], 4);
     assert_warns_of_exposure(&dir, &["apply", "-f", "backup"], 0);
-}
-
-#[test]
-fn only_access_checks_fail_against_old_gateway() {
-    // Imitates a gateway before 3.2.0, which has no `/access` endpoint.
-    let server = TestUpstream::with(|request| {
-        let path = request.path().split('?').next().unwrap();
-        let (status, body) = match path {
-            "/api/v1/access" => (404, json!({"code": "not_found", "detail": "unknown kind"})),
-            "/api/v1/route" => (200, json!({"items": [{"name": "site"}]})),
-            _ => (200, json!({"revision": 1, "changes": []})),
-        };
-        let response = http::Response::builder()
-            .status(status)
-            .header("x-dgate-revision", "1")
-            .body(body.to_string());
-        async move { response.unwrap() }
-    });
-    let dir = TestDir::new()
-        .file("a.yaml", SERVICE)
-        .env("DGATE_ADMIN_API", &server.url());
-
-    let table = assert_succeeds(&dir, &["list", "routes"]);
-    assert!(
-        table.contains("site") && !table.contains("ACCESS"),
-        "{table}"
-    );
-    assert_succeeds(&dir, &["diff", "-f", "a.yaml"]);
-    let diff = ["diff", "-f", "a.yaml", "--fail-on-open"];
-    assert_fails(&dir, &diff, 1, &["--fail-on-open", "before 3.2.0"]);
-    assert_fails(&dir, &["access", "--exit-code"], 1, &["before 3.2.0"]);
 }

@@ -19,7 +19,13 @@ fn fixed_response_server(
     })
 }
 
-/// Commands whose first request is a write.
+/// A gateway's response to the version check.
+fn status_response() -> Response<String> {
+    let response = Response::builder().header("x-dgate-revision", "1");
+    response.body(r#"{"version": "3.5.0"}"#.to_owned()).unwrap()
+}
+
+/// Commands that read nothing but the version before their write.
 const DIRECT_WRITES: [&[&str]; 5] = [
     &["apply", "-f", "a.yaml"],
     &["put", "namespace", "shop"],
@@ -76,7 +82,13 @@ fn reports_unknown_outcome_after_proxy_error() {
         StatusCode::BAD_GATEWAY,
         StatusCode::SERVICE_UNAVAILABLE,
     ] {
-        let server = fixed_response_server(status, "text/html", "<html>sorry</html>");
+        let server = TestUpstream::with(move |request| async move {
+            if request.method == "GET" {
+                return status_response();
+            }
+            let response = Response::builder().status(status);
+            response.body("<html>sorry</html>".to_owned()).unwrap()
+        });
         for args in DIRECT_WRITES {
             let output = assert_exit_code(client_of(&server).run(args), 1);
             let warns_of_unknown_outcome = output
@@ -109,13 +121,6 @@ fn gateway_of_other_release(path: &'static str, body: Value) -> (TestUpstream, T
 fn healthcheck_keeps_base_path() {
     let (_server, dir) = gateway_of_other_release("/readyz", json!({"ready": true, "checks": {}}));
     assert_succeeds(&dir, &["healthcheck"]);
-}
-
-#[test]
-fn apply_uses_only_plain_apply_endpoint() {
-    let (_server, dir) =
-        gateway_of_other_release("/api/v1/apply", json!({"revision": 1, "changes": []}));
-    assert!(assert_succeeds(&dir, &["apply", "-f", "a.yaml"]).contains("revision 1"));
 }
 
 #[test]

@@ -70,7 +70,7 @@ const WRITES: [&str; 17] = [
 ];
 
 /// A response that satisfies every command that reads before it writes.
-const READ_RESPONSE: &str = r#"{"name": "s", "revision": 1, "plugins": [{"name": "cors"}],
+const READ_RESPONSE: &str = r#"{"name": "s", "revision": 1, "plugins": [{"name": "cors"}], "version": "3.5.0",
     "items": [{"name": "cors", "schema": {}}, {"name": "request-id", "schema": {}}]}"#;
 
 #[test]
@@ -180,48 +180,47 @@ fn does_not_take_option_as_message() {
     assert_exit_code(dir.run(&words("delete service s -m --dry-run")), 2);
 }
 
-/// Mocks a gateway that predates owners, `--expect` (`unchanged_since` in the query) and rollouts.
-fn old_gateway() -> (TestUpstream, TestDir) {
-    let unknown = r#"{"detail": "the query: owner: unknown field `owner`"}"#;
-    mock_gateway(move |_, path| match path {
-        _ if path.contains("owner=") || path.contains("unchanged_since=") => (400, unknown.into()),
-        _ if path.starts_with("/api/v1/rollout?") => (404, "{}".into()),
+/// A gateway before 3.5.0 could ignore `dry_run`, and make the change.
+#[test]
+fn old_gateway_gets_only_reads_and_backups() {
+    for (status, body, release) in [
+        (200, r#"{"version": "3.4.0"}"#, "DGate 3.4.0"),
+        (404, "{}", "an older release"),
+    ] {
+        let (server, dir) = mock_gateway(move |_, path| match path {
+            "/api/v1/status" => (status, body.into()),
+            _ => (200, READ_RESPONSE.into()),
+        });
+        let dry_runs = WRITES.map(|line| format!("{line} --dry-run"));
+        let others = ["diff -f a.yaml", "cache purge default", "cluster remove 2"];
+        let dry_runs = dry_runs.iter().map(String::as_str);
+        for line in dry_runs.chain(WRITES).chain(others) {
+            let json = json_failure(&dir, line, 1);
+            assert_eq!(json["code"], "unsupported", "{line}");
+            assert!(json["detail"].as_str().unwrap().contains(release), "{json}");
+        }
+        assert!(assert_succeeds(&dir, &words("get service s")).contains("cors"));
+        let requests = server.requests();
+        assert!(requests.iter().all(|request| request.method == "GET"));
+
+        let dir = dir.env("DGATE_BACKUP_PASSPHRASE", "correct horse battery staple");
+        dir.run(&words("backup b"));
+        let last = server.requests().pop().unwrap();
+        assert_eq!(last.uri.path(), "/api/v1/backup");
+    }
+}
+
+#[test]
+fn sends_no_write_if_the_version_cannot_be_read() {
+    let (server, dir) = mock_gateway(|_, path| match path {
+        "/api/v1/status" => (502, String::new()),
         _ => (200, READ_RESPONSE.into()),
-    })
-}
-
-/// An old gateway could ignore `--dry-run` or `-m`, and still make the change. The client therefore
-/// first tries a read from the same release as the option: a list by owner, or the list of
-/// rollouts. If that is rejected, it stops with 1, the exit code of a general failure.
-#[test]
-fn sends_no_write_with_option_that_old_gateway_could_ignore() {
-    let (server, dir) = old_gateway();
-
-    // Old gateways already support a dry run of `apply`, the first command.
-    for line in &WRITES[1..] {
-        let json = json_failure(&dir, &format!("{line} --dry-run"), 1);
-        assert_eq!(json["code"], "unsupported", "{line}");
+    });
+    for line in WRITES {
+        assert_eq!(json_failure(&dir, line, 1)["code"], "failed", "{line}");
     }
-    assert_fails(&dir, &words("delete service s -m why"), 1, &["older"]);
-
-    // None of these commands has sent its write.
-    assert!(
-        server
-            .requests()
-            .iter()
-            .all(|request| request.method == "GET")
-    );
-}
-
-/// `apply` needs no such read, because an old gateway rejects its unknown parameters with 400. That
-/// status gives 78, the exit code of invalid input.
-#[test]
-fn reports_apply_option_that_old_gateway_rejects_as_unsupported() {
-    let (_server, dir) = old_gateway();
-    for option in ["--owner a", "--expect 1"] {
-        let json = json_failure(&dir, &format!("apply -f a.yaml {option}"), 78);
-        assert_eq!(json["code"], "unsupported");
-    }
+    let requests = server.requests();
+    assert!(requests.iter().all(|request| request.method == "GET"));
 }
 
 #[test]

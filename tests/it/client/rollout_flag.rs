@@ -152,6 +152,8 @@ fn patch_aborts_its_rollout_after_concurrent_write() {
     let busy_gateway = TestUpstream::with(move |request| {
         let body = if request.path().starts_with("/api/v1/rollout") {
             rollout.clone()
+        } else if request.path() == "/api/v1/status" {
+            json!({"version": "3.5.0"})
         } else {
             json!({"namespace": "default", "name": "all", "revision": revision.fetch_add(1, Ordering::Relaxed)})
         };

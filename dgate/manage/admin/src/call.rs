@@ -11,7 +11,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use axum::response::{IntoResponse, Response};
 use dgate_api::Endpoint;
-use dgate_api::messages::{CheckQuery, DeleteQuery, NoQuery, WriteQuery};
+use dgate_api::messages::NoQuery;
 use dgate_control::{Applied, Control};
 use dgate_model::config::{Format, Node, parse, reportable, typed_at};
 use http::StatusCode;
@@ -21,7 +21,6 @@ use percent_encoding::percent_decode;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::any::TypeId;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -43,7 +42,7 @@ pub(super) struct Call<Q = NoQuery, B = ()> {
     body: PhantomData<B>,
 }
 
-impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
+impl<Q: DeserializeOwned, B> Call<Q, B> {
     /// Parses the request's path and query, and buffers its body.
     pub(super) async fn read(
         endpoint: Endpoint<Q>,
@@ -52,7 +51,7 @@ impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
         rules: EndpointRules,
     ) -> ApiResult<Self> {
         let (mut head, body) = request.into_parts();
-        let mut path = read_head(&mut head, rules, lenient_parameters::<Q>()).await?;
+        let mut path = read_head(&mut head, rules).await?;
         let mut alias = SiteAlias::find(shared.gateway.control());
         let query = match &alias {
             Some(alias) => query::read(&alias.resolve_query(&head.uri))?,
@@ -77,19 +76,9 @@ impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
 
 /// Validates the request head and returns the path parameters. This function is not generic, so it
 /// is compiled only once.
-async fn read_head(
-    head: &mut Parts,
-    rules: EndpointRules,
-    lenient_parameters: Option<&[&str]>,
-) -> ApiResult<Vec<(String, String)>> {
+async fn read_head(head: &mut Parts, rules: EndpointRules) -> ApiResult<Vec<(String, String)>> {
     if rules.access == Access::Write && !rules.supports_preconditions {
         reject_preconditions(&head.headers)?;
-    }
-    // Reads ignore other endpoints' parameters, because existing clients may send them.
-    if let Some(supported) = lenient_parameters
-        && !head.method.is_safe()
-    {
-        query::reject_parameters_of_other_endpoints(&head.uri, supported)?;
     }
     let path = Path::from_request_parts(head, &()).await;
     let Path(path) = path.map_err(|error| ApiError::malformed(error.body_text()))?;
@@ -119,18 +108,6 @@ fn reject_preconditions(headers: &HeaderMap) -> ApiResult<()> {
         "this endpoint has no ETag, so nothing was done: remove If-Match and If-None-Match. For a condition, apply takes \
          `expected_revision` or `unchanged_since`, and rollback takes `unchanged_since`",
     ))
-}
-
-/// Returns the supported parameters if `Q` ignores unknown names, or `None` if `Q` rejects them
-/// itself.
-fn lenient_parameters<Q: 'static>() -> Option<&'static [&'static str]> {
-    match TypeId::of::<Q>() {
-        id if id == TypeId::of::<NoQuery>() => Some(&[]),
-        id if id == TypeId::of::<CheckQuery>() => Some(&[]),
-        id if id == TypeId::of::<WriteQuery>() => Some(&["message"]),
-        id if id == TypeId::of::<DeleteQuery>() => Some(&["cascade", "message"]),
-        _ => None,
-    }
 }
 
 impl<Q, B> Call<Q, B> {

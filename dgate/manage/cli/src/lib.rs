@@ -7,10 +7,10 @@
 //!
 //! Data goes to stdout, and everything else to stderr.
 //!
-//! - `commands` is compatible with gateways from other releases. It omits parameters that have
-//!   their default value, because an older gateway may not support them. Before a write whose
-//!   `dry_run` an older release would ignore, it queries the gateway's capabilities. With
-//!   `-o json`, it prints the response verbatim, or the failure as JSON.
+//! - `commands` changes only gateways of release 3.5.0 or later, and checks the version before its
+//!   first write. It omits parameters that have their default value, because a gateway rejects
+//!   those that it does not know. With `-o json`, it prints the response verbatim, or the failure
+//!   as JSON.
 //! - `bundler` bundles packages. Only the command line does that, so a gateway never reads
 //!   `node_modules`.
 //! - `wrangler` converts a Cloudflare Workers project to resources, for `dgate dev` and

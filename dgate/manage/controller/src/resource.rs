@@ -128,9 +128,6 @@ pub(crate) struct Resource {
     pub(crate) input_tags: Box<[String]>,
     /// Whether this is a domain that validates client certificates.
     pub(crate) has_mtls: bool,
-    /// Whether this is a consumer with `scopes`, a route with a Filter, or a service with a zone.
-    /// A gateway before release 3.5 rejects them.
-    pub(crate) is_scoped: bool,
     json: Box<str>,
 }
 
@@ -155,9 +152,6 @@ impl Resource {
             source: SourceId::new(source),
             input_tags: Box::default(),
             has_mtls: fields.get("mtls").is_some(),
-            is_scoped: ["scopes", PLUGIN_PATH_PRIORITY, INFLIGHT_ZONE]
-                .iter()
-                .any(|name| fields.get(name).is_some()),
             json: json.into(),
         })
     }
@@ -175,7 +169,7 @@ impl Resource {
     }
 
     /// A copy with other contents.
-    pub(crate) fn with_fields(&self, fields: Map<String, Value>) -> Self {
+    fn with_fields(&self, fields: Map<String, Value>) -> Self {
         let json = Value::Object(fields).to_string();
         Self {
             key: self.key.clone(),
@@ -184,7 +178,6 @@ impl Resource {
             source: self.source,
             input_tags: self.input_tags.clone(),
             has_mtls: self.has_mtls,
-            is_scoped: self.is_scoped,
             json: json.into(),
         }
     }

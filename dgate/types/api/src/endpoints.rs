@@ -177,11 +177,11 @@ endpoints! {
     PROFILE = POST "/api/v1/profile", NoQuery;
 
     /// Read the metrics in the Prometheus format
-    METRICS = GET "/metrics", NoQuery;
+    METRICS = GET "/metrics", AnyQuery;
     /// Check that the gateway is running (liveness)
-    HEALTHZ = GET "/healthz", NoQuery;
+    HEALTHZ = GET "/healthz", AnyQuery;
     /// Check that the gateway accepts requests (readiness)
-    READYZ = GET "/readyz", NoQuery;
+    READYZ = GET "/readyz", AnyQuery;
     /// Read this OpenAPI document
     OPENAPI = GET "/openapi.json", NoQuery;
 }

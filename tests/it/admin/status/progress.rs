@@ -205,6 +205,10 @@ async fn large_apply_shows_document_count() {
     let server = TestUpstream::with(move |request| {
         let released = released.clone();
         async move {
+            let response = Response::builder().header("x-dgate-revision", "1");
+            if request.method == "GET" {
+                return response.body(r#"{"version": "3.5.0"}"#.to_owned()).unwrap();
+            }
             let bundle: serde_json::Value = serde_json::from_slice(&request.body).unwrap();
             let count = bundle["documents"].as_array().unwrap().len();
             // The 1,500 documents are too many for one request, so they arrive as 1,000 and 500.
@@ -212,7 +216,6 @@ async fn large_apply_shows_document_count() {
             if count == 500 && request.uri.query().is_none() {
                 released.notified().await;
             }
-            let response = Response::builder().header("x-dgate-revision", "1");
             let (status, body) = match count {
                 1500 => (
                     413,
@@ -250,7 +253,8 @@ async fn cluster_add_shows_replication_lag() {
             if request.method == "POST" {
                 released.notified().await;
             }
-            let body = json!({"nodes": [{"id": 1, "lag": 0}, {"id": 2, "lag": 250}]});
+            let body =
+                json!({"version": "3.5.0", "nodes": [{"id": 1, "lag": 0}, {"id": 2, "lag": 250}]});
             let response = Response::builder().header("x-dgate-revision", "1");
             response.body(body.to_string()).unwrap()
         }

@@ -36,7 +36,8 @@ fn scripted_gateway(responses: Vec<(u16, Vec<u8>)>) -> (RawUpstream, TestDir) {
             let length = head
                 .lines()
                 .find_map(|line| line.strip_prefix("content-length: "));
-            conn.read_exact(length.unwrap().parse().unwrap()).await?;
+            conn.read_exact(length.unwrap_or("0").parse().unwrap())
+                .await?;
             let (status, body) = &responses[next.fetch_add(1, Relaxed)];
             let head =
                 format!("HTTP/1.1 {status} X\r\nX-DGate-Revision: 1\r\nConnection: close\r\n\r\n");
@@ -250,6 +251,7 @@ fn retries_batch_only_after_transient_failure() {
         )
     };
     let (server, dir) = scripted_gateway(vec![
+        (200, br#"{"version": "3.5.0"}"#.to_vec()),
         // The whole backup is too large, so the client sends it in parts.
         failure(413, "body_too_large"),
         // The dry run of the resources, and the creation of the collection.
@@ -270,8 +272,8 @@ fn retries_batch_only_after_transient_failure() {
     ];
     assert_fails(&dir, &["apply", "-f", "b"], 1, &expected);
 
-    // Requests 3 and 5 are the first and the last attempt at the first batch.
-    assert_eq!(server.received(3), server.received(5));
+    // Requests 4 and 6 are the first and the last attempt at the first batch.
+    assert_eq!(server.received(4), server.received(6));
 }
 
 #[tokio::test]

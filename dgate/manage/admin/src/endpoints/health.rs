@@ -3,15 +3,15 @@
 
 use crate::call::{ApiResult, Call, json_response};
 use axum::response::IntoResponse;
-use dgate_api::messages::Ready;
+use dgate_api::messages::{AnyQuery, Ready};
 use http::StatusCode;
 use std::collections::BTreeMap;
 
-pub(super) async fn alive(_: Call) -> ApiResult {
+pub(super) async fn alive(_: Call<AnyQuery>) -> ApiResult {
     Ok("ok\n".into_response())
 }
 
-pub(super) async fn ready(Call { shared, .. }: Call) -> ApiResult {
+pub(super) async fn ready(Call { shared, .. }: Call<AnyQuery>) -> ApiResult {
     let draining = shared.status.readiness.is_draining();
     let awaiting_config = shared.status.readiness.awaits_config();
     let awaits_discovery = shared.gateway.awaits_discovery();

@@ -8,6 +8,7 @@ use super::blocking::run_blocking;
 use super::call::{ApiResult, Call};
 use super::problem::ApiError;
 use axum::response::IntoResponse;
+use dgate_api::messages::AnyQuery;
 use dgate_core::content::list_items;
 use dgate_gateway::Gateway;
 use dgate_store::{DiskStatus, StoreError};
@@ -19,7 +20,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use metrics::{counter, gauge};
 use std::io::Write;
 
-pub(super) async fn render(Call { shared, head, .. }: Call) -> ApiResult {
+pub(super) async fn render(Call { shared, head, .. }: Call<AnyQuery>) -> ApiResult {
     let Some(installed) = shared.metrics.own_recorder() else {
         let media = [(header::CONTENT_TYPE, Format::Prometheus.media_type())];
         return Ok((media, "# this program uses its own metrics recorder\n").into_response());

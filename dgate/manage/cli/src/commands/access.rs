@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ValueHint;
-use http::StatusCode;
 use serde_json::Value;
 
 use super::Client;
@@ -19,7 +18,6 @@ use super::table::listing;
 use dgate_api::endpoints::LIST_ACCESS;
 use dgate_api::line::RequestLine;
 use dgate_api::messages::{AccessCheck, AccessItem, AccessQuery};
-use dgate_model::config::Diagnostic;
 use dgate_model::resource::Kind;
 
 const OPERATION: &str = "access";
@@ -69,7 +67,6 @@ impl Access {
 
     fn fetch_items(&self) -> Result<Vec<WithRawJson<AccessItem>>, Failure> {
         let api = self.client.connection.open()?;
-        require_support(&api, OPERATION)?;
         pages(&api, &line(self.namespace.as_deref()), None, OPERATION)
     }
 
@@ -149,32 +146,13 @@ fn line(namespace: Option<&str>) -> RequestLine {
     })
 }
 
-/// Fails if the gateway is too old to support access audits, because an empty result would look
-/// like a clean audit.
-pub(super) fn require_support(api: &Api, operation: &str) -> Result<(), Failure> {
-    let response = api.call(&line(None).with_parameter("limit", "1"), None)?;
-    let Err(problem) = response.json() else {
-        return Ok(());
-    };
-    if problem.status == StatusCode::NOT_FOUND && problem.is_from_gateway {
-        let cause = format!(
-            "{} runs a release before 3.2.0, which does not support access audits",
-            api.base_url()
-        );
-        let hint = "upgrade the gateway; `dgate access FILE --exit-code` finds authentication bypasses in files, without a gateway";
-        return Err(Failure::new(operation, cause, hint).with_code("unsupported"));
-    }
-    let hint = "`dgate healthcheck` checks the gateway";
-    Err(problem.into_failure(operation, hint, Diagnostic::to_string))
-}
-
 /// Returns the `access` column for `dgate list`, keyed by resource. Empty unless `kind` is a route
 /// or stream.
 pub(super) fn column(api: &Api, kind: Kind, namespace: Option<&str>) -> HashMap<String, String> {
     if !matches!(kind, Kind::Route | Kind::Stream) {
         return HashMap::new();
     }
-    // The list is useful without the column, which an older gateway cannot fill.
+    // The list is useful even without the column.
     let all: Vec<AccessItem> = pages(api, &line(namespace), None, OPERATION).unwrap_or_default();
     let of_kind = all.iter().filter(|item| item.kind == kind.singular());
     of_kind
@@ -223,7 +201,7 @@ fn with_checks(item: &AccessItem) -> String {
 
 /// Formats the paths that `require_auth` protects on an otherwise public route.
 fn protected_paths_suffix(item: &AccessItem) -> String {
-    // Gateways before 3.4 report only the upstream's paths.
+    // Without an analysis of the route, only the upstream's paths are known.
     let paths = item.protected_paths.as_ref().unwrap_or(&item.require_auth);
     if paths.is_empty() || !matches!(item.access.as_str(), "everyone" | "code") {
         return String::new();

@@ -133,7 +133,7 @@ pub(super) fn send(
 ) -> Result<AcceptedBundle, Failure> {
     progress::during(operation, &merged.progress_text(api.base_url()), || {
         let query = &ApplyQuery {
-            restore: restore::sends_identity(api, merged, query)?,
+            restore: restore::sends_identity(merged, query),
             ..query.clone()
         };
         if !parts::must_split(merged, query) {

@@ -171,7 +171,6 @@ pub(super) fn save(
     let body = json!(messages::Backup {
         passphrase: passphrase.to_string()
     });
-    // Older gateways ignore `stream`.
     let line = BACKUP.line_with_query(&BackupQuery { stream: true });
     let progress_message = format!("waiting for {}", api.base_url());
     let response = progress::during(action, &progress_message, || api.download(&line, &body))?;

@@ -107,7 +107,7 @@ pub(super) fn check(
             "this gateway lacks access control settings of the backed-up gateway"
         }
         Protection::Unknown if fail_on_open => {
-            "--fail-on-open needs the role `admin`, and a backup and a reachable gateway of version 3.3 or later"
+            "--fail-on-open needs the role `admin`, a reachable gateway, and a backup from version 3.3 or later"
         }
         _ => return Ok(()),
     };

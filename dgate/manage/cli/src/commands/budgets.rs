@@ -3,15 +3,12 @@
 
 use super::Client;
 use super::failure::Failure;
-use super::http::Api;
 use super::output::{note, sanitize};
 use super::pages::pages;
 use super::received::{WithRawJson, json_list};
 use super::table::listing;
-use dgate_api::endpoints::{LIST_BUDGETS, LIST_USAGE, RESET_BUDGETS};
-use dgate_api::line::RequestLine;
+use dgate_api::endpoints::{LIST_BUDGETS, RESET_BUDGETS};
 use dgate_api::messages::{BudgetItem, BudgetQuery, BudgetsReset, ResetQuery};
-use http::StatusCode;
 
 const OPERATION: &str = "budgets";
 
@@ -59,7 +56,6 @@ impl Reset {
     fn run(&self) -> Result<(), Failure> {
         let operation = "budgets reset";
         let api = self.client.connection.open()?;
-        require_support(&api, &LIST_USAGE.line_with_path(&[]), "3.3.0", operation)?;
         let query = ResetQuery {
             source: self.source.clone(),
             message: self.message.clone(),
@@ -92,7 +88,6 @@ impl Budgets {
             consumer: self.consumer.clone(),
             ..BudgetQuery::default()
         });
-        require_support(&api, &line, "3.2.0", OPERATION)?;
         let items: Vec<WithRawJson<BudgetItem>> = pages(&api, &line, None, OPERATION)?;
         let output = &self.client.output;
         if items.is_empty() && output.is_human_readable() {
@@ -103,29 +98,6 @@ impl Budgets {
             });
         }
         Ok(output.show(&json_list(&items), |_| format_table(&items))?)
-    }
-}
-
-/// Fails with an upgrade hint if the gateway lacks the endpoint. Older releases would otherwise
-/// report a misleading unknown resource kind.
-pub(super) fn require_support(
-    api: &Api,
-    line: &RequestLine,
-    release: &str,
-    operation: &str,
-) -> Result<(), Failure> {
-    match api
-        .call(&line.clone().with_parameter("limit", "1"), None)?
-        .json()
-    {
-        Err(problem) if problem.status == StatusCode::NOT_FOUND && problem.is_from_gateway => {
-            let cause = format!(
-                "{} runs a release before {release}, which does not support this command",
-                api.base_url()
-            );
-            Err(Failure::new(operation, cause, "upgrade the gateway").with_code("unsupported"))
-        }
-        _ => Ok(()),
     }
 }
 

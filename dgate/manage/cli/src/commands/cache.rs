@@ -46,10 +46,7 @@ impl Cache {
             message: options.message.clone(),
         };
         let line = match place.split_once('/') {
-            Some((namespace, route)) => {
-                let namespace = super::site::resolve_namespace(namespace, &client.connection)?;
-                PURGE_ROUTE.line(&[namespace.as_str(), route], &query)
-            }
+            Some((namespace, route)) => PURGE_ROUTE.line(&[namespace, route], &query),
             None => PURGE_NAMESPACE.line(&[place], &query),
         };
         let response = client.connection.open()?.call(&line, None)?;

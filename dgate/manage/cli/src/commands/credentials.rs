@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use super::failure::Failure;
 use super::output::note;
 use super::received::{WithRawJson, json_list, parse};
-use super::site::resolve_key;
 use super::table::{listing, optional_time, time};
 use super::target::Target;
 use super::write_response::{query, show_dry_run, warn};
@@ -87,8 +86,8 @@ struct ConsumerName {
 }
 
 impl ConsumerName {
-    fn target(&self, client: &Client) -> Result<Target, Failure> {
-        resolve_key(Kind::Consumer, &self.consumer, &client.connection)
+    fn target(&self) -> Result<Target, Failure> {
+        Target::parse(Kind::Consumer, &self.consumer)
     }
 }
 
@@ -108,7 +107,7 @@ const KEY_HEADER_HINT: &str =
 
 impl List {
     fn run(&self) -> Result<(), Failure> {
-        let target = self.owner.target(&self.client)?;
+        let target = self.owner.target()?;
         let line = LIST_CREDENTIALS.line_with_path(&target.segments());
         let response = self.client.connection.open()?.call(&line, None)?;
         let page = response.read::<Page<_>>(&format!("credentials of {target}"), CONSUMERS_HINT)?;
@@ -136,7 +135,7 @@ fn table(credentials: &[WithRawJson<StoredCredential>]) -> String {
 
 impl Add {
     fn run(&self) -> Result<(), Failure> {
-        let target = self.owner.target(&self.client)?;
+        let target = self.owner.target()?;
         let operation = format!("add a credential to {target}");
         let mut body = json!({});
         fields::set(&mut body, &self.fields, &Consumer::new_credential_schema())?;
@@ -223,7 +222,7 @@ fn has_stray_trailing_whitespace(text: &str) -> bool {
 
 impl Remove {
     fn run(&self) -> Result<(), Failure> {
-        let target = self.owner.target(&self.client)?;
+        let target = self.owner.target()?;
         let id = &self.id;
         let values = [target.segments(), vec![id.as_str()]].concat();
         let query = CredentialQuery {

@@ -1,7 +1,6 @@
 //! `dgate diff`: shows what `dgate apply` or a reload would change.
 
 use crate::Program;
-use std::collections::HashMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -12,18 +11,13 @@ use super::apply::{BundleFiles, send};
 use super::backup_settings::{self, Protection};
 use super::bundle::{MergedBundle, ReadPurpose};
 use super::failure::{Failure, ignore_closed_output};
-use super::http::Api;
 use super::output::{Colors, OutputFormat, note, sanitize};
 use super::received::parse;
 use super::table::array_items;
-use super::target::Target;
 use super::write_response::{metadata, warn};
-use super::{Client, access, changes, parts};
-use dgate_api::messages::{ApplyQuery, Change, SettingChange};
-use dgate_model::config::Node;
+use super::{Client, changes, parts};
+use dgate_api::messages::{ApplyQuery, SettingChange};
 use dgate_model::problem::AccessFinding;
-use dgate_model::resource::is_sealed_record;
-use dgate_model::resource::{Key, Kind, Spec, is_read_only};
 
 const OPERATION: &str = "diff";
 
@@ -83,9 +77,6 @@ impl Diff {
             ..self.input.query(&merged)
         };
         let api = client.connection.open()?;
-        if self.fail_on_open {
-            access::require_support(&api, "--fail-on-open")?;
-        }
         let lacks_protection = backup_settings::compare(&api, &merged) == Protection::Missing;
         let accepted_bundle = send(&api, OPERATION, &merged, &query);
         let accepted_bundle = accepted_bundle.map_err(|failure| {
@@ -97,14 +88,6 @@ impl Diff {
         })?;
         // Keep the raw JSON, so that `-o json` includes fields added by newer gateways.
         let mut response = accepted_bundle.json();
-        let mut declared = None;
-        for change in response["changes"].as_array_mut().into_iter().flatten() {
-            fill_missing_values(change, &api, |key| {
-                let all =
-                    declared.get_or_insert_with(|| index_resources(&merged.json_with_documents()));
-                all.remove(key).unwrap_or_default()
-            })?;
-        }
         // Inspect the response before redaction, which may replace any string.
         let loosened = loosened_settings(&response)?;
         let weakens_access =
@@ -115,11 +98,6 @@ impl Diff {
             note(&format!(
                 "warning: the change to `{name}` weakens access control"
             ));
-        }
-        if self.config.is_some() && response.get("settings").is_none() {
-            note(
-                "warning: this gateway is too old to compare settings such as `proxy.plugins`; `dgate access FILE` shows their effect",
-            );
         }
         let changed = array_items(&response["changes"]);
         let settings = array_items(&response["settings"]);
@@ -168,61 +146,4 @@ fn has_exposure_warning(response: &Value) -> bool {
         .iter()
         .filter_map(|warning| warning.code.as_deref());
     codes.any(|code| [AccessFinding::AUTH_BYPASS, AccessFinding::OPENED].contains(&code))
-}
-
-/// Fills in a change's `before` and `after` values, which older gateways omit.
-fn fill_missing_values(
-    change: &mut Value,
-    api: &Api,
-    declared: impl FnOnce(&(Kind, String)) -> Value,
-) -> Result<(), Failure> {
-    let Change {
-        op,
-        kind,
-        key,
-        before,
-        after,
-        ..
-    } = parse(change)?;
-    // An unknown kind is shown without its fields.
-    let Some(kind) = Kind::parse(&kind) else {
-        return Ok(());
-    };
-    let is_new = op == "create";
-    let is_deleted = op == "delete";
-    if before.is_none() && !is_new {
-        let target = Target::parse(kind, &key)?;
-        let mut before = api.call(&target.get(), None)?.json().unwrap_or_default();
-        if let Some(fields) = before.as_object_mut() {
-            fields.retain(|name, _| !is_read_only(name));
-        }
-        change["before"] = before;
-    }
-    if after.is_none() && !is_deleted {
-        change["after"] = declared(&(kind, key.clone()));
-    }
-    // Hide sealed records, because in a backup they contain the private keys of ACME certificates.
-    let mut path = key.splitn(3, '/');
-    let namespace = path.next().unwrap_or_default();
-    let collection = path.next().unwrap_or_default();
-    if kind == Kind::Document && is_sealed_record(&Key::document(namespace, collection, "")) {
-        for side in ["before", "after"] {
-            if let Some(fields) = change[side].as_object_mut() {
-                fields.remove("data");
-            }
-        }
-    }
-    Ok(())
-}
-
-/// The resources of a bundle by kind and key, in the format of the gateway's responses: without
-/// defaults and sensitive fields.
-fn index_resources(bundle: &Value) -> HashMap<(Kind, String), Value> {
-    let of_kind = |kind: Kind| {
-        let specs = array_items(&bundle[kind.plural()])
-            .iter()
-            .filter_map(move |item| Spec::read(kind, &Node::from_json(item), "").ok());
-        specs.map(move |spec| ((kind, spec.key().path()), spec.to_json()))
-    };
-    Kind::EVERY.into_iter().flat_map(of_kind).collect()
 }

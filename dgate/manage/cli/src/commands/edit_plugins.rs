@@ -105,7 +105,7 @@ impl Plugin {
 impl Add {
     fn run(&self) -> Result<ExitCode, Failure> {
         let name = &self.subject.plugin;
-        let target = self.subject.target(&self.writer.client)?;
+        let target = self.subject.target()?;
         let operation = format!("add plugin {name} to {target}");
         let api = self.writer.client.connection.open()?;
         let plugin = plugins::find(&api, &target.namespace(), name, &operation)?.message;
@@ -175,7 +175,7 @@ impl Add {
 impl Set {
     fn run(&self) -> Result<ExitCode, Failure> {
         let name = &self.subject.plugin;
-        let target = self.subject.target(&self.writer.client)?;
+        let target = self.subject.target()?;
         let operation = format!("set plugin {name} of {target}");
         let api = self.writer.client.connection.open()?;
         let plugin = plugins::find(&api, &target.namespace(), name, &operation)?.message;
@@ -201,7 +201,7 @@ impl Set {
 impl Remove {
     fn run(&self) -> Result<ExitCode, Failure> {
         let name = &self.subject.plugin;
-        let target = self.subject.target(&self.writer.client)?;
+        let target = self.subject.target()?;
         let operation = format!("remove plugin {name} from {target}");
         let edit = |list: &mut Vec<Value>| {
             let before = list.len();
@@ -221,8 +221,8 @@ impl Remove {
 }
 
 impl ListedPlugin {
-    fn target(&self, client: &Client) -> Result<Target, Failure> {
-        let target = self.resource.target(client)?;
+    fn target(&self) -> Result<Target, Failure> {
+        let target = self.resource.target()?;
         match target.kind {
             Kind::Route | Kind::Service | Kind::Namespace => Ok(target),
             kind => Err(Failure::usage(

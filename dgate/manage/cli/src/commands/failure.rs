@@ -26,9 +26,6 @@ pub(super) const UNCONFIRMED_HINT: &str =
 /// The JSON error code for a change with an unknown result.
 pub(super) const UNCONFIRMED: &str = "unconfirmed";
 
-/// The hint for a parameter that the gateway does not support.
-pub(super) const UPGRADE_HINT: &str = "nothing was changed: the gateway is older than this command; upgrade it, or leave out the option";
-
 /// A failed command's error message, details, hint and exit code.
 #[derive(Debug)]
 pub struct Failure {
@@ -295,15 +292,6 @@ impl Problem {
             || self.status == StatusCode::NOT_FOUND && self.code != "not_found"
     }
 
-    /// Whether the gateway rejected an unknown query parameter. This matches the message, because
-    /// only older releases send the error and they have no code for it.
-    fn is_unknown_parameter(&self) -> bool {
-        self.is_from_gateway
-            && self.status == StatusCode::BAD_REQUEST
-            && self.detail.starts_with("the query: ")
-            && self.detail.contains("unknown field `")
-    }
-
     /// Whether the problem has this code.
     pub(super) fn has_code(&self, code: &str) -> bool {
         self.code == code
@@ -314,7 +302,6 @@ impl Problem {
         match self.code.as_str() {
             _ if self.is_from_other_server => "not_a_gateway",
             _ if self.may_have_been_applied() => UNCONFIRMED,
-            _ if self.is_unknown_parameter() => "unsupported",
             "" => "failed",
             code => code,
         }
@@ -407,10 +394,6 @@ impl Problem {
             StatusCode::CONFLICT if !self.referrers.is_empty() => {
                 "delete these first, or change them; --cascade deletes a namespace with everything in it, or a collection with its documents"
             }
-            _ if self.is_unknown_parameter() && !self.is_write => {
-                "the gateway is older than this command; upgrade it, or leave out the option"
-            }
-            _ if self.is_unknown_parameter() => UPGRADE_HINT,
             _ if self.is_unsupported_endpoint() => {
                 "is --admin the address of a gateway's Admin API, and does its version support this request?"
             }

@@ -17,11 +17,11 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use super::failure::{Failure, Problem};
 use super::progress::ProgressReader;
 use super::received::WithRawJson;
-use super::support_probe::SupportProbe;
 use super::unreachable::unreachable;
+use super::version_check;
 use crate::free_text::FreeText;
 use dgate_api::API;
-use dgate_api::endpoints::{BACKUP, EXPLAIN, EXPORT, PROFILE};
+use dgate_api::endpoints::{BACKUP, EXPLAIN, EXPORT, PROFILE, STATUS};
 use dgate_api::line::RequestLine;
 use dgate_core::{Target, pem};
 use dgate_model::config::{Diagnostic, Environment};
@@ -100,6 +100,8 @@ pub struct Api {
     /// The base URL, without a trailing slash.
     base: String,
     headers: HeaderMap,
+    /// Whether the gateway has passed the [`version_check`].
+    is_supported: AtomicBool,
 }
 
 /// A buffered Admin API response, which may be an error.
@@ -172,6 +174,7 @@ impl Connection {
             limit,
             base,
             headers,
+            is_supported: AtomicBool::new(false),
         })
     }
 
@@ -305,10 +308,35 @@ impl Api {
         body: Option<String>,
         revision: Option<u64>,
     ) -> Result<ApiResponse, Failure> {
+        if !is_read(line)
+            && let Some(error_response) = self.check_version()?
+        {
+            return Ok(error_response);
+        }
         self.read_response(line, self.send(line, body, revision)?)
     }
 
-    /// Sends a request, and returns a successful response as a stream. Prints its warning.
+    /// Fails if the gateway is too old for changes. If its status cannot be read, returns that
+    /// response, so that the caller handles a 401 or a 503 as for its own request.
+    fn check_version(&self) -> Result<Option<ApiResponse>, Failure> {
+        if self.is_supported.load(Relaxed) {
+            return Ok(None);
+        }
+        // This read is part of a write, so it gets the write's time limit.
+        let line = STATUS.line_with_path(&[]);
+        let response = self.agent.run(self.request(&line, "application/json"));
+        let response = response.map_err(|error| unreachable(&self.base, &line, &error))?;
+        let response = self.read_response(&line, response)?;
+        let lacks_endpoint = response.from_gateway && response.status == StatusCode::NOT_FOUND;
+        if !response.is_success() && !lacks_endpoint {
+            return Ok(Some(response));
+        }
+        version_check::check(&response.json().unwrap_or_default(), &self.base)?;
+        self.is_supported.store(true, Relaxed);
+        Ok(None)
+    }
+
+    /// Sends a read, and returns a successful response as a stream. Prints its warning.
     pub(super) fn download(
         &self,
         line: &RequestLine,
@@ -331,10 +359,6 @@ impl Api {
         body: Option<String>,
         revision: Option<u64>,
     ) -> Result<Response<ureq::Body>, Failure> {
-        if let Some(probe) = SupportProbe::before(line) {
-            let response = self.call(&probe.line, None)?.json();
-            response.map_err(|problem| probe.failure(*problem, &self.base))?;
-        }
         let mut request = self.request(line, "application/json");
         if let Some(revision) = revision {
             let tag = HeaderValue::from_str(&format!("\"{revision}\""));
@@ -395,7 +419,7 @@ impl Api {
         Ok(ApiResponse {
             status,
             from_gateway,
-            is_write: line.is_write() && !READ_ONLY_POST_PATHS.iter().any(|path| line.is_for(path)),
+            is_write: line.is_write() && !is_read(line),
             retry_after,
             warnings,
             body,
@@ -445,7 +469,6 @@ impl Api {
         let response = self.agent.run(request);
         let mut response = response.map_err(|e| unreachable(&self.base, line, &e))?;
         let from_gateway = has_revision_header(response.headers());
-        // An older gateway responds with a list.
         let is_stream = response.body().mime_type() == Some(EVENTS);
         if response.status() == StatusCode::OK && from_gateway && is_stream {
             return Ok(Ok(response.into_body().into_reader()));
@@ -475,6 +498,11 @@ impl Api {
         request.headers_mut().insert(header::ACCEPT, accept);
         request
     }
+}
+
+/// Whether a request is neither a change nor the dry run of one.
+fn is_read(line: &RequestLine) -> bool {
+    line.method.is_safe() || READ_ONLY_POST_PATHS.iter().any(|path| line.is_for(path))
 }
 
 fn has_revision_header(headers: &HeaderMap) -> bool {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::Client;
 use super::events::{Event, Events, exit_on_interrupt_or_closed_stdout};
 use super::failure::Failure;
-use super::http::{Api, ApiResponse};
+use super::http::Api;
 use super::log_line;
 use super::log_ranking::{self, Grouping};
 use super::output::{Colors, OutputFormat, format_record, note, print};
@@ -122,7 +122,7 @@ impl Logs {
             level: level.and_then(|level| serde_json::from_value(level).ok()),
             ..self.filters.query("logs")?
         };
-        require_support(&api, &query)?;
+        check_since(&api, &query)?;
         if self.follow {
             return self.follow(&api, query);
         }
@@ -247,7 +247,7 @@ impl Logs {
     }
 }
 
-/// Fetches the period that the buffer covers for this query. Gateways before 3.4 report no gaps.
+/// Fetches the period that the buffer covers for this query.
 fn fetch_coverage(api: &Api, query: &LogQuery) -> LogCoverage {
     let line = LOGS.line_with_query(query).with_parameter("limit", "1");
     // The request for the lines reports any failure.
@@ -271,50 +271,13 @@ fn warn_of_gaps(coverage: &LogCoverage) {
     }
 }
 
-/// Requests one line with a single filter.
-fn probe(api: &Api, parameter: &str, value: &str) -> Result<ApiResponse, Failure> {
-    let line = LOGS.line_with_path(&[]).with_parameter("limit", "1");
-    api.call(&line.with_parameter(parameter, value), None)
-}
-
-fn require_parameter(api: &Api, parameter: &str, valid: &str, option: &str) -> Result<(), Failure> {
-    // Older gateways either ignore the parameter and accept an invalid value, or reject even a
-    // valid one.
-    if probe(api, parameter, "invalid")?.is_success()
-        || probe(api, parameter, valid)?.status == http::StatusCode::BAD_REQUEST
-    {
-        let cause = format!("{} does not support it", api.base_url());
-        let hint = "the gateway is older than this command: upgrade it, or leave out the option";
-        return Err(Failure::new(option, cause, hint).with_code("unsupported"));
-    }
-    Ok(())
-}
-
-/// Fails if the gateway is too old for a filter, or if it finds `--since` invalid.
-fn require_support(api: &Api, query: &LogQuery) -> Result<(), Failure> {
-    if query.min_latency.is_some() {
-        require_parameter(api, "min_latency", "1s", "--min-latency")?;
-    }
-    if query.client.is_some() || query.path.is_some() {
-        let option = if query.client.is_some() {
-            "--client"
-        } else {
-            "--path"
-        };
-        // Both filters were added in the same release, so one probe covers them.
-        require_parameter(api, "client", "127.0.0.1", option)?;
-    }
-    let option = match (&query.since, &query.service) {
-        (Some(_), _) => "--since",
-        (None, Some(_)) => "--service",
-        (None, None) => return Ok(()),
-    };
-    // Both filters were added in the same release, so one probe covers them.
-    require_parameter(api, "since", "1s", option)?;
+/// Reports a `--since` that the gateway finds invalid as a usage error.
+fn check_since(api: &Api, query: &LogQuery) -> Result<(), Failure> {
     let Some(since) = &query.since else {
         return Ok(());
     };
-    let response = probe(api, "since", since)?;
+    let line = LOGS.line_with_path(&[]).with_parameter("limit", "1");
+    let response = api.call(&line.with_parameter("since", since), None)?;
     if response.status != http::StatusCode::BAD_REQUEST {
         return Ok(());
     }
@@ -322,7 +285,7 @@ fn require_support(api: &Api, query: &LogQuery) -> Result<(), Failure> {
     let detail = problem["detail"].as_str().unwrap_or("it is invalid");
     let cause = detail.trim_start_matches("the query: since: ");
     Err(Failure::usage(
-        option,
+        "--since",
         cause,
         "for example: dgate logs --since 10m",
     ))

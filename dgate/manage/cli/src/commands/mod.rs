@@ -45,17 +45,16 @@ mod rollout;
 pub mod service_urls;
 mod settings;
 mod shipped;
-mod site;
 #[cfg(feature = "js")]
 mod sources;
 mod stats;
 mod status;
-mod support_probe;
 mod table;
 mod target;
 mod trace;
 mod unreachable;
 mod usage;
+mod version_check;
 mod wait;
 mod write;
 mod write_options;

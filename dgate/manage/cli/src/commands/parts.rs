@@ -454,8 +454,6 @@ impl<'a> PartSender<'a> {
         if !is_too_large || can_split || !self.merged.is_restore() {
             return Ok(result);
         }
-        // This is safe with older gateways, which reject the size again before reading the
-        // parameters.
         query.oversized = true;
         self.send_with_retries(&query, &body, true)
     }
@@ -509,7 +507,7 @@ impl<'a> PartSender<'a> {
                     pointer: format!("/documents/{at}{field_pointer}"),
                     ..error.clone()
                 }),
-                Some(item) => format!("document `{}`: {}", item.parsed().0, error.detail),
+                Some(item) => format!("document `{}`: {}", item.key(), error.detail),
                 None => error.to_string(),
             }
         })
@@ -524,10 +522,10 @@ impl UnsentDocument {
         }
     }
 
-    /// Returns the document's key and parsed JSON.
-    fn parsed(&self) -> (String, Value) {
+    /// Returns the document's key.
+    fn key(&self) -> String {
         let document = serde_json::from_str(&self.json).unwrap_or_default();
-        (key_path(&document, &["collection", "id"]), document)
+        key_path(&document, &["collection", "id"])
     }
 }
 
@@ -610,9 +608,6 @@ impl Pass {
         self.add_warnings(warnings.filter(|warning| {
             warning["kind"] == "backup" || warning["newer_documents"].is_object()
         }));
-        // Older gateways omit `after`, and `dgate diff` cannot look a document up in a streamed
-        // backup later, so fill it in from this batch.
-        let mut documents_by_key: Option<HashMap<_, _>> = None;
         for json in table::array_items(&response["changes"]) {
             let change: Change = parse(json)?;
             if change.kind != "document" {
@@ -622,13 +617,7 @@ impl Pass {
             if self.changed_count <= MAX_LISTED
                 && let Some(changes) = self.result["changes"].as_array_mut()
             {
-                let mut json = json.clone();
-                if self.dry_run && change.after.is_none() {
-                    let documents = documents_by_key
-                        .get_or_insert_with(|| items.iter().map(UnsentDocument::parsed).collect());
-                    json["after"] = documents.remove(&change.key).unwrap_or_default();
-                }
-                changes.push(json);
+                changes.push(json.clone());
             }
         }
         Ok(())

@@ -59,7 +59,7 @@ pub(super) fn parse<T: DeserializeOwned>(body: &Value) -> Result<T, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dgate_api::messages::{Applied, CertificateStatus, ClusterStatus, Page, Rollout};
+    use dgate_api::messages::{Applied, CertificateStatus, Page, Rollout};
 
     #[test]
     fn keeps_the_fields_and_states_of_later_releases() {
@@ -72,15 +72,6 @@ mod tests {
         let sent = json!({"name": "a", "namespace": "b", "source": "later"});
         let certificate: CertificateStatus = parse(&sent).unwrap();
         assert_eq!(certificate.source.as_str(), "later");
-    }
-
-    #[test]
-    fn distinguishes_missing_field_from_null() {
-        let accepts_changes = |sent| parse::<ClusterStatus>(&sent).unwrap().accepts_changes();
-        assert!(accepts_changes(json!({"problem": null})));
-        assert!(!accepts_changes(json!({})));
-        let node = json!({"role": "leader", "reachable": true});
-        assert!(accepts_changes(json!({"leader": 1, "nodes": [node]})));
     }
 
     #[test]

@@ -8,7 +8,6 @@ use super::failure::Failure;
 use super::pages::pages;
 use super::received::parse;
 use super::rollout::RolloutFlag;
-use super::site::resolve_key;
 use super::target::{KindParser, Listable, ListableParser, Target};
 use super::write_response::show_dry_run;
 use super::{Client, WriteOptions, access, columns, kinds, plugins};
@@ -139,8 +138,8 @@ pub(super) struct ResourceArg {
 }
 
 impl ResourceArg {
-    pub(super) fn target(&self, client: &Client) -> Result<Target, Failure> {
-        resolve_key(self.kind, &self.key, &client.connection)
+    pub(super) fn target(&self) -> Result<Target, Failure> {
+        Target::parse(self.kind, &self.key)
     }
 }
 
@@ -189,7 +188,7 @@ impl Get {
                 return kinds::get(&self.client.connection.open()?, key, &self.client.output);
             }
         };
-        let target = resolve_key(kind, key, &self.client.connection)?;
+        let target = Target::parse(kind, key)?;
         let response = self.client.connection.open()?.call(&target.get(), None)?;
         let operation = format!("get {target}");
         let value = response.or_fail(&operation, &list_hint(target.kind))?;
@@ -215,7 +214,7 @@ pub struct Delete {
 
 impl Delete {
     pub(super) fn run(&self) -> Result<ExitCode, Failure> {
-        let target = self.resource.target(&self.client)?;
+        let target = self.resource.target()?;
         let operation = format!("delete {target}");
         let output = &self.client.output;
         let rollout = self

@@ -1,16 +1,12 @@
 //! Adds the identity of a backup to the requests that restore it. The identity is what a gateway
 //! stores beside its resources: its secret keys, and who owns and who last changed each resource.
 
-use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::bundle::MergedBundle;
-use super::failure::Failure;
-use super::http::Api;
 use super::output::note;
 use super::table::array_items;
-use dgate_api::endpoints::APPLY;
 use dgate_api::messages::ApplyQuery;
 use dgate_model::resource::{
     Authorship, Identity, Key, Kind, Ownership, PLUGIN_RECORDS, RestoreStage,
@@ -28,32 +24,15 @@ struct DocumentMetadata {
 
 /// Whether the restore requests should include the backup's identity. With `--owner` they do not,
 /// because that owner takes over all resources.
-pub(super) fn sends_identity(
-    api: &Api,
-    merged: &MergedBundle,
-    query: &ApplyQuery,
-) -> Result<bool, Failure> {
-    let Some(identity) = &merged.identity else {
-        return Ok(false);
-    };
+pub(super) fn sends_identity(merged: &MergedBundle, query: &ApplyQuery) -> bool {
+    if merged.identity.is_none() {
+        return false;
+    }
     if query.owner.is_some() {
         note("warning: with --owner, the key and the owners in the backup are not restored");
-        return Ok(false);
+        return false;
     }
-    let line = APPLY.line_with_query(&ApplyQuery {
-        dry_run: true,
-        restore: true,
-        ..ApplyQuery::default()
-    });
-    let body = serde_json::json!({Identity::FIELD: Identity::new(identity.keys.clone())});
-    // An earlier release rejects the parameter.
-    let is_supported = api.call(&line, Some(&body))?.status != StatusCode::BAD_REQUEST;
-    if !is_supported {
-        note(
-            "warning: the gateway runs an earlier release, so the key and the owners in the backup are not restored",
-        );
-    }
-    Ok(is_supported)
+    true
 }
 
 /// Extracts the subset of an identity needed by a request with these resources and documents.
@@ -84,11 +63,6 @@ pub(super) fn identity_of_part<'a>(
         subset
             .resources
             .retain(|name, _| !name.starts_with(Kind::Namespace.singular()));
-        // Send only document deletions, because older releases ignore `stage` and would delete a
-        // route before its replacement exists.
-        subset
-            .deleted
-            .retain(|key| key.starts_with(Kind::Document.singular()));
     }
     if stage == Some(RestoreStage::Resources) {
         subset.credentials.clone_from(&identity.credentials);

@@ -56,7 +56,7 @@ impl Settings {
 /// Reads the settings of a gateway.
 pub(super) fn fetch(api: &Api) -> Result<Value, Failure> {
     let response = api.call(&GET_SETTINGS.line_with_path(&[]), None)?;
-    response.or_fail("settings", "the gateway must run version 3.3 or later")
+    response.or_fail("settings", "`dgate healthcheck` checks the gateway")
 }
 
 fn format_settings(settings: &ServerSettings) -> String {

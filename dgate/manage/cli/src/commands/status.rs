@@ -37,7 +37,7 @@ impl Status {
             .connection
             .open()?
             .call(&STATUS.line_with_path(&[]), None)?;
-        let hint = "`dgate healthcheck` also checks a gateway of an older release";
+        let hint = "`dgate healthcheck` checks whether the gateway is ready";
         let status = response.or_fail("status", hint)?;
         ignore_closed_output(self.client.output.show(&status, as_message(format_report)))?;
         if self.exit_code && has_problem(&status) {

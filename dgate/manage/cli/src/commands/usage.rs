@@ -1,7 +1,6 @@
 //! `dgate usage` prints what each consumer has used of its daily and monthly quotas, including as
 //! CSV for billing.
 
-use super::budgets::require_support;
 use super::failure::Failure;
 use super::http::Connection;
 use super::output::{Output, OutputFormat, note, print, sanitize};
@@ -93,7 +92,6 @@ impl Usage {
             period: self.period.clone(),
             ..UsageQuery::default()
         });
-        require_support(&api, &line, "3.3.0", OPERATION)?;
         if !self.allow_stale {
             line = line.with_parameter("consistent", "true");
         }

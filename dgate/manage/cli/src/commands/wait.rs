@@ -181,8 +181,7 @@ fn highest_index(nodes: &[NodeStatus]) -> u64 {
     all.max().unwrap_or_default()
 }
 
-/// Returns the reason a node is not serving the change yet, if any. Older gateways report neither
-/// `applied_index` nor `stale`.
+/// Returns the reason a node is not serving the change yet, if any.
 fn lag_reason(node: &NodeStatus, revision: u64, index: u64) -> Option<String> {
     let applied = node.applied_revision;
     let has_change =

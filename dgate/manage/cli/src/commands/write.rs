@@ -17,7 +17,6 @@ use super::received::WithRawJson;
 use super::resources::list_hint;
 use super::rollout::RolloutFlag;
 use super::shipped::{check_rollout, resolve_entries};
-use super::site::resolve_key;
 use super::table::array_items;
 use super::target::{KindParser, Target};
 use super::write_response::{metadata, query, show_dry_run, warn};
@@ -160,7 +159,7 @@ impl Write {
             );
             return Err(Failure::usage(command, "KEY is missing", &hint));
         }
-        let target = resolve_key(self.kind, key, &self.client.connection)?;
+        let target = Target::parse(self.kind, key)?;
         let operation = format!("{command} {target}");
         let output = &self.client.output;
         let rollout = self

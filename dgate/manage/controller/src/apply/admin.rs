@@ -190,20 +190,6 @@ impl Admin {
         self.send(bundle, true).await
     }
 
-    /// Checks whether the gateway, including all nodes of its cluster, can store scopes.
-    pub(super) async fn supports_scopes(&self) -> Result<bool, String> {
-        let probe = r#"{"consumers": [{"name": "dgate-controller-probe", "scopes": ["probe"]}]}"#;
-        match self.dry_run(probe.to_owned()).await {
-            Ok(ApplyOutcome::Applied(_)) => Ok(true),
-            Ok(ApplyOutcome::Rejected(rejection)) => {
-                let mut parts = rejection.reason.split(": ");
-                Ok(!parts.any(|part| DiagnosticKind::UnknownField.matches(part)))
-            }
-            Err(reason) if DiagnosticKind::OlderNode.matches(&reason) => Ok(false),
-            Err(reason) => Err(reason),
-        }
-    }
-
     async fn send(&self, bundle: String, dry_run: bool) -> Result<ApplyOutcome, String> {
         let query = ApplyQuery {
             owner: Some(self.owner.to_owned()),
@@ -254,4 +240,27 @@ fn read<T: DeserializeOwned>(response: ApiResponse, what: &str) -> Result<T, Str
     }
     let message = serde_json::from_str(&response.text());
     message.map_err(|error| format!("{what}: unexpected response: {error}; {hint}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::admin_at;
+    use dgate_tests::upstream::TestUpstream;
+
+    /// An error, unlike a rejection, makes the controller retry instead of closing routes.
+    #[tokio::test]
+    async fn a_gateway_before_3_5_gets_neither_changes_nor_dry_runs() {
+        let gateway = TestUpstream::with(async |_| {
+            let response = http::Response::builder().header("x-dgate-revision", "1");
+            response.body(r#"{"version": "3.4.0"}"#).unwrap()
+        });
+        let admin = admin_at(gateway.addr(), "kubernetes");
+        let bundle = || "{}".to_owned();
+        for result in [admin.apply(bundle()).await, admin.dry_run(bundle()).await] {
+            let error = result.err().unwrap();
+            assert!(error.contains("runs DGate 3.4.0"), "{error}");
+        }
+        let requests = gateway.requests();
+        assert!(requests.iter().all(|request| request.method == "GET"));
+    }
 }

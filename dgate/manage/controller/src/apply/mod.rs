@@ -39,8 +39,6 @@ struct GatewayState {
     revision: u64,
     has_external_changes: bool,
     listed_at: Instant,
-    /// Whether the gateway was asked if it supports scopes, and the result is still current.
-    has_checked_scopes: bool,
 }
 
 pub(crate) struct Applier {
@@ -138,7 +136,6 @@ impl Applier {
             self.plan.clear_rejections();
             self.retried_at = Instant::now();
         }
-        observed.has_checked_scopes &= !self.plan.lacks_scopes();
         if !needs_resync {
             self.observed = Some(observed);
         }
@@ -153,12 +150,6 @@ impl Applier {
             Some(observed) => observed,
             None => self.list().await?,
         };
-        if !observed.has_checked_scopes && self.plan.has_scoped_resource() {
-            let is_supported =
-                self.plan.has_stored_scopes() || self.admin.supports_scopes().await?;
-            self.plan.set_lacks_scopes(!is_supported);
-            observed.has_checked_scopes = true;
-        }
         while !self.try_change(&mut observed).await? {}
         self.observed = Some(observed);
         Ok(())
@@ -171,7 +162,6 @@ impl Applier {
             revision,
             has_external_changes: false,
             listed_at: Instant::now(),
-            has_checked_scopes: false,
         })
     }
 

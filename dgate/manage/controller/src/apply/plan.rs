@@ -7,7 +7,7 @@
 //! to a broader route that may lack authentication.
 
 use super::change::{Change, Item, Put, ResourceForm};
-use super::consumers::{self, ConsumerLimits, NEEDS_SCOPES};
+use super::consumers::{self, ConsumerLimits};
 use super::hold::{FrozenSources, StoredResource};
 use crate::resource::{DesiredResource, KINDS, Resource, ResourceKey, SourceId, fingerprint};
 use ahash::HashMap;
@@ -46,10 +46,6 @@ pub(super) struct Plan {
     frozen: FrozenSources,
     rejections: HashMap<ResourceKey, Rejection>,
     revocations: HashMap<ResourceKey, Revocation>,
-    /// Whether a desired resource uses scopes.
-    has_scoped_resource: bool,
-    /// Whether the gateway is too old for scopes.
-    lacks_scopes: bool,
     warnings: HashMap<ResourceKey, Vec<String>>,
     /// The only resources that can differ, unless `needs_full_diff` is set.
     dirty: HashSet<ResourceKey>,
@@ -62,7 +58,6 @@ impl Plan {
     pub(super) fn set_desired(&mut self, all: Vec<DesiredResource>) {
         let mut earlier = std::mem::take(&mut self.desired);
         self.desired.reserve(all.len());
-        self.has_scoped_resource = all.iter().any(|desired| desired.resource.is_scoped);
         for desired in all {
             let key = desired.resource.key.clone();
             let before = earlier.remove(&key);
@@ -106,27 +101,6 @@ impl Plan {
             let name = name.clone();
             self.desired.contains_key(&ResourceKey { kind, name })
         })
-    }
-
-    pub(super) fn has_scoped_resource(&self) -> bool {
-        self.has_scoped_resource
-    }
-
-    pub(super) fn has_stored_scopes(&self) -> bool {
-        let mut all = self.stored.values().flat_map(|stored| &stored.limits);
-        all.any(|limits| !limits.scopes.is_empty())
-    }
-
-    pub(super) fn lacks_scopes(&self) -> bool {
-        self.lacks_scopes
-    }
-
-    pub(super) fn set_lacks_scopes(&mut self, lacks_scopes: bool) {
-        if self.lacks_scopes != lacks_scopes {
-            self.lacks_scopes = lacks_scopes;
-            self.status_changes.extend(self.desired.keys().cloned());
-            self.clear_rejections();
-        }
     }
 
     /// Schedules a full comparison and discards the tracked edits, which would otherwise accumulate
@@ -225,15 +199,6 @@ impl Plan {
         all.filter_map(|revocation| Some((revocation.source, revocation.failure.as_deref()?)))
     }
 
-    /// Returns the resource in a form that the gateway can store, if there is one.
-    fn supported_form(&self, resource: &Arc<Resource>) -> Option<Arc<Resource>> {
-        if !self.lacks_scopes || !resource.is_scoped {
-            return Some(resource.clone());
-        }
-        let stored = self.stored.get(&resource.key);
-        consumers::without_scopes(resource, stored.and_then(|stored| stored.limits.as_deref()))
-    }
-
     /// Returns the change that would populate an empty gateway.
     pub(super) fn full_change(&self) -> Change {
         let mut puts: Vec<_> = self
@@ -271,10 +236,7 @@ impl Plan {
             Some(ResourceForm::FailClosed) => ResourceForm::Minimal,
             Some(ResourceForm::Minimal) => return None,
         };
-        let mut desired = desired.clone();
-        if form == ResourceForm::Full {
-            desired.resource = self.supported_form(&desired.resource)?;
-        }
+        let desired = desired.clone();
         Some(Put { desired, form })
     }
 
@@ -405,13 +367,10 @@ impl Plan {
 
     /// Returns why the gateway rejected a resource or one of its dependencies.
     pub(super) fn problem(&self, key: &ResourceKey) -> Option<&str> {
-        if self.rejections.is_empty() && !self.lacks_scopes {
+        if self.rejections.is_empty() {
             return None;
         }
         let resource = &self.desired.get(key)?.resource;
-        if self.supported_form(resource).is_none() {
-            return Some(NEEDS_SCOPES);
-        }
         let inherited = resource
             .dependencies
             .iter()
@@ -634,40 +593,5 @@ mod tests {
         assert_eq!(plan.failed_revocations().count(), 1);
         plan.set_desired(vec![consumer("ann", "k")]);
         assert_eq!(plan.failed_revocations().count(), 0);
-    }
-
-    #[test]
-    fn a_gateway_without_scopes_keeps_running_consumers_and_closes_the_rest() {
-        let scoped_route = |name: &str, scopes: Value| {
-            let plugin = json!({"name": "key-auth", "config": {"consumer_scopes": scopes}});
-            let fields = json!({"plugins": [plugin], "plugin_path_priority": -1});
-            Resource::new(key(Kind::Route, name), "Ingress/a/b", fields, vec![]).into()
-        };
-        let mut stored = StoredResource::new(Vec::new(), false);
-        stored.limits = serde_json::from_value(json!({"routes": ["a"]})).unwrap();
-        let mut plan = Plan::default();
-        plan.reset_stored(vec![(key(Kind::Consumer, "ann"), stored)]);
-        plan.set_desired(vec![
-            consumer("ann", "rotated"),
-            consumer("new", "k"),
-            scoped_route("a", json!(["default", "shop"])),
-            scoped_route("only-own", json!(["shop"])),
-        ]);
-        plan.set_lacks_scopes(true);
-        let bundle = apply(&mut plan);
-        let text = bundle.to_string();
-        assert!(!text.contains("scopes") && !text.contains("priority"));
-        assert_eq!(bundle["consumers"].as_array().unwrap().len(), 1);
-        assert_eq!(bundle["consumers"][0]["routes"], json!(["a"]));
-        assert_eq!(bundle["consumers"][0]["credentials"][0]["key"], "rotated");
-        assert_eq!(bundle["routes"][0]["plugins"][0]["name"], "key-auth");
-        assert_eq!(bundle["routes"][1]["plugins"][0]["config"]["status"], 500);
-
-        plan.set_lacks_scopes(false);
-        let bundle = apply(&mut plan);
-        assert_eq!(bundle["x-delete"], json!([]));
-        assert_eq!(bundle["consumers"][0].get("routes"), None);
-        assert_eq!(bundle["consumers"][1]["scopes"], json!(["shop"]));
-        assert_eq!(bundle["routes"][1]["plugins"][0]["name"], "key-auth");
     }
 }

@@ -17,7 +17,7 @@ use kube::{Api, Client};
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 const PARALLEL_WRITES: usize = 4;
@@ -30,9 +30,6 @@ const MAX_EVENTS: usize = 20;
 
 const NO_LONGER_SERVED: &str = "this controller no longer serves the Ingress, because its class has changed or is gone: \
     to keep it, name its class in `--classes`";
-
-const QUOTAS_RESTARTED: &str = "if release 3.4 or earlier served this Filter, its quotas have restarted from zero, \
-    because they now count for the whole HTTPRoute or Ingress: `dgate usage` still shows the earlier usage";
 
 struct Warnings {
     messages: BTreeSet<String>,
@@ -67,8 +64,6 @@ pub(super) struct Reporter {
     written: HashSet<ObjectKey>,
     writes: JoinSet<(ObjectKey, Result<(), RequestError>)>,
     is_failing: bool,
-    /// When the controller started, in seconds since the Unix epoch.
-    started: i64,
 }
 
 impl Reporter {
@@ -84,9 +79,6 @@ impl Reporter {
             written: HashSet::new(),
             writes: JoinSet::new(),
             is_failing: false,
-            started: UNIX_EPOCH
-                .elapsed()
-                .map_or(0, |time| time.as_secs().cast_signed()),
         }
     }
 
@@ -113,23 +105,9 @@ impl Reporter {
             {
                 messages.insert(NO_LONGER_SERVED.to_owned());
             }
-            if matches!(status, Some(ObjectStatus::Filter(filter)) if filter.has_quota_without_zone)
-                && self.predates_filter_statuses(state, &key)
-            {
-                messages.insert(QUOTAS_RESTARTED.to_owned());
-            }
             self.update_warnings(&key, &object.uid, messages);
             self.pending.insert(key);
         }
-    }
-
-    /// Whether a Filter is older than this process and has no conditions, which earlier releases did
-    /// not write.
-    fn predates_filter_statuses(&self, state: &State, key: &ObjectKey) -> bool {
-        state.store.received(key).is_some_and(|received| {
-            let status: Value = serde_json::from_str(&received.status).unwrap_or_default();
-            received.object.created < self.started && status["conditions"].is_null()
-        })
     }
 
     fn update_warnings(&mut self, key: &ObjectKey, uid: &str, messages: BTreeSet<String>) {

@@ -46,12 +46,10 @@ pub struct Change {
     pub key: String,
     /// The resource before the change, in a dry run or a revision.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(deserialize_with = "lenient::present")]
     #[schemars(extend("type" = ["object", "null"]))]
     pub before: Option<Value>,
     /// The resource after the change.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(deserialize_with = "lenient::present")]
     #[schemars(extend("type" = ["object", "null"]))]
     pub after: Option<Value>,
     /// The manual changes that are reverted by applying this owner's bundle, oldest first.
@@ -92,7 +90,6 @@ pub struct ChangeWarning {
     pub method: Option<String>,
     /// The URL of the example request, or `null` if none can be constructed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(deserialize_with = "lenient::present")]
     #[schemars(extend("type" = ["string", "null"]))]
     pub url: Option<Value>,
     /// In a restore, the collection's documents that were changed or deleted after the backup.

@@ -1,6 +1,5 @@
 //! The subset of the `/api/v1/cluster` response that the CLI reads.
 
-use super::lenient;
 use serde::Deserialize;
 
 #[derive(Default, Deserialize)]
@@ -13,24 +12,17 @@ pub struct ClusterStatus {
     pub warning: Option<String>,
     /// The leader's ID, if it has a quorum.
     pub leader: Option<u64>,
-    /// `None` for an older gateway, which only lists the nodes.
-    #[serde(deserialize_with = "lenient::present")]
-    problem: Option<Option<String>>,
+    problem: Option<String>,
 }
 
 impl ClusterStatus {
-    /// Why the cluster accepts no changes, if the gateway reports it.
+    /// Why the cluster accepts no changes.
     pub fn problem(&self) -> Option<&str> {
-        self.problem.as_ref()?.as_deref()
+        self.problem.as_deref()
     }
 
     pub fn accepts_changes(&self) -> bool {
-        if let Some(problem) = &self.problem {
-            return problem.is_none();
-        }
-        let voters = self.nodes.iter().filter(|node| node.is_voter());
-        let reachable = voters.clone().filter(|node| node.reachable == Some(true));
-        self.leader.is_some() && 2 * reachable.count() > voters.count()
+        self.problem.is_none()
     }
 }
 
@@ -59,9 +51,5 @@ pub struct NodeStatus {
 impl NodeStatus {
     pub fn is_unreachable(&self) -> bool {
         self.reachable == Some(false)
-    }
-
-    fn is_voter(&self) -> bool {
-        matches!(self.role.as_str(), "leader" | "follower")
     }
 }

@@ -90,8 +90,9 @@ pub struct References {
     pub side_doors: Vec<ChangeWarning>,
 }
 
-/// Query parameters for validating a resource. Unknown parameters are ignored.
+/// Query parameters for validating a resource.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct CheckQuery {
     /// Also return the body as JSON, in `parsed`.
     #[serde(default, deserialize_with = "flag")]

@@ -5,14 +5,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-/// Deserializes any present field as `Some`, even if it is null. `None` then means that the gateway
-/// does not support the field.
-pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    input: D,
-) -> Result<Option<T>, D::Error> {
-    T::deserialize(input).map(Some)
-}
-
 /// Falls back to the default if the value has an unexpected type, so that the rest of the message
 /// still parses.
 pub(super) fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(

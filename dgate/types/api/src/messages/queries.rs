@@ -15,19 +15,20 @@ pub fn page_size(limit: Option<usize>) -> usize {
     limit.unwrap_or(100).clamp(1, MAX_LIMIT)
 }
 
-/// The query of an endpoint without parameters. Parameters unknown to this API are allowed, because
-/// clients add them to bypass caches.
+/// The query of an endpoint without parameters.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct NoQuery {}
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct PluginsQuery {
     /// Also list the modules of this namespace that can run as plugins, as `module/NAME`.
     pub namespace: Option<String>,
 }
 
-/// Any parameters. The handler reads them itself.
-#[derive(Deserialize, JsonSchema)]
+/// Any parameters: a plugin reads its own, and probes and scrapers may add some to bypass caches.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct AnyQuery {}
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -58,8 +59,9 @@ pub struct AccessQuery {
     pub cursor: Option<String>,
 }
 
-/// Query parameters for a write. Unknown parameters are treated as in [`NoQuery`].
+/// Query parameters for a write.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct WriteQuery {
     /// Validate and return the changes, without making them.
     #[serde(default, deserialize_with = "flag")]
@@ -68,8 +70,9 @@ pub struct WriteQuery {
     pub message: Option<String>,
 }
 
-/// Query parameters for a deletion. Unknown parameters are treated as in [`NoQuery`].
+/// Query parameters for a deletion.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct DeleteQuery {
     /// Also delete the contents of a namespace, or the documents of a collection.
     #[serde(default, deserialize_with = "flag")]

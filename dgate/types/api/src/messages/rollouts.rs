@@ -26,10 +26,7 @@ pub struct Rollout {
     pub next_at: Option<String>,
     #[schemars(extend("format" = "date-time"))]
     pub deadline_at: Option<String>,
-    // `None` for an older gateway, and `Some(None)` if the rollout has ended.
-    #[serde(deserialize_with = "lenient::present")]
-    #[schemars(with = "Option<WaitingFor>")]
-    pub waiting_for: Option<Option<WaitingFor>>,
+    pub waiting_for: Option<WaitingFor>,
     pub author: String,
     pub base_revision: u64,
     pub revision: Option<u64>,
@@ -73,14 +70,6 @@ pub struct RolloutSettings {
     pub on_failure: String,
     pub on_untried: String,
     pub message: String,
-}
-
-impl RolloutSettings {
-    /// The number of requests that the candidate needs in each step.
-    pub fn min_requests(&self) -> u64 {
-        let limit = self.guard.get("min_requests");
-        limit.and_then(Value::as_u64).unwrap_or(0)
-    }
 }
 
 /// A header that selects the candidate.

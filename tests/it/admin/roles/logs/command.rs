@@ -93,34 +93,3 @@ async fn since_selects_lines_after_past_time() {
     assert_eq!(count("2020-01-31T12:00:00+02:00").await, 120);
     assert_eq!(count("0s").await, 0);
 }
-
-/// The command first probes the filter with an invalid and a valid value. A gateway counts as old
-/// if it accepts the invalid one or rejects the valid one, as these mocks with a fixed response do.
-#[tokio::test]
-async fn fails_when_old_gateway_lacks_filter() {
-    let responses = [
-        // An old gateway either ignores the filter and returns all lines, or rejects the filter.
-        (
-            200,
-            r#"{"items": [{"message": "old"}], "next": null, "revision": 1}"#,
-        ),
-        (
-            400,
-            r#"{"detail": "the query: since: unknown field `since`"}"#,
-        ),
-    ];
-    for (status, body) in responses {
-        let old_gateway = TestUpstream::with(move |_| async move {
-            let response = http::Response::builder().header("x-dgate-revision", "1");
-            response.status(status).body(body).unwrap()
-        });
-        for filter in [["--since", "1m"], ["--service", "app"]] {
-            let output = run_logs_command_at(old_gateway.addr(), &filter).await;
-            assert_eq!(output.stdout, "");
-            assert!(
-                output.stderr.contains("older than this command"),
-                "{output:?}"
-            );
-        }
-    }
-}

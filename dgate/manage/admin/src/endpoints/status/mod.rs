@@ -23,13 +23,9 @@ use dgate_ledger::Grant;
 use dgate_model::config::{AdminAuth, AdminRole};
 use dgate_model::resource::rfc3339;
 use dgate_model::resource::rollout::{Rollout, Status};
-use http::{HeaderMap, header};
 use std::cmp::Reverse;
 
-/// User agent prefixes of CLI releases in which `status --exit-code` reads only `health`.
-const LEGACY_CLI_AGENTS: [&str; 2] = ["dgate/3.0.", "dgate/3.1."];
-
-pub(super) async fn get(Call { shared, head, .. }: Call) -> ApiResult<GatewayStatus> {
+pub(super) async fn get(Call { shared, .. }: Call) -> ApiResult<GatewayStatus> {
     let policy = shared.policy.load_full();
     #[deny(clippy::wildcard_enum_match_arm)]
     let auth = match policy.config.auth {
@@ -46,19 +42,7 @@ pub(super) async fn get(Call { shared, head, .. }: Call) -> ApiResult<GatewaySta
         can_write: !policy.config.watch_only && caller.role() > Some(AdminRole::Viewer),
         grants: caller.grants().iter().map(to_status_grant).collect(),
     };
-    let mut status = run_blocking(move || build_status(&shared, &caller, caller_info)).await?;
-    if !advisories_affect_health(&head.headers) {
-        let mut problems = status.problems.iter();
-        status.health = health_label(problems.find(|problem| !problem.is_advisory()));
-    }
-    Ok(status)
-}
-
-/// Whether advisory problems affect `health` for this client.
-fn advisories_affect_health(request: &HeaderMap) -> bool {
-    let agent = request.get(header::USER_AGENT);
-    let agent = agent.and_then(|value| value.to_str().ok()).unwrap_or("");
-    !LEGACY_CLI_AGENTS.iter().any(|old| agent.starts_with(old))
+    run_blocking(move || build_status(&shared, &caller, caller_info)).await
 }
 
 fn health_label(worst: Option<&StatusProblem>) -> String {

@@ -1,20 +1,17 @@
 //! `dgate drain`: asks the gateway to set an endpoint's weight to 0, and waits for its in-flight
 //! requests on all nodes. The gateway rejects a drain that would cause an outage.
 
-mod older_gateway;
 mod urls;
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::failure::{Failure, ignore_closed_output};
 use super::http::Api;
 use super::output::{print, sanitize};
 use super::resources::list_hint;
-use super::site::resolve_key;
 use super::table::array_items;
 use super::target::Target;
 use super::write_response::{metadata, query, show_dry_run, warn};
@@ -54,24 +51,14 @@ pub struct Drain {
 
 impl Drain {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let target = resolve_key(Kind::Service, &self.service, &self.client.connection)?;
+        let target = Target::parse(Kind::Service, &self.service)?;
         let operation = format!("drain {} of {target}", self.url);
         let api = self.client.connection.open()?;
         let service = api
             .call(&target.get(), None)?
             .or_fail(&operation, &list_hint(Kind::Service))?;
-        let in_flight = api.call(&in_flight_line(&target), None)?;
-        if in_flight.status == StatusCode::NOT_FOUND {
-            let cause = "this gateway cannot count requests in flight";
-            let hint = "upgrade the gateway, or set `weight: 0` in `urls` with `dgate patch`";
-            return Err(Failure::new(operation, cause, hint).with_code("unsupported"));
-        }
-        let in_flight = in_flight.read::<ServiceInFlight>(&operation, UNCHANGED)?;
         let url = find_url(array_items(&service["urls"]), &self.url, &operation)?;
-        let drained = match in_flight.message.endpoints {
-            Some(_) => self.set_weight(&api, &target, &url, &operation)?,
-            None => older_gateway::set_weight(&api, &target, &url, &self.options, &operation)?,
-        };
+        let drained = self.set_weight(&api, &target, &url, &operation)?;
         let output = &self.client.output;
         if self.options.dry_run {
             return show_dry_run(output, &drained);

@@ -48,7 +48,7 @@ fn host_and_port(url: &str) -> Option<(String, u16)> {
     Some((address.host().to_owned(), address.port()))
 }
 
-pub(super) fn is_same_url(first: &str, second: &str) -> bool {
+fn is_same_url(first: &str, second: &str) -> bool {
     match (
         Address::service_endpoint(first),
         Address::service_endpoint(second),
@@ -58,7 +58,7 @@ pub(super) fn is_same_url(first: &str, second: &str) -> bool {
     }
 }
 
-pub(super) fn endpoint_url(endpoint: &Value) -> &str {
+fn endpoint_url(endpoint: &Value) -> &str {
     endpoint
         .get("url")
         .unwrap_or(endpoint)
@@ -66,6 +66,6 @@ pub(super) fn endpoint_url(endpoint: &Value) -> &str {
         .unwrap_or_default()
 }
 
-pub(super) fn is_drained(endpoint: &Value) -> bool {
+fn is_drained(endpoint: &Value) -> bool {
     endpoint["weight"] == 0
 }

@@ -16,9 +16,6 @@ use request_trace::RequestTrace;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const UPGRADE_HINT: &str =
-    "an older gateway cannot explain requests: compare its version with `dgate --version`";
-
 /// Arguments of `dgate explain`.
 #[derive(clap::Args)]
 #[command(
@@ -152,5 +149,5 @@ fn parse_response(response: ApiResponse, operation: &str, hint: &str) -> Result<
             return Err(Failure::usage(operation, detail, hint));
         }
     }
-    response.or_fail(operation, UPGRADE_HINT)
+    response.or_fail(operation, "`dgate healthcheck` checks the gateway")
 }

@@ -14,9 +14,8 @@ const MAX_WAIT: Duration = Duration::from_secs(3);
 pub(super) struct RequestTrace(Receiver<TraceRecord>);
 
 impl RequestTrace {
-    /// Gives the request an ID, and starts a trace for that ID. Returns `None` if the gateway is
-    /// too old or the caller may not trace, in which case the debug token still provides the
-    /// timings.
+    /// Gives the request an ID, and starts a trace for that ID. Returns `None` if the caller
+    /// may not trace, in which case the debug token still provides the timings.
     pub(super) fn start(api: &Api, explain_request: &mut Explain) -> Option<Self> {
         let id = match explain_request.headers.get(REQUEST_ID) {
             Some(values) => values.all().first()?.clone(),

@@ -9,7 +9,6 @@ use crate::commands::failure::Failure;
 use crate::commands::output::{Colors, OutputFormat, format_record, note, print, sanitize};
 use crate::commands::pages::pages;
 use crate::commands::received::{WithRawJson, json_list};
-use crate::commands::site::resolve_key;
 use crate::commands::table::{labelled, listing, optional, time};
 use crate::commands::target::{KindParser, Target};
 use crate::commands::{Client, changes};
@@ -89,7 +88,7 @@ impl Revisions {
             None => None,
         };
         let target = match (kind, &self.key) {
-            (Some(kind), Some(key)) => Some(resolve_key(kind, key, &self.client.connection)?),
+            (Some(kind), Some(key)) => Some(Target::parse(kind, key)?),
             _ => None,
         };
         let line = LIST_REVISIONS.line_with_query(&RevisionsQuery {

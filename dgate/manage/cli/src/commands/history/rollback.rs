@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::HINT;
 use crate::commands::apply::report;
-use crate::commands::failure::{Failure, UPGRADE_HINT};
+use crate::commands::failure::Failure;
 use crate::commands::received::WithRawJson;
 use crate::commands::write_response::warn;
 use crate::commands::{Client, WriteOptions};
@@ -95,7 +95,6 @@ impl Settings {
         operation: &str,
         referenced_hint: &str,
     ) -> Result<WithRawJson<Applied>, Failure> {
-        // Older gateways take the message in the body only.
         body.message.clone_from(&self.options.message);
         let line = ROLLBACK.line_with_query(&RollbackQuery {
             dry_run: self.options.dry_run,
@@ -110,7 +109,6 @@ impl Settings {
         };
         let is_referenced = problem.is_referenced();
         let hint = match problem.status {
-            _ if problem.has_field_error("undo") => UPGRADE_HINT,
             StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY => {
                 "nothing was changed; `dgate revisions KIND KEY` shows the later changes of a resource"
             }

@@ -4,7 +4,7 @@
 
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::settings::Settings;
 use super::{start, view, watch};
@@ -68,14 +68,6 @@ fn send(api: &Api, merged: &MergedBundle, body: &Value, prune: bool) -> Result<R
         Ok(response) => {
             warn(&response);
             WithRawJson::new(response)
-        }
-        // An older gateway can only start a rollout.
-        Err(problem) if problem.is_unsupported_endpoint() && !prune => {
-            let started = start::send(api, OPERATION, merged, body.clone())?;
-            let rollout = WithRawJson::<Rollout>::new(started)?;
-            WithRawJson::new(
-                json!({"rollouts": [rollout.json], "started": [rollout.id], "aborted": []}),
-            )
         }
         Err(problem) => {
             Err(problem.into_failure(OPERATION, HINT, |error| start::format_error(merged, error)))

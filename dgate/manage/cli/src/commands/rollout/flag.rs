@@ -215,12 +215,6 @@ impl NewRollout<'_> {
     }
 
     fn failure(&self, problem: Problem, input_pointer: &str, to_failure: ToFailure<'_>) -> Failure {
-        if problem.has_field_error("delete") {
-            let cause =
-                "the gateway is older than this command, and cannot roll out a single deletion";
-            let hint = "nothing was changed; upgrade it, or remove the resource from the output of `dgate export`, and give that whole file to `dgate apply --rollout --prune -f FILE`";
-            return Failure::new(self.operation, cause, hint).with_code("unsupported");
-        }
         if problem.has_field_error("changes") {
             return problem.into_failure(self.operation, DIRECT_HINT, |error| {
                 format!("  {}", error.detail)

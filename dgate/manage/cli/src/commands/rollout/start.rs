@@ -104,17 +104,6 @@ pub(super) fn with_changes(mut body: Value, bundle: Value) -> Value {
     body
 }
 
-/// Starts a rollout and returns the response.
-pub(super) fn send(
-    api: &Api,
-    operation: &str,
-    merged: &MergedBundle,
-    body: Value,
-) -> Result<Value, Failure> {
-    let response = request(api, operation, merged, &with_namespace(body), false)?;
-    read_rollout(response, operation, merged)
-}
-
 /// Defaults the rollout's namespace to the one shared by all its resources.
 pub(super) fn with_namespace(mut body: Value) -> Value {
     if body.get("namespace").is_none()
@@ -125,8 +114,7 @@ pub(super) fn with_namespace(mut body: Value) -> Value {
     body
 }
 
-/// Builds the request line. The message is sent in the body instead, where older gateways expect
-/// it.
+/// Builds the request line. The message is part of the body.
 pub(super) fn request_line(dry_run: bool) -> RequestLine {
     START_ROLLOUT.line_with_query(&WriteQuery {
         dry_run,

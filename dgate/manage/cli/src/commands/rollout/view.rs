@@ -71,7 +71,7 @@ fn step_name(rollout: &Rollout) -> Option<&str> {
     }
 }
 
-/// Returns the condition that a rollout is waiting for. Older gateways do not report it.
+/// Returns the condition that a rollout is waiting for.
 pub(super) fn waiting_for(rollout: &Rollout) -> Option<WaitingFor> {
     if rollout.status == "running" && step_name(rollout) == Some("hold") {
         let id = rollout.id;
@@ -82,9 +82,7 @@ pub(super) fn waiting_for(rollout: &Rollout) -> Option<WaitingFor> {
             detail: command,
         });
     }
-    let Some(Some(reported)) = &rollout.waiting_for else {
-        return None;
-    };
+    let reported = rollout.waiting_for.as_ref()?;
     Some(WaitingFor {
         code: sanitize(&reported.code),
         detail: sanitize(&reported.detail),
@@ -170,25 +168,11 @@ fn describe_next_step(rollout: &Rollout, now: OffsetDateTime) -> String {
     let event = if step < steps { "next step" } else { "commit" };
     let due = rollout.next_at.as_deref();
     let due = due.and_then(|due| OffsetDateTime::parse(due, &Rfc3339).ok());
-    let mut waits = Vec::new();
     match due.map_or(0, |due| (due - now).whole_seconds()) {
-        ..=0 => {}
-        s @ 1..60 => waits.push(format!("{s}s")),
-        s @ 60..3600 => waits.push(format!("{}m {}s", s / 60, s % 60)),
-        s => waits.push(format!("{}h {}m", s / 3600, s % 3600 / 60)),
-    }
-    let served = rollout.figures.candidate.total.requests;
-    match rollout.settings.min_requests().saturating_sub(served) {
-        // A gateway that reports `waiting_for` already accounts for missing requests.
-        _ if rollout.waiting_for.is_some() => {}
-        0 => {}
-        1 => waits.push("1 candidate request".to_owned()),
-        missing => waits.push(format!("{missing} candidate requests")),
-    }
-    if waits.is_empty() {
-        format!("{event} is due")
-    } else {
-        format!("{event} in {}", waits.join(" and "))
+        ..=0 => format!("{event} is due"),
+        s @ 1..60 => format!("{event} in {s}s"),
+        s @ 60..3600 => format!("{event} in {}m {}s", s / 60, s % 60),
+        s => format!("{event} in {}h {}m", s / 3600, s % 3600 / 60),
     }
 }
 
@@ -199,19 +183,13 @@ mod tests {
 
     #[test]
     fn describes_next_step_conditions() {
-        for (step, due, served, wanted) in [
-            (
-                0,
-                Some("00:01:05"),
-                150,
-                "next step in 1m 5s and 50 candidate requests",
-            ),
-            (0, Some("00:00:00"), 199, "next step in 1 candidate request"),
-            (1, Some("02:30:00"), 900, "commit in 2h 30m"),
-            (1, None, 200, "commit is due"),
+        for (step, due, wanted) in [
+            (0, Some("00:01:05"), "next step in 1m 5s"),
+            (1, Some("02:30:00"), "commit in 2h 30m"),
+            (1, None, "commit is due"),
         ] {
-            let rollout = json!({"status": "running", "step": step, "steps": ["1%", "5%"], "guard": {"min_requests": 200},
-                "next_at": due.map(|time| format!("1970-01-01T{time}Z")), "figures": {"candidate": {"requests": served}}});
+            let rollout = json!({"status": "running", "step": step, "steps": ["1%", "5%"],
+                "next_at": due.map(|time| format!("1970-01-01T{time}Z"))});
             let rollout = serde_json::from_value(rollout).unwrap();
             assert_eq!(
                 describe_next_step(&rollout, OffsetDateTime::UNIX_EPOCH),

@@ -18,6 +18,7 @@ use dgate_api::messages::{
     LostEvents, Problem, ProfileRequest, TraceRecord, TraceRequest, UnreachableNode,
 };
 use dgate_core::units::Duration;
+use dgate_model::config::Diagnostic;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
@@ -167,16 +168,10 @@ impl TraceStream {
                 "`dgate trace --help` lists the options",
             ));
         }
-        if !matches!(response.status.as_u16(), 404 | 405) {
-            response.or_fail(
-                "trace",
-                "`dgate logs --follow` shows requests without a trace",
-            )?;
-        }
-        let cause = format!("{} does not support it", api.base_url());
-        let hint =
-            "tracing needs DGate 3.4 or later: upgrade the gateway, or use `dgate logs --follow`";
-        Err(Failure::new("trace", cause, hint).with_code("unsupported"))
+        let hint = "`dgate logs --follow` shows requests without a trace";
+        Err(response
+            .problem()
+            .into_failure("trace", hint, Diagnostic::to_string))
     }
 
     /// Waits for the next record, printing any warnings that precede it. Returns `None` when the

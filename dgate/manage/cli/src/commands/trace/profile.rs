@@ -37,7 +37,7 @@ pub(super) fn record(
     let mut report = response.json().map_err(|problem| {
         if problem.is_unsupported_endpoint() {
             let cause = format!("{} does not support profiles", api.base_url());
-            let hint = "profiles need DGate 3.5 or later, with support for modules";
+            let hint = "profiles need a gateway with support for modules";
             return Failure::new("trace", cause, hint).with_code("unsupported");
         }
         if problem.has_field_error("duration") {

@@ -74,8 +74,6 @@ pub(crate) struct FilterStatus {
     /// Whether another installation of this controller may serve the rejected Filter. Its verdict
     /// must then be preserved.
     pub(crate) may_be_served_elsewhere: bool,
-    /// Whether the Filter has a quota that 3.4 and earlier counted for each generated route.
-    pub(crate) has_quota_without_zone: bool,
 }
 
 impl FilterStatus {

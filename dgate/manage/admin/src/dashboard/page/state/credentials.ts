@@ -1,7 +1,7 @@
 // The panel for listing, generating and revoking a consumer's credentials. Each change leaves the other credentials
 // valid.
 
-import { fetchAllPages, mayWrite, path, request } from "../api.ts";
+import { get, mayWrite, path, request } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { resourcePath } from "../editor/stored.ts";
 import { formatAge, formatDate, now } from "../format.ts";
@@ -75,7 +75,7 @@ export async function credentialPanel(key: string, signal: AbortSignal): Promise
     remove.ariaLabel = `Revoke ${type} ${id}`;
     return canWrite ? [...cells, remove] : cells;
   };
-  const rows = (await fetchAllPages<Credential>(address, {}, signal)).map(row);
+  const rows = (await get<{ items: Credential[] }>(address, {}, signal)).items.map(row);
   const columns = ["Credential", "Last used", ...(canWrite ? [{ title: "Action", number: true as const }] : [])];
   const add = button("Generate a key…", () => generate(address));
   return panel(

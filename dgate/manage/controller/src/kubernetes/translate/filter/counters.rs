@@ -41,40 +41,12 @@ pub(super) fn set_zone(
     }
 }
 
-/// Whether a plugin entry may keep its usage across a restart, and gets its zone from the controller.
-pub(super) fn is_quota_without_zone(entry: &Value) -> bool {
-    let config = &entry["config"];
-    let has_budget_field = ["period", "count", "limit_from"]
-        .into_iter()
-        .any(|field| !config[field].is_null());
-    // Counts in a cluster or in Redis outlive a pod.
-    let is_shared = config["scope"] == "cluster";
-    entry["name"] == "rate-limit"
-        && (config["zone"].is_null() || config["by"] == "route")
-        && (has_budget_field || is_shared || config["by"] == "consumer")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::kubernetes::objects::ObjectKind;
 
-    #[test]
-    fn only_lasting_counts_that_get_a_new_zone_restart_in_an_upgrade() {
-        for (config, restarts) in [
-            (json!({"period": "month"}), true),
-            (json!({"window": "24h", "by": "consumer"}), true),
-            (json!({"window": "24h", "scope": "cluster"}), true),
-            (json!({"period": "month", "zone": "a", "by": "route"}), true),
-            (json!({"period": "month", "zone": "a"}), false),
-            (json!({"window": "1s"}), false),
-        ] {
-            let entry = json!({"name": "rate-limit", "config": config});
-            assert_eq!(is_quota_without_zone(&entry), restarts, "{entry}");
-        }
-    }
-
-    /// Stored usage and the zones of 3.4 depend on these names.
+    /// Stored usage depends on these names.
     #[test]
     fn zone_names_are_stable() {
         let filter = ObjectKey::new(ObjectKind::Filter, "shop", "api");

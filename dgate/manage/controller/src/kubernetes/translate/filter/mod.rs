@@ -121,7 +121,6 @@ pub(super) fn translate(
             builder.warn(message);
         }
     }
-    status.has_quota_without_zone = filter.plugins.iter().any(counters::is_quota_without_zone);
     ObjectStatus::Filter(status)
 }
 
