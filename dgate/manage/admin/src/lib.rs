@@ -176,9 +176,14 @@ impl Admin {
         certificate(&self.config, source).map(drop)
     }
 
+    /// The address to listen on.
+    pub fn listen(&self) -> Result<Listen, StartError> {
+        Listen::parse(&self.address)
+    }
+
     /// Takes the inherited listener for the address, or opens one.
     pub fn bind(&self, inherited: &mut InheritedListeners) -> Result<Listener, StartError> {
-        let address = Listen::parse(&self.address)?.address;
+        let address = self.listen()?.address;
         let listener = inherited
             .take(&address)
             .unwrap_or_else(|| Listener::bind(&address));

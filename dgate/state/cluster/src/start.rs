@@ -5,6 +5,7 @@ use super::discovery::probe_nodes;
 use super::machine::StateMachine;
 use super::peers::{Peers, Recipient};
 use super::random_id;
+use super::types::AppliedState;
 use dgate_ledger::Ledger;
 use dgate_model::config::ClusterConfig;
 use dgate_store::Batch;
@@ -134,12 +135,10 @@ pub(super) async fn check(
         return Ok(may_create);
     }
     let members = applied_state.roster.membership();
-    if members.nodes().count() > 1 && applied_state.changesets != ledger.last_applied() {
-        return Err(io::Error::other(
-            "this storage was changed while the node ran without `cluster`: remove the node from the cluster, and join \
-             with an empty storage.path",
-        ));
-    }
+    reject_outside_changes(
+        &applied_state,
+        applied_state.changesets != ledger.last_applied(),
+    )?;
     if let Some(recorded) = members
         .get_node(&id)
         .filter(|recorded| recorded.address != peers.own_member().address)
@@ -158,4 +157,18 @@ pub(super) async fn check(
     }
     // Resume the bootstrap if an earlier startup was interrupted.
     Ok(config.bootstrap)
+}
+
+/// Fails if the ledger `is_changed` outside the cluster, unless this node is the only member.
+pub(super) fn reject_outside_changes(
+    applied_state: &AppliedState,
+    is_changed: bool,
+) -> io::Result<()> {
+    if is_changed && applied_state.roster.membership().nodes().count() > 1 {
+        return Err(io::Error::other(
+            "this storage was changed while the node ran without `cluster`: remove the node from the cluster, and join \
+             with an empty storage.path",
+        ));
+    }
+    Ok(())
 }

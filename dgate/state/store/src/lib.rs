@@ -37,7 +37,7 @@ pub use seal::{SealError, Sealer};
 #[cfg(feature = "sled")]
 pub use sled::SledStore;
 #[cfg(feature = "sled")]
-pub use sled::open_or_defer;
+pub use sled::{open_or_defer, open_scratch};
 
 use std::collections::BTreeMap;
 use std::io;

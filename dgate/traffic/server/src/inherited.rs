@@ -41,16 +41,11 @@ impl PassedSockets {
     }
 }
 
-/// Whether the process that has passed on its sockets to this one is still running.
-#[cfg_attr(not(feature = "http3"), allow(dead_code))]
-pub(super) fn is_predecessor_running() -> bool {
-    let variable = std::env::var(PREDECESSOR_VARIABLE).unwrap_or_default();
-    let pid = variable
-        .parse()
-        .ok()
-        .filter(|pid: &i32| *pid > 0)
-        .and_then(Pid::from_raw);
-    pid.is_some_and(|pid| test_kill_process(pid).is_ok())
+/// The ID of the process that has passed on its sockets to this one, if it is still running.
+pub fn predecessor() -> Option<u32> {
+    let id: u32 = std::env::var(PREDECESSOR_VARIABLE).ok()?.parse().ok()?;
+    let pid = Pid::from_raw(id.try_into().ok()?)?;
+    test_kill_process(pid).is_ok().then_some(id)
 }
 
 /// Inherited listeners that are not in use yet.
@@ -108,13 +103,21 @@ impl InheritedListeners {
         std::mem::take(&mut self.originals)
     }
 
-    /// Takes the listener for an address. A unix socket keeps its permissions.
-    pub fn take(&mut self, address: &Address) -> Option<io::Result<Listener>> {
+    fn position(&self, address: &Address) -> Option<usize> {
         let canonical_path = |address: &Address| address.path()?.canonicalize().ok();
-        let index = self.listeners.iter().position(|(known, _)| {
+        self.listeners.iter().position(|(known, _)| {
             known == address
                 || canonical_path(known).is_some_and(|known| Some(known) == canonical_path(address))
-        })?;
+        })
+    }
+
+    pub(super) fn contains(&self, address: &Address) -> bool {
+        self.position(address).is_some()
+    }
+
+    /// Takes the listener for an address. A unix socket keeps its permissions.
+    pub fn take(&mut self, address: &Address) -> Option<io::Result<Listener>> {
+        let index = self.position(address)?;
         let (_, socket) = self.listeners.swap_remove(index);
         Some(Listener::inherit(socket, address.clone()))
     }

@@ -70,6 +70,7 @@ mod tcp;
 mod tests;
 #[cfg(feature = "tls")]
 mod tls;
+mod trial;
 mod unread_body;
 mod upload;
 mod watchdog;
@@ -87,6 +88,7 @@ pub use tcp::{Incoming, StreamHandler, StreamPort};
 pub use tls::TlsKeys;
 #[cfg(feature = "tls")]
 pub use tls::{DefaultCertificate, ResetSecret, Tls, client_tls, terminate};
+pub use trial::try_listeners;
 pub use upload::Upload;
 
 use acceptor::{
@@ -100,7 +102,7 @@ use dgate_model::config::ListenAddr;
 #[cfg(feature = "tls")]
 use dgate_model::tls::{Handshake, Served};
 use drain::Level;
-pub use inherited::{InheritedListeners, PassedSockets};
+pub use inherited::{InheritedListeners, PassedSockets, predecessor};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -12,6 +12,7 @@ mod project;
 #[cfg(feature = "cluster")]
 mod recover;
 mod reload;
+mod replace;
 mod schema;
 mod serve;
 #[cfg(feature = "sled")]

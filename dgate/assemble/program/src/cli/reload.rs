@@ -2,8 +2,7 @@
 //! rejects it. With `--replace`, a new process takes over instead.
 
 use super::print_error;
-use crate::start::reload_socket::{Action, request, wait_until_serving};
-use crate::start::replace::ReplaceOutcome;
+use crate::start::reload_socket::{Action, Request};
 use dgate_admin::ReloadOutcome;
 use dgate_cli::INVALID;
 use dgate_cli::commands::{self, Connection};
@@ -37,9 +36,10 @@ impl Reload {
             };
         };
         if self.replace {
-            return replace_process(pid, limit);
+            return super::replace::run(pid, limit);
         }
-        match run_within(limit, request(Action::Reload, pid)) {
+        let reload = async { Request::send(Action::Reload, pid)?.result().await };
+        match run_within(limit, reload) {
             Ok(ReloadOutcome::Applied(pending_restart)) => report_success(&pending_restart),
             Ok(ReloadOutcome::Invalid(errors)) => {
                 eprintln!("{errors}");
@@ -73,43 +73,6 @@ fn report_success(pending_restart: &[String]) -> ExitCode {
         eprintln!("dgate: warning: {setting} has changed: restart to use the new one");
     }
     ExitCode::SUCCESS
-}
-
-fn replace_process(pid: u32, limit: Duration) -> ExitCode {
-    let log_hint = "`journalctl -u dgate` shows the cause";
-    let restart_hint = "`systemctl restart dgate` works with every gateway";
-    let (what, hint, exit_code) = match run_within(limit, request(Action::Replace, pid)) {
-        Ok(ReplaceOutcome::Started(new_pid)) => {
-            match run_within(limit, wait_until_serving(new_pid)) {
-                Ok(true) => return ExitCode::SUCCESS,
-                Ok(false) => (
-                    "the new process has exited after it took over".to_owned(),
-                    log_hint,
-                    ExitCode::FAILURE,
-                ),
-                Err(error) => {
-                    // A restart would not help a slow startup, such as a migration of the storage.
-                    eprintln!(
-                        "dgate: warning: process {new_pid} has taken over, but may still be starting: {error}"
-                    );
-                    return ExitCode::SUCCESS;
-                }
-            }
-        }
-        Ok(ReplaceOutcome::Exited) => {
-            let what = "the new process cannot start, so the old one continues";
-            (what.to_owned(), log_hint, ExitCode::from(INVALID))
-        }
-        Ok(ReplaceOutcome::Failed(cause)) => (cause, restart_hint, ExitCode::FAILURE),
-        Err(error) => {
-            let what = format!(
-                "no result from process {pid}, which must be a gateway of release 3.5 or later: {error}"
-            );
-            (what, restart_hint, ExitCode::FAILURE)
-        }
-    };
-    print_error(&format!("reload: {what}"), Some(hint));
-    exit_code
 }
 
 fn run_within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {

@@ -13,6 +13,7 @@ use dgate_core::internal::plugin::bind_layers;
 use dgate_core::layer::RetryConfig;
 use dgate_core::pipeline::CompatibleService;
 use dgate_core::registry::{Factory, Mode};
+use dgate_core::units::Duration;
 use dgate_core::{Pipeline, PipelineLayer, Plugin, Registry, Upstream};
 use dgate_gateway::{DeclaredBundle, Gateway, Settings, apply_file_resources};
 use dgate_ledger::Ledger;
@@ -30,6 +31,9 @@ use tower_layer::Layer;
 use tracing::subscriber::NoSubscriber;
 
 const LOG_TARGET: &str = "dgate::start::builder";
+
+/// The shortest wait for the storage in a takeover. A cluster node hands over its tasks first.
+const TAKEOVER_LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Configuration sections that take effect only with `run`.
 const RUN_ONLY_SECTIONS: [&str; 8] = [
@@ -63,9 +67,9 @@ pub struct Builder {
     pub(super) config: Option<Config>,
     resources: Option<Node>,
     files: Files,
-    source: Option<PathBuf>,
+    pub(super) source: Option<PathBuf>,
     /// The folder for relative paths in the configuration.
-    base_dir: PathBuf,
+    pub(super) base_dir: PathBuf,
     pub(super) file: Option<ConfigFile>,
     /// Only `run` opens the listeners, joins the cluster and exports telemetry.
     pub(super) is_started_by_run: bool,
@@ -81,8 +85,32 @@ pub struct Builder {
     pub(super) site: Option<super::site::Flags>,
     #[cfg(all(feature = "cli", feature = "js"))]
     engine: Option<dgate_js::Engine>,
+    pub(super) start_kind: StartKind,
+    /// Retains the modules that a rehearsal has compiled.
+    #[cfg(feature = "js")]
+    pub(super) rehearsed_engine: Option<dgate_js::Engine>,
     #[cfg(feature = "admin")]
     pub(super) admin: Option<dgate_admin::Admin>,
+}
+
+/// The part that a startup plays in `dgate reload --replace`.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum StartKind {
+    /// No process is being replaced.
+    #[default]
+    Ordinary,
+    /// A trial on a scratch copy of the storage. Any fault fails it, because the old process can
+    /// still continue.
+    Rehearsal,
+    /// The startup after a rehearsal. The old process is shutting down, so this one must serve.
+    Takeover,
+}
+
+/// A control plane that serves the stored and the declared resources.
+pub(super) struct OpenedControl {
+    pub(super) control: Control,
+    /// The stacks of the routes defined in code, by name.
+    route_stacks: Vec<(String, Pipeline)>,
 }
 
 /// Where to load the configuration from.
@@ -558,7 +586,7 @@ impl Builder {
 
     pub(super) async fn build_service(self) -> Result<DGate, StartError> {
         let gateway = if self.has_factories {
-            self.build_in_thread().await
+            self.in_thread(Self::build_now).await
         } else {
             self.build_now()
         }?;
@@ -568,11 +596,14 @@ impl Builder {
     }
 
     /// Builds without blocking the caller's runtime.
-    pub(super) async fn build_in_thread(self) -> Result<Gateway, StartError> {
+    pub(super) async fn in_thread<T: Send + 'static>(
+        self,
+        step: fn(Self) -> Result<T, StartError>,
+    ) -> Result<T, StartError> {
         let runtime = tokio::runtime::Handle::try_current().ok();
         let build = move || {
             let _entered = runtime.as_ref().map(|runtime| runtime.enter());
-            self.build_now()
+            step(self)
         };
         run_on_detached_thread("dgate-start", GatewayContext::current().bind(build)).await?
     }
@@ -592,86 +623,20 @@ impl Builder {
         // The first call sets the time.
         dgate_core::internal::metrics::gateway_created_at();
         self = self.load()?;
-        let mut config = self.config.take().unwrap_or_default();
-        config.log_variable_warnings(self.source.as_deref());
-        if config.cluster.is_some() && !self.is_started_by_run {
-            let detail = "only `start()`, `run()` and `cli()` take part in a cluster: use one of them, or remove `cluster`";
-            return Err(ConfigError::at(self.source.as_deref(), "/cluster", detail).into());
-        }
-        if config.telemetry.is_some() && !(self.is_started_by_run && cfg!(feature = "telemetry")) {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "`telemetry` has no effect: only `start()`, `run()` and `cli()` export it, in a build with feature `telemetry`"
-            );
-        }
-        // Tables with an entry per worker are created with the routes, so the count comes first.
-        dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
-        self.registry.add_defaults(crate::built_in_plugins());
-        config.coerce_plugin_variables(self.resources.as_mut(), &self.registry);
-        let globals = Settings::globals(&config);
+        let config = self.resolve_config()?;
         let settings = Settings::read(&config, &self.base_dir, self.source.as_deref())?;
         let stream_ports = self.stream_ports(&config)?;
-        let ledger = open_storage(config.storage.as_ref(), &self.base_dir)?;
-        if config.cluster.is_none() {
-            require_complete_storage(&ledger)?;
-        }
-        ledger.begin(dgate_control::clock::now());
-        let mut compiler = self.take_compiler(&config, globals.clone());
-        #[cfg(feature = "js")]
-        let stores = Arc::new(dgate_control::ModuleStores::new(ledger.clone()));
-        #[cfg(feature = "js")]
+        let mut storage = config.storage.clone();
+        if let Some(storage) = &mut storage
+            && self.start_kind == StartKind::Takeover
         {
-            compiler = compiler.with_engine(self.take_engine(stores.clone()));
-            compiler
-                .engine()
-                .set_fetch_proxy(config.proxy.build_fetch_proxy());
+            storage.lock_timeout = storage.lock_timeout.max(TAKEOVER_LOCK_TIMEOUT);
         }
-        if let Some(counters) = &config.counters {
-            let source = self.source.as_deref();
-            super::counters::set_up(counters, &self.base_dir, source, Some(&compiler.quota))?;
-        }
-        let route_stacks = add_routes(
-            &mut compiler,
-            self.routes,
-            self.has_global_plugins,
-            &self.upstream_layers,
-        )?;
-        let control = Control::open_inactive(compiler, ledger);
-        #[cfg(feature = "js")]
-        stores.connect(control.snapshot());
-        let stored_revision = control.state().revision();
-        let mut resources = self
-            .resources
-            .or_else(|| config.resources.as_ref().map(Node::from_json));
-        streams::declare(&self.streams, &mut resources);
-        let declared = resources.as_ref().map(|bundle| DeclaredBundle {
-            bundle,
-            files: &self.files,
-            source: self.source.as_deref(),
-            json_pointer: "/resources",
-        });
-        // In a cluster, the file's resources are applied through the Raft log once this node has
-        // joined.
-        if config.cluster.is_none() {
-            #[cfg(feature = "cli")]
-            if let (Some(flags), Some(bundle)) = (&self.site, &resources)
-                && self.is_started_by_run
-            {
-                flags.check()?.store_if_needed_by(bundle, &control)?;
-            }
-            apply_declared(&control, declared.as_ref())?;
-        }
-        if let Err(rejection) = control.serve_stored() {
-            // The global plugins may need a secret that has yet to arrive through the Raft log,
-            // from the file or from other nodes.
-            let may_arrive = expects_resources(&config, &control, declared.as_ref());
-            if !may_arrive || !globals.plugins.iter().any(uses_secret) {
-                let errors = rejection.into_diagnostics();
-                return Err(ConfigError::with_positions(self.source.as_deref(), errors).into());
-            }
-            control.keep_serving(rejection);
-        }
-        control.warn_of_stored(stored_revision);
+        let ledger = open_storage(storage.as_ref(), &self.base_dir)?;
+        let OpenedControl {
+            control,
+            route_stacks,
+        } = self.open_control(&config, ledger)?;
         if config.cluster.is_none() {
             control.submit_unsaved();
         }
@@ -699,6 +664,107 @@ impl Builder {
             gateway.control().supervise_rollouts();
         }
         Ok(gateway)
+    }
+
+    /// Takes the configuration, and completes it and the plugin registry.
+    pub(super) fn resolve_config(&mut self) -> Result<Config, StartError> {
+        let mut config = self.config.take().unwrap_or_default();
+        config.log_variable_warnings(self.source.as_deref());
+        if config.cluster.is_some() && !self.is_started_by_run {
+            let detail = "only `start()`, `run()` and `cli()` take part in a cluster: use one of them, or remove `cluster`";
+            return Err(ConfigError::at(self.source.as_deref(), "/cluster", detail).into());
+        }
+        if config.telemetry.is_some() && !(self.is_started_by_run && cfg!(feature = "telemetry")) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                "`telemetry` has no effect: only `start()`, `run()` and `cli()` export it, in a build with feature `telemetry`"
+            );
+        }
+        // Tables with an entry per worker are created with the routes, so the count comes first.
+        dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
+        self.registry.add_defaults(crate::built_in_plugins());
+        config.coerce_plugin_variables(self.resources.as_mut(), &self.registry);
+        Ok(config)
+    }
+
+    /// Takes a ledger to "ready to serve": applies the declared resources, and compiles the result.
+    /// It starts none of the gateway's background work.
+    pub(super) fn open_control(
+        &mut self,
+        config: &Config,
+        ledger: Arc<Ledger>,
+    ) -> Result<OpenedControl, StartError> {
+        if config.cluster.is_none() {
+            require_complete_storage(&ledger)?;
+        }
+        ledger.begin(dgate_control::clock::now());
+        let globals = Settings::globals(config);
+        let mut compiler = self.take_compiler(config, globals.clone());
+        #[cfg(feature = "js")]
+        let stores = Arc::new(dgate_control::ModuleStores::new(ledger.clone()));
+        #[cfg(feature = "js")]
+        {
+            compiler = compiler.with_engine(self.take_engine(stores.clone()));
+            compiler
+                .engine()
+                .set_fetch_proxy(config.proxy.build_fetch_proxy());
+        }
+        if let Some(counters) = &config.counters
+            && self.start_kind != StartKind::Rehearsal
+        {
+            let source = self.source.as_deref();
+            super::counters::set_up(counters, &self.base_dir, source, Some(&compiler.quota))?;
+        }
+        let route_stacks = add_routes(
+            &mut compiler,
+            std::mem::take(&mut self.routes),
+            self.has_global_plugins,
+            &self.upstream_layers,
+        )?;
+        let control = Control::open_inactive(compiler, ledger);
+        #[cfg(feature = "js")]
+        stores.connect(control.snapshot());
+        let stored_revision = control.state().revision();
+        let mut resources = self
+            .resources
+            .take()
+            .or_else(|| config.resources.as_ref().map(Node::from_json));
+        streams::declare(&self.streams, &mut resources);
+        let declared = resources.as_ref().map(|bundle| DeclaredBundle {
+            bundle,
+            files: &self.files,
+            source: self.source.as_deref(),
+            json_pointer: "/resources",
+        });
+        // In a cluster, the file's resources are applied through the Raft log once this node has
+        // joined.
+        if config.cluster.is_none() {
+            #[cfg(feature = "cli")]
+            if let (Some(flags), Some(bundle)) = (&self.site, &resources)
+                && self.is_started_by_run
+            {
+                flags.check()?.store_if_needed_by(bundle, &control)?;
+            }
+            apply_declared(&control, declared.as_ref(), self.start_kind)?;
+        }
+        if let Err(rejection) = control.serve_stored() {
+            // The global plugins may need a secret that has yet to arrive through the Raft log,
+            // from the file or from other nodes.
+            let may_arrive = expects_resources(config, &control, declared.as_ref());
+            if !may_arrive || !globals.plugins.iter().any(uses_secret) {
+                let errors = rejection.into_diagnostics();
+                return Err(ConfigError::with_positions(self.source.as_deref(), errors).into());
+            }
+            control.keep_serving(rejection);
+        }
+        if config.cluster.is_some() && self.start_kind == StartKind::Rehearsal {
+            apply_declared(&control, declared.as_ref(), self.start_kind)?;
+        }
+        control.warn_of_stored(stored_revision);
+        Ok(OpenedControl {
+            control,
+            route_stacks,
+        })
     }
 
     /// Creates the snapshot compiler, moving the plugins into it.
@@ -732,7 +798,15 @@ impl Builder {
         if let Some(engine) = self.engine.take() {
             return engine;
         }
-        dgate_js::Engine::with_document_store(Some(stores.clone()), Some(stores))
+        if let Some(rehearsed) = &self.rehearsed_engine {
+            return rehearsed.with_other_stores(stores.clone(), stores);
+        }
+        let engine = dgate_js::Engine::with_document_store(Some(stores.clone()), Some(stores));
+        if self.start_kind == StartKind::Rehearsal {
+            let retaining = engine.preloading(&dgate_js::Preloaded::default());
+            return self.rehearsed_engine.insert(retaining).clone();
+        }
+        engine
     }
 }
 
@@ -796,6 +870,7 @@ fn add_routes(
 fn apply_declared(
     control: &Control,
     declared: Option<&DeclaredBundle<'_>>,
+    start_kind: StartKind,
 ) -> Result<(), StartError> {
     let Err(error) = apply_file_resources(control, declared, None) else {
         return Ok(());
@@ -804,12 +879,16 @@ fn apply_declared(
     if !has_stored_state || !matches!(error, StartError::Config(_)) {
         return Err(error);
     }
-    if let Some(file) = declared
-        && !control.compiles_alone(file.bundle)
-    {
+    let is_conflict = match start_kind {
+        StartKind::Ordinary => declared.is_none_or(|file| control.compiles_alone(file.bundle)),
+        StartKind::Rehearsal => false,
+        // The stored state has changed since the rehearsal.
+        StartKind::Takeover => true,
+    };
+    if !is_conflict {
         return Err(error);
     }
-    // The file is valid on its own, so it conflicts with a resource created through the Admin API.
+    // The file is valid, but conflicts with a resource created through the Admin API.
     // Start without the file's changes, because the conflict cannot be fixed while the gateway is
     // down.
     tracing::error!(target: LOG_TARGET, %error, "the configuration file conflicts with the stored state, which stays in effect");

@@ -14,12 +14,13 @@ use dgate_server::acceptor::Address;
 use dgate_server::{DefaultCertificate, Tls, TlsKeys};
 use std::path::Path;
 
-/// The listeners of `proxy.listen`, `proxy.tls.listen` and `proxy.streams.listen`.
+/// The listeners of `proxy.listen`, `proxy.tls.listen` and `proxy.streams.listen`. `certificate` is
+/// the result of `default_certificate`.
 #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
 pub(crate) fn listeners(
     config: &Config,
     base_dir: &Path,
-    source: Option<&Path>,
+    #[cfg(feature = "tls")] certificate: Option<TlsKeys>,
     state: &State,
 ) -> Result<Vec<Listen>, StartError> {
     let mode = config
@@ -43,7 +44,7 @@ pub(crate) fn listeners(
         if tls.http3 && !cfg!(feature = "http3") {
             return Err(missing_feature("proxy.tls.http3", "HTTP/3", "http3"));
         }
-        let keys = match default_certificate(config, base_dir, source)? {
+        let keys = match certificate {
             None if tls.self_signed => Some(self_signed()?),
             keys => keys,
         };

@@ -21,8 +21,12 @@ mod notify;
 mod optional_parts;
 #[cfg(feature = "cli")]
 mod orphans;
+#[cfg(feature = "cli")]
+pub(crate) mod prepare;
 #[cfg(feature = "tls")]
 mod random;
+#[cfg(feature = "cli")]
+mod rehearsal;
 #[cfg(feature = "cli")]
 pub(crate) mod reload;
 #[cfg(feature = "cli")]
@@ -50,6 +54,8 @@ mod site;
 mod status_endpoints;
 mod storage;
 mod streams;
+#[cfg(feature = "cli")]
+pub(crate) mod successor_report;
 #[cfg(feature = "telemetry")]
 mod telemetry;
 #[cfg(feature = "cli")]

@@ -1,28 +1,27 @@
 //! Applies a changed configuration file to a running gateway.
 
-use super::listeners::default_certificate;
 use super::warnings::bundling_hint;
-use dgate_acme::{self as acme};
 use dgate_admin::Running;
 use dgate_admin::Status;
 use dgate_gateway::{DeclaredBundle, Gateway, Settings, apply_file_resources};
 use dgate_model::StartError;
 use dgate_model::config::settings::ServerSettings;
-use dgate_model::config::{Config, ConfigError, Diagnostic, ListenAddr, Loaded, Problem, Span};
-use dgate_server::Server;
+use dgate_model::config::{ConfigError, Diagnostic, ListenAddr, Loaded, Problem, Span};
+use dgate_server::{Server, TlsKeys};
 use dgate_telemetry::logging;
 
 const LOG_TARGET: &str = "dgate::start::reload";
 
-/// Applies the configuration file atomically and logs the result. Returns the new ACME settings.
+/// Applies the configuration file atomically and logs the result. `certificate` was read
+/// from the files of `proxy.tls`.
 pub(super) fn reload(
     loaded: &Loaded,
-    startup_config: &Config,
+    certificate: Option<TlsKeys>,
     gateway: &Gateway,
     server: &Server,
     status: &Status,
     admin: Option<&Running>,
-) -> Result<Option<acme::Settings>, StartError> {
+) -> Result<(), StartError> {
     let apply = || {
         let policy = match admin {
             Some(admin) => {
@@ -31,12 +30,7 @@ pub(super) fn reload(
             }
             None => None,
         };
-        let acme_settings =
-            acme::Settings::read(&loaded.config, &loaded.base_dir, loaded.source.as_deref())?;
-        // ACME needs storage and a TLS listener, which are opened only at startup.
-        let can_order = startup_config.storage.is_some() && startup_config.proxy.tls.is_some();
-        let acme_settings = if can_order { acme_settings } else { None };
-        apply_loaded(gateway, server, status, loaded).map_err(with_bundling_hint)?;
+        apply_loaded(gateway, server, status, loaded, certificate).map_err(with_bundling_hint)?;
         if let Some((admin, policy)) = policy {
             admin.set_policy(policy);
             gateway
@@ -54,11 +48,11 @@ pub(super) fn reload(
                 tracing::warn!(target: LOG_TARGET, "{setting} has changed: restart to use the new one");
             }
         }
-        Ok(acme_settings)
+        Ok(())
     };
     let result = apply();
     match &result {
-        Ok(_) => tracing::info!(
+        Ok(()) => tracing::info!(
             target: LOG_TARGET,
             revision = gateway.control().state().revision(),
             "configuration file reloaded"
@@ -93,6 +87,7 @@ pub(crate) fn apply_loaded(
     server: &Server,
     #[cfg_attr(not(feature = "cluster"), expect(unused_variables))] status: &Status,
     loaded: &Loaded,
+    certificate: Option<TlsKeys>,
 ) -> Result<(), StartError> {
     let mut loaded = loaded.clone();
     let plugins = gateway.control().registry();
@@ -101,7 +96,6 @@ pub(crate) fn apply_loaded(
         .coerce_plugin_variables(loaded.resources.as_mut(), plugins);
     let source = loaded.source.as_deref();
     loaded.config.log_variable_warnings(source);
-    let keys = default_certificate(&loaded.config, &loaded.base_dir, source)?;
     let settings = Settings::read(&loaded.config, &loaded.base_dir, source)?;
     let declared = loaded.resources.as_ref().map(|bundle| DeclaredBundle {
         bundle,
@@ -143,8 +137,8 @@ pub(crate) fn apply_loaded(
     server.reload(gateway);
     // Keep a self-signed certificate generated at startup.
     let tls = loaded.config.proxy.tls.as_ref();
-    if keys.is_some() || tls.is_some_and(|tls| !tls.self_signed) {
-        server.set_default_certificate(keys);
+    if certificate.is_some() || tls.is_some_and(|tls| !tls.self_signed) {
+        server.set_default_certificate(certificate);
     }
     let is_open = |address: &ListenAddr| match address.path() {
         Some(path) => server

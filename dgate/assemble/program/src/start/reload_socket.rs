@@ -32,19 +32,26 @@ pub(crate) enum Action {
     Replace,
 }
 
-fn address(action: Action, pid: u32) -> io::Result<net::SocketAddr> {
-    abstract_address(socket_name(action, pid).as_bytes())
+impl Action {
+    fn socket_kind(self) -> &'static str {
+        match self {
+            Self::Reload => "reload",
+            Self::Replace => "replace",
+        }
+    }
 }
 
-fn socket_name(action: Action, pid: u32) -> String {
+/// The address of the socket of this kind that belongs to process `pid`.
+pub(super) fn named_after(kind: &str, pid: u32) -> io::Result<net::SocketAddr> {
+    abstract_address(socket_name(kind, pid).as_bytes())
+}
+
+fn socket_name(kind: &str, pid: u32) -> String {
     // Include the PID namespace, because containers that share a network namespace also share
     // abstract socket names, and each has its own PID 1.
     let pid_namespace =
         std::fs::metadata("/proc/self/ns/pid").map_or(0, |namespace| namespace.ino());
-    match action {
-        Action::Reload => format!("dgate-reload-{pid_namespace}-{pid}"),
-        Action::Replace => format!("dgate-replace-{pid_namespace}-{pid}"),
-    }
+    format!("dgate-{kind}-{pid_namespace}-{pid}")
 }
 
 /// The server side of the socket: the listener and the gateway's user ID, or `None` if binding
@@ -61,7 +68,8 @@ impl ReloadSocket {
     /// have bound the name.
     pub(super) fn open(action: Action) -> Self {
         let open = || -> io::Result<_> {
-            let listener = net::UnixListener::bind_addr(&address(action, std::process::id())?)?;
+            let address = named_after(action.socket_kind(), std::process::id())?;
+            let listener = net::UnixListener::bind_addr(&address)?;
             listener.set_nonblocking(true)?;
             let user = UnixStream::pair()?.0.peer_cred()?.uid();
             Ok((UnixListener::from_std(listener)?, user))
@@ -98,6 +106,11 @@ impl ReloadSocket {
 pub(super) struct WaitingClient(UnixStream);
 
 impl WaitingClient {
+    /// Completes when the client has stopped waiting. This method is cancel safe.
+    pub(super) async fn disconnected(&mut self) {
+        let _ = tokio::io::copy(&mut self.0, &mut tokio::io::sink()).await;
+    }
+
     pub(super) async fn respond(mut self, outcome: &(impl Serialize + Sync)) {
         let json = serde_json::to_vec(outcome).unwrap_or_default();
         // The result is also logged, so a disconnected client can be ignored.
@@ -105,25 +118,46 @@ impl WaitingClient {
     }
 }
 
-/// Requests an action from the gateway in process `pid`, and waits for the result.
-///
-/// # Errors
-/// The process is not a running gateway, or belongs to another user.
-pub(crate) async fn request<T: DeserializeOwned>(action: Action, pid: u32) -> io::Result<T> {
-    let stream = net::UnixStream::connect_addr(&address(action, pid)?)?;
-    stream.set_nonblocking(true)?;
-    let stream = UnixStream::from_std(stream)?;
-    // Verify the peer, because any process can bind an abstract socket name.
-    if stream.peer_cred()?.pid() != pid.try_into().ok() {
-        return Err(io::Error::other("its socket is bound by another process"));
+/// The client side of a request. Dropping it cancels a replacement that has not begun.
+pub(crate) struct Request {
+    stream: UnixStream,
+    user: u32,
+}
+
+impl Request {
+    /// Requests an action from the gateway in process `pid`. Needs a runtime.
+    ///
+    /// # Errors
+    /// The process is not a running gateway.
+    pub(crate) fn send(action: Action, pid: u32) -> io::Result<Self> {
+        let stream = net::UnixStream::connect_addr(&named_after(action.socket_kind(), pid)?)?;
+        stream.set_nonblocking(true)?;
+        let stream = UnixStream::from_std(stream)?;
+        // Verify the peer, because any process can bind an abstract socket name.
+        let peer = stream.peer_cred()?;
+        if peer.pid() != pid.try_into().ok() {
+            return Err(io::Error::other("its socket is bound by another process"));
+        }
+        let user = peer.uid();
+        Ok(Self { stream, user })
     }
-    let mut json = Vec::new();
-    stream
-        .take(MAX_OUTCOME_BYTES)
-        .read_to_end(&mut json)
-        .await?;
-    serde_json::from_slice(&json)
-        .map_err(|_| io::Error::other("the process has exited, or belongs to another user"))
+
+    /// The gateway's user ID.
+    pub(crate) fn user(&self) -> u32 {
+        self.user
+    }
+
+    /// Waits for the result.
+    ///
+    /// # Errors
+    /// The process has exited, or belongs to another user.
+    pub(crate) async fn result<T: DeserializeOwned>(self) -> io::Result<T> {
+        let mut json = Vec::new();
+        let mut stream = self.stream.take(MAX_OUTCOME_BYTES);
+        stream.read_to_end(&mut json).await?;
+        serde_json::from_slice(&json)
+            .map_err(|_| io::Error::other("the process has exited, or belongs to another user"))
+    }
 }
 
 /// Waits until the gateway in process `pid` has completed its startup. Returns `false` if it exits.
@@ -132,7 +166,7 @@ pub(crate) async fn request<T: DeserializeOwned>(action: Action, pid: u32) -> io
 /// The list of sockets cannot be read.
 pub(crate) async fn wait_until_serving(pid: u32) -> io::Result<bool> {
     // A connection would start a reload, so look the socket up instead.
-    let line_end = format!(" @{}\n", socket_name(Action::Reload, pid));
+    let line_end = format!(" @{}\n", socket_name(Action::Reload.socket_kind(), pid));
     while is_running(pid) {
         if String::from_utf8_lossy(&std::fs::read("/proc/net/unix")?).contains(&line_end) {
             return Ok(true);

@@ -6,14 +6,15 @@ use super::certificates::AutoCertificates;
 #[cfg(feature = "cluster")]
 use super::cluster::PendingFile;
 use super::notify::ServiceManager;
+use super::prepare::prepare;
 use super::reload::reload;
 #[cfg(feature = "telemetry")]
-use super::telemetry::{self, Telemetry};
+use super::telemetry::Telemetry;
 use super::watch::Watch;
 use dgate_admin::{ReloadOutcome, Running, ScheduledBackups, Status};
 use dgate_gateway::Gateway;
 use dgate_model::StartError;
-use dgate_model::config::{Config, Loaded, Reload};
+use dgate_model::config::{Config, Environment, Loaded, Reload};
 use dgate_server::Server;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -134,28 +135,35 @@ impl Reloader<'_> {
             ),
             _ => None,
         };
-        #[cfg(feature = "telemetry")]
-        let telemetry_settings =
-            telemetry::read(&loaded).map_err(|error| self.report_invalid(error))?;
-        let acme_settings = {
+        let prepared = prepare(&loaded, &Environment::of_process())
+            .map_err(|error| self.report_invalid(error))?;
+        {
             #[cfg(feature = "cluster")]
             let mut pending = self.pending_file.lock();
             let gateway = self.gateway;
             let server = self.server;
-            let result = self
-                .service_manager
-                .while_reloading(|| reload(&loaded, old, gateway, server, self.status, self.admin));
+            let certificate = prepared.certificate;
+            let result = self.service_manager.while_reloading(|| {
+                reload(
+                    &loaded,
+                    certificate,
+                    gateway,
+                    server,
+                    self.status,
+                    self.admin,
+                )
+            });
             // A successful reload supersedes the startup configuration that may still be waiting
             // for the cluster.
             #[cfg(feature = "cluster")]
             pending.take_if(|_| result.is_ok());
-            result?
-        };
+            result?;
+        }
         if let Some(install) = admin_certificate {
             install();
         }
         #[cfg(feature = "telemetry")]
-        if let Some(section) = self.telemetry.configure(telemetry_settings) {
+        if let Some(section) = self.telemetry.configure(prepared.telemetry) {
             let mut settings = self.gateway.server_settings().as_ref().clone();
             settings.pending_restart.push(section.to_owned());
             self.gateway.set_server_settings(settings);
@@ -167,6 +175,9 @@ impl Reloader<'_> {
         if self.watch.is_some() != (new.reload == Reload::Watch) {
             self.watch = start_watch(&loaded, load_started_at - FILE_CLOCK_LAG);
         }
+        // ACME needs storage and a TLS listener, which are opened only at startup.
+        let can_order = old.storage.is_some() && old.proxy.tls.is_some();
+        let acme_settings = prepared.acme.filter(|_| can_order);
         self.auto_certificates
             .configure(self.gateway, acme_settings)
             .await

@@ -3,8 +3,8 @@
 //!
 //! `systemctl restart` starts the new process only after the old one has exited, so one open event
 //! stream makes all new requests wait. Here, the old process starts its successor with the same
-//! arguments and sockets. When the successor waits for the storage, the old process reports it as
-//! `MAINPID`, and shuts down.
+//! arguments and sockets. The successor waits for the storage only after its `rehearsal`. The old
+//! process then reports it as `MAINPID`, and shuts down.
 
 use super::notify::ServiceManager;
 use dgate_control::Ledger;
@@ -16,14 +16,15 @@ use std::io::{self, BufRead, BufReader};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::process::Command;
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
+use std::time::Duration;
+use tokio::time::timeout;
 
 const LOG_TARGET: &str = "dgate::start::replace";
 
-/// How long the successor may take to read its configuration.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the successor's rehearsal may take, unless the command gives up earlier.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The result of a request to replace the process.
@@ -40,26 +41,28 @@ pub(crate) enum ReplaceOutcome {
 
 /// What is needed to start a successor.
 pub(super) struct Replacer {
-    /// Read at startup, because Linux changes the reported path when the file is replaced.
+    /// See [`executable`].
     executable: Option<PathBuf>,
     sockets: PassedSockets,
 }
 
 impl Replacer {
-    pub(super) fn new(sockets: PassedSockets) -> Self {
+    pub(super) fn new(executable: Option<PathBuf>, sockets: PassedSockets) -> Self {
         Self {
-            executable: std::env::current_exe().ok(),
+            executable,
             sockets,
         }
     }
 
-    /// Starts a successor. After [`ReplaceOutcome::Started`], this process must shut down.
+    /// Starts a successor. After [`ReplaceOutcome::Started`], this process must shut down. If
+    /// `cancelled` completes first, the successor is stopped.
     pub(super) async fn replace(
         &self,
         ledger: &Ledger,
         manager: &ServiceManager,
+        cancelled: impl Future<Output = ()>,
     ) -> ReplaceOutcome {
-        self.try_replace(ledger, manager)
+        self.try_replace(ledger, manager, cancelled)
             .await
             .unwrap_or_else(|error| {
                 tracing::warn!(target: LOG_TARGET, %error, "cannot replace this process");
@@ -71,6 +74,7 @@ impl Replacer {
         &self,
         ledger: &Ledger,
         manager: &ServiceManager,
+        cancelled: impl Future<Output = ()>,
     ) -> io::Result<ReplaceOutcome> {
         // A container ends with its first process.
         if !manager.is_present() || std::process::id() == 1 {
@@ -90,19 +94,16 @@ impl Replacer {
         let executable =
             executable.ok_or_else(|| io::Error::other("the path of the binary is unknown"))?;
         let pid = self.spawn(executable)?;
-        let started_at = Instant::now();
+        let mut waiting = pin!(timeout(START_TIMEOUT, cancelled));
         while !ledger.is_wanted() {
             if !is_running(pid) {
                 tracing::error!(target: LOG_TARGET, pid, "the new process has exited during startup: this process continues");
                 return Ok(ReplaceOutcome::Exited);
             }
-            if started_at.elapsed() >= START_TIMEOUT {
+            if timeout(POLL_INTERVAL, &mut waiting).await.is_ok() {
                 let _ = to_pid(pid).map(|pid| kill_process(pid, Signal::TERM));
-                return Err(io::Error::other(
-                    "the new process has not asked for the same storage in time",
-                ));
+                return Err(io::Error::other("the new process was not ready in time"));
             }
-            sleep(POLL_INTERVAL).await;
         }
         tracing::info!(target: LOG_TARGET, pid, "a new process takes over");
         manager.send_state(&[NotifyState::MainPid(pid)]);
@@ -126,6 +127,26 @@ impl Replacer {
         let pid = line.trim().parse();
         pid.map_err(|_| io::Error::other("/bin/sh has not started the new process"))
     }
+}
+
+/// The path by which this process was started, with its symbolic links, which may lead to another
+/// release later. Call it early in the startup, while the path still leads to this binary.
+pub(super) fn executable() -> Option<PathBuf> {
+    let resolved = std::env::current_exe().ok()?;
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let candidates = if program.components().count() > 1 {
+        vec![program]
+    } else {
+        let search_path = std::env::var_os("PATH").unwrap_or_default();
+        let folders = std::env::split_paths(&search_path);
+        folders.map(|folder| folder.join(&program)).collect()
+    };
+    // The parent process may have passed any name as the first argument.
+    let as_started = candidates
+        .into_iter()
+        .filter_map(|path| std::path::absolute(path).ok())
+        .find(|path| path.canonicalize().is_ok_and(|target| target == resolved));
+    Some(as_started.unwrap_or(resolved))
 }
 
 fn to_pid(pid: u32) -> Option<Pid> {

@@ -4,27 +4,30 @@
 use super::builder::{ConfigFile, warn_developer};
 #[cfg(feature = "cluster")]
 use super::cluster::PendingFile;
+use super::prepare::prepare;
+use super::rehearsal::{rehearse, try_addresses};
 use super::reloader::start_watch;
 use super::running::StartReport;
 use super::serving::{ReloadSettings, StartConfig, StartPlan};
 use super::signals::Signals;
 use super::site::{self, Site};
 use super::status_endpoints::StatusEndpoints;
+use super::successor_report::ReportChannel;
 use super::watch::Watch;
 use super::{
     Builder, control_runtime, demo, in_scoped_thread, orphans, run_on_detached_thread, warnings,
 };
-use dgate_acme as acme;
 use dgate_core::internal::gateway::GatewayContext;
 use dgate_gateway::{DeclaredBundle, Gateway, apply_bundle};
 use dgate_model::StartError;
 use dgate_model::config::settings::ServerSettings;
-use dgate_model::config::{Config, Files, Loaded, Node};
+use dgate_model::config::{Config, Environment, Files, Loaded, Node};
 use dgate_server::InheritedListeners;
 use dgate_telemetry::logging;
 use dgate_telemetry::ring::LogRing;
 use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime};
+use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
 const LOG_TARGET: &str = "dgate::start::run";
@@ -62,7 +65,7 @@ impl Builder {
     }
 
     pub(super) async fn run_in_thread(
-        mut self,
+        self,
         started: Option<oneshot::Sender<StartReport>>,
     ) -> Result<(), StartError> {
         // Nothing is sent. The channel closes when the caller drops this future.
@@ -74,36 +77,53 @@ impl Builder {
         // A reload blocks its thread, so it must not run on the application's runtime.
         let run = move || {
             GatewayContext::for_new_gateway().enter_thread();
-            let site = self.check_site()?;
-            // Startup, the cluster and every reload must declare the same resources.
-            let streams = std::mem::take(&mut self.streams);
-            let file = self.file.clone().filter(ConfigFile::is_on_disk);
-            let file = file.map(|file| ConfigFile::WithStreams(file.into(), streams.clone()));
-            let load_began = SystemTime::now();
-            // Parse the file on a temporary thread. Otherwise, the allocator would retain the freed
-            // syntax tree's memory for this mostly idle thread.
-            let loaded = in_scoped_thread("dgate-load", || self.take_config())??;
-            let mut loaded = loaded.unwrap_or_else(|| self.default_config());
-            super::streams::declare(&streams, &mut loaded.resources);
-            let (log, log_ring) = self.set_up_process(&loaded.config)?;
-            let watch = if file.is_some() {
-                start_watch(&loaded, load_began)
-            } else {
-                None
-            };
-            // `config.resources` duplicates `loaded.resources` and was only needed to start the
-            // file watcher, so free the memory.
-            loaded.config.resources = None;
             let runtime = control_runtime()?;
-            let running = self.run_until_stopped(loaded, file, watch, site, log_ring, caller);
-            let result = runtime.block_on(running);
-            runtime.shutdown_timeout(BLOCKING_THREADS_TIMEOUT);
-            if let (Some(log), Ok(Some(deadline))) = (log, &result) {
-                flush_until(log, *deadline);
+            let report = self.predecessor().and_then(|pid| {
+                let _entered = runtime.enter();
+                ReportChannel::connect(pid).ok()
+            });
+            let result = self.run_blocking(runtime, caller);
+            if let (Some(report), Err(error)) = (report, &result) {
+                report.send(error);
             }
-            result.map(drop)
+            result
         };
         run_on_detached_thread("dgate-run", run).await?
+    }
+
+    /// The process that has started this one for `dgate reload --replace`.
+    fn predecessor(&self) -> Option<u32> {
+        dgate_server::predecessor().filter(|_| !self.is_embedded)
+    }
+
+    fn run_blocking(mut self, runtime: Runtime, caller: Caller) -> Result<(), StartError> {
+        let site = self.check_site()?;
+        // Startup, the cluster and every reload must declare the same resources.
+        let streams = std::mem::take(&mut self.streams);
+        let file = self.file.clone().filter(ConfigFile::is_on_disk);
+        let file = file.map(|file| ConfigFile::WithStreams(file.into(), streams.clone()));
+        let load_began = SystemTime::now();
+        // Parse the file on a temporary thread. Otherwise, the allocator would retain the freed
+        // syntax tree's memory for this mostly idle thread.
+        let loaded = in_scoped_thread("dgate-load", || self.take_config())??;
+        let mut loaded = loaded.unwrap_or_else(|| self.default_config());
+        super::streams::declare(&streams, &mut loaded.resources);
+        let (log, log_ring) = self.set_up_process(&loaded.config)?;
+        let watch = if file.is_some() {
+            start_watch(&loaded, load_began)
+        } else {
+            None
+        };
+        // `config.resources` duplicates `loaded.resources` and was only needed to start the
+        // file watcher, so free the memory.
+        loaded.config.resources = None;
+        let running = self.run_until_stopped(loaded, file, watch, site, log_ring, caller);
+        let result = runtime.block_on(running);
+        runtime.shutdown_timeout(BLOCKING_THREADS_TIMEOUT);
+        if let (Some(log), Ok(Some(deadline))) = (log, &result) {
+            flush_until(log, *deadline);
+        }
+        result.map(drop)
     }
 
     /// Starts logging and raises the open file limit, unless the process is the application's.
@@ -182,6 +202,7 @@ impl Builder {
         log_ring: LogRing,
         caller: Caller,
     ) -> Result<Option<Instant>, StartError> {
+        let executable = super::replace::executable();
         let mut future_dropped = caller.future_dropped;
         let custom_listeners = self.custom_listeners()?;
         let custom_admin = self.admin.take();
@@ -211,9 +232,13 @@ impl Builder {
             let detail = "--domain is for a single gateway: in a cluster, declare the domain and its route under `resources`";
             return Err(site::invalid(detail.to_owned()));
         }
-        let acme_settings = read_acme_settings(&start_config)?;
-        #[cfg(feature = "telemetry")]
-        let telemetry_settings = super::telemetry::read(&loaded)?;
+        let mut prepared = prepare(&loaded, &Environment::of_process())?;
+        if let Some(admin) = &custom_admin {
+            admin.check()?;
+        }
+        if config.storage.is_none() && prepared.acme.take().is_some() {
+            tracing::warn!(target: LOG_TARGET, "no certificates are ordered, because storage is disabled");
+        }
         warn_if_lock_timeout_too_short(config);
         for warning in config.proxy.warnings() {
             tracing::warn!(target: LOG_TARGET, "{}", warning.detail);
@@ -230,10 +255,29 @@ impl Builder {
         } else {
             InheritedListeners::from_process()
         };
+        let predecessor = self.predecessor();
+        if let Some(pid) = predecessor {
+            let admin = custom_admin.as_ref();
+            try_addresses(
+                &loaded,
+                &prepared,
+                &custom_listeners,
+                admin,
+                &inherited,
+                pid,
+            )?;
+        }
         let status_endpoints = StatusEndpoints::open_if_free(config, &inherited);
+        let build = async {
+            let mut builder = self.loaded(loaded);
+            if predecessor.is_some() {
+                builder = builder.in_thread(rehearse).await?;
+            }
+            builder.in_thread(Self::build_now).await
+        };
         // Opening the storage may wait for another process. Signals still work in the meantime.
         let gateway = tokio::select! {
-            built = self.loaded(loaded).build_in_thread() => built?,
+            built = build => built?,
             _ = &mut future_dropped => return stopped_during_start(),
             _ = signals.term.recv() => return stopped_during_start(),
             _ = signals.int.recv() => return stopped_during_start(),
@@ -264,10 +308,9 @@ impl Builder {
             custom_listeners,
             custom_admin,
             status_endpoints,
-            acme_settings,
+            prepared,
+            executable,
             reports_unused_storage,
-            #[cfg(feature = "telemetry")]
-            telemetry_settings,
             log_ring,
         };
         let serving = plan.start(&gateway, &start_config, &mut inherited).await?;
@@ -291,21 +334,6 @@ impl Builder {
         );
         Ok(stopped.await)
     }
-}
-
-/// Returns the ACME settings, if both ACME and storage are enabled.
-fn read_acme_settings(start_config: &StartConfig) -> Result<Option<acme::Settings>, StartError> {
-    let StartConfig {
-        config,
-        base_dir,
-        path,
-    } = start_config;
-    let settings = acme::Settings::read(config, base_dir, path.as_deref())?;
-    if settings.is_some() && config.storage.is_none() {
-        tracing::warn!(target: LOG_TARGET, "no certificates are ordered, because storage is disabled");
-        return Ok(None);
-    }
-    Ok(settings)
 }
 
 /// How long shutdown waits for blocked threads, for example in a DNS lookup.

@@ -50,6 +50,7 @@ impl Builder {
         let loaded = self.take_config()?.unwrap_or_else(|| self.default_config());
         let config = loaded.config.clone();
         let base_dir = loaded.base_dir.clone();
+        #[cfg(any(feature = "admin", feature = "tls"))]
         let source = loaded.source.clone();
         reject_unsupported(&config)?;
         let ignored = ignored_settings(&config);
@@ -69,10 +70,13 @@ impl Builder {
             .admin
             .take()
             .or_else(|| super::listeners::configured_admin(&config, &base_dir, source.as_deref()));
+        #[cfg(feature = "tls")]
+        let certificate =
+            super::listeners::default_certificate(&config, &base_dir, source.as_deref())?;
         self.is_started_by_run = true;
         // Opening the storage may wait for another process.
         let gateway = tokio::select! {
-            built = self.loaded(loaded).build_in_thread() => built?,
+            built = self.loaded(loaded).in_thread(Self::build_now) => built?,
             _ = stop.recv() => return Ok(()),
         };
         let mut settings = ServerSettings::clone(&gateway.server_settings());
@@ -86,7 +90,13 @@ impl Builder {
 
         // Everything that can fail runs before the first connection is accepted.
         let state = gateway.control().state();
-        let mut listen = listeners(&config, &base_dir, source.as_deref(), &state)?;
+        let mut listen = listeners(
+            &config,
+            &base_dir,
+            #[cfg(feature = "tls")]
+            certificate,
+            &state,
+        )?;
         drop(state);
         listen.extend(custom_listeners);
         if let Some(max) = config.metrics.max_routes {

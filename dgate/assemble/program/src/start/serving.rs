@@ -8,6 +8,7 @@ use super::cluster::{PendingFile, spawn_resource_apply, start_cluster};
 use super::listeners::{configured_admin, listeners};
 use super::notify::ServiceManager;
 use super::optional_parts::OptionalParts;
+use super::prepare::Prepared;
 use super::reload_socket::{Action, ReloadSocket};
 use super::reloader::Reloader;
 use super::replace::{ReplaceOutcome, Replacer};
@@ -19,7 +20,6 @@ use super::status_endpoints::StatusEndpoints;
 use super::telemetry::Telemetry;
 use super::warnings;
 use super::watch::Watch;
-use dgate_acme as acme;
 use dgate_admin::{
     Admin, ListenerRole, ReloadRequest, Running, ScheduledBackups, Status, StatusListener,
 };
@@ -54,10 +54,10 @@ pub(super) struct StartPlan {
     pub(super) custom_listeners: Vec<Listen>,
     pub(super) custom_admin: Option<Admin>,
     pub(super) status_endpoints: Option<StatusEndpoints>,
-    pub(super) acme_settings: Option<acme::Settings>,
+    pub(super) prepared: Prepared,
+    /// The binary that `--replace` starts.
+    pub(super) executable: Option<PathBuf>,
     pub(super) reports_unused_storage: bool,
-    #[cfg(feature = "telemetry")]
-    pub(super) telemetry_settings: Option<dgate_telemetry::otlp::Settings>,
     pub(super) log_ring: LogRing,
 }
 
@@ -79,7 +79,7 @@ impl StartPlan {
         let mut listen = listeners(
             config,
             base_dir,
-            path.as_deref(),
+            self.prepared.certificate,
             &gateway.control().state(),
         )?;
         listen.extend(self.custom_listeners);
@@ -114,7 +114,7 @@ impl StartPlan {
         // but before the first handshake.
         let mut auto_certificates = AutoCertificates::default();
         auto_certificates
-            .configure(gateway, self.acme_settings)
+            .configure(gateway, self.prepared.acme)
             .await?;
         let (reloader, reload_requests) = mpsc::channel(1);
         let mut status = Status::new(&server).with_reloader(reloader);
@@ -131,7 +131,7 @@ impl StartPlan {
         }
         let status = Arc::new(status);
         #[cfg(feature = "telemetry")]
-        let telemetry = Telemetry::start(self.telemetry_settings, gateway, &status, &self.log_ring);
+        let telemetry = Telemetry::start(self.prepared.telemetry, gateway, &status, &self.log_ring);
         server.release();
         #[cfg(feature = "js")]
         gateway.control().run_schedules();
@@ -180,7 +180,7 @@ impl StartPlan {
         let process_requests = ProcessRequests {
             reload_socket,
             replace_socket,
-            replacer: Replacer::new(inherited.take_originals()),
+            replacer: Replacer::new(self.executable, inherited.take_originals()),
         };
         let service_manager = if self.is_embedded {
             ServiceManager::none()
@@ -377,7 +377,6 @@ impl BoundAdmin {
         inherited: &mut InheritedListeners,
     ) -> Result<Self, StartError> {
         let admin = admin.with_default_log_ring(log_ring);
-        admin.check()?;
         let listener = admin.bind(inherited)?;
         Ok(Self { admin, listener })
     }
@@ -399,9 +398,10 @@ async fn reload_until_stopped(
             _ = signals.hangup.recv() => None,
             () = reloader.wait_for_change() => None,
             request = requests.reload_socket.next_request() => Some(request),
-            client = requests.replace_socket.next_request() => {
+            mut client = requests.replace_socket.next_request() => {
                 let ledger = reloader.gateway.control().ledger();
-                let outcome = requests.replacer.replace(ledger, reloader.service_manager).await;
+                let manager = reloader.service_manager;
+                let outcome = requests.replacer.replace(ledger, manager, client.disconnected()).await;
                 client.respond(&outcome).await;
                 if matches!(outcome, ReplaceOutcome::Started(_)) {
                     return Stop::Replaced;

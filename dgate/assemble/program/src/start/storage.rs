@@ -21,6 +21,28 @@ pub(crate) fn open(
     Ok(Arc::new(ledger))
 }
 
+/// Opens a scratch copy of the storage that another process is using. Returns `None` if none is.
+#[cfg(all(feature = "cli", feature = "sled"))]
+pub(super) fn open_scratch(
+    config: &StorageConfig,
+    base_dir: &Path,
+) -> Result<Option<Arc<Ledger>>, StartError> {
+    let store = dgate_store::open_scratch(&base_dir.join(&config.path));
+    let Some(store) = store.map_err(|error| StartError::Storage(error.to_string()))? else {
+        return Ok(None);
+    };
+    let ledger = load_ledger(store, config, base_dir, key_from_environment()?)?;
+    Ok(Some(Arc::new(ledger)))
+}
+
+#[cfg(all(feature = "cli", not(feature = "sled")))]
+pub(super) fn open_scratch(
+    config: &StorageConfig,
+    base_dir: &Path,
+) -> Result<Option<Arc<Ledger>>, StartError> {
+    on_disk(config, base_dir).map(|ledger| Some(Arc::new(ledger)))
+}
+
 fn in_memory() -> Result<Ledger, StartError> {
     let ledger = match state_key_from_environment() {
         Ok(Some(key)) => Ledger::in_memory_with_key(key),
@@ -54,33 +76,58 @@ fn derive_state_key(_: &str) -> Result<[u8; 32], String> {
 
 #[cfg(feature = "sled")]
 fn on_disk(config: &StorageConfig, base_dir: &Path) -> Result<Ledger, StartError> {
-    use dgate_control::Codec;
-    use dgate_store::seal::KEY_FILE;
-    use dgate_store::{Sealer, StoreError, open_or_defer, ownership_advice};
-
     let path = base_dir.join(&config.path);
-    let storage_error = |error: String| StartError::Storage(error);
-    let open_error = |error: String| match ownership_advice(&path) {
-        Some(advice) => storage_error(format!("{error}; {advice}")),
-        None => storage_error(error),
-    };
-    let env_key = Environment::of_process().value("DGATE_SECRET_KEY");
-    let env_key = env_key.map_err(|error| storage_error(error.to_string()))?;
+    let env_key = key_from_environment()?;
     let quota = config.quota.map(u64::from);
-    let store = open_or_defer(&path, config.lock_timeout.get(), quota).map_err(|error| {
-        open_error(
-            if error.is_write_rejection() && !path.join("state").exists() {
+    let store =
+        dgate_store::open_or_defer(&path, config.lock_timeout.get(), quota).map_err(|error| {
+            let message = if error.is_write_rejection() && !path.join("state").exists() {
                 format!("{error}; with DGATE_STORAGE=none, the state is only in memory")
             } else {
                 error.to_string()
-            },
-        )
-    })?;
+            };
+            open_error(&path, message)
+        })?;
+    let ledger = load_ledger(store, config, base_dir, env_key)?;
+    tracing::info!(target: LOG_TARGET, path = %path.display(), revision = ledger.published().revision(), "storage opened");
+    // Called for its side effect of logging an unwritable disk.
+    ledger.storage().0.disk();
+    Ok(ledger.with_unsaved_files(path))
+}
+
+#[cfg(feature = "sled")]
+fn key_from_environment() -> Result<Option<String>, StartError> {
+    let key = Environment::of_process().value("DGATE_SECRET_KEY");
+    let key = key.map_err(|error| StartError::Storage(error.to_string()))?;
+    Ok(key.filter(|text| !text.trim().is_empty()))
+}
+
+#[cfg(feature = "sled")]
+fn open_error(path: &Path, error: String) -> StartError {
+    StartError::Storage(match dgate_store::ownership_advice(path) {
+        Some(advice) => format!("{error}; {advice}"),
+        None => error,
+    })
+}
+
+/// Finds the encryption key, and reads the state from an open store.
+#[cfg(feature = "sled")]
+fn load_ledger(
+    store: Arc<dyn dgate_store::Store>,
+    config: &StorageConfig,
+    base_dir: &Path,
+    env_key: Option<String>,
+) -> Result<Ledger, StartError> {
+    use dgate_control::Codec;
+    use dgate_store::seal::KEY_FILE;
+    use dgate_store::{Sealer, StoreError};
+
+    let path = base_dir.join(&config.path);
+    let storage_error = |error: String| StartError::Storage(error);
     let key_file = config
         .secret_key_file
         .as_ref()
         .map(|file| base_dir.join(file));
-    let env_key = env_key.filter(|text| !text.trim().is_empty());
     let file = key_file.clone().unwrap_or_else(|| path.join(KEY_FILE));
     // Do not generate a key to replace a lost one, because it could not decrypt the stored values.
     if env_key.is_none()
@@ -96,16 +143,12 @@ fn on_disk(config: &StorageConfig, base_dir: &Path) -> Result<Ledger, StartError
         )));
     }
     let sealer = Sealer::load(key_file.as_deref(), env_key.as_deref(), &path)
-        .map_err(|e| open_error(e.to_string()))?;
+        .map_err(|e| open_error(&path, e.to_string()))?;
     if let Some(new_key_file) = sealer.made() {
         tracing::info!(target: LOG_TARGET, path = %new_key_file.display(), "created an encryption key for sensitive fields: keep a copy of it elsewhere");
     }
-    let ledger = Ledger::open(store, Codec::sealed(sealer), config.history)
-        .map_err(|e| storage_error(format!("storage {}: {e}", path.display())))?;
-    tracing::info!(target: LOG_TARGET, path = %path.display(), revision = ledger.published().revision(), "storage opened");
-    // Called for its side effect of logging an unwritable disk.
-    ledger.storage().0.disk();
-    Ok(ledger.with_unsaved_files(path))
+    Ledger::open(store, Codec::sealed(sealer), config.history)
+        .map_err(|e| storage_error(format!("storage {}: {e}", path.display())))
 }
 
 #[cfg(not(feature = "sled"))]

@@ -3,8 +3,6 @@
 use dgate_admin::Status;
 use dgate_core::internal::timeline::Tracer;
 use dgate_gateway::Gateway;
-use dgate_model::StartError;
-use dgate_model::config::{Environment, Loaded};
 use dgate_model::resource::State;
 use dgate_telemetry::metrics::Metrics;
 use dgate_telemetry::otlp::{Exporter, Settings, Source};
@@ -49,18 +47,6 @@ impl Source for TelemetrySource {
     fn collect_logs(&self) {
         self.logs.collect();
     }
-}
-
-/// Reads the `telemetry` section, including the files and environment variables it depends on.
-pub(super) fn read(loaded: &Loaded) -> Result<Option<Settings>, StartError> {
-    let source = loaded.source.as_deref();
-    let env = Environment::of_process();
-    Ok(Settings::read(
-        &loaded.config,
-        &loaded.base_dir,
-        source,
-        &env,
-    )?)
 }
 
 impl Telemetry {

@@ -69,6 +69,11 @@ impl StateMachine {
     /// installation that a crash interrupted.
     pub(super) fn new(control: Arc<Control>, folder: &Path) -> io::Result<Self> {
         snapshots::recover(&control, folder)?;
+        Self::load(control, folder)
+    }
+
+    /// Like [`Self::new`], but leaves the files in `folder` alone.
+    pub(super) fn load(control: Arc<Control>, folder: &Path) -> io::Result<Self> {
         let applied_state = control.ledger().position().map_err(io::Error::other)?;
         let applied_state = applied_state
             .map(|bytes| serde_json::from_slice(&bytes))

@@ -31,6 +31,7 @@ mod created;
 mod deferred;
 mod failure;
 mod files;
+mod live;
 mod log;
 mod open;
 mod operations;
@@ -44,12 +45,14 @@ mod recovery_tests;
 mod rejections;
 mod reserve;
 mod running;
+mod scratch;
 mod space;
 mod synced;
 #[cfg(test)]
 mod tests;
 
 pub use deferred::open_or_defer;
+pub use scratch::open_scratch;
 
 use super::folder::set_owner_and_gitignore;
 use super::{Batch, DiskStatus, Priority, Store, StoreError, Visit};

@@ -34,10 +34,7 @@ const TREE: &[u8] = b"__sled__default";
 
 /// A read-only view of a store. The files must not be modified while it is open.
 pub(super) struct ReadOnlyStore {
-    folder: PathBuf,
-    log: File,
-    length: u64,
-    pages: PageTable,
+    reader: PageReader,
     /// Each leaf's lowest key and page ID, in ascending key order.
     leaves: Vec<(Vec<u8>, u64)>,
     /// Caches the last leaf read and its page ID, because a value's chunks are adjacent.
@@ -48,17 +45,25 @@ pub(super) struct ReadOnlyStore {
     checksum: Checksum,
 }
 
+/// Reads the pages that a page table lists.
+pub(super) struct PageReader {
+    pub(super) folder: PathBuf,
+    pub(super) log: File,
+    pub(super) length: u64,
+    pub(super) pages: PageTable,
+}
+
 /// A decoded tree node with its updates applied.
 #[derive(Default)]
-struct Node {
+pub(super) struct Node {
     /// The right sibling, or 0.
-    next: u64,
-    lowest: Vec<u8>,
+    pub(super) next: u64,
+    pub(super) lowest: Vec<u8>,
     /// The exclusive upper bound of the keys, which is empty for the last node.
-    end: Vec<u8>,
+    pub(super) end: Vec<u8>,
     /// `None` for a leaf.
-    first_child: Option<u64>,
-    entries: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(super) first_child: Option<u64>,
+    pub(super) entries: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl ReadOnlyStore {
@@ -90,17 +95,14 @@ impl ReadOnlyStore {
 
     fn from_pages(folder: &Path, log: File, pages: PageTable, synced: SyncPoint) -> Result<Self> {
         let mut store = Self {
-            folder: folder.to_owned(),
-            length: log.metadata()?.len(),
-            log,
-            pages,
+            reader: PageReader::new(folder, log, pages)?,
             leaves: Vec::new(),
             last_leaf: Mutex::new(None),
             sequence: 0,
             checksum: Checksum::default(),
         };
         // A store that has never been synced may have no pages.
-        if !store.pages.all.is_empty() {
+        if !store.reader.pages.all.is_empty() {
             store.read_leaves()?;
         }
         match store.value(record::FORMAT_KEY)? {
@@ -135,9 +137,9 @@ impl ReadOnlyStore {
         let log = File::open(folder.join("db"))?;
         let store = Self::from_pages(folder, log, inspection.pages.clone(), inspection.synced)?;
         let leaves: HashSet<u64> = store.leaves.iter().map(|(_, page)| *page).collect();
-        for (number, page) in (0..).zip(&store.pages.all) {
+        for (number, page) in (0..).zip(&store.reader.pages.all) {
             if matches!(page, Page::Used(_)) && !leaves.contains(&number) {
-                store.payloads(number)?;
+                store.reader.payloads(number)?;
             }
         }
         Ok(store.checksum)
@@ -146,11 +148,11 @@ impl ReadOnlyStore {
     /// Fills `leaves` and `checksum` by following sibling links from the first leaf. Parent nodes
     /// are not used, because they do not reflect unfinished splits or merges.
     fn read_leaves(&mut self) -> Result<()> {
-        let mut page = self.root()?;
+        let mut page = self.reader.root()?;
         let mut end = Vec::new();
         let mut missing_chunks = 0;
-        for _ in 0..self.pages.all.len() {
-            let node = self.node(page)?;
+        for _ in 0..self.reader.pages.all.len() {
+            let node = self.reader.node(page)?;
             if let Some(child) = node.first_child {
                 page = child;
                 continue;
@@ -182,53 +184,12 @@ impl ReadOnlyStore {
         Err(invalid(page))
     }
 
-    fn root(&self) -> Result<u64> {
-        let trees = self.payloads(0)?.pop().unwrap_or_default();
-        let mut rest = PayloadCursor(&trees);
-        while let Some(name) = rest.bytes()
-            && let Some(root) = rest.number()
-        {
-            if name == TREE {
-                return Ok(root);
-            }
-        }
-        Err(invalid(0))
-    }
-
-    fn node(&self, page: u64) -> Result<Node> {
-        Node::decode(&self.payloads(page)?).ok_or_else(|| invalid(page))
-    }
-
-    /// Reads the payloads of a full page and its incremental updates.
-    fn payloads(&self, page: u64) -> Result<Vec<Vec<u8>>> {
-        let Some(Page::Used(parts)) = self.pages.all.get(page as usize) else {
-            return Err(invalid(page));
-        };
-        parts.iter().map(|part| self.payload(page, part)).collect()
-    }
-
-    fn payload(&self, page: u64, PageFragment { location, .. }: &PageFragment) -> Result<Vec<u8>> {
-        let mut bytes = vec![0; location.size.max(MAX_MESSAGE_HEADER) as usize];
-        let available = (bytes.len() as u64).min(self.length.saturating_sub(location.offset));
-        self.log
-            .read_exact_at(&mut bytes[..available as usize], location.offset)?;
-        let found = Message::decode(&bytes, location.position);
-        let found = found.filter(|(message, _)| message.page == page);
-        let (message, _) = found.ok_or_else(|| invalid(page))?;
-        let Some(blob) = message.blob_name() else {
-            return Ok(message.payload.to_vec());
-        };
-        // A checksum and the kind come first. The entries have their own checksums.
-        let bytes = read_whole(&self.folder.join("blobs").join(blob.to_string()))?;
-        Ok(bytes.get(5..).ok_or_else(|| invalid(page))?.to_vec())
-    }
-
     fn leaf(&self, page: u64) -> Result<Arc<Node>> {
         let last_leaf = self.last_leaf.lock().clone();
         if let Some((_, node)) = last_leaf.filter(|(last_leaf, _)| *last_leaf == page) {
             return Ok(node);
         }
-        let node = Arc::new(self.node(page)?);
+        let node = Arc::new(self.reader.node(page)?);
         *self.last_leaf.lock() = Some((page, node.clone()));
         Ok(node)
     }
@@ -295,7 +256,59 @@ impl ReadOnlyStore {
     }
 }
 
-fn in_order<I: DoubleEndedIterator>(
+impl PageReader {
+    pub(super) fn new(folder: &Path, log: File, pages: PageTable) -> Result<Self> {
+        Ok(Self {
+            folder: folder.to_owned(),
+            length: log.metadata()?.len(),
+            log,
+            pages,
+        })
+    }
+
+    pub(super) fn root(&self) -> Result<u64> {
+        let trees = self.payloads(0)?.pop().unwrap_or_default();
+        let mut rest = PayloadCursor(&trees);
+        while let Some(name) = rest.bytes()
+            && let Some(root) = rest.number()
+        {
+            if name == TREE {
+                return Ok(root);
+            }
+        }
+        Err(invalid(0))
+    }
+
+    pub(super) fn node(&self, page: u64) -> Result<Node> {
+        Node::decode(&self.payloads(page)?).ok_or_else(|| invalid(page))
+    }
+
+    /// Reads the payloads of a full page and its incremental updates.
+    fn payloads(&self, page: u64) -> Result<Vec<Vec<u8>>> {
+        let Some(Page::Used(parts)) = self.pages.all.get(page as usize) else {
+            return Err(invalid(page));
+        };
+        parts.iter().map(|part| self.payload(page, part)).collect()
+    }
+
+    fn payload(&self, page: u64, PageFragment { location, .. }: &PageFragment) -> Result<Vec<u8>> {
+        let mut bytes = vec![0; location.size.max(MAX_MESSAGE_HEADER) as usize];
+        let available = (bytes.len() as u64).min(self.length.saturating_sub(location.offset));
+        self.log
+            .read_exact_at(&mut bytes[..available as usize], location.offset)?;
+        let found = Message::decode(&bytes, location.position);
+        let found = found.filter(|(message, _)| message.page == page);
+        let (message, _) = found.ok_or_else(|| invalid(page))?;
+        let Some(blob) = message.blob_name() else {
+            return Ok(message.payload.to_vec());
+        };
+        // A checksum and the kind come first. The entries have their own checksums.
+        let bytes = read_whole(&self.folder.join("blobs").join(blob.to_string()))?;
+        Ok(bytes.get(5..).ok_or_else(|| invalid(page))?.to_vec())
+    }
+}
+
+pub(super) fn in_order<I: DoubleEndedIterator>(
     mut all: I,
     is_ascending: bool,
 ) -> impl Iterator<Item = I::Item> {
@@ -308,7 +321,7 @@ fn in_order<I: DoubleEndedIterator>(
     })
 }
 
-fn invalid(page: u64) -> OpenFailure {
+pub(super) fn invalid(page: u64) -> OpenFailure {
     OpenFailure::Damaged(format!("page {page} cannot be read"))
 }
 

@@ -9,6 +9,8 @@
 //! the same module to time out again.
 
 use super::{Engine, Failed, PreparedModule};
+use crate::engine::services::Services;
+use crate::engine::store::{DocumentStore, SecretStore};
 use crate::engine::websockets::Lease;
 use crate::invocation::group::Group;
 use parking_lot::{Condvar, Mutex};
@@ -138,7 +140,7 @@ impl Preloaded {
     }
 }
 
-// Used by `dgate-snapshot`.
+// Used by `dgate-snapshot` and `dgate-program`.
 #[doc(hidden)]
 impl Engine {
     /// Returns a clone that retains the groups it compiles in `preloaded`.
@@ -146,6 +148,20 @@ impl Engine {
         Self {
             preloaded: Some(preloaded.clone()),
             ..self.clone()
+        }
+    }
+
+    /// Creates an engine with other stores that reuses the groups which this one retains.
+    pub fn with_other_stores(
+        &self,
+        state: Arc<dyn DocumentStore>,
+        secrets: Arc<dyn SecretStore>,
+    ) -> Self {
+        let threads = self.services.threads.clone();
+        Self {
+            services: Services::with_threads(Some(state), Some(secrets), None, threads),
+            loads: self.loads.clone(),
+            preloaded: None,
         }
     }
 

@@ -58,7 +58,7 @@ pub(crate) struct Services {
     pub(crate) lacks_state: bool,
     /// Whether `secrets` is a stand-in for the store of each request's gateway.
     pub(crate) lacks_secrets: bool,
-    pub(crate) threads: Threads,
+    pub(crate) threads: Arc<Threads>,
     /// Each background task holds a clone, so that graceful shutdown can wait for it.
     pub(crate) background_tasks: Arc<()>,
     /// Set only for CLI commands and Admin API test runs.
@@ -71,6 +71,15 @@ impl Services {
         secrets: Option<Arc<dyn SecretStore>>,
         host_environment: Option<Arc<dyn HostEnvironment>>,
     ) -> Arc<Self> {
+        Self::with_threads(state, secrets, host_environment, Arc::default())
+    }
+
+    pub(crate) fn with_threads(
+        state: Option<Arc<dyn DocumentStore>>,
+        secrets: Option<Arc<dyn SecretStore>>,
+        host_environment: Option<Arc<dyn HostEnvironment>>,
+        threads: Arc<Threads>,
+    ) -> Arc<Self> {
         let client = fetch_client(None);
         Arc::new(Self {
             dialer: client.dialer(),
@@ -82,7 +91,7 @@ impl Services {
             lacks_secrets: secrets.is_none() && host_environment.is_none(),
             state: state.unwrap_or_else(|| Arc::new(MemoryState::default())),
             secrets: secrets.unwrap_or_else(|| Arc::new(MemorySecrets::default())),
-            threads: Threads::default(),
+            threads,
             background_tasks: Arc::default(),
             host_environment,
         })

@@ -5,7 +5,7 @@
 //! port once it is free. A gateway sets `SO_REUSEPORT` after binding, which lets the new process
 //! recognize it. If any other process owns the port, startup fails.
 
-use crate::inherited::{InheritedListeners, is_predecessor_running};
+use crate::inherited::{InheritedListeners, predecessor};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
@@ -71,7 +71,7 @@ impl Port {
     /// current runtime.
     pub(super) async fn open(self) -> io::Result<Udp> {
         if let Some(socket) = self.socket {
-            while self.is_inherited && is_predecessor_running() {
+            while self.is_inherited && predecessor().is_some() {
                 sleep(BIND_RETRY_INTERVAL).await;
             }
             return Udp::new(socket, self.address);

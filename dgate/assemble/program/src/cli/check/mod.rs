@@ -1,10 +1,8 @@
 //! `dgate check`: validates configuration files, bundles and modules without a gateway.
 
-use crate::built_in_plugins;
 use crate::start::Builder;
-use crate::start::listeners::default_certificate;
+use crate::start::prepare::prepare;
 use crate::start::warnings::{bundling_hint, unused_storage};
-use dgate_admin::Admin;
 use dgate_cli::INVALID;
 use dgate_cli::commands::ReportFormat;
 use dgate_gateway::Gateway;
@@ -327,31 +325,10 @@ fn check_config(
         .config
         .coerce_plugin_variables(loaded.resources.as_mut(), &plugins);
     let mut warnings = settings_warnings(&mut loaded, &tree);
-    if let dgate_model::config::Limit::Of(address) = loaded.config.admin.listen {
-        let config = loaded.config.admin.clone();
-        Admin::configured(
-            address,
-            config,
-            &loaded.base_dir,
-            Some(file),
-            built_in_plugins,
-        )
-        .check()?;
-    }
-    default_certificate(&loaded.config, &loaded.base_dir, Some(file))?;
-    dgate_acme::Settings::read(&loaded.config, &loaded.base_dir, Some(file))?;
     // Ignore the local `OTEL_*` variables, which may differ from the gateway's.
-    #[cfg(feature = "telemetry")]
-    dgate_telemetry::otlp::Settings::read(
-        &loaded.config,
-        &loaded.base_dir,
-        Some(file),
-        &config::Environment::default(),
-    )?;
-    if let Some(counters) = loaded.config.counters.take() {
-        crate::start::counters::set_up(&counters, &loaded.base_dir, Some(file), None)?;
-    }
-    // Compiles everything like `serve`, but without listeners, storage and cluster.
+    prepare(&loaded, &Environment::default())?;
+    // Compiles everything like `serve`, but without listeners, storage, cluster and Redis.
+    loaded.config.counters = None;
     loaded.config.storage = None;
     loaded.config.cluster = None;
     let admin = loaded.config.admin.clone();

@@ -292,7 +292,7 @@ impl Dev {
         let listen = listeners(
             &config,
             &loaded.base_dir,
-            loaded.source.as_deref(),
+            default_certificate(&config, &loaded.base_dir, loaded.source.as_deref())?,
             &gateway.control().state(),
         )?;
         // Bind the listeners, but queue connections until `server.release()`.

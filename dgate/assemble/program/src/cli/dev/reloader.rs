@@ -4,6 +4,7 @@
 use crate::cli::module::inspect::add_module_files;
 use crate::cli::module::{SourceFiles, report};
 use crate::cli::project::{self, LoadedProject};
+use crate::start::listeners::default_certificate;
 use crate::start::reload::apply_loaded;
 use arc_swap::ArcSwap;
 use dgate_admin::{Running, Status};
@@ -93,7 +94,9 @@ impl<'a> FolderReloader<'a> {
         if let Some(resources) = &loaded.resources {
             add_module_files(resources, &loaded.files);
         }
-        apply_loaded(self.gateway, self.server, self.status, loaded)
+        let certificate =
+            default_certificate(&loaded.config, &loaded.base_dir, loaded.source.as_deref())?;
+        apply_loaded(self.gateway, self.server, self.status, loaded, certificate)
             .map_err(|error| version.locate(error))?;
         if let Some(admin) = self.admin {
             admin.set_reload(Ok(()));

@@ -63,7 +63,7 @@ pub(crate) struct Group {
     /// Maximum number of engines per pool. A pool normally grows beyond one only if several threads
     /// share it.
     max_engines: usize,
-    services: Arc<Services>,
+    threads: Arc<Threads>,
     /// The same modules with separate engines, created by the first shadow request.
     shadow_group: OnceLock<Arc<Group>>,
     /// Whether this group serves shadow requests. It keeps no engine after the rollout ends.
@@ -288,7 +288,7 @@ impl Group {
             pools: (0..workers + THREADS).map(|_| Mutex::default()).collect(),
             workers,
             max_engines: std::thread::available_parallelism().map_or(1, usize::from),
-            services,
+            threads: services.threads.clone(),
             shadow_group: OnceLock::new(),
             is_shadow: false,
         });
@@ -326,7 +326,7 @@ impl Group {
                 code: self.code.clone(),
                 exports: self.exports.clone(),
                 pools: self.pools.iter().map(|_| Mutex::default()).collect(),
-                services: self.services.clone(),
+                threads: self.threads.clone(),
                 shadow_group: OnceLock::new(),
                 is_shadow: true,
                 ..**self
@@ -545,6 +545,6 @@ impl Group {
 
     /// The threads for modules with `isolation: thread`.
     pub(crate) fn threads(&self) -> &Threads {
-        &self.services.threads
+        &self.threads
     }
 }
