@@ -104,13 +104,13 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "raw/mod.rs IS_LIMIT_SUSPENDED", "client_disconnect.rs IS_FORWARDED", "upload/mod.rs DEFERRED_WAKE",
         "logging/queue.rs SHARD", "recorder.rs THREAD_INDEX", "otlp/logs.rs EXPORTING",
         "capacity.rs BUSY LARGE_ENCODERS GZIP_ENCODERS", "worker/pacing.rs PACER", "worker/offloaded.rs OFFLOADED_TIME",
-        "engine/offload.rs THROTTLE",
+        "engine/offload.rs THROTTLE", "stack_guard.rs STACK_LIMIT",
     ]),
     ("A thread's spare buffers, or its cache of a pure function.", &[
         "request_handler.rs NOT_FOUND", "pooled_sleep.rs SPARE", "quota/meter.rs LAST_PERIOD", "relay.rs BUFFER",
         "wire/buffer.rs FREE_BUFFERS READ_LIMIT OUTSTANDING_BUFFERS", "alt_svc.rs LAST", "ingress.rs LAST",
         "tcp/connection.rs READ_BUFFER", "fiber.rs SPARE_STACKS", "date.rs CACHE", "schema/src/stack.rs REUSED_STACK",
-        "encoder.rs SPARE_GZIP", "key_cache.rs CACHE",
+        "encoder.rs SPARE_GZIP", "key_cache.rs CACHE", "stack_guard.rs SPARE_STACK",
     ]),
 ];
 

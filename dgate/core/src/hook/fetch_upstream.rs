@@ -102,6 +102,7 @@ pub fn enter_chosen_service(
     is_nested: bool,
     is_plugin_of_own_service: impl Fn(&str) -> bool,
 ) {
+    crate::pipeline::nested_calls::enter_service(ctx);
     ctx.take_target();
     if let Some(deferred) = ctx.locals().get_mut::<DeferredHooks>() {
         if is_nested {

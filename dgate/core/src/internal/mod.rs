@@ -85,13 +85,17 @@ pub mod metrics {
     pub use crate::metrics::watch::SrvStatus;
 }
 
-/// Service selection by modules, stack warnings, and worker timers.
+/// Service selection by modules, limits on nesting, stack warnings, and worker timers.
 pub mod pipeline {
     pub use crate::pipeline::awaited::AwaitedLists;
     pub use crate::pipeline::choice::{ChoiceError, FoundService, ServiceFinder};
     pub use crate::pipeline::compat::warnings::DeferredHandler;
+    pub use crate::pipeline::nested_calls::{
+        TooManyNestedCalls, count_nested_call, reset_nested_calls,
+    };
     pub use crate::pipeline::outline::WarnOnce;
     pub use crate::pipeline::pooled_sleep::reuse_timers;
+    pub use crate::pipeline::stack_guard::{nest_layers, with_stack_guard};
 }
 
 /// APIs through which the gateway supplies placeholder values.
@@ -125,7 +129,7 @@ pub mod reply {
 /// The storage of calendar quotas.
 pub mod quota {
     pub use crate::quota::calendar::{CalendarPeriod, unix_seconds};
-    pub use crate::quota::meter::{Durability, Metering, RemoteAccounts};
+    pub use crate::quota::meter::{BacklogError, Durability, Metering, RemoteAccounts};
     pub use crate::quota::table::{AccountTable, UsageChange};
     pub use crate::quota::usage::{
         Accounts, MAX_ACCOUNTS, PARTITIONS, UsageCharge, UsageRow, consumer_partition,

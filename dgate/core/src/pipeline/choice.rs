@@ -1,6 +1,7 @@
 //! Lets a request handler send a request to another service of its namespace, as
 //! `ctx.next(request, {service})` does.
 
+use super::nested_calls::{TooManyNestedCalls, count_service_call};
 use super::{Next, Pipeline};
 use crate::body::Request;
 use crate::exchange::features::side_call::EntryId;
@@ -37,6 +38,8 @@ pub enum ChoiceError {
     NotOffered,
     /// The namespace has no service of that name.
     Unknown,
+    /// The client request has made too many calls.
+    TooManyCalls(TooManyNestedCalls),
 }
 
 /// Looks up a service with the finder of the exchange's route.
@@ -65,6 +68,7 @@ impl Next {
         name: &str,
         skipped: &[EntryId],
     ) -> Result<FoundService, ChoiceError> {
+        count_service_call(self.exchange()).map_err(ChoiceError::TooManyCalls)?;
         find_service(self.exchange(), name, skipped)
     }
 

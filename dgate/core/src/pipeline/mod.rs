@@ -24,12 +24,14 @@ pub(crate) mod foreign;
 mod handler_report;
 pub(crate) mod hook_service;
 mod module_calls;
+pub(crate) mod nested_calls;
 pub(crate) mod next;
 pub(crate) mod outcome;
 pub(crate) mod outline;
 pub(crate) mod pooled_sleep;
 pub(crate) mod requirements;
 mod stack_end;
+pub(crate) mod stack_guard;
 pub(crate) mod step;
 pub(crate) mod timer;
 

@@ -12,6 +12,7 @@ use crate::exchange::features::observer::Observers;
 use crate::exchange::features::side_call::{EntryId, SideCallOrigin};
 use crate::exchange::features::spans;
 use crate::pipeline::choice::{ChoiceError, FoundService, find_service};
+use crate::pipeline::nested_calls;
 use crate::placeholder::values::share_placeholder_values;
 use http::HeaderMap;
 
@@ -34,7 +35,9 @@ impl SideCall {
         entry: Option<EntryId>,
         service: &str,
     ) -> Result<Self, ChoiceError> {
+        nested_calls::count_service_call(caller).map_err(ChoiceError::TooManyCalls)?;
         let ctx = SideCallOrigin::new_exchange(caller, owner, entry);
+        nested_calls::share_total(caller, &ctx);
         // The service's plugins must tell the client's credentials from those of the module.
         share_hidden_credentials(caller, &ctx);
         share_placeholder_values(caller, &ctx);

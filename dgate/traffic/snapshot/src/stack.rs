@@ -13,6 +13,7 @@
 use super::order::PluginLayer;
 use dgate_core::hook::Handlers;
 use dgate_core::internal::hook::{EarlyResponse, with_whole_responses};
+use dgate_core::internal::pipeline::nest_layers;
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::internal::plugin::Declarations;
 use dgate_core::layer::grpc_timeout::GrpcTimeoutLayer;
@@ -91,7 +92,7 @@ impl OuterLayers {
         // Error pages and their headers cover the errors of all plugins, in whatever order those
         // are listed.
         let layers = self.plugins.iter().flat_map(|plugin| &plugin.outer);
-        let mut stack = layers.rev().fold(inner, |inner, layer| layer.layer(inner));
+        let mut stack = nest_layers(layers, inner, |layer, inner| layer.layer(inner));
         // Plugins and modules never see pings, and streams that they create or delay are still kept
         // alive.
         if let Some(ping) = &self.ping {
@@ -142,13 +143,13 @@ pub(super) fn inside_plugins(
     }
     // Modules run as listed: request modifiers from the first to the last, and response modifiers
     // the other way.
-    for module in modules.iter().rev() {
+    stack = nest_layers(modules.iter(), stack, |module, inner| {
         let entry = |inner| ModuleLayer::shared(module.clone()).layer(inner);
-        stack = match early_response(module.name()) {
-            Some(early) => early.around(entry, stack),
-            None => entry(stack),
-        };
-    }
+        match early_response(module.name()) {
+            Some(early) => early.around(entry, inner),
+            None => entry(inner),
+        }
+    });
     // A module cannot safely modify a partial (206) response. If one does, the modules receive the
     // complete response instead, and plugins see only that result.
     with_whole_responses(modules, has_plugin_handler, stack)
@@ -242,10 +243,7 @@ pub(super) fn after_authenticating_handlers(stack: Pipeline) -> Pipeline {
 
 /// Puts plugins around a stack, outermost first.
 fn around(plugins: &[impl Layer<Pipeline, Service = Pipeline>], inner: Pipeline) -> Pipeline {
-    plugins
-        .iter()
-        .rev()
-        .fold(inner, |inner, plugin| plugin.layer(inner))
+    nest_layers(plugins.iter(), inner, |plugin, inner| plugin.layer(inner))
 }
 
 /// Assembles the stack for `trailing_slash` redirects. It includes `cors`, so that cross-origin

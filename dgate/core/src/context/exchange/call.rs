@@ -31,6 +31,22 @@ pub(super) enum Scope {
     Child { parent: Exchange },
 }
 
+/// Releases the ancestors in a loop, because recursion could overflow the stack after a long chain
+/// of handlers.
+impl Drop for Scope {
+    fn drop(&mut self) {
+        let Self::Child { parent } = self else {
+            return;
+        };
+        while Arc::strong_count(&parent.0) == 1 {
+            let Some(grandparent) = parent.parent().cloned() else {
+                return;
+            };
+            *parent = grandparent;
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct CallState {
     pub(super) routing: Routing,

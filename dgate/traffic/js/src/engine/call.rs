@@ -19,6 +19,7 @@ use super::waits::{WaitCounts, WaitKind};
 use dgate_core::exchange::SelectionInputs;
 use dgate_core::exchange::{Client, WeakExchange};
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::pipeline::reset_nested_calls;
 use dgate_core::{Error, ErrorKind, Exchange};
 use futures_util::task::AtomicWaker;
 use http::Method;
@@ -469,11 +470,12 @@ impl Call {
     }
 
     /// Records an incoming WebSocket message. While serving a client's WebSocket, each message
-    /// resets the `fetches` limit.
+    /// resets the `fetches` limit and the limit on nested calls.
     pub(crate) fn record_socket_event(&self) {
         self.record_chunk();
         if self.serves_socket() {
             self.fetches.store(0, Relaxed);
+            reset_nested_calls(&self.exchange());
         }
     }
 

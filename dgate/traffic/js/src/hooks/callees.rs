@@ -8,6 +8,7 @@ use crate::engine::links::{Callees, Caller, ServiceBindings};
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::rejection::is_rejection;
 use dgate_core::hook::{HookSet, Hooks, Interrupt};
+use dgate_core::internal::pipeline::count_nested_call;
 use dgate_core::reply::problem;
 use dgate_core::{Body, BoxFuture, Error, Exchange, Request, Response};
 use http::Method;
@@ -17,14 +18,6 @@ use tokio::task::JoinSet;
 
 /// Maximum nesting depth of service binding calls.
 const MAX_DEPTH: u32 = 16;
-
-/// Maximum number of nested calls per request. Each module has its own `limits.fetches`, so the
-/// total could otherwise grow exponentially with depth.
-const MAX_NESTED_CALLS: u32 = 1000;
-
-/// The number of nested calls so far, stored in the exchange.
-#[derive(Clone, Default)]
-struct NestedCalls(u32);
 
 /// The callable modules, by name. They are stored without their own links, so mutual bindings do
 /// not create reference cycles.
@@ -86,15 +79,7 @@ fn count_call(caller: &Caller, exchange: &Exchange) -> Result<(), String> {
     if caller.depth == 1 {
         return Ok(());
     }
-    let mut vars = exchange.vars();
-    let NestedCalls(count) = vars.get_or_insert_default();
-    if *count >= MAX_NESTED_CALLS {
-        return Err(format!(
-            "this request has reached its limit of {MAX_NESTED_CALLS} nested service binding calls"
-        ));
-    }
-    *count += 1;
-    Ok(())
+    count_nested_call(exchange).map_err(|error| error.to_string())
 }
 
 async fn run_handler(

@@ -26,7 +26,7 @@ use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::{EntryId, SideCallOrigin};
 use dgate_core::internal::hook::enter_chosen_service;
-use dgate_core::internal::pipeline::{FoundService, ServiceFinder};
+use dgate_core::internal::pipeline::{FoundService, ServiceFinder, with_stack_guard};
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::Plugged;
 use dgate_core::{
@@ -169,6 +169,10 @@ pub(crate) fn find(
     stack = service
         .outer
         .around(service.order.around_service(stack, is_caller));
+    // The plugins add to the depth of the caller's chain, and may call further services.
+    if choice.awaits_plugins {
+        stack = with_stack_guard(stack);
+    }
     let changes_body = |original: &&str| {
         services
             .get(*original)

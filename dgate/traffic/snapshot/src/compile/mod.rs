@@ -26,6 +26,7 @@ mod ineffective_plugins;
 mod jobs;
 mod likely_mistakes;
 mod lineage;
+mod list_lengths;
 mod matching;
 mod module_edits;
 mod module_plugins;

@@ -390,6 +390,9 @@ impl Compilation<'_> {
         key: &Key,
         spec: &resource::Route,
     ) -> Option<Vec<Arc<dyn Hooks>>> {
+        if self.has_too_many_modules(key, spec.modules.len()) {
+            return None;
+        }
         let mut found = Vec::with_capacity(spec.modules.len());
         for (at, name) in spec.modules.iter().enumerate() {
             let pointer = format!("/modules/{at}");

@@ -349,6 +349,9 @@ impl Compilation<'_> {
         uses: &[PluginUse],
         setup: &Setup,
     ) -> Vec<Plugged> {
+        if self.has_too_many_plugins(owner, uses.len()) {
+            return Vec::new();
+        }
         let mut instances = Vec::with_capacity(uses.len());
         let mut setup = Cow::Borrowed(setup);
         for (index, declared) in uses.iter().enumerate() {

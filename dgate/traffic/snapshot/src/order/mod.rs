@@ -34,6 +34,7 @@ use constants::{ConstantCredential, constants_for};
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::hook::{EarlyResponse, plugin_with_whole_responses};
+use dgate_core::internal::pipeline::nest_layers;
 use dgate_core::internal::plugin::Declarations;
 use dgate_core::plugin::{LoginWatch, Plugged};
 use dgate_core::{Pipeline, Registry};
@@ -278,11 +279,8 @@ impl PluginOrder {
         is_skipped: impl Fn(&Plugged) -> bool,
     ) -> Pipeline {
         let steps = self.steps();
-        steps
-            .iter()
-            .rev()
-            .filter(|step| !is_skipped(step.plugin))
-            .fold(service, |inner, step| step.layer(inner))
+        let included = steps.iter().filter(|step| !is_skipped(step.plugin));
+        nest_layers(included, service, |step, inner| step.layer(inner))
     }
 
     /// Describes where a reordered plugin runs, and why.

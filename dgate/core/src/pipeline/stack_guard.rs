@@ -1,0 +1,190 @@
+//! Keeps a long chain of layers or request handlers from overflowing the thread's stack.
+//!
+//! Calling, polling and dropping a chain recurse through all of its entries, and so do the bodies
+//! that the entries wrap. Larger threads would not suffice, because a gateway can run on an
+//! application's runtime. A *guard* therefore follows every few entries, and moves the rest of the
+//! recursion to a large separate stack, or to another one when that stack runs low. A short chain
+//! has no guard.
+
+use super::{Answer, Pipeline};
+use crate::body::{Body, BoxError, BoxFuture, Request, Response};
+use crate::exchange::Exchange;
+use bytes::Bytes;
+use corosensei::stack::{DefaultStack, Stack};
+use http_body::{Body as _, Frame, SizeHint};
+use std::cell::Cell;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+/// The number of entries between two guards.
+pub(super) const GUARD_INTERVAL: usize = 8;
+
+/// The size of a separate stack. Only the pages that are touched use memory.
+const STACK_BYTES: usize = 64 << 20;
+
+/// The space that a guard provides. It equals the stack of a JavaScript engine, because a module
+/// that reads a body can enter another engine without switching stacks.
+const RESERVE_BYTES: usize = 16 << 20;
+
+thread_local! {
+    static SPARE_STACK: Cell<Option<DefaultStack>> = const { Cell::new(None) };
+    /// The lowest address of the separate stack that this thread has entered last, or 0.
+    static STACK_LIMIT: Cell<usize> = const { Cell::new(0) };
+}
+
+type PendingResponse = BoxFuture<Result<Response, BoxError>>;
+
+/// Puts `layers`, which are listed outermost first, around `inner`, with guards between them.
+pub fn nest_layers<L>(
+    layers: impl DoubleEndedIterator<Item = L>,
+    inner: Pipeline,
+    apply: impl Fn(L, Pipeline) -> Pipeline,
+) -> Pipeline {
+    let mut stack = inner;
+    for (index, layer) in layers.rev().enumerate() {
+        if index > 0 && index.is_multiple_of(GUARD_INTERVAL) {
+            stack = with_stack_guard(stack);
+        }
+        stack = apply(layer, stack);
+    }
+    stack
+}
+
+/// Puts a guard in front of a pipeline.
+pub fn with_stack_guard(inner: Pipeline) -> Pipeline {
+    Pipeline::from_parts(inner.outline(), Guarded(Some(inner)))
+}
+
+/// Makes one call behind a guard.
+pub(super) fn call_guarded(
+    req: Request,
+    call: impl FnOnce(Request) -> PendingResponse,
+) -> PendingResponse {
+    let response = with_reserve(|| call(req.map(guard_body)));
+    Box::pin(Guarded(Some(response)))
+}
+
+fn guard_body(body: Body) -> Body {
+    Body::new(Guarded(Some(body)))
+}
+
+/// Calls `work` with at least [`RESERVE_BYTES`] of stack, unless the process is out of memory.
+fn with_reserve<T>(work: impl FnOnce() -> T) -> T {
+    let marker = 0_u8;
+    let position = (&raw const marker).addr();
+    let limit = STACK_LIMIT.get();
+    if limit != 0 && (limit + RESERVE_BYTES..limit + STACK_BYTES).contains(&position) {
+        return work();
+    }
+    let spare = SPARE_STACK.try_with(Cell::take).ok().flatten();
+    let Some(mut stack) = spare.or_else(|| DefaultStack::new(STACK_BYTES).ok()) else {
+        return work();
+    };
+    let _restore = RestoreLimit(STACK_LIMIT.replace(stack.limit().get()));
+    let result = corosensei::on_stack(&mut stack, work);
+    // The variable is unavailable during thread shutdown, so the stack is freed instead.
+    let _ = SPARE_STACK.try_with(|spare| spare.set(Some(stack)));
+    result
+}
+
+/// Restores [`STACK_LIMIT`], even during a panic.
+struct RestoreLimit(usize);
+
+impl Drop for RestoreLimit {
+    fn drop(&mut self) {
+        STACK_LIMIT.set(self.0);
+    }
+}
+
+/// A pipeline, future or body behind a guard.
+struct Guarded<T>(Option<T>);
+
+impl<T> Guarded<T> {
+    fn get(&self) -> &T {
+        self.0.as_ref().expect("only `drop` takes the value")
+    }
+
+    fn get_mut(&mut self) -> &mut T {
+        self.0.as_mut().expect("only `drop` takes the value")
+    }
+}
+
+impl<T> Drop for Guarded<T> {
+    fn drop(&mut self) {
+        with_reserve(|| self.0 = None);
+    }
+}
+
+impl Answer for Guarded<Pipeline> {
+    fn answer(&self, req: Request) -> PendingResponse {
+        call_guarded(req, |req| self.get().answer(req))
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> PendingResponse {
+        call_guarded(req, |req| self.get().answer_in(ctx, req))
+    }
+}
+
+impl Future for Guarded<PendingResponse> {
+    type Output = Result<Response, BoxError>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let response = Pin::into_inner(self).get_mut();
+        with_reserve(|| response.as_mut().poll(cx)).map_ok(|response| response.map(guard_body))
+    }
+}
+
+impl http_body::Body for Guarded<Body> {
+    type Data = Bytes;
+    type Error = axum_core::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let body = Pin::into_inner(self).get_mut();
+        with_reserve(|| Pin::new(body).poll_frame(cx))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        with_reserve(|| self.get().is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        with_reserve(|| self.get().size_hint())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::body::hold;
+    use http_body_util::BodyExt;
+    use std::hint::black_box;
+
+    /// A layer with a large stack frame, which wraps the future and the response body.
+    struct LargeFrame(Pipeline);
+
+    impl Answer for LargeFrame {
+        fn answer(&self, req: Request) -> PendingResponse {
+            let frame = black_box([0_u8; 4096]);
+            let response = self.0.answer(req);
+            black_box(&frame);
+            Box::pin(async move {
+                let mut response = response.await?;
+                hold(&mut response, ());
+                Ok(response)
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn runs_and_drops_a_chain_that_needs_several_stacks() {
+        let end = Pipeline::handler(|_: Exchange| async { "done" });
+        let chain = nest_layers(0..30_000, end, |_, inner| Pipeline::of(LargeFrame(inner)));
+        drop(chain.answer(Request::default()));
+        let response = chain.answer(Request::default()).await.unwrap();
+        let body = response.into_body().collect().await.unwrap();
+        assert_eq!(body.to_bytes(), "done");
+    }
+}
