@@ -1,14 +1,16 @@
 //! Passes document writes to the next process, after this one has handed over the storage.
 //!
 //! Each write is an encrypted [file](UnsavedFiles). The next process renames the file before it
-//! applies the write, so a crash never repeats an increment. A module waits for the outcome, which
-//! returns in another file.
+//! applies the write, so a crash never repeats an increment. The writer can wait for the outcome,
+//! which returns in another file.
 
+use super::pending_reply::PendingReply;
 use super::write_documents;
 use dgate_core::BoxError;
 use dgate_ledger::{Applied, Command, Entry, Ledger, Rejection, UnsavedFiles, clock};
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::control::deferred_writes";
 
@@ -17,7 +19,7 @@ pub(super) const WRITE: &str = "write";
 pub(super) const APPLYING: &str = "applying";
 pub(super) const OUTCOME: &str = "outcome";
 
-/// In a cluster, a module's `put` or `delete` is dropped after this time, because other nodes may
+/// In a cluster, an awaited `put` or `delete` is dropped after this time, because other nodes may
 /// have written since. Increments can be applied in any order.
 const MAX_AGE: time::Duration = time::Duration::minutes(1);
 
@@ -49,13 +51,18 @@ impl From<Applied> for Receipt {
 }
 
 /// Why a write has failed, with a message.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 pub(super) enum WriteFailure {
+    #[error("{0}")]
     Conflict(String),
+    #[error("{0}")]
     NotFound(String),
+    #[error("{0}")]
     Invalid(String),
+    #[error("{0}")]
     Unavailable(String),
     /// The write may have taken effect, or may still do so.
+    #[error("{0}")]
     OutcomeUnknown(String),
 }
 
@@ -84,9 +91,9 @@ impl From<Rejection> for WriteFailure {
 pub(super) type WriteOutcome = Result<Receipt, WriteFailure>;
 
 /// Returns the files that replace the store, if this process has handed over the storage.
-pub(super) fn deferring_files(ledger: &Ledger) -> Option<&UnsavedFiles> {
+pub(super) fn deferring_files(ledger: &Ledger) -> Option<&Arc<UnsavedFiles>> {
     let files = ledger.unsaved_files()?;
-    files.is_deferring().then_some(&**files)
+    files.is_deferring().then_some(files)
 }
 
 /// Leaves an entry for the next process, and returns the name of its file. Blocks the thread.
@@ -111,42 +118,48 @@ pub(super) fn defer(
 
 /// Leaves an entry for the next process, and waits for its outcome.
 #[cfg(feature = "js")]
-pub(super) async fn defer_and_wait(ledger: &std::sync::Arc<Ledger>, entry: Entry) -> WriteOutcome {
-    use dgate_model::blocking::spawn_blocking;
-    use std::time::Duration;
-    use tokio::time::{Instant, sleep};
+pub(super) async fn defer_and_wait(
+    ledger: &Arc<Ledger>,
+    files: &Arc<UnsavedFiles>,
+    entry: Entry,
+) -> WriteOutcome {
+    let ledger = ledger.clone();
+    let files = files.clone();
+    let request = move || request_outcome(&ledger, &files, &entry);
+    let requested = dgate_model::blocking::spawn_blocking(request).await;
+    let reply = requested.map_err(|_| WriteFailure::unconfirmed())??;
+    parse_outcome(reply.wait().await)
+}
 
-    /// Includes the startup of the next process.
-    const TIMEOUT: Duration = Duration::from_secs(5);
-    const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// Like `defer_and_wait`, but blocks the thread.
+pub(super) fn defer_and_wait_blocking(
+    ledger: &Ledger,
+    files: &Arc<UnsavedFiles>,
+    entry: &Entry,
+) -> WriteOutcome {
+    parse_outcome(request_outcome(ledger, files, entry)?.wait_blocking())
+}
 
-    let (Some(files), ledger) = (ledger.unsaved_files().cloned(), ledger.clone()) else {
-        return Err(WriteFailure::Unavailable("the storage is closed".into()));
-    };
-    let for_write = files.clone();
-    let name = match spawn_blocking(move || defer(&ledger, &for_write, &entry, true)).await {
-        Ok(Ok(name)) => name,
-        Ok(Err(error)) => {
-            let message = format!("cannot pass the write to the next process: {error}");
-            return Err(WriteFailure::OutcomeUnknown(message));
-        }
-        Err(_) => return Err(WriteFailure::unconfirmed()),
-    };
-    let deadline = Instant::now() + TIMEOUT;
-    while Instant::now() < deadline {
-        sleep(POLL_INTERVAL).await;
-        let files = files.clone();
-        let name = name.clone();
-        let take_outcome = move || {
-            let outcome = files.read(&name, OUTCOME).ok()??;
-            let _ = files.remove(&name, OUTCOME);
-            serde_json::from_slice::<WriteOutcome>(&outcome).ok()
-        };
-        if let Ok(Some(outcome)) = spawn_blocking(take_outcome).await {
-            return outcome;
-        }
-    }
-    Err(WriteFailure::unconfirmed())
+fn request_outcome(
+    ledger: &Ledger,
+    files: &Arc<UnsavedFiles>,
+    entry: &Entry,
+) -> Result<PendingReply, WriteFailure> {
+    let name = defer(ledger, files, entry, true).map_err(|error| {
+        WriteFailure::OutcomeUnknown(format!(
+            "cannot pass the write to the next process: {error}"
+        ))
+    })?;
+    Ok(PendingReply {
+        files: files.clone(),
+        name,
+        kind: OUTCOME,
+    })
+}
+
+fn parse_outcome(contents: Option<Vec<u8>>) -> WriteOutcome {
+    let outcome = contents.and_then(|contents| serde_json::from_slice(&contents).ok());
+    outcome.unwrap_or_else(|| Err(WriteFailure::unconfirmed()))
 }
 
 /// Applies the deferred writes in their order.

@@ -41,6 +41,7 @@
 
 mod assets;
 mod budgets;
+mod deferred_reads;
 mod deferred_writes;
 mod drift;
 mod exposure;
@@ -61,6 +62,7 @@ mod overlap;
 mod ownership_transfer;
 #[cfg(feature = "seal")]
 pub(crate) mod passwords;
+mod pending_reply;
 pub mod pipeline;
 mod plugins;
 mod preload;

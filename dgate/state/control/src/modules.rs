@@ -1,20 +1,22 @@
 //! Gives modules access to the control plane: documents for `dgate/state`, secrets for
 //! `dgate/secrets`, and quotas for `dgate/usage`.
 
+use super::deferred_reads::{Found, FoundDocument, Read};
 use super::deferred_writes::{
     Receipt, WriteFailure, WriteOutcome, defer_and_wait, deferring_files,
 };
 use super::module_quotas;
 use super::write_queue::WriteQueue;
-use super::{ChangeSet, DocumentQuery, Ledger, LedgerError, Options, Rejection, StoredDocument};
+use super::{ChangeSet, Ledger, Options};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
+use dgate_core::BoxError;
 use dgate_core::exchange::Identity;
 use dgate_js::{
     self as js, DocumentPath, DocumentStore, Precondition, Query, QuotaUsage, RecordPage,
     SecretStore, StateFailure, StateRecord, StoreError,
 };
-use dgate_ledger::{Command, Entry, MAX_DATA};
+use dgate_ledger::{Command, Entry, MAX_DATA, UnsavedFiles};
 use dgate_model::resource::{self, Increment, Key, Kind, MissingResource, Spec, Visibility};
 use dgate_snapshot::Snapshot;
 use std::sync::{Arc, OnceLock};
@@ -25,9 +27,9 @@ use tokio::sync::Semaphore;
 const QUEUE_UNITS: usize = 16_384;
 const UNIT_BYTES: usize = 16 << 10;
 
-/// The maximum number of concurrent consistent reads, each of which queries the leader. Further
-/// reads wait.
-const MAX_CONSISTENT_READS: usize = 256;
+/// The maximum number of concurrent reads that query the leader or the next process. Further reads
+/// wait.
+const MAX_REMOTE_READS: usize = 256;
 
 /// Implements the modules' document and secret stores on top of a ledger.
 #[derive(Clone)]
@@ -35,7 +37,7 @@ pub struct ModuleStores {
     ledger: Arc<Ledger>,
     writes: Arc<WriteQueue>,
     write_capacity: Arc<Semaphore>,
-    consistent_reads: Arc<Semaphore>,
+    remote_reads: Arc<Semaphore>,
     snapshot: OnceLock<LoadSnapshot>,
 }
 
@@ -46,12 +48,12 @@ type LoadSnapshot = Arc<dyn Fn() -> Option<Arc<Snapshot>> + Send + Sync>;
 impl ModuleStores {
     pub fn new(ledger: Arc<Ledger>) -> Self {
         let writes = Arc::new(WriteQueue::new(ledger.clone()));
-        let consistent_reads = Arc::new(Semaphore::new(MAX_CONSISTENT_READS));
+        let remote_reads = Arc::new(Semaphore::new(MAX_REMOTE_READS));
         Self {
             ledger,
             writes,
             write_capacity: Arc::new(Semaphore::new(QUEUE_UNITS)),
-            consistent_reads,
+            remote_reads,
             snapshot: OnceLock::new(),
         }
     }
@@ -129,11 +131,25 @@ impl ModuleStores {
             let message = "too many writes are waiting for the disk or the cluster: retry later";
             return Err(WriteFailure::Unavailable(message.to_owned()));
         };
-        if deferring_files(&self.ledger).is_some() {
-            return Box::pin(defer_and_wait(&self.ledger, entry)).await;
+        if let Some(files) = deferring_files(&self.ledger) {
+            return Box::pin(defer_and_wait(&self.ledger, files, entry)).await;
         }
         let result = self.writes.write(entry).await;
         Ok(result.ok_or_else(WriteFailure::unconfirmed)??.into())
+    }
+
+    /// Passes a read that has failed to the next process, if that process has the storage now.
+    async fn recover(&self, read: Read, error: BoxError) -> Result<Found, StoreError> {
+        let Some(files) = deferring_files(&self.ledger) else {
+            return Err(StoreError::new("unavailable", error.to_string()));
+        };
+        self.defer_read(read, files).await
+    }
+
+    async fn defer_read(&self, read: Read, files: &Arc<UnsavedFiles>) -> Result<Found, StoreError> {
+        let _permit = self.remote_reads.acquire().await;
+        let outcome = Box::pin(read.defer(&self.ledger, files)).await;
+        outcome.map_err(|message| StoreError::new("unavailable", message))
     }
 }
 
@@ -141,8 +157,17 @@ impl ModuleStores {
 impl DocumentStore for ModuleStores {
     async fn read(&self, path: DocumentPath<'_>) -> Result<Option<StateRecord>, StoreError> {
         self.require_collection(path.namespace, path.collection)?;
-        let found = self.ledger.document(&path.key()).map_err(read_error)?;
-        Ok(found.map(to_record))
+        let error = match self.ledger.document(&path.key()) {
+            Ok(stored) => return Ok(stored.map(|stored| to_record(stored.into()))),
+            Err(error) => error,
+        };
+        let read = Read::Document {
+            namespace: path.namespace.to_owned(),
+            collection: path.collection.to_owned(),
+            id: path.id.to_owned(),
+        };
+        let mut found = self.recover(read, error.into()).await?;
+        Ok(found.documents.pop().map(to_record))
     }
 
     async fn write(
@@ -201,33 +226,24 @@ impl DocumentStore for ModuleStores {
         query: Query,
     ) -> Result<RecordPage, StoreError> {
         self.require_collection(namespace, collection)?;
-        let after = query
-            .cursor
-            .map(|last| Key::document(namespace, collection, &last));
-        let ledger = self.ledger.clone();
-        let limit = query.limit;
-        let prefix = query.prefix;
-        let namespace = namespace.to_owned();
-        let collection = collection.to_owned();
-        // Runs on a blocking thread, because a large page takes time.
-        let read = move || {
-            ledger.documents(&DocumentQuery {
-                namespace: Some(&namespace),
-                collection: Some(&collection),
-                prefix: &prefix,
-                after,
-                limit,
-                except: None,
-                owner: None,
-            })
+        let read = Read::Page {
+            namespace: namespace.to_owned(),
+            collection: collection.to_owned(),
+            prefix: query.prefix,
+            cursor: query.cursor,
+            limit: query.limit,
         };
-        let page = match dgate_model::blocking::spawn_blocking(read).await {
-            Ok(page) => page.map_err(read_error)?,
+        let ledger = self.ledger.clone();
+        // Runs on a blocking thread, because a large page takes time.
+        let run = move || (read.run(&ledger), read);
+        let found = match dgate_model::blocking::spawn_blocking(run).await {
+            Ok((Ok(found), _)) => found,
+            Ok((Err(error), read)) => self.recover(read, error).await?,
             Err(_) => return Err(StoreError::new("unavailable", "the read failed")),
         };
         Ok(RecordPage {
-            items: page.items.into_iter().map(to_record).collect(),
-            next: page.next.map(|key| key.place().1.to_owned()),
+            items: found.documents.into_iter().map(to_record).collect(),
+            next: found.next,
         })
     }
 
@@ -235,8 +251,17 @@ impl DocumentStore for ModuleStores {
         let Some(log) = self.ledger.log() else {
             return Ok(());
         };
-        let _permit = self.consistent_reads.acquire().await;
-        log.start_catch_up().await.map_err(rejection_error)
+        if let Some(files) = deferring_files(&self.ledger) {
+            return self.defer_read(Read::CatchUp, files).await.map(drop);
+        }
+        let permit = self.remote_reads.acquire().await;
+        let Err(rejection) = log.start_catch_up().await else {
+            return Ok(());
+        };
+        drop(permit);
+        self.recover(Read::CatchUp, rejection.into())
+            .await
+            .map(drop)
     }
 
     fn has_collection(&self, namespace: &str, collection: &str) -> bool {
@@ -278,12 +303,12 @@ impl SecretStore for ModuleStores {
     }
 }
 
-fn to_record(stored: StoredDocument) -> StateRecord {
+fn to_record(found: FoundDocument) -> StateRecord {
     StateRecord {
-        id: stored.key.place().1.to_owned(),
-        data: stored.data,
-        version: stored.version,
-        revision: Some(stored.revision),
+        id: found.id,
+        data: found.data,
+        version: found.version,
+        revision: Some(found.revision),
     }
 }
 
@@ -310,12 +335,4 @@ fn write_failure(failure: WriteFailure) -> StateFailure {
         error: StoreError::new(code, message),
         is_outcome_unknown,
     }
-}
-
-fn read_error(error: LedgerError) -> StoreError {
-    StoreError::new("unavailable", error.to_string())
-}
-
-fn rejection_error(rejection: Rejection) -> StoreError {
-    StoreError::new("unavailable", rejection.to_string())
 }

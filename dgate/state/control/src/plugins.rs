@@ -1,7 +1,8 @@
 //! Persistent storage for plugins. Plugin records are stored as
 //! [documents](dgate_model::resource::PLUGIN_RECORDS) in the ledger.
 
-use super::deferred_writes::{defer, deferring_files};
+use super::deferred_reads::Read;
+use super::deferred_writes::{WriteFailure, defer, defer_and_wait_blocking, deferring_files};
 use super::{ChangeSet, Ledger, Options, Rejection, write_documents};
 use dgate_core::BoxError;
 use dgate_core::internal::plugin::{RecordStore, RecordWatcher};
@@ -19,18 +20,54 @@ use time::OffsetDateTime;
 pub struct PluginRecords(pub Arc<Ledger>);
 
 impl PluginRecords {
-    fn write(&self, change: ChangeSet, options: Options) -> Result<(), Rejection> {
-        write_documents(&self.0, Entry::now(change, options)).map(drop)
+    /// Applies a change, or lets the next process apply it after a handover.
+    fn write(&self, change: ChangeSet, options: Options) -> Result<Written, BoxError> {
+        let entry = Entry::now(change, options);
+        // The storage is still in use while the cluster and automatic certificates shut down.
+        let is_closed = || self.0.sync().is_err();
+        let Some(files) = deferring_files(&self.0).filter(|_| is_closed()) else {
+            return match write_documents(&self.0, entry) {
+                Ok(_) => Ok(Written::Applied),
+                Err(Rejection::Precondition(_) | Rejection::NotFound(_)) => Ok(Written::Skipped),
+                Err(error) => Err(error.into()),
+            };
+        };
+        match defer_and_wait_blocking(&self.0, files, &entry) {
+            Ok(_) => Ok(Written::Applied),
+            Err(WriteFailure::Conflict(_) | WriteFailure::NotFound(_)) => Ok(Written::Skipped),
+            Err(error) => Err(error.into()),
+        }
     }
+}
+
+#[derive(PartialEq)]
+enum Written {
+    Applied,
+    /// The record to create exists, or the record to delete does not.
+    Skipped,
 }
 
 impl RecordStore for PluginRecords {
     fn get(&self, plugin: &str, id: &str) -> Result<Option<Record>, BoxError> {
-        Ok(self.0.plugin_record(plugin, id)?)
+        let error = match self.0.plugin_record(plugin, id) {
+            Ok(record) => return Ok(record),
+            Err(error) => error,
+        };
+        let files = deferring_files(&self.0).ok_or(error)?;
+        let read = Read::PluginRecord {
+            plugin: plugin.to_owned(),
+            id: id.to_owned(),
+        };
+        let Some(found) = read.defer_blocking(&self.0, files)?.documents.pop() else {
+            return Ok(None);
+        };
+        let data = serde_json::from_str(&found.data)?;
+        Ok(Some(Record::new(&found.id, data, found.expires_at)))
     }
 
     fn put(&self, plugin: &str, record: Record) -> Result<(), BoxError> {
-        // A deferred write may be applied much later, so it must not restore a value for good.
+        // A write that is not awaited may be applied much later, so it must not restore a value for
+        // good.
         let files = deferring_files(&self.0).filter(|_| record.expires_at.is_some());
         let change = put_record(plugin, record)?;
         if let Some(files) = files {
@@ -42,7 +79,7 @@ impl RecordStore for PluginRecords {
             )?;
             return Ok(());
         }
-        Ok(self.write(change, Options::default())?)
+        self.write(change, Options::default()).map(drop)
     }
 
     fn create(&self, plugin: &str, record: Record) -> Result<bool, BoxError> {
@@ -50,11 +87,7 @@ impl RecordStore for PluginRecords {
             if_none_match: true,
             ..Options::default()
         };
-        match self.write(put_record(plugin, record)?, options) {
-            Ok(()) => Ok(true),
-            Err(Rejection::Precondition(_)) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+        Ok(self.write(put_record(plugin, record)?, options)? == Written::Applied)
     }
 
     fn is_replicated(&self) -> bool {
@@ -63,10 +96,7 @@ impl RecordStore for PluginRecords {
 
     fn delete(&self, plugin: &str, id: &str) -> Result<(), BoxError> {
         let change = ChangeSet::delete(Key::document(PLUGIN_RECORDS, plugin, id));
-        match self.write(change, Options::default()) {
-            Ok(()) | Err(Rejection::NotFound(_)) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        self.write(change, Options::default()).map(drop)
     }
 
     fn watch(&self, plugin: &'static str, watcher: Weak<RecordWatcher>) -> Result<(), BoxError> {

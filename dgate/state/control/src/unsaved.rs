@@ -1,11 +1,12 @@
 //! Submits the [files](UnsavedFiles) that earlier processes have left: their
-//! [usage](super::usage::spool) and their [document writes](deferred_writes).
+//! [usage](super::usage::spool) and their [document writes](deferred_writes). It also
+//! serves the [reads](deferred_reads) of a process that is still finishing its requests.
 //!
 //! A thread does this, because a cluster may have no quorum yet. It exists only while there are
 //! files, or while the previous process is still finishing its requests.
 
-use super::usage::spool::{LOST, Spool, USAGE};
-use super::{Control, deferred_writes};
+use super::usage::spool::Spool;
+use super::{Control, deferred_reads, deferred_writes};
 use dgate_ledger::{Ledger, UnsavedFiles};
 use std::io;
 use std::sync::{Arc, Weak};
@@ -31,8 +32,8 @@ impl Control {
         }
     }
 
-    /// Sends further writes of modules and plugins to the next process. Call it before the storage
-    /// is closed.
+    /// Sends further reads and writes of modules and plugins to the next process. Call it before
+    /// the storage is closed.
     pub fn begin_deferring(&self) {
         if let Some(files) = self.ledger.unsaved_files()
             && let Err(error) = files.begin_deferring()
@@ -43,11 +44,15 @@ impl Control {
 
     /// Leaves the usage that is still unsaved to the next process. Blocks the thread.
     pub fn end_deferring(&self) {
-        let redis = self.quota.store();
-        self.usage_spool
-            .finish(redis.is_some_and(|redis| redis.has_unsent_changes()));
+        self.usage_spool.finish();
         if let Some(files) = self.ledger.unsaved_files() {
             files.end_deferring();
+        } else if self
+            .quota
+            .store()
+            .is_some_and(|redis| redis.has_unsent_changes())
+        {
+            tracing::warn!(target: LOG_TARGET, "the counts that Redis lacks are lost, because this gateway has no storage");
         }
     }
 
@@ -87,15 +92,14 @@ fn remove_leftovers(files: &UnsavedFiles) -> io::Result<()> {
             files.remove(&name, kind)?;
         }
     }
-    Ok(())
+    deferred_reads::remove_abandoned(files)
 }
 
 /// The predecessor is checked first, because it writes its last file just before it ends.
 fn has_work(files: &UnsavedFiles, spool: &Spool) -> io::Result<bool> {
     Ok(files.has_predecessor()
         || !files.list(deferred_writes::WRITE)?.is_empty()
-        || !spool.inherited(USAGE)?.is_empty()
-        || !spool.inherited(LOST)?.is_empty())
+        || spool.has_inherited()?)
 }
 
 fn run(ledger: &Weak<Ledger>, files: &UnsavedFiles, spool: &Spool) {
@@ -104,18 +108,24 @@ fn run(ledger: &Weak<Ledger>, files: &UnsavedFiles, spool: &Spool) {
         && has_work(files, spool).unwrap_or(true)
         && let Some(ledger) = ledger.upgrade()
     {
-        let result = if ledger.is_unchanged_outside_cluster() {
+        // The reads are listed first, so that each sees the writes that were deferred before it.
+        let reads = files.list(deferred_reads::READ);
+        let saved = if ledger.is_unchanged_outside_cluster() {
             Err("this storage belongs to a cluster, which it could not rejoin after a write".into())
         } else {
             let usage = spool.submit_inherited(&ledger, files);
             usage.and(deferred_writes::submit(&ledger, files))
         };
+        let served = reads.and_then(|names| deferred_reads::serve(&ledger, files, &names));
+        let sent = spool.submit_backlogs(&ledger, files);
+        let result = saved.and(served.map_err(Into::into)).and(sent);
         drop(ledger);
         if !is_failing && let Err(error) = &result {
             tracing::warn!(target: LOG_TARGET, %error, "cannot save what the previous process has left: retrying");
         }
         is_failing = result.is_err();
-        thread::sleep(if is_failing {
+        // A predecessor's requests wait for the next round.
+        thread::sleep(if is_failing && !files.has_predecessor() {
             RETRY_DELAY
         } else {
             POLL_INTERVAL

@@ -41,18 +41,42 @@ impl UnsavedFiles {
     /// Writes a file atomically and durably. An empty file usually fits on a full disk.
     pub fn write(&self, name: &str, kind: &str, contents: &[u8]) -> io::Result<()> {
         let write = || {
-            let mut options = OpenOptions::new();
-            options.write(true).create(true).truncate(true).mode(0o600);
-            let path = self.path(name, Self::PARTIAL);
-            let mut file = options.open(&path)?;
-            // This process may run as root, and the next one as the service's user.
-            #[cfg(feature = "seal")]
-            dgate_store::chown_to_directory_owner(&path);
-            file.write_all(contents)?;
-            file.sync_all()?;
+            self.write_partial(name, contents)?.sync_all()?;
             self.change_kind(name, Self::PARTIAL, kind)
         };
         write().inspect_err(|_| drop(self.remove(name, Self::PARTIAL)))
+    }
+
+    /// Writes a file atomically, without waiting for the disk. Use it for a message that only a
+    /// running process needs.
+    pub fn post(&self, name: &str, kind: &str, contents: &[u8]) -> io::Result<()> {
+        let write = || {
+            self.write_partial(name, contents)?;
+            fs::rename(self.path(name, Self::PARTIAL), self.path(name, kind))
+        };
+        write().inspect_err(|_| drop(self.remove(name, Self::PARTIAL)))
+    }
+
+    /// Reads and deletes a message, without waiting for the disk. Returns `None` if the file does
+    /// not exist.
+    pub fn take(&self, name: &str, kind: &str) -> io::Result<Option<Vec<u8>>> {
+        let contents = self.read(name, kind)?;
+        if contents.is_some() {
+            if_exists(fs::remove_file(self.path(name, kind)))?;
+        }
+        Ok(contents)
+    }
+
+    fn write_partial(&self, name: &str, contents: &[u8]) -> io::Result<File> {
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        let path = self.path(name, Self::PARTIAL);
+        let mut file = options.open(&path)?;
+        // This process may run as root, and the next one as the service's user.
+        #[cfg(feature = "seal")]
+        dgate_store::chown_to_directory_owner(&path);
+        file.write_all(contents)?;
+        Ok(file)
     }
 
     /// Renames a file durably.

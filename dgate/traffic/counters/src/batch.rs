@@ -65,6 +65,11 @@ pub(crate) fn report_key(prefix: &str, period: CalendarPeriod, partition: usize)
     format!("{prefix}usage:{}:{partition}", period.name())
 }
 
+/// The key under which Redis records a gateway's last received and last applied sequence numbers.
+pub(crate) fn session_key(prefix: &str, gateway_id: u64) -> String {
+    format!("{prefix}gateway:{gateway_id:016x}")
+}
+
 /// Parses a usage report value of the form `<amount> <JSON row>`.
 pub(crate) fn parse_report_row(value: &str) -> Option<UsageRow> {
     let (used, row) = value.split_once(' ')?;
@@ -144,7 +149,7 @@ impl Batch<'_> {
         let gateway = format!("{:016x}", self.gateway_id);
         let mut keys = vec![
             format!("{prefix}gateways"),
-            format!("{prefix}gateway:{gateway}"),
+            session_key(prefix, self.gateway_id),
         ];
         for update in self.updates {
             keys.push(format!("{prefix}count:{:032x}", update.key));

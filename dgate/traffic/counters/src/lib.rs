@@ -12,10 +12,12 @@
 //! - `counts`: this gateway's local copy of the counts that it uses, including unsent changes
 //! - `sync`: the thread that sends one batch at a time, and connects again after a failure
 //! - `batch`: the arguments and the reply of `batch.lua`, the script that the server runs
+//! - `backlog`: the unsent changes of a stopped gateway, which the next process sends
 //! - `quotas`: the counts of calendar quotas, and the usage report
 //! - `report_watch`: restores the usage report after an eviction
 //! - `server`: the settings and the connection
 
+mod backlog;
 mod batch;
 mod counts;
 mod quotas;
@@ -25,6 +27,7 @@ mod sync;
 
 pub use server::Server;
 
+use backlog::Backlog;
 use counts::Counts;
 use dgate_core::BoxFuture;
 use dgate_core::internal::quota::Durability;
@@ -33,7 +36,9 @@ use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use tokio::sync::{mpsc, oneshot};
+use std::thread::JoinHandle;
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc, oneshot};
 
 /// The maximum number of queries waiting for a batch. Further queries use the local copy.
 const MAX_WAITING: usize = 4096;
@@ -44,6 +49,10 @@ pub struct RedisStore {
     shared: Arc<Shared>,
     queries: mpsc::Sender<Query>,
     prefix: String,
+    /// `counters.timeout`
+    timeout: Duration,
+    /// `None` once the backlog has been taken.
+    thread: Arc<Mutex<Option<JoinHandle<Backlog>>>>,
 }
 
 /// State shared by the workers and the background thread.
@@ -56,11 +65,13 @@ struct Shared {
     is_disconnected: AtomicBool,
     /// Whether changes taken from `counts` may still be unconfirmed.
     is_sending: AtomicBool,
-    /// For reading the usage report.
+    /// For reading the usage report, and for sending a backlog.
     connection: Mutex<Option<redis::aio::MultiplexedConnection>>,
     report_failure: Mutex<Option<String>>,
     eviction_policy: Mutex<Option<String>>,
     durability: Mutex<Durability>,
+    /// Makes the background thread exit with its backlog.
+    stop: Notify,
 }
 
 /// A Redis operation that a request waits for. If Redis does not respond, it is dropped and the
@@ -80,11 +91,14 @@ impl RedisStore {
         let shared = Arc::new(Shared::default());
         let (queries, receiver) = mpsc::channel(MAX_WAITING);
         let prefix = server.prefix().to_owned();
-        sync::start(server, shared.clone(), receiver)?;
+        let timeout = server.timeout;
+        let thread = sync::start(server, shared.clone(), receiver)?;
         Ok(Self {
             shared,
             queries,
             prefix,
+            timeout,
+            thread: Arc::new(Mutex::new(Some(thread))),
         })
     }
 

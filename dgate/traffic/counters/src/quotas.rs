@@ -6,9 +6,10 @@
 //! restored from a backup. That usage is imported into Redis and must not be counted twice.
 
 use crate::RedisStore;
+use crate::backlog::{Backlog, BacklogSender};
 use crate::batch::{parse_imported_usage, parse_report_row, report_key};
 use dgate_core::internal::quota::{
-    Accounts, CalendarPeriod, Durability, RemoteAccounts, UsageCharge, UsageRow,
+    Accounts, BacklogError, CalendarPeriod, Durability, RemoteAccounts, UsageCharge, UsageRow,
 };
 use dgate_core::quota::Store;
 use dgate_core::{BoxError, BoxFuture};
@@ -113,5 +114,37 @@ impl RemoteAccounts for RedisStore {
 
     fn eviction_policy(&self) -> Option<String> {
         self.shared.eviction_policy.lock().clone()
+    }
+
+    fn take_backlog(&self) -> Result<Option<Vec<u8>>, BoxError> {
+        let Some(thread) = self.thread.lock().take() else {
+            return Ok(None);
+        };
+        self.shared.stop.notify_one();
+        let backlog = thread
+            .join()
+            .map_err(|_| "the thread for Redis has panicked")?;
+        if backlog.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(serde_json::to_vec(&backlog)?))
+    }
+
+    fn submit_backlog(&self, backlog: &[u8]) -> Result<(), BacklogError> {
+        let backlog: Backlog =
+            serde_json::from_slice(backlog).map_err(|_| BacklogError::Damaged)?;
+        let submit = || {
+            let connection = self.shared.connection.lock().clone();
+            let mut sender = BacklogSender {
+                connection: connection.ok_or("the gateway is not connected to Redis")?,
+                prefix: &self.prefix,
+                timeout: self.timeout,
+            };
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_time()
+                .build()?;
+            runtime.block_on(backlog.submit(&mut sender))
+        };
+        submit().map_err(BacklogError::Unavailable)
     }
 }

@@ -7,6 +7,7 @@
 //! applied before. A number above `last_confirmed` means that only a reply was lost. A lower number
 //! means that Redis has lost data, so the counts are restored from the local copy.
 
+use crate::backlog::{Backlog, SessionPosition};
 use crate::batch::{Batch, Reply, Update, UpdateResult};
 use crate::counts::build_grant;
 use crate::report_watch::ReportWatch;
@@ -17,6 +18,7 @@ use dgate_core::internal::quota::unix_seconds;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -43,10 +45,10 @@ pub(crate) fn start(
     server: Server,
     shared: Arc<Shared>,
     queries: Receiver<Query>,
-) -> io::Result<()> {
-    let session = Session {
+) -> io::Result<JoinHandle<Backlog>> {
+    let mut session = Session {
         server,
-        shared,
+        shared: shared.clone(),
         gateway_id: getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?,
         gateway_count: 1,
         sequence: 0,
@@ -60,10 +62,27 @@ pub(crate) fn start(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    let run = move || {
+        runtime.block_on(async {
+            tokio::select! {
+                () = session.run(queries) => {}
+                () = shared.stop.notified() => {}
+            }
+        });
+        // A DNS lookup must not delay the shutdown.
+        runtime.shutdown_background();
+        session.into_backlog()
+    };
     std::thread::Builder::new()
         .name("dgate-counters".to_owned())
-        .spawn(move || runtime.block_on(session.run(queries)))?;
-    Ok(())
+        .spawn(run)
+}
+
+/// What a batch contains.
+#[derive(Clone, Copy)]
+enum Contents {
+    Nothing,
+    Unconfirmed,
 }
 
 /// State that persists across reconnects.
@@ -80,7 +99,7 @@ struct Session {
     last_confirmed: u64,
     /// The last batch with a reply. Empty batches count, so an idle gateway also notices data loss.
     last_replied: u64,
-    /// The updates from a batch that received no reply.
+    /// The updates of the batch that is in flight, or that received no reply.
     unconfirmed: Vec<Update>,
     report_watch: ReportWatch,
     /// Makes the next connection skip `INFO`, because some proxies disconnect on unsupported
@@ -91,7 +110,29 @@ struct Session {
 }
 
 impl Session {
-    async fn run(mut self, mut queries: Receiver<Query>) {
+    /// Collects the changes that Redis has not confirmed.
+    fn into_backlog(self) -> Backlog {
+        let mut backlog = Backlog::new();
+        let mut position = SessionPosition {
+            gateway_id: self.gateway_id,
+            sequence: self.sequence,
+            last_confirmed: self.last_confirmed,
+        };
+        backlog.push(position, self.unconfirmed);
+        let mut has_more = true;
+        while has_more {
+            let mut updates = Vec::new();
+            has_more = self.shared.counts.take_due(MAX_BATCH, &mut updates);
+            position = SessionPosition {
+                gateway_id: position.gateway_id.wrapping_add(1),
+                ..SessionPosition::default()
+            };
+            backlog.push(position, updates);
+        }
+        backlog
+    }
+
+    async fn run(&mut self, mut queries: Receiver<Query>) {
         let mut next_attempt = Instant::now();
         // At startup, requests wait for the connection, because no counts are cached yet.
         let mut connect_wait = self.server.timeout;
@@ -123,7 +164,7 @@ impl Session {
             self.disconnected_on_info = error.is::<redis::RedisError>();
             return Err(error);
         }
-        let reply = self.send(&mut connection, &[]).await?;
+        let reply = self.send(&mut connection, Contents::Nothing).await?;
         self.reconcile(&reply);
         *self.shared.connection.lock() = Some(connection.commands.clone());
         Ok(connection)
@@ -220,9 +261,8 @@ impl Session {
         connection: &mut Connection,
         updates: Vec<Update>,
     ) -> Result<Option<Vec<UpdateResult>>, BoxError> {
-        let reply = self.send(connection, &updates).await;
         self.unconfirmed = updates;
-        let reply = reply?;
+        let reply = self.send(connection, Contents::Unconfirmed).await?;
         if reply.last_applied < self.last_confirmed {
             self.reconcile(&reply);
             return Ok(None);
@@ -246,14 +286,17 @@ impl Session {
     async fn send(
         &mut self,
         connection: &mut Connection,
-        updates: &[Update],
+        contents: Contents,
     ) -> Result<Reply, BoxError> {
         self.sequence += 1;
         let batch = Batch {
             gateway_id: self.gateway_id,
             sequence: self.sequence,
             last_confirmed: self.last_confirmed,
-            updates,
+            updates: match contents {
+                Contents::Nothing => &[],
+                Contents::Unconfirmed => &self.unconfirmed,
+            },
             now: unix_seconds(),
         };
         let reply = self.server.send(connection, &batch).await?;

@@ -5,7 +5,7 @@
 //! 3. The listeners close, and requests in flight, their `waitUntil` and scheduled runs finish.
 //! 4. The Admin API, the cluster and the storage close. They close earlier if the next process
 //!    waits for the storage.
-//! 5. Usage and records that the storage did not get are left in files for the next process.
+//! 5. Usage and records that the storage or Redis did not get are left in files for the next process.
 //!
 //! SIGINT skips all remaining waits.
 
@@ -322,8 +322,8 @@ async fn wait_for_plugin_flush(
     }
 }
 
-/// Waits until plugins have written their last records to files. Returns whether they have, and
-/// whether Redis has all counters. Only requests that `outlived_storage` can have added counters.
+/// Waits until plugins have written their last records to files. Returns whether they have.
+/// Only requests that `outlived_storage` can have added counters for Redis.
 async fn wait_for_deferred_records(
     control: &dgate_control::Control,
     outlived_storage: bool,
@@ -344,7 +344,7 @@ async fn wait_for_deferred_records(
             sleep(POLL_INTERVAL).await;
         }
     };
-    timeout(DEFERRED_SAVE_TIMEOUT, flushed).await.is_ok() && !has_counters()
+    timeout(DEFERRED_SAVE_TIMEOUT, flushed).await.is_ok() || !has_records()
 }
 
 /// Waits until a replacement gateway process requests the storage lock.

@@ -190,6 +190,21 @@ pub trait RemoteAccounts: Accounts {
     fn eviction_policy(&self) -> Option<String>;
     /// Returns any indications that the Redis server has lost data.
     fn durability(&self) -> Durability;
+    /// Stops sending, and returns the *backlog*: the changes to all counts that Redis may lack,
+    /// encoded for [`Self::submit_backlog`]. Blocks the thread.
+    fn take_backlog(&self) -> Result<Option<Vec<u8>>, BoxError>;
+    /// Sends the backlog of an earlier process. Repeating the call changes nothing. Blocks the
+    /// thread.
+    fn submit_backlog(&self, backlog: &[u8]) -> Result<(), BacklogError>;
+}
+
+/// Why a backlog was not submitted.
+#[derive(Debug)]
+pub enum BacklogError {
+    /// The backlog cannot be decoded.
+    Damaged,
+    /// Redis has not confirmed the whole backlog, so it must be submitted again.
+    Unavailable(BoxError),
 }
 
 /// The reasons why usage in Redis may be incomplete. Times are in seconds since 1970.

@@ -4,6 +4,9 @@
 //! A file contains the writer's running totals as segments, so submitting it twice, or after a late
 //! commit of the same usage, changes nothing. Each file replaces the previous one. If a file cannot
 //! be written either, an empty one marks each period whose totals are incomplete.
+//!
+//! Changes that Redis lacks at shutdown get a file of another kind, and go to Redis later. In the
+//! ledger they would not add up, because Redis imports only the highest stored total of all gateways.
 
 use super::LOG_TARGET;
 use super::batches::{self, Batches};
@@ -11,7 +14,9 @@ use super::fold::Fold;
 use super::registration::Registration;
 use super::segment::{self, MAX_ROWS, Position, SEGMENT_OVERHEAD, SegmentId, Series};
 use dgate_core::BoxError;
-use dgate_core::internal::quota::{CalendarPeriod, Metering, PARTITIONS, UsageRow, unix_seconds};
+use dgate_core::internal::quota::{
+    BacklogError, CalendarPeriod, Metering, PARTITIONS, UsageRow, unix_seconds,
+};
 use dgate_core::quota::Period;
 use dgate_ledger::{Ledger, UnsavedFiles};
 use parking_lot::Mutex;
@@ -25,6 +30,7 @@ use std::time::{Duration, Instant};
 /// The kinds of files.
 pub(crate) const USAGE: &str = "usage";
 pub(crate) const LOST: &str = "lost";
+const BACKLOG: &str = "redis";
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Usage goes to a file when the ledger is this far behind.
@@ -148,23 +154,32 @@ impl Spool {
         }
     }
 
-    /// Writes the last file of this process. `has_unsent_counts` says whether Redis lacks changes,
-    /// which no file can keep.
-    pub(crate) fn finish(&self, has_unsent_counts: bool) {
+    /// Writes the last files of this process.
+    pub(crate) fn finish(&self) {
         if let Err(error) = self.update(Duration::ZERO) {
             tracing::error!(target: LOG_TARGET, %error, "recent quota usage is lost, because the disk rejects it");
         }
         let mut state = self.state.lock();
         state.has_finished = true;
-        if has_unsent_counts
-            && self.saved_until.lock().is_some()
-            && let Some(files) = &self.files
-        {
-            let now = unix_seconds();
-            let periods =
-                [Period::Day, Period::Month].map(|unit| CalendarPeriod::containing(unit, now));
-            state.mark_incomplete(files, periods);
+        let Some(files) = &self.files else {
+            return;
+        };
+        if let Err(error) = self.write_backlog(files, state.writer) {
+            tracing::error!(target: LOG_TARGET, %error, "the counts that Redis lacks are lost, because they cannot be kept in a file");
+            if self.saved_until.lock().is_some() {
+                state.mark_incomplete(files, current_periods());
+            }
         }
+    }
+
+    fn write_backlog(&self, files: &UnsavedFiles, writer: u64) -> Result<(), BoxError> {
+        if let Some(remote) = self.metering.remote.get()
+            && let Some(backlog) = remote.take_backlog()?
+        {
+            files.write(&files.new_name(writer), BACKLOG, &backlog)?;
+            tracing::info!(target: LOG_TARGET, "left the counts that Redis lacks to the next process");
+        }
+        Ok(())
     }
 
     /// Whether this process or an earlier one has charged usage that should be stored by now.
@@ -175,8 +190,15 @@ impl Spool {
         {
             return true;
         }
-        let has_files = |kind| self.inherited(kind).is_ok_and(|names| !names.is_empty());
-        has_files(USAGE) || has_files(LOST)
+        self.has_inherited().unwrap_or(false)
+    }
+
+    /// Whether earlier processes have left files that this one can submit. Without `counters`, a
+    /// backlog waits for a process that uses Redis.
+    pub(crate) fn has_inherited(&self) -> io::Result<bool> {
+        let has_files = |kind| self.inherited(kind).map(|names| !names.is_empty());
+        let has_redis = self.metering.remote.get().is_some();
+        Ok(has_files(USAGE)? || has_files(LOST)? || has_redis && has_files(BACKLOG)?)
     }
 
     /// Lists the files of earlier processes.
@@ -217,13 +239,7 @@ impl Spool {
         for name in self.inherited(USAGE)? {
             match read(files, &name)? {
                 Some(segments) => self.submit(ledger, &segments)?,
-                None => {
-                    tracing::error!(target: LOG_TARGET, name, "a file with unsaved usage is damaged");
-                    let now = unix_seconds();
-                    for unit in [Period::Day, Period::Month] {
-                        store_loss(ledger, CalendarPeriod::containing(unit, now))?;
-                    }
-                }
+                None => report_damage(ledger, &name)?,
             }
             files.remove(&name, USAGE)?;
         }
@@ -236,6 +252,29 @@ impl Spool {
                 }
                 files.remove(&name, LOST)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Sends the backlogs of earlier processes to Redis, and deletes them.
+    pub(crate) fn submit_backlogs(
+        &self,
+        ledger: &Ledger,
+        files: &UnsavedFiles,
+    ) -> Result<(), BoxError> {
+        let Some(remote) = self.metering.remote.get() else {
+            return Ok(());
+        };
+        for name in self.inherited(BACKLOG)? {
+            let Some(backlog) = files.read(&name, BACKLOG)? else {
+                continue;
+            };
+            match remote.submit_backlog(&backlog) {
+                Ok(()) => {}
+                Err(BacklogError::Damaged) => report_damage(ledger, &name)?,
+                Err(BacklogError::Unavailable(error)) => return Err(error),
+            }
+            files.remove(&name, BACKLOG)?;
         }
         Ok(())
     }
@@ -333,6 +372,19 @@ fn read(files: &UnsavedFiles, name: &str) -> io::Result<Option<Vec<Segment>>> {
     };
     let parse = |(id, rows): (String, _)| Some((SegmentId::parse(&id)?, rows));
     Ok(segments.into_iter().map(parse).collect())
+}
+
+fn current_periods() -> [CalendarPeriod; 2] {
+    let now = unix_seconds();
+    [Period::Day, Period::Month].map(|unit| CalendarPeriod::containing(unit, now))
+}
+
+fn report_damage(ledger: &Ledger, name: &str) -> Result<(), BoxError> {
+    tracing::error!(target: LOG_TARGET, name, "a file with unsaved usage is damaged");
+    for period in current_periods() {
+        store_loss(ledger, period)?;
+    }
+    Ok(())
 }
 
 fn store_loss(ledger: &Ledger, period: CalendarPeriod) -> Result<(), BoxError> {

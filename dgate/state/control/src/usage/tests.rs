@@ -423,7 +423,7 @@ fn usage_that_fits_in_no_file_marks_the_usage_incomplete() {
     // A directory in the place of the first file makes its write fail.
     let name = format!("unsaved.{}.{:012}.partial", spool.writer(), 0);
     std::fs::create_dir(dir.path().join(name)).unwrap();
-    spool.finish(false);
+    spool.finish();
     let spool = gateway.restart_with_files(&files);
     spool.submit_inherited(&gateway.ledger, &files).unwrap();
     gateway.serve_with_restarts(6);
