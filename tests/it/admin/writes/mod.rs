@@ -184,8 +184,7 @@ async fn dry_run_fails_like_real_write() {
 async fn dry_run_of_cascading_delete_lists_contents() {
     let gateway = TestGateway::start(shop_resources());
     let before = full_state(&gateway).await;
-    // `trace` is an unknown parameter, which the endpoint ignores.
-    let path = "/api/v1/namespace/shop?cascade=true&dry_run=true&trace=7";
+    let path = "/api/v1/namespace/shop?cascade=true&dry_run=true";
     let preview = gateway.admin("DELETE", path, None).await.json();
     // The namespace, and its six items.
     assert_eq!(preview["changes"].as_array().unwrap().len(), 7, "{preview}");
@@ -201,14 +200,11 @@ async fn validates_query_of_write() {
             400,
         ),
         ("message=a&message=b".to_owned(), 400),
-        // A misspelt parameter, and one that `PATCH` does not support.
+        // A misspelt parameter, another endpoint's, and an unknown one.
         ("Message=a".to_owned(), 400),
         ("cascade=true".to_owned(), 400),
-        // An unrelated parameter is ignored, and the longest message is accepted.
-        (
-            format!("trace=7&message={}", "a".repeat(MAX_MESSAGE_LENGTH)),
-            200,
-        ),
+        ("trace=7".to_owned(), 400),
+        (format!("message={}", "a".repeat(MAX_MESSAGE_LENGTH)), 200),
     ] {
         let path = format!("{SERVICE}?{query}");
         let response = gateway.admin("PATCH", &path, Some(json!({}))).await;
