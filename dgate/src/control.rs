@@ -24,7 +24,7 @@
 //! # Ok(()) }
 //! ```
 
-pub use dgate_control::{Control, Stale};
+pub use dgate_control::Control;
 pub use dgate_ledger::{
     Applied, Change, ChangeSet, Changed, Codec, Ledger, LedgerError, Op, Options, Rejection,
     Revision, Unreadable,

@@ -2,8 +2,8 @@
 //! authentication.
 
 use super::{ROUTE_PATH, SERVICE_PATH, gateway};
-use dgate_tests::client::Reply;
-use dgate_tests::gateway::{TestGateway, call, proxy_to};
+use dgate_tests::client::{Reply, get};
+use dgate_tests::gateway::{TestGateway, call, call_api, proxy_to};
 use dgate_tests::process::{Process, ReservedPort, TestDir};
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ const WARNING: &str = "has the address of the Admin API";
 const STATUS_PROBLEM: &str = "1 route leads to the Admin API";
 
 /// The guard treats a write with this parameter as the restore of a backup, and only warns.
-const RESTORE: &str = "apply?bypass_document_validation=true";
+const RESTORE: &str = "apply?restore=true";
 
 /// How the Admin API treats a change: `Warned` and `Rejected` come with [`WARNING`].
 #[derive(Debug, PartialEq)]
@@ -223,6 +223,11 @@ async fn requires_auth_throughout_rollout() {
 async fn restored_open_route_does_not_block_writes() {
     let gateway = gateway();
     let mut bundle = proxy_to(admin_url(&gateway));
+    let bypass = "apply?bypass_document_validation=true";
+    assert_eq!(
+        verdict_of_post(&gateway, bypass, bundle.clone()).await,
+        Rejected
+    );
     assert_eq!(
         verdict_of_post(&gateway, RESTORE, bundle.clone()).await,
         Warned
@@ -263,19 +268,36 @@ async fn only_rollback_reopens_protected_route() {
 }
 
 #[tokio::test]
-async fn warns_about_file_route_until_admin_auth_is_set() {
+async fn file_may_only_repeat_a_stored_route_until_admin_auth_is_set() {
     const KEY: &str = "0123456789abcdef0123456789abcdef";
     let port = ReservedPort::any();
     let resources = proxy_to(format!("http://{}", port.addr()));
-    let mut config = json!({"admin": {"listen": port.addr()}, "storage": {"path": "data"}, "resources": resources});
-    let process = Process::start(config.clone());
-    process.wait_for_line(WARNING);
-    // The warning is repeated after a restart, when the route is already stored.
+    let empty =
+        json!({"version": 1, "admin": {"listen": port.addr()}, "storage": {"path": "data"}});
+    let mut config = empty.clone();
+    config["resources"] = resources.clone();
+
+    // As new input, the route is an error at startup, for `dgate check` and in a reload.
+    let dir = TestDir::new().file("dgate.yaml", &config.to_string());
+    for command in [
+        &["serve", "-c", "dgate.yaml", "--listen", "127.0.0.1:0"][..],
+        &["check", "dgate.yaml"],
+    ] {
+        let output = dir.run(command);
+        assert_eq!(output.code, Some(78), "{output:?}");
+        assert!(format!("{output:?}").contains(WARNING), "{output:?}");
+    }
+    let process = Process::start(empty);
+    process.reload(config.clone());
+    process.wait_for_line("the old configuration stays active");
+    assert_eq!(get(process.addr(), "/api/v1/status").await.status, 404);
+
+    // Once it is stored, the file may contain it.
+    let restored = call_api(port.addr(), "POST", RESTORE, Some(resources)).await;
+    assert_eq!(verdict(&restored), Warned);
     let process = process.kill().serve(&[]);
     process.wait_for_line(WARNING);
-
-    // Checks the status, which is requested through the open route, and `dgate check`.
-    let assert_warns = async |warns: bool| {
+    let has_condition = async || {
         let status = call(
             process.addr(),
             "GET",
@@ -285,22 +307,17 @@ async fn warns_about_file_route_until_admin_auth_is_set() {
         )
         .await;
         assert_eq!(status.status, 200);
-        assert_eq!(
-            status.text().contains(STATUS_PROBLEM),
-            warns,
-            "{}",
-            status.text()
-        );
-        let checked = process.dir().run(&["check", "dgate.yaml"]);
-        assert_eq!(checked.code, Some(0), "{checked:?}");
-        assert_eq!(checked.stderr.contains(WARNING), warns, "{checked:?}");
+        status.text().contains(STATUS_PROBLEM)
     };
-    assert_warns(true).await;
+    assert!(has_condition().await);
 
+    // One reload can add both authentication and another such route.
     config["admin"]["auth"] = json!({"type": "key", "keys": [{"name": "ann", "key": KEY}]});
+    let routes = config["resources"]["routes"].as_array_mut().unwrap();
+    routes.push(json!({"name": "second", "paths": ["/second"], "service": "svc"}));
     process.reload(config);
     process.wait_for_line("reloaded");
-    assert_warns(false).await;
+    assert!(!has_condition().await);
 }
 
 #[test]

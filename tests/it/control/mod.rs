@@ -1,6 +1,7 @@
 //! Tests of the control plane with a store: restarts and kills, documents, secrets, the history,
 //! and damaged, full or read-only storage.
 
+mod broken;
 #[cfg(target_os = "linux")]
 pub(crate) mod clock;
 mod concurrent;
@@ -12,13 +13,13 @@ mod incremental;
 #[cfg(target_os = "linux")]
 mod large;
 mod modules;
+mod outdated;
 #[cfg(target_os = "linux")]
 mod releases;
 mod restart;
 mod restorable;
 mod rollouts;
 mod secrets;
-mod stale;
 mod stored_format;
 mod upgrade;
 
@@ -27,7 +28,7 @@ use std::net::SocketAddr;
 use dgate::config::Node;
 use dgate::control::ChangeSet;
 use dgate::resource::read_bundle;
-use dgate_tests::gateway::{call, call_api};
+use dgate_tests::gateway::{TestGateway, call, call_api, loaded};
 use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 
@@ -44,6 +45,51 @@ fn start_with_storage(bundle: Value, storage: Value) -> Process {
     }
     config["resources"] = bundle;
     Process::start(config)
+}
+
+/// A storage directory that can contain resources which no gateway would accept.
+struct Storage(tempfile::TempDir);
+
+impl Storage {
+    /// Stores a bundle without compiling it, as if an earlier release had accepted it.
+    fn with(bundle: Value) -> Self {
+        let storage = Self(tempfile::tempdir().unwrap());
+        let gateway = storage.serve();
+        let ledger = gateway.gateway().control().ledger();
+        let index = ledger.last_applied() + 1;
+        let now = dgate_ledger::clock::now();
+        let options = dgate::control::Options::default();
+        ledger
+            .apply(index, now, change_set(bundle), &options)
+            .unwrap();
+        ledger.sync().unwrap();
+        stop(gateway);
+        storage
+    }
+
+    /// A builder for a gateway on this storage, whose file declares `resources`.
+    fn builder(&self, resources: Value) -> dgate::Builder {
+        let config = json!({"storage": {"path": self.0.path()}, "proxy": {"workers": 1}});
+        dgate::DGate::builder().loaded(loaded(resources, config))
+    }
+
+    fn serve(&self) -> TestGateway {
+        TestGateway::serving(self.builder(json!({})))
+    }
+}
+
+/// Stops a gateway and closes its storage, so that the next gateway can open it.
+fn stop(gateway: TestGateway) {
+    gateway.gateway().control().ledger().close().unwrap();
+}
+
+/// The gateway's condition with this code, or null.
+async fn condition(gateway: &TestGateway, code: &str) -> Value {
+    let status = expect_status(gateway.admin_addr(), "GET", "status", None, 200).await;
+    let mut all = status["problems"].as_array().unwrap().iter();
+    all.find(|problem| problem["code"] == code)
+        .cloned()
+        .unwrap_or_default()
 }
 
 /// Starts the next process in the same directory.

@@ -1,8 +1,7 @@
 //! Tests of the errors and warnings about a module that exports no hook.
 
-use super::{gateway, modules_bundle};
+use super::gateway;
 use dgate_tests::client::get;
-use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
@@ -15,19 +14,22 @@ fn module_without_hooks(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn serves_module_without_hooks_from_startup_but_rejects_new_uses() {
+async fn serves_stored_module_without_hooks_but_rejects_new_uses() {
     let upstream = TestUpstream::echo();
-    let modules = [
-        ("old", MISSPELT, json!({})),
-        (
-            "good",
-            "export const requestModifier = () => {};",
-            json!({}),
-        ),
-    ];
+    let good = "export const requestModifier = () => {};";
+    let modules = ["old", "good"].map(|name| (name, good, json!({})));
     let gateway = gateway(&modules, Some(&upstream.url()));
 
-    // Such a module keeps working if the gateway has started with it.
+    // Such a module keeps working if it comes from a backup.
+    let backup = json!({"modules": [{"name": "old", "source": MISSPELT}]});
+    let restored = gateway
+        .admin("POST", "/api/v1/apply?restore=true", Some(backup))
+        .await;
+    assert!(
+        restored.text().contains("exports no hook"),
+        "{}",
+        restored.text()
+    );
     assert_eq!(get(gateway.addr(), "/old/").await.status, 200);
 
     // The Admin API rejects a new route with that module, and removing the hooks of a used module.
@@ -60,11 +62,4 @@ async fn warns_about_library_listed_beside_module_with_hooks() {
         .apply(json!({"modules": [importer], "routes": [route]}))
         .await;
     assert!(applied.to_string().contains("exports no hook"), "{applied}");
-}
-
-/// Unlike a change through the Admin API, the file at startup is accepted despite such a module.
-#[test]
-fn warns_about_module_without_hooks_in_config_file() {
-    let resources = modules_bundle(&[("m", MISSPELT, json!({}))], Some("http://127.0.0.1:1"));
-    Process::start(json!({"resources": resources})).wait_for_line("exports no hook");
 }

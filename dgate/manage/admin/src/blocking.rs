@@ -32,8 +32,6 @@ pub(super) async fn commit(
         ..change
     };
     let options = Options {
-        // Backups contain data that was already accepted, so they skip strict validation.
-        strict: !options.bypass_document_validation,
         scope: caller.scope(),
         ..options
     };

@@ -91,7 +91,7 @@ use arc_swap::ArcSwap;
 use dgate_core::Registry;
 use dgate_gateway::Gateway;
 use dgate_model::StartError;
-use dgate_model::config::{AdminConfig, AdminTlsConfig, ConfigError, ListenAddr};
+use dgate_model::config::{AdminAuth, AdminConfig, AdminTlsConfig, ConfigError, ListenAddr};
 use dgate_server::acceptor::Listener;
 use dgate_server::{InheritedListeners, Listen};
 use dgate_telemetry::metrics::Metrics;
@@ -174,6 +174,12 @@ impl Admin {
         let source = self.source.as_deref();
         Policy::new(self.config.clone(), None, source)?;
         certificate(&self.config, source).map(drop)
+    }
+
+    /// The address to listen on, if there is no authentication.
+    pub fn unauthenticated_address(&self) -> Option<std::net::SocketAddr> {
+        let address: ListenAddr = self.address.parse().ok()?;
+        (self.config.auth == AdminAuth::None).then_some(address.get())
     }
 
     /// The address to listen on.

@@ -4,6 +4,7 @@
 use super::Status;
 use super::access::Policy;
 use arc_swap::ArcSwap;
+use dgate_control::Control;
 use dgate_model::StartError;
 use dgate_model::config::{AdminConfig, ConfigError};
 use std::net::SocketAddr;
@@ -56,11 +57,6 @@ impl Running {
 // Public only for `dgate-program`.
 #[doc(hidden)]
 impl Running {
-    /// The bound address, if the Admin API has no authentication.
-    pub fn unauthenticated_address(&self) -> Option<SocketAddr> {
-        self.policy.load().auth.is_none().then_some(self.address)
-    }
-
     /// Makes `/readyz` report that the proxy has started serving requests.
     #[cfg(all(feature = "run", feature = "js"))]
     pub fn release(&self) {
@@ -73,7 +69,7 @@ impl Running {
         let _ = (&mut self.task).await;
     }
 
-    /// Compiles a new configuration from the file `source` for [`Self::set_policy`].
+    /// Compiles a new configuration from the file `source` for [`Self::change_policy`].
     ///
     /// # Errors
     /// The configuration is invalid, or has no authentication although the listener is not on a
@@ -90,14 +86,35 @@ impl Running {
         Ok(policy)
     }
 
-    /// Applies a new configuration to all later requests. The listener stays the same.
-    pub fn set_policy(&self, policy: Policy) {
-        if policy.config != self.policy.load().config {
+    /// Applies a new configuration to all later requests, if `apply_resources` succeeds. The
+    /// listener stays the same. The resources are checked against the new configuration, because
+    /// they may contain a route to the Admin API.
+    pub fn change_policy(
+        &self,
+        policy: Policy,
+        control: &Control,
+        apply_resources: impl FnOnce() -> Result<(), StartError>,
+    ) -> Result<(), StartError> {
+        let open_address = |policy: &Policy| policy.auth.is_none().then_some(self.address);
+        let previous = self.policy.load_full();
+        let policy = Arc::new(policy);
+        // Such a route must not work before the authentication does.
+        if previous.auth.is_none() {
+            self.policy.store(policy.clone());
+        }
+        control.set_open_admin(open_address(&policy));
+        if let Err(error) = apply_resources() {
+            control.set_open_admin(open_address(&previous));
+            self.policy.store(previous);
+            return Err(error);
+        }
+        if policy.config != previous.config {
             warn_of_unsafe_settings(&policy.config, self.address);
         }
         #[cfg(feature = "cluster")]
         self.status.share_admin_access(policy.auth.is_none());
-        self.policy.store(Arc::new(policy));
+        self.policy.store(policy);
+        Ok(())
     }
 
     /// Rereads the `admin.tls` files. Calling the returned closure activates the certificate for

@@ -49,7 +49,7 @@ impl Cluster {
     /// Returns whether the cluster may have routes that this node has not loaded. This method is
     /// lock-free.
     pub fn lacks_routes(&self) -> bool {
-        self.membership.is_new() || self.control.stale().is_some_and(|stale| stale.serving == 0)
+        self.membership.is_new() || self.control.snapshot().load().has_broken_globals()
     }
 
     /// Returns the reason if this node is not ready for traffic.

@@ -71,13 +71,22 @@ impl Cluster {
         } else {
             "learner"
         };
-        let stale = || self.control.stale().map(|stale| stale.to_string());
         let term = self.raft.metrics().borrow().current_term;
         let other_cluster = self.other_cluster_address();
         let has_cluster_time = self.clock.has_cluster_time();
         let (time, time_correction) = clock::now_with_correction();
         let admin = *self.admin_access.lock();
         let state = self.control.ledger().committed();
+        let snapshot = self.control.snapshot().load();
+        // An older error must not make `--wait` fail for an unrelated change.
+        let latest_error = snapshot.errors().iter().find(|error| {
+            let stored = state.get(&error.key);
+            stored.is_none_or(|stored| stored.revision == state.revision())
+        });
+        let compile_problem = || {
+            let error = latest_error.or(snapshot.errors().first())?;
+            Some(format!("{} does not compile: {}", error.key, error.detail))
+        };
         let mut status = NodeStatus {
             id: self.id,
             member: self.me.clone(),
@@ -89,14 +98,14 @@ impl Cluster {
             time,
             time_correction,
             has_cluster_time,
-            problem: self.problem().or_else(stale),
+            problem: self.problem().or_else(compile_problem),
             expect: self.config.expect,
             other_cluster,
             admin,
             snapshot_space: self.machine.snapshot_space().problem(),
             halted: self.is_halted(),
             stalled: self.is_stalled(),
-            stale: self.control.stale().is_some(),
+            stale: latest_error.is_some(),
             stopping: self.lifecycle.is_stopping(),
             no_majority: self.lacks_majority(),
             ..NodeStatus::default()

@@ -74,7 +74,8 @@ impl Control {
         self.reconcile_file(bundle, globals, true)
     }
 
-    /// Returns whether a file compiles against an empty state.
+    /// Returns whether a file is valid against an empty state, apart from errors and outdated values
+    /// that are already stored.
     pub fn compiles_alone(&self, bundle: &Node) -> bool {
         let Ok(resources) = read_bundle(bundle) else {
             return false;
@@ -83,12 +84,16 @@ impl Control {
             return false;
         };
         ledger.begin(dgate_ledger::clock::now());
-        let entry = Entry::now(ChangeSet::bundle(resources), Options::default());
+        let mut entry = Entry::now(ChangeSet::bundle(resources), Options::default());
+        entry.mark_new_input();
         // Clone the writer, so that other changes do not wait while the file's modules load.
-        let writer = self.writer.lock().clone();
+        let mut writer = self.writer.lock().clone();
+        let stored = self.committed();
+        writer.compiled = writer.baseline(&stored, &writer.compiled);
+        writer.has_compiled = true;
         let compiled = ledger
             .plan(entry)
-            .and_then(|mut planned| writer.compile(&mut planned, None, &ledger.committed(), None));
+            .and_then(|mut planned| self.compile_on(&writer, &stored, &mut planned, None, None));
         compiled.is_ok()
     }
 

@@ -8,7 +8,7 @@
 //!
 //! 1. **Plan**: the [`Ledger`] computes the new state from the [`ChangeSet`]. This is a pure
 //!    function.
-//! 2. **Compile**: the new state is compiled to a snapshot. An error rejects the change with no
+//! 2. **Compile**: the new state is compiled to a snapshot. A new error rejects the change with no
 //!    effect.
 //! 3. **Commit**: the ledger writes the change and its sequence number as one batch.
 //! 4. **Sync**: the change is flushed to disk.
@@ -23,8 +23,9 @@
 //!   replaces a newer one. Document writes need no compilation and skip this lock.
 //! - **Modules** (`preload.rs`). Top-level module code runs before the lock is taken, because it
 //!   may take seconds.
-//! - **Startup.** The stored state is loaded and compiled. If that fails, the gateway uses the
-//!   newest of the last 50 revisions that compiles, or an empty state if none does.
+//! - **Broken resources.** The newest revision is always served. If one of its resources does not
+//!   compile, the routes that need it respond with 503, and `retry.rs` compiles it again from time
+//!   to time. `checks.rs` rejects only the errors that a change adds.
 //! - **The configuration file** (`file.rs`). The ledger stores a digest of each resource that the
 //!   file declares. A reload compares the digests and writes only the resources that have changed
 //!   in the file.
@@ -41,6 +42,7 @@
 
 mod assets;
 mod budgets;
+mod checks;
 mod deferred_reads;
 mod deferred_writes;
 mod drift;
@@ -67,6 +69,7 @@ pub mod pipeline;
 mod plugins;
 mod preload;
 mod replication;
+mod retry;
 mod revoked_credentials;
 mod rollback;
 mod rollout;
@@ -74,7 +77,6 @@ mod rollout;
 mod schedule;
 mod service_load;
 mod site;
-mod stale;
 mod stream_ports;
 #[cfg(test)]
 mod tests;
@@ -99,11 +101,10 @@ pub use modules::ModuleStores;
 pub use plugins::PluginRecords;
 pub use rollout::RolloutStatsMap;
 pub use service_load::ServiceLoad;
-pub use stale::Stale;
 pub use stream_ports::StreamPorts;
 pub use usage::{is_long_expired_usage, is_usage_incomplete, stored_usage};
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use dgate_core::Registry;
 use dgate_core::internal::gateway::GatewayContext;
 use dgate_core::internal::plugin::LayerHost;
@@ -137,7 +138,6 @@ pub struct Control {
     active_sequence: Mutex<u64>,
     /// The revision of the current state.
     revisions: watch::Sender<u64>,
-    stale: ArcSwapOption<Stale>,
     /// The reason that the configuration file was not applied at startup.
     conflict: OnceLock<String>,
     declarations: Mutex<drift::Declarations>,
@@ -149,6 +149,7 @@ pub struct Control {
     lacks_trace_export: std::sync::atomic::AtomicBool,
     supervision: Mutex<rollout::OnDemandThread>,
     notifying: Mutex<rollout::OnDemandThread>,
+    retrying: Mutex<rollout::OnDemandThread>,
     /// The condition of each webhook for rollout notifications, by its URL.
     webhook_outages:
         Mutex<std::collections::BTreeMap<String, dgate_core::condition::ConditionFlag>>,
@@ -215,6 +216,7 @@ impl Control {
         globals: Option<Globals>,
         inspect: &mut dyn FnMut(&Snapshot),
     ) -> Result<Applied, Rejection> {
+        entry.mark_new_input();
         self.record_credential_digests(&mut entry);
         self.protect_global_secrets(&mut entry)?;
         self.record_unimported_modules(&mut entry);
@@ -240,11 +242,7 @@ impl Control {
         let _modules = self.preload(&entry);
         let mut writer = self.writer.lock();
         let mut planned = self.ledger.plan(entry)?;
-        let outcome = writer.compile(&mut planned, globals, &self.committed(), deletes)?;
-        writer.check_local_paths(&planned, &outcome)?;
-        writer.check_outdated_fields(&planned, &outcome)?;
-        writer.check_module_plugins(&planned, &self.committed(), &outcome)?;
-        self.check_admin_routes(&writer, &mut planned, &outcome)?;
+        let outcome = self.compile_change(&writer, &mut planned, globals, deletes)?;
         exposure::warn(&writer, &mut planned, &outcome);
         budgets::warn(&writer, &mut planned, &outcome);
         self.warn_of_stream_ports(&mut planned);
@@ -275,7 +273,6 @@ impl Control {
             return;
         }
         *active_sequence = next.sequence;
-        self.stale.store(next.stale);
         let before = self.state();
         // A document write changes neither the state nor the snapshot.
         if Arc::ptr_eq(&before, &next.state) && Arc::ptr_eq(&*self.snapshot.load(), &next.snapshot)
@@ -295,6 +292,7 @@ impl Control {
             .send_if_modified(|known| std::mem::replace(known, revision) != revision);
         self.wake_supervisor();
         self.wake_notifier();
+        self.wake_retries();
         #[cfg(feature = "js")]
         self.wake_scheduler();
     }
@@ -316,13 +314,12 @@ impl Control {
         Self::open(compiler, Arc::new(Ledger::in_memory()?))
     }
 
-    /// Creates a control plane from a ledger's stored state. If that state does not compile, the
-    /// newest revision that does is served until a change fixes the problem. [`Self::stale`]
-    /// reports this condition.
+    /// Creates a control plane from a ledger's stored state. If a stored resource does not compile,
+    /// the routes that need it respond with 503 until a change repairs it.
     ///
     /// # Errors
-    /// Fails if routes defined in code conflict, the global plugins are incompatible with the
-    /// stored state, or the history cannot be read.
+    /// Fails if routes defined in code conflict with each other, or the global plugins are invalid
+    /// or incompatible with the stored state.
     pub fn open(compiler: Compiler, ledger: Arc<Ledger>) -> Result<Self, Rejection> {
         let control = Self::open_inactive(compiler, ledger);
         control.serve_stored()?;
@@ -337,12 +334,6 @@ impl Control {
     /// Returns the ledger, which stores the configuration, documents and revision history.
     pub fn ledger(&self) -> &Arc<Ledger> {
         &self.ledger
-    }
-
-    /// Returns details if the gateway is serving an older revision because the latest one does not
-    /// compile.
-    pub fn stale(&self) -> Option<Arc<Stale>> {
-        self.stale.load_full()
     }
 
     /// The registered plugins.
@@ -423,7 +414,7 @@ impl Control {
             writer: Mutex::new(Writer::new(compiler, empty.clone())),
             snapshot: Arc::new(ArcSwap::new(empty)),
             active_sequence: Mutex::new(0),
-            stale: ArcSwapOption::empty(),
+            retrying: Mutex::default(),
             conflict: OnceLock::new(),
             declarations: Mutex::default(),
             open_admin: Mutex::default(),
@@ -463,15 +454,9 @@ impl Control {
             return Ok(());
         }
         let state = self.committed();
-        let outcome = match writer.compiler.compile(&state, None) {
-            Ok(snapshot) => CompileOutcome::Compiled(Arc::new(snapshot), None),
-            Err(problems) => {
-                let (stale, snapshot) =
-                    stale::last_good(&writer.compiler, &self.ledger, &state, problems)?;
-                CompileOutcome::Older(Arc::new(snapshot), stale)
-            }
-        };
-        self.activate(writer.advance(state, outcome));
+        let snapshot = writer.compile_stored(&state);
+        writer.check_settings(&state, &snapshot)?;
+        self.activate(writer.advance(state, CompileOutcome::Compiled(snapshot, None)));
         Ok(())
     }
 
@@ -480,6 +465,7 @@ impl Control {
     pub fn warn_of_stored(&self, revision: u64) {
         let snapshot = self.snapshot().load_full();
         log::stored(&snapshot, &self.state(), revision);
+        log::possible_errors(&self.admin_route_warnings());
         exposure::log_auth_bypasses(&snapshot);
     }
 

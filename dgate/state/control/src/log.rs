@@ -1,7 +1,7 @@
 //! Logs applied changes and their warnings, and warnings about stored resources at startup.
 
 use super::{Applied, LedgerError};
-use dgate_model::problem::Warning;
+use dgate_model::problem::{Problem, Warning};
 use dgate_model::resource::{Kind, State};
 use dgate_snapshot::Snapshot;
 use std::collections::BTreeSet;
@@ -79,6 +79,35 @@ pub(super) fn stored(snapshot: &Snapshot, state: &State, revision: u64) {
             target: LOG_TARGET,
             count,
             "further warnings about stored resources are not shown"
+        );
+    }
+}
+
+/// Logs the resources that no longer compile, and those that compile again.
+pub(super) fn changed_errors(previous: &Snapshot, next: &Snapshot) {
+    let [was_broken, is_broken] = [previous, next]
+        .map(|snapshot| BTreeSet::from_iter(snapshot.errors().iter().map(|error| &error.key)));
+    let errors = next
+        .errors()
+        .iter()
+        .filter(|error| !was_broken.contains(&error.key));
+    for Problem { key, detail, .. } in errors.take(MAX_STORED_WARNINGS) {
+        tracing::error!(
+            target: LOG_TARGET,
+            namespace = key.namespace,
+            kind = %key.kind,
+            name = key.name,
+            %detail,
+            "a resource does not compile: the routes that need it respond with 503"
+        );
+    }
+    for key in was_broken.difference(&is_broken).take(MAX_STORED_WARNINGS) {
+        tracing::info!(
+            target: LOG_TARGET,
+            namespace = key.namespace,
+            kind = %key.kind,
+            name = key.name,
+            "a resource is no longer broken"
         );
     }
 }

@@ -3,12 +3,13 @@
 //! The Admin API's address is node-local. In a cluster, a change is therefore rejected only before
 //! it is replicated; every node applies a committed entry.
 
-use super::writer::{CompileOutcome, Writer, located_rejection};
+use super::checks::located_rejection;
+use super::writer::Writer;
 use super::{Control, Rejection, file_resource, log};
 use dgate_ledger::{Entry, PlannedChange};
 use dgate_model::problem::{Problem, Warning};
-use dgate_model::resource::Spec;
-use dgate_snapshot::AdminRoute;
+use dgate_model::resource::{Spec, State};
+use dgate_snapshot::{AdminRoute, Snapshot};
 use std::net::SocketAddr;
 
 // Internal API for `dgate-admin` and `dgate-program`.
@@ -44,20 +45,18 @@ impl Control {
         &self,
         writer: &Writer,
         planned: &mut PlannedChange,
-        outcome: &CompileOutcome,
+        current: &State,
+        snapshot: &Snapshot,
     ) -> Vec<AdminRoute> {
         let mut exposed_routes = Vec::new();
         let Some(admin) = self.open_admin() else {
-            return exposed_routes;
-        };
-        let CompileOutcome::Compiled(snapshot, _) = outcome else {
             return exposed_routes;
         };
         let routes = snapshot.admin_routes(admin);
         if routes.is_empty() {
             return exposed_routes;
         }
-        let before = writer.compiled.admin_routes(admin);
+        let before = writer.baseline(current, snapshot).admin_routes(admin);
         for route in routes {
             let is_in_input = planned.input_pointers.contains_key(&route.warning.key)
                 || planned.input_pointers.contains_key(&route.service);
@@ -65,24 +64,24 @@ impl Control {
             if is_new || is_in_input {
                 planned.warnings.push(route.warning.clone());
             }
-            // A stale snapshot may be missing a stored route, which then only appears to be new.
-            if is_new && (is_in_input || self.stale().is_none()) {
+            if is_new {
                 exposed_routes.push(route);
             }
         }
         exposed_routes
     }
 
-    /// Like [`Self::warn_of_admin_routes`], but rejects a new write that exposes the Admin API.
+    /// Like [`Self::warn_of_admin_routes`], but rejects new input that exposes the Admin API.
     pub(super) fn check_admin_routes(
         &self,
         writer: &Writer,
         planned: &mut PlannedChange,
-        outcome: &CompileOutcome,
+        current: &State,
+        snapshot: &Snapshot,
     ) -> Result<(), Rejection> {
-        let mut exposed_routes = self.warn_of_admin_routes(writer, planned, outcome);
+        let mut exposed_routes = self.warn_of_admin_routes(writer, planned, current, snapshot);
         exposed_routes.retain(|route| !route.may_authenticate);
-        if exposed_routes.is_empty() || !planned.is_new_write() {
+        if exposed_routes.is_empty() || !planned.is_new_input() {
             return Ok(());
         }
         let problems = exposed_routes.into_iter().map(|route| Problem {
@@ -98,7 +97,7 @@ impl Control {
         let Some(admin) = self.open_admin() else {
             return false;
         };
-        if !entry.is_new_write() {
+        if !entry.is_new_input() {
             return false;
         }
         let port = format!(":{}", admin.port());

@@ -1,9 +1,9 @@
 //! Proposes and applies replicated changes in a cluster. The leader compiles a change before
 //! proposing it, and every node applies the committed log entries.
 
-use super::writer::CompileOutcome;
-use super::{Applied, Control, Globals, Rejection, exposure, log};
-use dgate_ledger::{Command, Entry, Log, pieces};
+use super::writer::{CompileOutcome, Writer};
+use super::{Applied, ChangeSet, Control, Globals, Options, Rejection, exposure, log};
+use dgate_ledger::{Command, Entry, Log, PlannedChange, pieces};
 use std::sync::Arc;
 
 // Internal API for `dgate-cluster` and `dgate-program`.
@@ -28,7 +28,7 @@ impl Control {
                 self.check(entry.clone())?;
             }
             self.ledger.admit(&entry)?;
-            if may_split_entry(&entry) {
+            if entry.is_admins_restore() {
                 pieces::propose(&self.ledger, &**log, entry)?
             } else {
                 super::assets::propose(&**log, entry, &self.committed())?
@@ -114,9 +114,11 @@ impl Control {
     pub(super) fn compile_with(&self, globals: Globals) -> Result<(), Rejection> {
         let mut writer = self.writer.lock();
         if globals != *writer.compiler.globals() {
-            let state = self.committed();
-            let outcome = writer.compile_state(&state, Some(globals))?;
-            self.activate(writer.advance(state, outcome));
+            let mut entry = Entry::now(ChangeSet::default(), Options::default());
+            entry.mark_new_input();
+            let mut planned = self.ledger.plan(entry)?;
+            let outcome = self.compile_change(&writer, &mut planned, Some(globals), None)?;
+            self.activate(writer.advance(self.committed(), outcome));
         }
         Ok(())
     }
@@ -131,11 +133,8 @@ impl Control {
         let Ok(mut planned) = self.ledger.plan(entry) else {
             return Ok(());
         };
-        let outcome = writer.compile(&mut planned, None, &self.committed(), deletes)?;
-        writer.check_local_paths(&planned, &outcome)?;
-        writer.check_outdated_fields(&planned, &outcome)?;
-        writer.check_module_plugins(&planned, &self.committed(), &outcome)?;
-        self.check_admin_routes(&writer, &mut planned, &outcome)
+        self.compile_change(&writer, &mut planned, None, deletes)
+            .map(drop)
     }
 
     /// Applies an entry of the cluster's log. It is durable after
@@ -149,29 +148,36 @@ impl Control {
         let position = entry.position.clone();
         let author = entry.change.author.clone();
         let mut writer = self.writer.lock();
-        // If this node failed to load a module that other nodes run, it is serving an older
-        // revision, possibly with revoked credentials. It therefore retries on every change.
-        writer.compiler.clear_cached_timeouts();
         let planned =
             pieces::assemble(&self.ledger, entry).and_then(|entry| self.ledger.plan(entry));
         let committed = planned.and_then(|mut planned| {
-            let outcome = writer.compile(&mut planned, None, &self.committed(), None);
-            if let Ok(outcome) = &outcome {
-                self.warn_of_admin_routes(&writer, &mut planned, outcome);
-                exposure::warn(&writer, &mut planned, outcome);
-                super::budgets::warn(&writer, &mut planned, outcome);
-            }
+            let outcome = self.compile_committed(&writer, &mut planned);
+            exposure::warn(&writer, &mut planned, &outcome);
+            super::budgets::warn(&writer, &mut planned, &outcome);
             self.warn_of_stream_ports(&mut planned);
             self.warn_of_trace_samples(&mut planned);
             Ok((self.ledger.commit(planned)?, outcome))
         });
         let (applied, outcome) = committed
             .map_err(|rejection| self.ledger.record_rejection(index, position, rejection))?;
-        let outcome = outcome.unwrap_or_else(CompileOutcome::from);
         self.activate(writer.advance(applied.state.clone(), outcome));
         drop(writer);
         log::applied(&applied, &author);
         Ok(applied)
+    }
+
+    /// Compiles a change that the cluster has committed. It cannot be rejected any more, so a
+    /// resource that this node cannot compile is served as broken.
+    fn compile_committed(&self, writer: &Writer, planned: &mut PlannedChange) -> CompileOutcome {
+        let Some(next) = planned.configuration() else {
+            return CompileOutcome::Unchanged;
+        };
+        let current = self.committed();
+        let snapshot = writer.compile_stored(next);
+        writer.add_warnings(planned, &current, &snapshot);
+        super::site::warn_if_site_unaffected(planned, &current, None);
+        self.warn_of_admin_routes(writer, planned, &current, &snapshot);
+        CompileOutcome::Compiled(snapshot, None)
     }
 
     /// Replaces the entire state with another node's state.
@@ -182,19 +188,17 @@ impl Control {
     ) -> Result<(), Rejection> {
         let mut writer = self.writer.lock();
         let state = self.ledger.replace(lines, position)?;
-        let outcome = writer.compile_state(&state, None);
-        self.activate(writer.advance(state, outcome.unwrap_or_else(CompileOutcome::from)));
+        let snapshot = writer.compile_stored(&state);
+        self.activate(writer.advance(state, CompileOutcome::Compiled(snapshot, None)));
         Ok(self.ledger.announce_all_records()?)
     }
 
-    /// Keeps serving the current snapshot when the committed state does not compile.
-    pub fn keep_serving(&self, error: Rejection) {
+    /// Activates the committed state although the global plugins lack a secret that has yet to
+    /// arrive from the cluster. Until it does, every route responds with 503.
+    pub fn await_global_secrets(&self) {
         let mut writer = self.writer.lock();
-        self.activate(writer.advance(self.committed(), error.into()));
+        let state = self.committed();
+        let snapshot = writer.compile_stored(&state);
+        self.activate(writer.advance(state, CompileOutcome::Compiled(snapshot, None)));
     }
-}
-
-/// Returns whether this is an admin's restore, which may be sent in pieces.
-fn may_split_entry(entry: &Entry) -> bool {
-    entry.options.bypass_document_validation && entry.options.scope.is_none()
 }

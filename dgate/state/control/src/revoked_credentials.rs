@@ -42,10 +42,7 @@ impl<'a> CredentialCheck<'a> {
         if !entry.change.ops.iter().any(may_reactivate) {
             return Ok(None);
         }
-        // Older clients send no `identity` with a backup, and only set
-        // `bypass_document_validation`.
-        let is_restore =
-            entry.options.identity.is_some() || entry.options.bypass_document_validation;
+        let is_restore = entry.is_restore();
         let must_be_current = is_restore && !entry.options.dry_run;
         if must_be_current && let Some(log) = ledger.log() {
             log.catch_up()?;

@@ -157,8 +157,7 @@ pub struct Options {
     /// Digests of permanently revoked credentials, which a rollback does not restore.
     #[doc(hidden)]
     pub revoked: Vec<String>,
-    /// Rejects problems that only cause warnings in files and stored data. Set for new Admin API
-    /// writes.
+    /// Set by `Entry::mark_new_input`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub strict: bool,

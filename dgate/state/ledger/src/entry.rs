@@ -107,15 +107,36 @@ impl Entry {
     /// The tags that give an entry the longer timeout of a restore. Release 3.5 also writes `a`.
     pub const RESTORE_KINDS: [char; 2] = [Self::RESTORE, 'a'];
 
-    /// Returns whether the resources are new Admin API input, rather than coming from a file, a
-    /// backup or the history.
-    pub fn is_new_write(&self) -> bool {
+    /// Returns whether the entry restores a backup, or a part of one.
+    pub fn is_restore(&self) -> bool {
+        self.options.restore_rules.is_some() || self.options.identity.is_some()
+    }
+
+    /// Returns whether the entry restores a backup for an author without restrictions.
+    pub fn is_admins_restore(&self) -> bool {
+        self.is_restore() && self.options.scope.is_none()
+    }
+
+    /// Records whether the entry [is new input](Self::is_new_input), for the node that checks it.
+    pub fn mark_new_input(&mut self) {
+        let is_from_history = self
+            .change
+            .ops
+            .iter()
+            .any(|op| matches!(op, Op::Restore(_)));
+        self.options.strict = !is_from_history && !self.is_restore();
+    }
+
+    /// Returns whether the resources are new input, and do not come from a backup or the history.
+    /// Everything from an author with restrictions is new input, because an old value may exceed
+    /// the author's permissions.
+    pub fn is_new_input(&self) -> bool {
         match &self.command {
             Command::Rollout(command) => matches!(
                 **command,
                 RolloutCommand::Start(_) | RolloutCommand::Replace { .. }
             ),
-            _ => self.options.strict,
+            _ => self.options.strict || self.options.scope.is_some(),
         }
     }
 
@@ -128,10 +149,7 @@ impl Entry {
     /// Returns the entry's one-letter kind tag. An entry needs a new tag if the previous release
     /// would apply it differently.
     pub fn kind(&self) -> char {
-        let is_restore = self.options.restore_rules.is_some()
-            || self.options.identity.is_some()
-            || matches!(self.command, Command::Assemble(_));
-        if is_restore {
+        if self.is_restore() || matches!(self.command, Command::Assemble(_)) {
             Self::RESTORE
         } else {
             Self::CHANGE

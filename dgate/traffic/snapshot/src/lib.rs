@@ -192,6 +192,8 @@ pub struct CompiledRoute {
     destinations: Box<[destination::Destination]>,
     /// Whether `require_auth` covers every path that the route forwards.
     is_behind_require_auth: bool,
+    /// Whether this is the stand-in for a route that needs a resource that does not compile.
+    is_unavailable: bool,
     /// Parsed on first use by the access audit.
     parsed_patterns: OnceLock<Box<access::ParsedPatterns>>,
 }
@@ -215,6 +217,7 @@ impl CompiledRoute {
             host_groups: host_groups::HostGroups::default(),
             destinations: Box::default(),
             is_behind_require_auth: false,
+            is_unavailable: false,
             parsed_patterns: OnceLock::new(),
         }
     }

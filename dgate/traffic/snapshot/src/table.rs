@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
+#[derive(Default)]
 pub(super) struct Table {
     pub(super) namespace: Arc<str>,
     pub(super) router: HostRouter<Arc<CompiledRoute>>,

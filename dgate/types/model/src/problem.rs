@@ -47,6 +47,18 @@ pub enum ProblemKind {
     Conflict,
 }
 
+/// Why a state is compiled, which decides how modules that fail to load are treated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CompileReason {
+    /// A change that can be rejected. After a module has exceeded its CPU limit, no more modules
+    /// are loaded, because each could take as long.
+    Change,
+    /// A state that must be served. Every module is loaded, unless it has failed before.
+    Stored,
+    /// Like `Stored`, but modules that have failed before are loaded again.
+    Retry,
+}
+
 /// A warning about a valid resource that probably does not work as intended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {

@@ -80,8 +80,7 @@ async fn assert_new_site_is_removed(process: &Process, has_docs_route: bool) {
 #[tokio::test]
 async fn restoring_site_with_other_hosts_keeps_new_site() {
     let process = serve_local_site(site_dir(), &TestUpstream::echo());
-    // `bypass_document_validation` marks the bundle as a backup.
-    let path = "/api/v1/apply?bypass_document_validation=true";
+    let path = "/api/v1/apply?restore=true";
     let backup = legacy_site("other.localhost");
     let restored = call(process.admin_addr(), "POST", path, &[], Some(backup)).await;
     assert_eq!(restored.status, 200, "{}", restored.text());

@@ -5,7 +5,7 @@ use dgate_tests::process::Process;
 use serde_json::{Value, json};
 
 /// The request that restores a backup.
-const RESTORE: &str = "POST apply?bypass_document_validation=true";
+const RESTORE: &str = "POST apply?restore=true";
 
 #[tokio::test]
 async fn team_manages_own_resources() {
@@ -393,18 +393,24 @@ async fn team_cannot_widen_folder_access() {
 /// A Unix socket as the `address` of `forward-auth` is deprecated. An existing one causes a warning,
 /// and a new one causes an error with the same text.
 #[tokio::test]
-async fn allows_plugin_sockets_only_from_config_file() {
+async fn allows_plugin_sockets_only_from_stored_data() {
     let socket = "unix://missing.sock/check";
     let route = |path: &str, address: &str| {
         let plugins = [json!({"name": "forward-auth", "config": {"address": address}})];
         json!({"paths": [path], "service": "app", "plugins": plugins})
     };
-    let mut file = config(keys());
-    file["resources"]["routes"][0]["plugins"] = route("/", socket)["plugins"].take();
-    let teams = Teams(Process::start(file));
-    teams.0.wait_for_line("names a Unix socket");
+    let teams = Teams::start();
+    let mut stored = route("/", socket);
+    stored["name"] = "app".into();
+    stored["namespace"] = "shop".into();
+    let backup = json!({"routes": [stored]});
+    assert_eq!(
+        teams.call_as("shop", RESTORE, backup.clone()).await.status,
+        422
+    );
+    teams.assert_allowed("ops", RESTORE, backup).await;
 
-    // A write may keep the socket from the file.
+    // A write may keep the stored socket.
     let same_socket = route("/kept", socket);
     let written = teams
         .assert_allowed("shop", "PUT route/shop/app", same_socket)

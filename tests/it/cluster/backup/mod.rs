@@ -95,7 +95,7 @@ async fn a_restore_through_a_follower_keeps_newer_documents_on_every_node() {
 #[tokio::test]
 async fn a_restore_stops_if_its_node_cannot_catch_up_after_the_upload() {
     let [first, second] = start_voters().await;
-    let path = "apply?bypass_document_validation=true&overwrite=default/keys";
+    let path = "apply?restore=true&overwrite=default/keys";
     let bundle = json!({"namespaces": [{"name": "shop"}]});
     let with_quorum = call_with_retry(&first, "POST", path, Some(bundle.clone())).await;
     assert_eq!(with_quorum.status, 400, "{}", with_quorum.text());

@@ -167,23 +167,23 @@ async fn loads_each_version_of_stored_module_only_once() {
             .count()
     };
 
-    // The gateway serves the last valid revision, and does not load the module for each later one.
+    // The gateway serves the newest revision, and does not load the module again for other changes.
     let compiler = Compiler::new(Arc::default(), Globals::default());
     let control = Control::open(compiler, Arc::new(ledger)).unwrap();
-    assert_eq!(control.stale().unwrap().serving, 1);
-    assert!(
-        control
-            .apply(change_set(service("three")), &options)
-            .is_err()
-    );
+    assert_eq!(control.snapshot().load().revision(), 4);
+    assert_eq!(control.snapshot().load().errors().len(), 1);
+    let other = json!({"modules": [{"name": "other", "source": HANDLER}]});
+    for change in [service("three"), other] {
+        control.apply(change_set(change), &options).unwrap();
+    }
     assert_eq!(load_count(), 1);
 
-    // A corrected module ends the stale state.
+    // A corrected module ends the error.
     module["source"] = format!("console.log('it has begun'); {HANDLER}").into();
     control
         .apply(change_set(json!({"modules": [module]})), &options)
         .unwrap();
-    assert!(control.stale().is_none());
+    assert!(control.snapshot().load().errors().is_empty());
     // The corrected version has run once too, although it was first checked and then compiled.
     assert_eq!(load_count(), 2);
 }

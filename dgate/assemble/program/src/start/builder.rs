@@ -86,6 +86,8 @@ pub struct Builder {
     #[cfg(all(feature = "cli", feature = "js"))]
     engine: Option<dgate_js::Engine>,
     pub(super) start_kind: StartKind,
+    /// The address at which the Admin API will listen, if it has no authentication.
+    pub(crate) open_admin: Option<std::net::SocketAddr>,
     /// Retains the modules that a rehearsal has compiled.
     #[cfg(feature = "js")]
     pub(super) rehearsed_engine: Option<dgate_js::Engine>,
@@ -722,6 +724,7 @@ impl Builder {
             &self.upstream_layers,
         )?;
         let control = Control::open_inactive(compiler, ledger);
+        control.set_open_admin(self.open_admin);
         #[cfg(feature = "js")]
         stores.connect(control.snapshot());
         let stored_revision = control.state().revision();
@@ -755,7 +758,7 @@ impl Builder {
                 let errors = rejection.into_diagnostics();
                 return Err(ConfigError::with_positions(self.source.as_deref(), errors).into());
             }
-            control.keep_serving(rejection);
+            control.await_global_secrets();
         }
         if config.cluster.is_some() && self.start_kind == StartKind::Rehearsal {
             apply_declared(&control, declared.as_ref(), self.start_kind)?;

@@ -23,19 +23,15 @@ pub(super) fn reload(
     admin: Option<&Running>,
 ) -> Result<(), StartError> {
     let apply = || {
-        let policy = match admin {
-            Some(admin) => {
-                let config = loaded.config.admin.clone();
-                Some((admin, admin.policy(config, loaded.source.as_deref())?))
-            }
-            None => None,
+        let apply_resources = || {
+            apply_loaded(gateway, server, status, loaded, certificate).map_err(with_bundling_hint)
         };
-        apply_loaded(gateway, server, status, loaded, certificate).map_err(with_bundling_hint)?;
-        if let Some((admin, policy)) = policy {
-            admin.set_policy(policy);
-            gateway
-                .control()
-                .set_open_admin(admin.unauthenticated_address());
+        match admin {
+            Some(admin) => {
+                let policy = admin.policy(loaded.config.admin.clone(), loaded.source.as_deref())?;
+                admin.change_policy(policy, gateway.control(), apply_resources)?;
+            }
+            None => apply_resources()?,
         }
         let new = &loaded.config;
         logging::apply(&new.log);

@@ -236,6 +236,10 @@ impl Builder {
         if let Some(admin) = &custom_admin {
             admin.check()?;
         }
+        self.open_admin = match &custom_admin {
+            Some(admin) => admin.unauthenticated_address(),
+            None => config.admin.unauthenticated_address(),
+        };
         if config.storage.is_none() && prepared.acme.take().is_some() {
             tracing::warn!(target: LOG_TARGET, "no certificates are ordered, because storage is disabled");
         }

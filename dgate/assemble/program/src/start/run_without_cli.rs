@@ -73,6 +73,12 @@ impl Builder {
         #[cfg(feature = "tls")]
         let certificate =
             super::listeners::default_certificate(&config, &base_dir, source.as_deref())?;
+        #[cfg(feature = "admin")]
+        {
+            self.open_admin = admin
+                .as_ref()
+                .and_then(dgate_admin::Admin::unauthenticated_address);
+        }
         self.is_started_by_run = true;
         // Opening the storage may wait for another process.
         let gateway = tokio::select! {

@@ -21,6 +21,7 @@ mod node;
 mod notices;
 pub(crate) mod resource_health;
 mod resources;
+mod stored;
 mod traffic;
 mod unshared_state;
 

@@ -1,7 +1,7 @@
 //! Registers the built-in checks, and reads the registry periodically for the log and the metric.
 
 use super::{
-    Components, bypasses, counters, hidden_errors, node, notices, resource_health, traffic,
+    Components, bypasses, counters, hidden_errors, node, notices, resource_health, stored, traffic,
     truncate_detail,
 };
 use crate::auth::Caller;
@@ -89,7 +89,9 @@ fn check_resources(components: &Components, caller: &Caller) -> Vec<Condition> {
     let control = components.gateway.control();
     control.settle_candidate_reports();
     let state = control.state();
-    let mut found = Vec::from_iter(traffic::check_errors(components, caller));
+    let mut found = Vec::from_iter(stored::check_errors(components, caller));
+    found.extend(stored::check_outdated_values(components, caller));
+    found.extend(traffic::check_errors(components, caller));
     found.extend(traffic::check_hanging(components, caller));
     let health = resource_health::current(components, &state, caller);
     found.extend_from_slice(&health.problems);

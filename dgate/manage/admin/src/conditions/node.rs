@@ -43,16 +43,6 @@ fn check_proxy(Components { status, .. }: &Components) -> Option<Condition> {
 }
 
 fn check_configuration(node: &Components) -> Option<Condition> {
-    if let Some(stale) = node.gateway.control().stale() {
-        let summary = format!("revision {} does not compile", stale.newest);
-        return problem(
-            Severity::Error,
-            "configuration",
-            "stale_revision",
-            &summary,
-            Some(stale.to_string()),
-        );
-    }
     let cause = node.status.reload_error()?;
     let summary = "the configuration was rejected";
     problem(

@@ -27,8 +27,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     if call.query.reload {
         return super::settings::preview_reload(call).await;
     }
-    // Older CLI releases mark a backup only with `bypass_document_validation`.
-    let is_backup = call.query.restore || call.query.bypass_document_validation;
+    let is_backup = call.query.restore;
     let ledger = call.control().ledger().clone();
     let shared = call.shared.clone();
     let query = call.query.clone();
@@ -102,7 +101,13 @@ fn read_identity(call: &Call<ApplyQuery>) -> ApiResult<Option<Identity>> {
     if !call.query.restore {
         return Ok(None);
     }
-    let mut identity = restore::read_identity(&call.bytes)?;
+    let Some(mut identity) = restore::read_identity(&call.bytes)? else {
+        return Ok(None);
+    };
+    if call.query.owner.is_some() {
+        let detail = "owner cannot be combined with `x-identity`, which contains the owners: remove one of them";
+        return Err(ApiError::malformed(detail));
+    }
     // Clusters do not support `--domain`, and all nodes must plan the restore identically,
     // regardless of their release.
     if call.control().ledger().log().is_some() {
@@ -153,14 +158,14 @@ fn validate_query(query: &ApplyQuery) -> Result<(), String> {
         "reload only shows the changes of a reload: add dry_run=true"
     } else if query.reload && (has_owner || query.unchanged_since.is_some()) {
         "reload cannot be combined with owner or unchanged_since: remove them"
-    } else if query.restore && (has_owner || query.reload) {
-        "restore cannot be combined with owner or reload: remove them"
-    } else if query.overwrite.is_some() && !query.restore && !query.bypass_document_validation {
-        "overwrite is only for backups: remove it"
+    } else if query.restore && query.reload {
+        "restore cannot be combined with reload: remove one of them"
+    } else if query.overwrite.is_some() && !query.restore {
+        "overwrite is only for backups: add restore=true, or remove it"
     } else if has_owner && query.prune {
         "owner cannot be combined with prune: remove prune, because owner already deletes resources that are missing from the bundle"
-    } else if query.bypass_document_validation && query.part == Some(Part::Changes) {
-        "part=changes cannot be combined with bypass_document_validation, which is only for backups"
+    } else if query.restore && query.part == Some(Part::Changes) {
+        "part=changes cannot be combined with restore: remove one of them"
     } else if !has_owner && (query.take || query.part.is_some()) {
         "take and part need an owner: add owner=NAME"
     } else {

@@ -85,7 +85,6 @@ fn validate_resource(
     };
     let options = Options {
         dry_run: true,
-        strict: true,
         scope: caller.scope(),
         ..Options::default()
     };

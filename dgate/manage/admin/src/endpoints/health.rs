@@ -35,17 +35,13 @@ pub(super) async fn ready(Call { shared, .. }: Call<AnyQuery>) -> ApiResult {
     } else {
         "ok"
     };
-    // The gateway stays ready after a failed reload or while serving an older revision, because
-    // removing it from service would make things worse.
-    let reload = shared.status.reload_error();
-    let configuration = match control.stale() {
-        Some(stale) if shows_details => stale.to_string(),
-        Some(stale) => format!(
-            "revision {} serves requests because revision {} does not compile: see the log",
-            stale.serving, stale.newest
-        ),
-        None => reload.map_or_else(|| "ok".to_owned(), redact),
-    };
+    // The gateway stays ready after a failed reload or with a broken resource, because removing it
+    // from service would make things worse.
+    let snapshot = control.snapshot().load();
+    let error = snapshot.errors().first();
+    let error = error.map(|error| format!("{} does not compile: {}", error.key, error.detail));
+    let problem = error.or(shared.status.reload_error());
+    let configuration = problem.map_or_else(|| "ok".to_owned(), redact);
     let mut checks = BTreeMap::from([
         ("proxy".to_owned(), proxy.to_owned()),
         ("configuration".to_owned(), configuration),

@@ -55,16 +55,16 @@ fn read_valid_bundle(body: &[u8]) -> Option<Bundle> {
 }
 
 /// Parses the backup's keys and ownership metadata from the body's `x-identity` field.
-pub(super) fn read_identity(body: &[u8]) -> ApiResult<Identity> {
+pub(super) fn read_identity(body: &[u8]) -> ApiResult<Option<Identity>> {
     #[derive(Deserialize)]
     struct Body {
         #[serde(rename = "x-identity")]
-        identity: Identity,
+        identity: Option<Identity>,
     }
     // Discard the parser's message, because it could quote a secret key.
     let body: Body = serde_json::from_slice(body).map_err(|_| {
         ApiError::malformed(
-            "restore needs a JSON body with a valid `x-identity`: restore the backup with `dgate apply -f`",
+            "restore needs a JSON body, and its `x-identity` must be valid: restore the backup with `dgate restore`",
         )
     })?;
     Ok(body.identity)

@@ -132,8 +132,11 @@ pub(super) fn send(
     query: &ApplyQuery,
 ) -> Result<AcceptedBundle, Failure> {
     progress::during(operation, &merged.progress_text(api.base_url()), || {
+        if merged.identity.is_some() && restore::identity_to_send(merged, query).is_none() {
+            note("warning: with --owner, the key and the owners in the backup are not restored");
+        }
         let query = &ApplyQuery {
-            restore: restore::sends_identity(merged, query),
+            restore: merged.is_restore(),
             ..query.clone()
         };
         if !parts::must_split(merged, query) {

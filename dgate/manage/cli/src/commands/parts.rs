@@ -70,7 +70,7 @@ pub(super) fn hint(problem: &Problem, merged: &MergedBundle, query: &ApplyQuery)
 /// Serializes the complete bundle as a single request body.
 pub(super) fn unsplit_body(merged: &MergedBundle, query: &ApplyQuery) -> String {
     let lists = merged.json.as_object().into_iter().flatten();
-    let identity = merged.identity.as_ref().filter(|_| query.restore);
+    let identity = restore::identity_to_send(merged, query);
     let documents = merged.documents().iter().map(PackedDocument::json);
     build_body(identity, lists, documents)
 }
@@ -443,7 +443,7 @@ impl<'a> PartSender<'a> {
             ..self.query.clone()
         };
         let documents = items.iter().map(|item| item.json.as_str());
-        let identity = self.merged.identity.as_ref().filter(|_| self.query.restore);
+        let identity = restore::identity_to_send(self.merged, self.query);
         let identity =
             identity.map(|all| restore::identity_of_part(all, stage, resources, documents.clone()));
         let body = build_body(identity.as_ref(), resources, documents);

@@ -5,7 +5,6 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::bundle::MergedBundle;
-use super::output::note;
 use super::table::array_items;
 use dgate_api::messages::ApplyQuery;
 use dgate_model::resource::{
@@ -22,17 +21,13 @@ struct DocumentMetadata {
     owner: Option<Ownership>,
 }
 
-/// Whether the restore requests should include the backup's identity. With `--owner` they do not,
-/// because that owner takes over all resources.
-pub(super) fn sends_identity(merged: &MergedBundle, query: &ApplyQuery) -> bool {
-    if merged.identity.is_none() {
-        return false;
-    }
-    if query.owner.is_some() {
-        note("warning: with --owner, the key and the owners in the backup are not restored");
-        return false;
-    }
-    true
+/// The identity that the requests include. With `--owner` there is none, because that owner takes
+/// over all resources.
+pub(super) fn identity_to_send<'a>(
+    merged: &'a MergedBundle,
+    query: &ApplyQuery,
+) -> Option<&'a Identity> {
+    merged.identity.as_ref().filter(|_| query.owner.is_none())
 }
 
 /// Extracts the subset of an identity needed by a request with these resources and documents.

@@ -116,7 +116,6 @@ impl Attempt<'_> {
         let options = Options {
             dry_run: true,
             prune: files.prune,
-            strict: true,
             scope: files.scope.clone(),
             ..Options::default()
         };

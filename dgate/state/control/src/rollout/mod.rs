@@ -23,8 +23,8 @@ const LOG_TARGET: &str = "dgate::control::rollout";
 /// The state of a background thread that a [`Control`] runs only while there is work.
 #[derive(Default)]
 pub(super) struct OnDemandThread {
-    control: Weak<Control>,
-    running: bool,
+    pub(super) control: Weak<Control>,
+    pub(super) running: bool,
 }
 
 /// The statistics of active rollouts, keyed by rollout ID and round.

@@ -60,6 +60,8 @@ impl Control {
         self.supervision.lock().control = Arc::downgrade(self);
         self.wake_supervisor();
         self.send_notifications();
+        self.retrying.lock().control = Arc::downgrade(self);
+        self.wake_retries();
         self.ledger.start_sweeping();
     }
 

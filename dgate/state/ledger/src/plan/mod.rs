@@ -62,20 +62,25 @@ pub struct PlannedChange {
 }
 
 impl PlannedChange {
-    /// See [`Entry::is_new_write`].
-    pub fn is_new_write(&self) -> bool {
-        self.entry.is_new_write()
+    /// See [`Entry::is_new_input`].
+    pub fn is_new_input(&self) -> bool {
+        self.entry.is_new_input()
+    }
+
+    /// See [`Entry::is_admins_restore`].
+    pub fn is_admins_restore(&self) -> bool {
+        self.entry.is_admins_restore()
+    }
+
+    /// The rollout that the entry starts, if `current` is the state before it.
+    pub fn new_rollout(&self, current: &State) -> Option<u64> {
+        self.rollout
+            .filter(|id| !current.rollouts().contains_key(id))
     }
 
     /// Whether the change was applied with `--owner`.
     pub fn has_owner(&self) -> bool {
         self.entry.options.owner.is_some()
-    }
-
-    /// Returns whether a new Admin API write changes this resource, so that strict validation
-    /// applies.
-    pub fn is_strict_about(&self, key: &Key) -> bool {
-        self.entry.options.strict && self.changes.iter().any(|change| change.key == *key)
     }
 
     /// Returns whether the author may access resources in `namespace`.

@@ -1,7 +1,7 @@
 //! Checks the imports and exports of the modules in a namespace. The engine would report errors
 //! only when it links a module.
 
-use super::{Fault, PreparedModule};
+use super::{Fault, PreparedModule, engine_name};
 use crate::builtins;
 use crate::engine::code::HOOKS;
 use crate::engine::code::sibling;
@@ -42,6 +42,30 @@ pub(super) fn find_module<'a>(
     };
     let key = sibling(specifier, exists)?;
     modules.get(key.strip_prefix("./")?)
+}
+
+/// A module and the members of `group` that it imports, directly or indirectly.
+pub(super) fn with_imports<'a>(
+    member: &'a PreparedModule,
+    group: &'a [Arc<PreparedModule>],
+) -> Vec<&'a PreparedModule> {
+    let mut reachable = vec![member];
+    let mut next = 0;
+    while let Some(&importer) = reachable.get(next) {
+        next += 1;
+        for other in group {
+            let name = engine_name(&other.module.name);
+            let mut imports = specifiers(&importer.transpiled);
+            if imports.any(|import| sibling(import, |found| found == name).is_some())
+                && !reachable
+                    .iter()
+                    .any(|visited| std::ptr::eq(*visited, &**other))
+            {
+                reachable.push(other);
+            }
+        }
+    }
+    reachable
 }
 
 /// Reports unresolved imports and imports that involve a private module. `test` allows

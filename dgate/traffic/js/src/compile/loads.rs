@@ -4,9 +4,8 @@
 //! Before taking the write lock, a change loads its modules with [`Engine::preloading`]. While it
 //! holds the [`Preloaded`] handle, every compilation reuses those groups without running code.
 //!
-//! Loads that exceeded their CPU limit stay cached for several minutes. If the stored configuration
-//! fails to compile, the gateway tries other revisions, and each attempt would otherwise wait for
-//! the same module to time out again.
+//! Loads that exceeded their CPU limit stay cached for several minutes, because a change is
+//! compiled more than once, and each compilation would otherwise wait for the same timeout.
 
 use super::{Engine, Failed, PreparedModule};
 use crate::engine::services::Services;

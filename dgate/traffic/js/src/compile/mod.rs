@@ -20,6 +20,7 @@ mod plugin_warnings;
 pub(crate) mod private;
 mod sent_request;
 mod top_level;
+mod usable;
 mod usage;
 
 use crate::engine::application_store;
@@ -40,6 +41,7 @@ use crate::invocation::group::Group;
 use bytecode::{bytecode, is_script, loading_failed, script};
 use dgate_core::internal::gateway::Owner;
 use dgate_core::internal::upstream::HttpsProxy;
+use dgate_model::problem::CompileReason;
 use dgate_model::resource::{Isolation, Language, Module, ModuleApi};
 use dgate_model::shipped;
 use dgate_typescript::{Diagnostic, Position, Transpiled, transpile_for_engine};
@@ -47,11 +49,12 @@ use futures_util::FutureExt;
 use imports::{check_imports, groups, specifiers, warn_about_misspelt_hooks};
 pub use loads::Preloaded;
 use loads::{LoadCache, LoadResult, LoadedGroup};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use time::OffsetDateTime;
+use usable::{UsableModules, find_failing_member};
 
 /// The JavaScript engine state shared by a gateway's modules: the `fetch` client, caches and
 /// stores. Cloning is cheap.
@@ -87,6 +90,9 @@ struct Compiled {
     linked: BTreeMap<String, links::Linked>,
     prepared: BTreeMap<String, Arc<PreparedModule>>,
     warnings: Vec<Fault>,
+    /// The errors of modules that are missing from `modules`.
+    faults: Vec<Fault>,
+    is_out_of_time: bool,
     _socket_leases: Vec<Arc<Lease>>,
 }
 
@@ -121,13 +127,22 @@ impl fmt::Display for Fault {
     }
 }
 
-/// The errors from a failed compilation.
-#[derive(Clone)]
-pub struct Failed {
-    pub faults: Vec<Fault>,
-    /// Whether top-level code exceeded its CPU time limit. The remaining modules are then skipped,
-    /// because each could take as long.
-    pub is_out_of_time: bool,
+/// What the snapshot compiler knows about a namespace's modules, apart from their sources.
+pub struct NamespaceContext<'a> {
+    pub namespace: &'a str,
+    pub since: CacheSince<'a>,
+    pub secrets: Secrets<'a>,
+    pub reason: CompileReason,
+    /// The modules for which the caller has reported an error, such as a missing secret or a
+    /// [private binding](crate::private_bindings).
+    pub invalid: &'a BTreeSet<String>,
+}
+
+/// The errors of a group that does not load.
+struct Failed {
+    faults: Vec<Fault>,
+    /// Whether top-level code exceeded its CPU time limit.
+    is_out_of_time: bool,
 }
 
 impl From<Vec<Fault>> for Failed {
@@ -222,26 +237,81 @@ impl Engine {
                 .now_or_never()?
                 .ok()?
         };
-        self.compile_since(
+        let context = NamespaceContext {
             namespace,
-            &|_| OffsetDateTime::UNIX_EPOCH,
-            sources,
-            previous,
-            &secrets,
-        )
-        .map_err(|failed| failed.faults)
+            since: &|_| OffsetDateTime::UNIX_EPOCH,
+            secrets: &secrets,
+            reason: CompileReason::Change,
+            invalid: &BTreeSet::new(),
+        };
+        let modules = self.compile_usable(&context, sources, previous);
+        match modules.faults() {
+            [] => Ok(modules),
+            faults => Err(faults.to_vec()),
+        }
     }
 
-    /// Loads a group, or reuses a matching result from `loads`.
+    /// Loads the groups of the usable modules. A module that fails is removed, and the others of
+    /// its group are loaded without it. Returns `None` if a change has exceeded a CPU limit.
+    fn load_groups(
+        &self,
+        context: &NamespaceContext<'_>,
+        usable: &mut UsableModules,
+        previous: Option<&Modules>,
+        loads: &mut Vec<Arc<LoadResult>>,
+    ) -> Option<BTreeMap<String, Arc<JsModule>>> {
+        let namespace = context.namespace;
+        let mut load = |members: &[Arc<PreparedModule>]| {
+            self.find_or_load(namespace, members, previous, loads)
+        };
+        loop {
+            let mut modules = BTreeMap::new();
+            let mut faults = Vec::new();
+            for names in groups(&usable.modules) {
+                let members = names.iter().filter_map(|name| usable.modules.get(name));
+                let members: Vec<_> = members.cloned().collect();
+                if let Some(reused) = reuse_group(&members, previous) {
+                    modules.extend(reused);
+                    continue;
+                }
+                match &load(&members).result {
+                    Ok(loaded) => {
+                        match self.build_modules(namespace, context.since, &members, loaded) {
+                            Ok(compiled) => modules.extend(compiled),
+                            Err(found) => faults.extend(found),
+                        }
+                    }
+                    Err(failed) if context.reason == CompileReason::Change => {
+                        faults.extend_from_slice(&failed.faults);
+                        if failed.is_out_of_time {
+                            usable.fail(faults);
+                            return None;
+                        }
+                    }
+                    Err(failed) => {
+                        let found = find_failing_member(&members, &mut load);
+                        faults.extend(found.unwrap_or_else(|| failed.faults.clone()));
+                    }
+                }
+            }
+            let count = usable.modules.len();
+            usable.fail(faults);
+            if usable.modules.len() == count {
+                return Some(modules);
+            }
+        }
+    }
+
+    /// Loads a group and adds it to `loads`, unless they contain a matching result.
     fn find_or_load(
         &self,
         namespace: &str,
         members: &[Arc<PreparedModule>],
         previous: Option<&Modules>,
-        loads: &[Arc<LoadResult>],
+        loads: &mut Vec<Arc<LoadResult>>,
     ) -> Arc<LoadResult> {
-        let known = loads.iter().find(|load| load.matches(members));
-        let load = known.cloned().unwrap_or_else(|| {
+        let known = loads.iter().find(|load| load.matches(members)).cloned();
+        let load = known.unwrap_or_else(|| {
             let _permit = self.preloaded.as_ref().map(|_| self.loads.acquire_permit());
             let load = Arc::new(LoadResult {
                 namespace: namespace.to_owned(),
@@ -249,6 +319,7 @@ impl Engine {
                 result: self.load_group(namespace, members, previous),
             });
             self.loads.add(&load);
+            loads.push(load.clone());
             load
         });
         if let Some(preloaded) = &self.preloaded {
@@ -429,53 +500,33 @@ impl Engine {
         }
     }
 
-    /// Like [`Self::compile`], with explicit secrets and creation times for cache owners. The
-    /// caller must report [`private_bindings`](crate::private_bindings), because a `Fault` cannot
-    /// refer to a field in `env`.
-    pub fn compile_since(
+    /// Like [`Self::compile`], but returns the modules that can run even if others have
+    /// [errors](Modules::faults).
+    pub fn compile_usable(
         &self,
-        namespace: &str,
-        since: CacheSince<'_>,
+        context: &NamespaceContext<'_>,
         sources: &[Source<'_>],
         previous: Option<&Modules>,
-        secrets: Secrets<'_>,
-    ) -> Result<Modules, Failed> {
-        let loads = self.loads.for_namespace(namespace);
+    ) -> Modules {
+        // Dropping a load before the leases below exist would retire its modules' WebSockets.
+        let mut loads = self.loads.for_namespace(context.namespace);
         let transpiling = self
             .preloaded
             .as_ref()
             .map(|_| self.loads.transpiling.lock());
-        let prepared = prepare_all(sources, previous, &loads, None, secrets)?;
+        let (prepared, mut usable) = prepare_all(sources, previous, &loads, None, context.secrets);
         drop(transpiling);
-        let mut faults = Vec::new();
-        let mut modules = BTreeMap::<String, Arc<JsModule>>::new();
-        let mut warnings = Vec::new();
-        // Dropping a load before the leases below exist would retire its modules' WebSockets.
-        let mut used_loads = Vec::new();
-        for names in groups(&prepared) {
-            let members: Vec<_> = names
-                .iter()
-                .filter_map(|n| prepared.get(n).cloned())
-                .collect();
-            if let Some(reused) = reuse_group(&members, previous) {
-                modules.extend(reused);
-                continue;
-            }
-            let load = self.find_or_load(namespace, &members, previous, &loads);
-            used_loads.push(load.clone());
-            match &load.result {
-                Ok(loaded) => match self.build_modules(namespace, since, &members, loaded) {
-                    Ok(compiled) => modules.extend(compiled),
-                    Err(found) => faults.extend(found),
-                },
-                Err(failed) => {
-                    faults.extend(failed.faults.iter().cloned());
-                    if failed.is_out_of_time {
-                        return Err(Failed { faults, ..*failed });
-                    }
-                }
-            }
+        usable.remove(context.invalid.clone());
+        if let Some(previous) = previous
+            && !previous.faults().is_empty()
+            && context.reason != CompileReason::Retry
+        {
+            usable.fail(usable.unchanged_faults(previous));
         }
+        let modules = self.load_groups(context, &mut usable, previous, &mut loads);
+        let is_out_of_time = modules.is_none();
+        let modules = modules.unwrap_or_default();
+        let mut warnings = Vec::new();
         for member in prepared.values() {
             warn_about_misspelt_hooks(member, &[], &mut warnings);
             legacy::warn_about_legacy_api(member, &mut warnings);
@@ -487,17 +538,16 @@ impl Engine {
                 warnings.push(handlers::unused_fetch(name));
             }
         }
-        if !faults.is_empty() {
-            return Err(faults.into());
-        }
         let leases = modules.values().map(|module| module.0.meta.sockets.lease());
-        Ok(Modules(Arc::new(Compiled {
+        Modules(Arc::new(Compiled {
             _socket_leases: leases.collect(),
             linked: links::link(&modules, previous.map(|previous| &previous.0.linked)),
             modules,
             prepared,
             warnings,
-        })))
+            faults: usable.faults,
+            is_out_of_time,
+        }))
     }
 
     /// Returns the stores for modules that run as layers in this engine's gateway.
@@ -619,9 +669,11 @@ pub fn compile_alone<'a>(
 #[cfg(feature = "testing")]
 pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>> {
     let test = modules.first().map(|module| &*module.name);
-    let prepared = prepare_all(&sources_without_revision(modules), None, &[], test, &|_| {
-        None
-    })?;
+    let sources = sources_without_revision(modules);
+    let (prepared, usable) = prepare_all(&sources, None, &[], test, &|_| None);
+    if !usable.faults.is_empty() {
+        return Err(usable.faults);
+    }
     let members: Vec<_> = prepared.into_values().collect();
     let (probed, debuggee) = debugging::add_probes(&members).unzip();
     let members = probed.unwrap_or(members);
@@ -676,14 +728,15 @@ fn transpile(module: &Module) -> Result<Transpiled, Vec<Diagnostic>> {
     transpile_for_engine(&module.name, module.code(), language(module), usage::QUERY)
 }
 
-/// Transpiles all sources and checks their imports. Only the module `test` may import `dgate/test`.
+/// Transpiles all sources and checks their imports. Returns the transpiled modules, and the subset
+/// that can be loaded. Only the module `test` may import `dgate/test`.
 fn prepare_all(
     sources: &[Source<'_>],
     previous: Option<&Modules>,
     loads: &[Arc<LoadResult>],
     test: Option<&str>,
     secrets: Secrets<'_>,
-) -> Result<BTreeMap<String, Arc<PreparedModule>>, Vec<Fault>> {
+) -> (imports::PreparedModules, UsableModules) {
     let mut faults = Vec::new();
     let mut prepared = BTreeMap::new();
     for source in sources {
@@ -692,15 +745,14 @@ fn prepare_all(
             Err(found) => faults.extend(found),
         }
     }
-    if faults.is_empty() {
-        for (name, member) in &prepared {
-            check_imports(member, &prepared, test == Some(name.as_str()), &mut faults);
-        }
+    let mut usable = UsableModules::new(prepared.clone());
+    usable.fail(faults);
+    let mut faults = Vec::new();
+    for (name, member) in &usable.modules {
+        check_imports(member, &prepared, test == Some(name.as_str()), &mut faults);
     }
-    if !faults.is_empty() {
-        return Err(faults);
-    }
-    Ok(prepared)
+    usable.fail(faults);
+    (prepared, usable)
 }
 
 /// Transpiles a source unless `previous` or one of the `loads` contains it.

@@ -1,11 +1,10 @@
 //! Static checks for likely mistakes in a module that runs as a plugin. They produce only warnings,
 //! because static analysis can be wrong about what the code does.
 
-use super::imports::specifiers;
-use super::{Modules, PreparedModule, engine_name};
-use crate::engine::code::{Hook, sibling};
+use super::imports::{specifiers, with_imports};
+use super::{Modules, PreparedModule};
+use crate::engine::code::Hook;
 use dgate_typescript::DefaultExport;
-use std::sync::Arc;
 
 // Used by `dgate-snapshot`.
 #[doc(hidden)]
@@ -78,30 +77,6 @@ impl Modules {
         let all: Vec<_> = self.0.prepared.values().cloned().collect();
         with_imports(member, &all).into_iter().any(predicate)
     }
-}
-
-/// A module and the members of `group` that it imports, directly or indirectly.
-fn with_imports<'a>(
-    member: &'a PreparedModule,
-    group: &'a [Arc<PreparedModule>],
-) -> Vec<&'a PreparedModule> {
-    let mut reachable = vec![member];
-    let mut next = 0;
-    while let Some(&importer) = reachable.get(next) {
-        next += 1;
-        for other in group {
-            let name = engine_name(&other.module.name);
-            let mut imports = specifiers(&importer.transpiled);
-            if imports.any(|import| sibling(import, |found| found == name).is_some())
-                && !reachable
-                    .iter()
-                    .any(|visited| std::ptr::eq(*visited, &**other))
-            {
-                reachable.push(other);
-            }
-        }
-    }
-    reachable
 }
 
 /// Returns whether `name` is within three typos of `authenticate`.

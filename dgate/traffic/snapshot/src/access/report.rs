@@ -37,6 +37,7 @@ impl Snapshot {
         let mut keys = BTreeSet::new();
         for NamespaceVersion { table, .. } in self.all_versions() {
             let routes = table.declared.values().chain(&table.app_routes);
+            let routes = routes.filter(|route| !route.is_unavailable);
             keys.extend(
                 routes.map(|route| Key::new(Kind::Route, &*table.namespace, &*route.info.name)),
             );
@@ -114,6 +115,9 @@ impl<'a> RouteAccess<'a> {
                 .find(|route| *route.info.name == *name)
         };
         let route = table.declared.get(name).or_else(find_app_route)?;
+        if route.is_unavailable {
+            return None;
+        }
         let fields = match route.spec() {
             Some(spec) => MatchFields {
                 hosts: spec.hosts.clone(),

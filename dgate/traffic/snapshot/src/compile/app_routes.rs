@@ -188,6 +188,8 @@ impl Compilation<'_> {
         plugins.extend(self.plugins(Some(&key), namespace_plugins, &Setup::new(NAMESPACE, "")));
         let referenced = self.referenced_services(&Key::new(Kind::Route, NAMESPACE, ""), None);
         let is_complete = referenced.is_some()
+            && !self.is_broken(&key)
+            && !self.is_broken(&Key::globals())
             && plugins.len() == lists.iter().map(|list| list.len()).sum::<usize>()
             && self.referenced_consumers_exist(&plugins);
         self.artifacts.app = AppRouteArtifacts {

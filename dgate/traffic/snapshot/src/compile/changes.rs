@@ -15,8 +15,11 @@
 //! | a module, a deleted collection | the namespace's modules, and everything that lists one |
 //! | a namespace | its services and routes |
 //! | the global settings, a global plugin's secret | everything |
+//!
+//! Resources that did not compile, and the routes that need them, count as changed too.
 
 use super::consumers::NamedConsumer;
+use super::unavailable::broken_keys;
 use super::{Artifacts, Compiler, secrets};
 use dgate_model::resource::{Key, Kind, Spec, State, Stored};
 use std::collections::{BTreeSet, HashSet};
@@ -58,6 +61,14 @@ impl<'a> Changes<'a> {
                 _ => fully_affected.insert(namespace),
             };
             partly_affected.insert(namespace);
+        }
+        let out_of_service = broken_keys(&base.errors).chain(&base.unavailable_routes);
+        for key in out_of_service.filter_map(|key| state.key(key)) {
+            keys.insert(key);
+            if key.kind == Kind::Module {
+                module_namespaces.insert(key.namespace.as_str());
+                partly_affected.insert(key.namespace.as_str());
+            }
         }
         // Then add the resources that depend on them.
         for namespace in consumer_namespaces {
@@ -202,6 +213,7 @@ impl Artifacts {
             ordered_by_consumers: self.ordered_by_consumers.clone(),
             requiring_auth: self.requiring_auth.clone(),
             unreachable: self.unreachable.clone(),
+            outdated: self.outdated.clone(),
             modules_without_hooks: modules_without_hooks.cloned().collect(),
             ..Self::default()
         };
@@ -209,6 +221,7 @@ impl Artifacts {
         for key in changes.keys() {
             let namespace = &key.namespace;
             let name = key.name.as_str();
+            artifacts.outdated.remove(key);
             if matches!(
                 key.kind,
                 Kind::Stream | Kind::Service | Kind::Domain | Kind::Namespace

@@ -7,7 +7,7 @@ use super::{Artifacts, Compilation, ProblemKind};
 use dgate_core::consumer::{Consumer, Consumers};
 use dgate_model::resource::{Key, Kind, Spec, Stored};
 use serde_json::Value as Json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 /// A consumer that a plugin refers to by name, as with `anonymous`.
@@ -65,6 +65,16 @@ impl Compilation<'_> {
                 deleted.push(key);
             }
         }
+        // These indexes lack some consumers, so they cannot be updated.
+        let mut incomplete = BTreeSet::new();
+        for error in old
+            .errors
+            .iter()
+            .filter(|error| error.key.kind == Kind::Consumer)
+        {
+            incomplete.insert(error.key.namespace.as_str());
+            changed.entry(&error.key.namespace).or_default();
+        }
         self.artifacts.consumers.clone_from(&old.consumers);
         for (namespace, keys) in changed {
             let previous = self.artifacts.consumers.remove(namespace);
@@ -82,7 +92,10 @@ impl Compilation<'_> {
             let mut index = None;
             if has_consumers {
                 let updated = previous.with_changes(&names, added.collect());
-                index = Some(updated.unwrap_or_else(|_| self.report_duplicates(namespace)));
+                index = Some(match updated {
+                    Ok(updated) if !incomplete.contains(namespace) => updated,
+                    _ => self.index_without_duplicates(namespace, &previous),
+                });
             }
             let version = ConsumerVersion::new(index);
             self.artifacts
@@ -102,20 +115,22 @@ impl Compilation<'_> {
         }
     }
 
-    /// Reports each duplicate credential on the consumer whose name sorts last, regardless of which
-    /// one changed. Returns an empty index.
-    fn report_duplicates(&mut self, namespace: &str) -> Consumers {
+    /// Indexes the consumers that share no credential with another. Reports each duplicate on the
+    /// consumer whose name sorts last, regardless of which one changed.
+    fn index_without_duplicates(&mut self, namespace: &str, previous: &Consumers) -> Consumers {
         let all = self.state.of_kind_in_namespace(Kind::Consumer, namespace);
-        let all = Consumers::new(
-            all.filter_map(|(_, stored)| build_consumer(stored))
-                .collect(),
-        );
-        for duplicate in all.err().into_iter().flatten() {
+        let mut all: Vec<_> = all
+            .filter_map(|(_, stored)| build_consumer(stored))
+            .collect();
+        let mut ambiguous = BTreeSet::new();
+        for duplicate in Consumers::new(all.clone()).err().into_iter().flatten() {
             let key = Key::new(Kind::Consumer, namespace, &*duplicate.second);
             let pointer = format!("/credentials/{}", duplicate.at);
             self.problem(&key, pointer, duplicate.to_string(), ProblemKind::Conflict);
+            ambiguous.extend([duplicate.first, duplicate.second]);
         }
-        Consumers::default()
+        all.retain(|consumer| !ambiguous.contains(&consumer.name));
+        previous.renewed(all).unwrap_or_default()
     }
 
     pub(super) fn has_consumer(&self, namespace: &str, name: &str) -> bool {
@@ -128,7 +143,7 @@ impl Compilation<'_> {
         let all = self.artifacts.consumers_or_empty(namespace);
         match all.by_name(&named.name) {
             Some(consumer) => consumer.is_in_scopes(&named.scopes),
-            // The index is empty if credentials are duplicated, which is already reported.
+            // A consumer with a duplicate credential is not indexed, which is already reported.
             None => self.has_consumer(namespace, &named.name),
         }
     }

@@ -12,11 +12,11 @@ use super::super::access::NamespaceHosts;
 use super::super::certificates::RankedCertificate;
 use super::super::certificates::{Access, PortDomains, PortRule};
 use super::super::domain::{DomainPattern, DomainTable, Rank};
-use super::super::{Site, Snapshot};
+use super::super::{Site, Snapshot, Table};
 use super::certificates::{CertificateArtifact, HostSecurity};
 use super::{Compilation, Warning};
 use dgate_model::resource::{Domain, Key, Kind, Spec};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// Maps hosts to namespaces, and TLS server names to certificates.
@@ -30,9 +30,21 @@ pub(crate) struct Domains {
     /// The patterns of `matches`, by namespace.
     pub(crate) hosts: HashMap<Arc<str>, NamespaceHosts>,
     /// The TLS requirements for hosts without a domain.
-    pub(super) fallback: HostSecurity,
+    fallback: HostSecurity,
+    /// A domain with an invalid pattern. Any host without a domain may belong to it.
+    with_unknown_hosts: Option<Key>,
     pub(super) artifacts: HashMap<Key, CertificateArtifact>,
     pub(super) warnings: Vec<Warning>,
+}
+
+impl Domains {
+    /// Creates the site for hosts without a domain, from the table of the namespace `default`.
+    pub(super) fn fallback_site(&self, table: &Arc<Table>) -> Site {
+        match &self.with_unknown_hosts {
+            Some(domain) => self.fallback.site(&Table::unavailable(domain)),
+            None => self.fallback.site(table),
+        }
+    }
 }
 
 /// A domain with one of its patterns.
@@ -45,6 +57,8 @@ pub(crate) struct MatchedDomain {
     /// The index into the snapshot's `sites`.
     index: usize,
     security: HostSecurity,
+    /// Whether the domain does not compile, so that its hosts get 503.
+    is_broken: bool,
 }
 
 impl MatchedDomain {
@@ -64,7 +78,11 @@ impl Snapshot {
     /// Returns the site for a domain, creating it on first use.
     pub(crate) fn site_of(&self, domain: &Arc<MatchedDomain>) -> Option<&Site> {
         let create = || {
-            let table = self.artifacts.tables.get(&*domain.namespace)?;
+            let table = if domain.is_broken {
+                &Table::unavailable(&Key::new(Kind::Domain, &*domain.namespace, &*domain.name))
+            } else {
+                self.artifacts.tables.get(&*domain.namespace)?
+            };
             Some(Box::new(Site {
                 domain: Some(domain.clone()),
                 ..domain.security.site(table)
@@ -98,11 +116,20 @@ fn fallback_security(domains: Vec<HostSecurity>) -> HostSecurity {
 /// An entry of a [`DomainTable`]: a pattern, its priority, the key of its domain, and a value.
 type TableEntry<T> = (DomainPattern, i32, String, T);
 
+/// Returns the key of a resource's entries in a [`DomainTable`]. Broken resources share one key, so
+/// that a table can be built although they conflict.
+pub(super) fn table_key(key: &Key, broken: &BTreeSet<Key>) -> String {
+    if broken.contains(key) {
+        return String::new();
+    }
+    key.path()
+}
+
 #[cfg(feature = "tls")]
 fn certificate_entry(
     pattern: &DomainPattern,
     priority: i32,
-    key: &Key,
+    key: &str,
     security: &HostSecurity,
 ) -> Option<TableEntry<RankedCertificate>> {
     let tls = security.tls.clone().filter(|tls| tls.served.is_some())?;
@@ -111,7 +138,7 @@ fn certificate_entry(
         rank: pattern.rank(),
         tls,
     };
-    Some((pattern.clone(), priority, key.path(), certificate))
+    Some((pattern.clone(), priority, key.to_owned(), certificate))
 }
 
 /// One pattern of a domain with `mtls`.
@@ -135,7 +162,7 @@ struct PortEntries {
 impl PortEntries {
     fn add(
         &mut self,
-        key: &Key,
+        key: &str,
         spec: &Domain,
         patterns: &[(&String, DomainPattern)],
         security: &HostSecurity,
@@ -156,7 +183,7 @@ impl PortEntries {
                 .push((pattern.clone(), 0, String::new(), pattern.rank()));
             if !spec.certificate_only {
                 self.rules
-                    .push((pattern.clone(), spec.priority, key.path(), rule.clone()));
+                    .push((pattern.clone(), spec.priority, key.to_owned(), rule.clone()));
                 if rule.client_auth.is_some() {
                     self.mtls_hosts.push((pattern.clone(), rule.clone()));
                 }
@@ -169,7 +196,8 @@ impl PortEntries {
 }
 
 impl Compilation<'_> {
-    pub(super) fn domains(&mut self) -> Option<Domains> {
+    /// Builds the tables. The hosts of the `broken` domains get 503.
+    pub(super) fn domains(&mut self, broken: &BTreeSet<Key>) -> Domains {
         for (key, _) in self.changed(Kind::Domain) {
             self.namespace_of(key);
         }
@@ -180,6 +208,7 @@ impl Compilation<'_> {
         let mut certificate_only_hosts = BTreeMap::new();
         let mut artifacts = HashMap::new();
         let mut warnings = Vec::new();
+        let mut with_unknown_hosts = None;
         #[cfg(feature = "tls")]
         let mut certificates = Vec::new();
         for (key, stored) in self.state.of_kind(Kind::Domain) {
@@ -191,9 +220,16 @@ impl Compilation<'_> {
             if let Some(certificate) = self.certificate(key, stored, spec) {
                 security = certificate.security.clone();
                 warnings.extend_from_slice(&certificate.warnings);
-                artifacts.insert(key.clone(), certificate);
+                // Reusing it would hide its error.
+                if !broken.contains(key) {
+                    artifacts.insert(key.clone(), certificate);
+                }
             }
+            let entry_key = table_key(key, broken);
             let patterns = self.domain_patterns(key, spec);
+            if patterns.len() < spec.patterns.len() && !spec.certificate_only {
+                with_unknown_hosts = Some(key.clone());
+            }
             if let Some(mtls) = &spec.mtls
                 && key.namespace == "default"
             {
@@ -209,13 +245,18 @@ impl Compilation<'_> {
                     port_entries
                         .entry(*port)
                         .or_default()
-                        .add(key, spec, &patterns, &security);
+                        .add(&entry_key, spec, &patterns, &security);
                 }
                 continue;
             }
             for (text, pattern) in patterns {
                 #[cfg(feature = "tls")]
-                certificates.extend(certificate_entry(&pattern, spec.priority, key, &security));
+                certificates.extend(certificate_entry(
+                    &pattern,
+                    spec.priority,
+                    &entry_key,
+                    &security,
+                ));
                 if spec.certificate_only {
                     certificate_only_hosts.insert(
                         pattern.as_str().to_owned(),
@@ -231,8 +272,9 @@ impl Compilation<'_> {
                     rank: pattern.rank(),
                     index: all.len(),
                     security: security.clone(),
+                    is_broken: broken.contains(key),
                 };
-                all.push((pattern, spec.priority, key.path(), Arc::new(matched)));
+                all.push((pattern, spec.priority, entry_key.clone(), Arc::new(matched)));
             }
             if key.namespace == "default" && !spec.certificate_only {
                 default_security.push(security);
@@ -264,6 +306,7 @@ impl Compilation<'_> {
                 rank: pattern.rank(),
                 index: all.len(),
                 security,
+                is_broken: false,
             };
             all.push((pattern, i32::MIN, key.path(), Arc::new(matched)));
         }
@@ -275,25 +318,26 @@ impl Compilation<'_> {
         let mut by_port = BTreeMap::new();
         for (port, entries) in port_entries {
             let domains = PortDomains {
-                names: self.domain_table(entries.names)?,
-                rules: self.domain_table(entries.rules)?,
+                names: self.domain_table(entries.names),
+                rules: self.domain_table(entries.rules),
                 mtls_hosts: entries.mtls_hosts,
                 #[cfg(feature = "tls")]
-                certificates: self.domain_table(entries.certificates)?,
+                certificates: self.domain_table(entries.certificates),
             };
             by_port.insert(port, domains);
         }
-        Some(Domains {
+        Domains {
             by_port,
             hosts,
-            matches: self.domain_table(all)?,
+            matches: self.domain_table(all),
             // These entries are a subset of the entries above, so they cannot conflict.
             #[cfg(feature = "tls")]
-            certificates: self.domain_table(certificates)?,
+            certificates: self.domain_table(certificates),
             fallback,
             artifacts,
             warnings,
-        })
+            with_unknown_hosts,
+        }
     }
 
     /// Rejects mutually exclusive fields.
@@ -362,7 +406,7 @@ impl Compilation<'_> {
         patterns
     }
 
-    fn domain_table<T>(&mut self, entries: Vec<TableEntry<T>>) -> Option<DomainTable<T>> {
+    fn domain_table<T>(&mut self, entries: Vec<TableEntry<T>>) -> DomainTable<T> {
         DomainTable::build(entries)
             .map_err(|conflicts| {
                 for conflict in conflicts {
@@ -379,6 +423,6 @@ impl Compilation<'_> {
                     );
                 }
             })
-            .ok()
+            .unwrap_or_default()
     }
 }

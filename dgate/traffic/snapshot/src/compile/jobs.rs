@@ -38,15 +38,16 @@ impl Compilation<'_> {
     /// Compiles the services for jobs in the changed namespaces. A rollout's candidate (`self.live`
     /// is set) is skipped, because it runs no jobs.
     pub(super) fn job_services(&mut self) {
-        if self.live.is_some() || !self.problems.is_empty() {
+        if self.live.is_some() {
             return;
         }
         for namespace in self.changes.namespaces() {
             self.artifacts.job_services.remove(namespace);
             if self.has_job_that_calls_services(namespace) {
+                let problem_count = self.problems.len();
                 let services = self.namespace_services(namespace);
                 self.hide_secrets_in_messages();
-                let problems = std::mem::take(&mut self.problems);
+                let problems = self.problems.split_off(problem_count);
                 let callable = Arc::new(CallableServices { services, problems });
                 self.artifacts
                     .job_services

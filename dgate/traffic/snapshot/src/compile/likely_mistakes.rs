@@ -58,7 +58,6 @@ fn check_resource(compiler: &Compiler, spec: &Spec, warnings: &mut Vec<String>) 
         Spec::Consumer(consumer) => {
             warnings.extend(consumer.groups.iter().filter_map(|group| check_item(group)));
         }
-        Spec::Collection(spec) => warnings.extend(spec.recursion_problem().map(str::to_owned)),
         Spec::Domain(spec) => check_domain(compiler, spec, warnings),
         Spec::Service(spec) => check_service(spec, warnings),
         Spec::Route(spec) => {

@@ -109,23 +109,32 @@ impl Matching {
     }
 }
 
+/// Returns the pattern for everything below the valid segments at the start of an invalid path.
+fn enclosing_pattern(path: &str) -> Option<Pattern> {
+    let parents = path.rmatch_indices('/').map(|(at, _)| &path[..at]);
+    let mut parents = parents.filter(|parent| parent.starts_with('/')).chain([""]);
+    parents.find_map(|parent| Pattern::parse(&format!("{parent}/**")).ok())
+}
+
 impl Compilation<'_> {
-    /// Parses the fields of a route. Invalid parts are reported and left out.
+    /// Parses the fields of a route, and reports the invalid ones. It is unknown which requests
+    /// such a route should get, so it gets all that it might match, before other routes of its
+    /// priority do.
     pub(super) fn matching(
         &mut self,
         key: &Key,
         spec: &resource::Route,
         artifact: &RouteArtifact,
     ) -> Matching {
-        let mut methods = if spec.methods.is_empty() {
-            Methods::all()
-        } else {
-            Methods::default()
-        };
+        let problem_count = self.problems.len();
+        let mut methods = Methods::default();
         for (at, text) in spec.methods.iter().enumerate() {
             if let Some(method) = self.method(key, &format!("/methods/{at}"), text) {
                 methods.insert(method);
             }
+        }
+        if spec.methods.is_empty() || self.problems.len() > problem_count {
+            methods = Methods::all();
         }
         let matchers = Matchers::parse(&spec.headers, &spec.query).unwrap_or_else(|errors| {
             for error in errors {
@@ -140,28 +149,30 @@ impl Compilation<'_> {
         if spec.paths.is_empty() && spec.hosts.is_empty() {
             self.invalid(key, "/paths", resource::Route::NEEDS_PATHS);
         }
-        let hosts = self.parse_list(key, "/hosts", &spec.hosts, DomainPattern::parse);
+        let mut hosts = self.parse_list(key, "/hosts", &spec.hosts, DomainPattern::parse);
+        if hosts.len() < spec.hosts.len() {
+            hosts.clear();
+        }
+        let texts = spec.effective_paths();
         let mut paths = match &artifact.paths {
             Some(known) => known.to_vec(),
-            None => self.parse_list(key, "/paths", &spec.effective_paths(), Pattern::parse),
+            None => self.parse_list(key, "/paths", &texts, Pattern::parse),
         };
-        // A route whose hosts failed to parse could match all hosts and cause spurious conflicts,
-        // so register none of its paths.
-        if hosts.len() < spec.hosts.len() {
-            paths.clear();
+        if paths.len() < texts.len() {
+            let invalid = texts.iter().filter(|text| Pattern::parse(text).is_err());
+            paths.extend(invalid.filter_map(|text| enclosing_pattern(text)));
         }
         let audience = Audience::parse(&spec.ports, &spec.clients);
         let audience = audience.unwrap_or_else(|(pointer, message)| {
             self.invalid(key, pointer, message);
-            paths.clear();
             Audience::default()
         });
         let query_string = spec.query_string.as_deref().map(Matcher::parse);
         let query_string = query_string.transpose().unwrap_or_else(|error| {
             self.invalid(key, "/query_string", error.to_string());
-            paths.clear();
             None
         });
+        let is_valid = self.problems.len() == problem_count;
         Matching {
             hosts,
             paths,
@@ -169,7 +180,7 @@ impl Compilation<'_> {
             matchers,
             query_string,
             audience: Arc::new(audience),
-            priority: spec.priority,
+            priority: spec.priority.saturating_add(i32::from(!is_valid)),
             trailing_slash: spec.trailing_slash,
         }
     }

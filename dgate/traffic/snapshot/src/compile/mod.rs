@@ -6,6 +6,10 @@
 //! holds the reusable output. The *live* configuration is compiled first. Each active rollout
 //! (canary release) then gets its own compilation for its *candidate*, the namespace with the
 //! rollout's changes applied.
+//!
+//! A compilation always produces a snapshot that can serve requests. The snapshot lists the
+//! resources that do not compile ([`errors`]), and the routes that need them respond with 503
+//! ([`unavailable`]).
 
 mod admin_routes;
 mod app_routes;
@@ -21,6 +25,7 @@ mod domains;
 mod dropped_parameters;
 mod env;
 mod error_counters;
+mod errors;
 mod ineffective_plugins;
 #[cfg(feature = "js")]
 mod jobs;
@@ -32,7 +37,7 @@ mod module_edits;
 mod module_plugins;
 mod modules;
 mod notices;
-mod outdated_fields;
+mod outdated;
 mod path_rules;
 mod plugin_handover;
 mod plugin_paths;
@@ -50,6 +55,7 @@ mod shared_plugins;
 mod streams;
 mod tables;
 mod tcp_services;
+mod unavailable;
 
 use super::consumers::ConsumerVersion;
 use super::{CompiledRoute, Snapshot, Table};
@@ -64,7 +70,7 @@ use dgate_core::quota::Quota;
 use dgate_core::upstream::Via;
 use dgate_core::{PipelineLayer, Registry};
 use dgate_model::config::PluginUse;
-use dgate_model::problem::{Problem, ProblemKind, Warning};
+use dgate_model::problem::{CompileReason, Problem, ProblemKind, Warning};
 use dgate_model::resource::{self, Key, Kind, MissingResource, SharedMap, Spec, State, Stored};
 pub(super) use domains::{Domains, MatchedDomain};
 #[cfg(feature = "js")]
@@ -84,9 +90,10 @@ use rollouts::CandidateOrigin;
 use routes::Routes;
 use services::ServiceArtifact;
 use shared_plugins::SharingKey;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
+pub(super) use unavailable::unavailable_error;
 
 /// The global settings that are compiled into routes.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -209,6 +216,14 @@ pub(super) struct Artifacts {
     combination_warnings: Vec<CombinationWarning>,
     /// Warnings about a specific field, each with the field's JSON pointer.
     pub(super) notices: Vec<(Warning, String)>,
+    /// The errors of the resources that do not compile.
+    errors: Vec<Problem>,
+    /// The routes that respond with 503 because of `errors`.
+    unavailable_routes: BTreeSet<Key>,
+    /// Whether a module of a change exceeded its CPU limit, after which no more modules are loaded.
+    has_slow_module: bool,
+    /// The outdated values that the compiler has found. Plugins keep their own.
+    outdated: SharedMap<Key, Arc<Vec<Problem>>>,
 }
 
 impl Compiler {
@@ -302,30 +317,46 @@ impl Compiler {
         state: &State,
         previous: Option<&Snapshot>,
     ) -> Result<Snapshot, Vec<Problem>> {
+        let snapshot = self.compile_for(CompileReason::Change, state, previous);
+        match snapshot.errors() {
+            [] => Ok(snapshot),
+            errors => Err(errors.to_vec()),
+        }
+    }
+
+    /// Like [`Self::compile`], but returns a snapshot even if the state has
+    /// [errors](Snapshot::errors).
+    // Public only for `dgate-control`.
+    #[doc(hidden)]
+    pub fn compile_for(
+        &self,
+        reason: CompileReason,
+        state: &State,
+        previous: Option<&Snapshot>,
+    ) -> Snapshot {
         let _entered = self.context.enter();
         let reusable = previous.map(|previous| previous.reusable_for(state));
-        let mut snapshot = self.compile_resources(state, reusable.as_deref(), None)?;
-        self.add_candidates(&mut snapshot, state, previous);
-        Ok(snapshot)
+        let mut snapshot = self.compile_resources(reason, state, reusable.as_deref(), None);
+        self.add_candidates(reason, &mut snapshot, state, previous);
+        snapshot
     }
 
     /// Compiles the resources of a state, without its rollouts. Only a candidate has an `origin`.
     fn compile_resources(
         &self,
+        reason: CompileReason,
         state: &State,
         old: Option<&Artifacts>,
         origin: Option<CandidateOrigin<'_>>,
-    ) -> Result<Snapshot, Vec<Problem>> {
-        self.with_compilation(state, old, origin, |mut run| {
+    ) -> Snapshot {
+        self.with_compilation(reason, state, old, origin, |mut run| {
             let snapshot = run.snapshot();
             run.check_consumer_limits();
             run.hide_secrets_in_messages();
-            match (snapshot, run.problems) {
-                (Some(snapshot), problems) if problems.is_empty() => Ok(Snapshot {
-                    artifacts: run.artifacts,
-                    ..snapshot
-                }),
-                (_, problems) => Err(problems),
+            run.artifacts.errors = run.problems;
+            Snapshot {
+                artifacts: run.artifacts,
+                ..snapshot
             }
         })
     }
@@ -334,6 +365,7 @@ impl Compiler {
     /// version.
     fn with_compilation<T>(
         &self,
+        reason: CompileReason,
         state: &State,
         old: Option<&Artifacts>,
         origin: Option<CandidateOrigin<'_>>,
@@ -349,6 +381,7 @@ impl Compiler {
         let changes = &Changes::since(base, state);
         work(Compilation {
             compiler: self,
+            reason,
             state,
             changes,
             old,
@@ -364,7 +397,6 @@ impl Compiler {
             problems: Vec::new(),
             failed: HashSet::new(),
             current_documents: HashSet::new(),
-            has_slow_module: false,
         })
     }
 }
@@ -393,6 +425,7 @@ impl Artifacts {
 /// A single compilation.
 struct Compilation<'a> {
     compiler: &'a Compiler,
+    reason: CompileReason,
     state: &'a State,
     changes: &'a Changes<'a>,
     old: Option<&'a Artifacts>,
@@ -412,9 +445,6 @@ struct Compilation<'a> {
     /// The plugins with an OpenAPI document that are known to be up to date. A document is too
     /// large to compare again for each route.
     current_documents: HashSet<(Option<Key>, usize)>,
-    /// Whether a module's top-level code exceeded its CPU limit, after which no more modules are
-    /// loaded.
-    has_slow_module: bool,
 }
 
 impl<'a> Compilation<'a> {
@@ -436,8 +466,9 @@ impl<'a> Compilation<'a> {
     }
 
     /// Compiles the changed resources in dependency order, and collects errors in `problems`.
-    fn snapshot(&mut self) -> Option<Snapshot> {
+    fn snapshot(&mut self) -> Snapshot {
         self.warn_of_likely_mistakes();
+        self.find_outdated_values();
         let global = self.plugins(None, &self.compiler.globals.plugins, &Setup::default());
         self.consumers();
         for kind in [Kind::Secret, Kind::Collection] {
@@ -473,24 +504,24 @@ impl<'a> Compilation<'a> {
                 self.compile_table(namespace, &global);
             }
         }
-        let domains = self
-            .artifacts
-            .domains
-            .clone()
-            .or_else(|| self.domains().map(Arc::new))?;
+        self.disable_broken_routes(&global);
+        let domains = match self.artifacts.domains.clone() {
+            Some(unchanged) => unchanged,
+            None => Arc::new(self.build_around_errors(Self::domains)),
+        };
         self.artifacts.domains = Some(domains.clone());
         self.artifacts.notices = self.notices(&domains.matches);
         self.check_combinations();
         #[cfg(feature = "js")]
         self.check_asset_rewrites();
-        Some(Snapshot {
+        Snapshot {
             revision: self.state.revision(),
             via: self.compiler.globals.via.clone(),
             fallback: self
                 .artifacts
                 .tables
                 .get("default")
-                .map(|table| domains.fallback.site(table)),
+                .map(|table| domains.fallback_site(table)),
             sites: domains
                 .matches
                 .values()
@@ -502,7 +533,7 @@ impl<'a> Compilation<'a> {
             has_app_layers: self.compiler.has_application_layers,
             domains,
             ..Snapshot::default()
-        })
+        }
     }
 
     fn problem(

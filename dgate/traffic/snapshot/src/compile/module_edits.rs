@@ -4,7 +4,7 @@
 
 use super::secrets::are_same_versions;
 use super::{Artifacts, Compiler, Snapshot};
-use dgate_model::problem::Problem;
+use dgate_model::problem::{CompileReason, Problem};
 use dgate_model::resource::{Key, Kind, State};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -24,9 +24,8 @@ impl Compiler {
         let mut problems = Vec::new();
         if let Some(compiled) = compiled {
             problems = find_lost_authentication(&compiled.artifacts, live);
-        } else if lists_modules(current)
-            && let Some(stored) = self.compile_only_modules(current, live, None)
-        {
+        } else if lists_modules(current) {
+            let stored = self.compile_only_modules(CompileReason::Stored, current, live, None);
             problems = find_lost_authentication(&stored, live);
         }
         for candidate in next.candidate_artifacts.values() {
@@ -72,11 +71,14 @@ fn edited_namespace_modules(before: &Artifacts, after: &Artifacts) -> Vec<Key> {
             .iter()
             .filter_map(|usage| usage.module())
         {
+            let key = Key::new(Kind::Module, namespace.as_str(), name);
+            // For a module that does not compile, any other module may be connected to it.
             let versions = before
                 .module(namespace, name)
                 .zip(after.module(namespace, name));
-            if versions.is_some_and(|(old, new)| !Arc::ptr_eq(old, new)) {
-                keys.push(Key::new(Kind::Module, namespace.as_str(), name));
+            let is_unchanged = versions.is_some_and(|(old, new)| Arc::ptr_eq(old, new));
+            if !is_unchanged && before.state.get(&key).is_some() {
+                keys.push(key);
             }
         }
     }

@@ -5,39 +5,19 @@ use super::Compilation;
 use super::secrets::are_same_versions;
 use dgate_core::hook::{HookSet, Hooks};
 use dgate_model::config::nearest;
-use dgate_model::problem::Warning;
+use dgate_model::problem::{CompileReason, Problem, Warning};
 use dgate_model::resource::{self, Key, Kind, MissingResource, Spec, Stored};
 use dgate_model::shipped;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A module in a route's `modules` list that exports no hooks, or exports a hook that never runs.
+/// A module in a route's `modules` list that exports a hook that never runs, or that is only a
+/// library of another listed module.
 #[derive(Clone)]
 pub struct ModuleWithoutHooks {
     /// The warning about the route.
     pub warning: Warning,
     pub module: Key,
-    /// JSON pointer in the route.
-    pointer: String,
-    /// Whether this is only a warning, because the module has other hooks or another module on the
-    /// route imports it.
-    is_allowed: bool,
-}
-
-impl ModuleWithoutHooks {
-    /// Returns an error for the route if it is being written, otherwise for the module. Returns
-    /// `None` if neither is being written or this is only a warning.
-    pub fn problem(&self, is_written: impl Fn(&Key) -> bool) -> Option<super::Problem> {
-        if self.is_allowed {
-            return None;
-        }
-        let targets = [
-            (&self.warning.key, &*self.pointer),
-            (&self.module, "/source"),
-        ];
-        let (key, pointer) = targets.into_iter().find(|(key, _)| is_written(key))?;
-        Some(super::Problem::invalid(key, pointer, &self.warning.detail))
-    }
 }
 
 /// A placeholder for a listed module that runs only through an import. It is a single instance,
@@ -58,7 +38,12 @@ pub(super) struct ModuleArtifacts {
     pub(super) stored: Vec<Arc<Stored>>,
     /// The secrets referenced in the modules' `env`.
     pub(super) secrets: Vec<Arc<Stored>>,
+    /// The modules that can run.
     hooks: BTreeMap<String, Arc<dyn Hooks>>,
+    /// The modules that were left out because of their bindings or permissions.
+    invalid: BTreeSet<String>,
+    /// The errors in the modules' code.
+    errors: Vec<Problem>,
     /// Whether any module may pass a service to `ctx.next`. Only then can a route depend on all
     /// services.
     pub(super) may_choose_services: bool,
@@ -126,13 +111,21 @@ pub struct Trigger {
 impl ModuleArtifacts {
     #[cfg(feature = "js")]
     pub(super) fn exports_authenticate(&self, name: &str) -> bool {
-        self.compiled
-            .get(name)
-            .is_some_and(|module| module.exports_authenticate())
+        self.compiled.exports_authenticate(name)
     }
 
     #[cfg(not(feature = "js"))]
     pub(super) fn exports_authenticate(&self, _: &str) -> bool {
+        false
+    }
+
+    #[cfg(feature = "js")]
+    fn is_library_of(&self, name: &str, users: &[String]) -> bool {
+        self.compiled.is_library_of(name, users)
+    }
+
+    #[cfg(not(feature = "js"))]
+    fn is_library_of(&self, _: &str, _: &[String]) -> bool {
         false
     }
 
@@ -196,6 +189,18 @@ impl super::Snapshot {
     }
 }
 
+#[cfg(feature = "js")]
+fn sources(stored: &[Arc<Stored>]) -> Vec<dgate_js::Source<'_>> {
+    let sources = stored.iter().filter_map(|stored| match &stored.spec {
+        Spec::Module(module) => Some(dgate_js::Source {
+            module,
+            revision: stored.revision,
+        }),
+        _ => None,
+    });
+    sources.collect()
+}
+
 impl Compilation<'_> {
     /// Compiles the modules in each affected namespace.
     pub(super) fn modules(&mut self) {
@@ -217,23 +222,41 @@ impl Compilation<'_> {
                 .iter()
                 .flat_map(|module| super::secrets::names_in_resource(module));
             let secrets = self.find_secrets(namespace, names.collect());
+            #[cfg(feature = "js")]
+            self.check_private_bindings(namespace, &stored);
+            let reported = self.problems.iter().map(|problem| &problem.key);
+            let invalid: BTreeSet<_> = reported
+                .filter(|key| key.kind == Kind::Module && key.namespace == namespace)
+                .map(|key| key.name.clone())
+                .collect();
             let artifact = match existing {
                 Some(existing)
                     if are_same_versions(&existing.stored, &stored)
-                        && are_same_versions(&existing.secrets, &secrets) =>
+                        && are_same_versions(&existing.secrets, &secrets)
+                        && existing.invalid == invalid
+                        && (existing.errors.is_empty() || self.reason != CompileReason::Retry) =>
                 {
-                    Some(existing.clone())
+                    existing.clone()
                 }
-                _ if self.has_slow_module => None,
-                existing => self
-                    .compile_modules(namespace, stored, secrets, existing.map(|k| &**k))
-                    .map(Arc::new),
+                _ if self.artifacts.has_slow_module => continue,
+                existing => {
+                    let previous = existing.map(|existing| &**existing);
+                    Arc::new(self.compile_modules(namespace, stored, secrets, invalid, previous))
+                }
             };
-            if let Some(artifact) = artifact {
-                self.artifacts
-                    .modules
-                    .insert(namespace.to_owned(), artifact);
-            }
+            self.problems.extend_from_slice(&artifact.errors);
+            self.artifacts
+                .modules
+                .insert(namespace.to_owned(), artifact);
+        }
+    }
+
+    #[cfg(feature = "js")]
+    fn check_private_bindings(&mut self, namespace: &str, stored: &[Arc<Stored>]) {
+        for binding in dgate_js::private_bindings(&sources(stored)) {
+            let key = Key::new(Kind::Module, namespace, binding.module);
+            let pointer = dgate_model::config::join("/env", binding.name);
+            self.invalid(&key, pointer, binding.detail);
         }
     }
 
@@ -243,27 +266,15 @@ impl Compilation<'_> {
         namespace: &str,
         stored: Vec<Arc<Stored>>,
         secrets: Vec<Arc<Stored>>,
+        invalid: BTreeSet<String>,
         previous: Option<&ModuleArtifacts>,
-    ) -> Option<ModuleArtifacts> {
-        use dgate_js::{Fault, Source};
-        use dgate_model::config::{Span, Within, join};
+    ) -> ModuleArtifacts {
+        use dgate_js::{Fault, NamespaceContext, Source};
+        use dgate_model::config::{Span, Within};
         use dgate_model::input::SourceMessage;
         use dgate_model::shipped::copies;
 
-        let sources: Vec<_> = stored
-            .iter()
-            .filter_map(|stored| match &stored.spec {
-                Spec::Module(module) => Some(Source {
-                    module,
-                    revision: stored.revision,
-                }),
-                _ => None,
-            })
-            .collect();
-        for binding in dgate_js::private_bindings(&sources) {
-            let key = Key::new(Kind::Module, namespace, binding.module);
-            self.invalid(&key, join("/env", binding.name), binding.detail);
-        }
+        let sources = sources(&stored);
         let cache_epoch = |module: &resource::Module| {
             let cache_owner = if module.private {
                 Key::new(Kind::Module, namespace, &*module.name)
@@ -273,10 +284,19 @@ impl Compilation<'_> {
             let owner = self.state.get(&cache_owner);
             owner.map_or(time::OffsetDateTime::UNIX_EPOCH, |owner| owner.created_at)
         };
+        let context = NamespaceContext {
+            namespace,
+            since: &cache_epoch,
+            secrets: &|name: &str| self.secret(namespace, name),
+            reason: self.reason,
+            invalid: &invalid,
+        };
         let previous = previous.map(|p| &p.compiled);
-        let engine = &self.compiler.engine;
-        let secret = |name: &str| self.secret(namespace, name);
-        let compiled = engine.compile_since(namespace, &cache_epoch, &sources, previous, &secret);
+        let compiled = self
+            .compiler
+            .engine
+            .compile_usable(&context, &sources, previous);
+        self.artifacts.has_slow_module = compiled.is_out_of_time();
         let describe_fault = |fault: &Fault| match fault.position {
             Some((line, column)) => {
                 let span = Span::new(line as usize, column as usize);
@@ -286,22 +306,14 @@ impl Compilation<'_> {
             None => fault.detail.clone(),
         };
         let key = |fault: &Fault| Key::new(Kind::Module, namespace, &*fault.module);
-        let compiled = match compiled {
-            Ok(compiled) => compiled,
-            Err(failed) => {
-                self.has_slow_module = failed.is_out_of_time;
-                for fault in failed.faults {
-                    let mut problem =
-                        super::Problem::invalid(&key(&fault), "/source", describe_fault(&fault));
-                    problem.within = fault.position.map(|(line, column)| Within {
-                        span: Span::new(line as usize, column as usize),
-                        detail: fault.detail,
-                    });
-                    self.problems.push(problem);
-                }
-                return None;
-            }
-        };
+        let errors = compiled.faults().iter().map(|fault| Problem {
+            within: fault.position.map(|(line, column)| Within {
+                span: Span::new(line as usize, column as usize),
+                detail: fault.detail.clone(),
+            }),
+            ..Problem::invalid(&key(fault), "/source", describe_fault(fault))
+        });
+        let errors = errors.collect();
         let hooks = sources.iter().filter_map(|source| {
             let name = &source.module.name;
             let module: Arc<dyn Hooks> = compiled.get(name)?;
@@ -309,6 +321,9 @@ impl Compilation<'_> {
         });
         let mut schedule = Vec::new();
         for Source { module, .. } in &sources {
+            if compiled.get(&module.name).is_none() {
+                continue;
+            }
             let texts = module.schedule.iter().enumerate();
             let unique = texts.filter(|(at, text)| !module.schedule[..*at].contains(text));
             schedule.extend(unique.filter_map(|(index, text)| {
@@ -328,16 +343,13 @@ impl Compilation<'_> {
         let mut warnings: Vec<_> = faults.iter().map(as_warning).collect();
         for Source { module, .. } in &sources {
             let key = Key::new(Kind::Module, &module.namespace, &module.name);
-            let outdated_copy = copies::replacement(&module.source).map(copies::warning);
-            for detail in dgate_js::size_problem(module)
-                .into_iter()
-                .chain(outdated_copy)
-            {
-                let key = key.clone();
+            if let Some(detail) = copies::replacement(&module.source).map(copies::warning) {
                 warnings.push(Warning { key, detail });
             }
         }
-        Some(ModuleArtifacts {
+        ModuleArtifacts {
+            invalid,
+            errors,
             may_choose_services: compiled.may_choose_services(),
             secrets,
             schedule: schedule.into(),
@@ -345,7 +357,7 @@ impl Compilation<'_> {
             warnings,
             stored,
             compiled,
-        })
+        }
     }
 
     #[cfg(not(feature = "js"))]
@@ -353,14 +365,21 @@ impl Compilation<'_> {
         &mut self,
         _: &str,
         stored: Vec<Arc<Stored>>,
-        _: Vec<Arc<Stored>>,
+        secrets: Vec<Arc<Stored>>,
+        invalid: BTreeSet<String>,
         _: Option<&ModuleArtifacts>,
-    ) -> Option<ModuleArtifacts> {
-        for stored in stored {
-            let detail = "this build has no module runtime: build with feature `js`";
-            self.invalid(&stored.spec.key(), "", detail);
+    ) -> ModuleArtifacts {
+        let detail = "this build has no module runtime: build with feature `js`";
+        let keys = stored.iter().map(|stored| stored.spec.key());
+        ModuleArtifacts {
+            errors: keys.map(|key| Problem::invalid(&key, "", detail)).collect(),
+            stored,
+            secrets,
+            hooks: BTreeMap::new(),
+            invalid,
+            may_choose_services: false,
+            warnings: Vec::new(),
         }
-        None
     }
 
     /// The error for a reference to a module, if the module does not exist.
@@ -403,23 +422,23 @@ impl Compilation<'_> {
                 self.invalid(key, pointer, format!("module `{name}` is listed twice"));
             } else if let Some(detail) = self.missing_module_error(&key.namespace, name) {
                 self.invalid(key, pointer, detail);
-            } else if let Some(modules) = self.artifacts.modules.get(&key.namespace)
+            } else if let Some(modules) = self.artifacts.modules.get(&key.namespace).cloned()
                 && let Some(hooks) = modules.hooks.get(name)
             {
                 let has_hooks = hooks.points() != HookSet::NONE;
+                let module = Key::new(Kind::Module, &*key.namespace, &**name);
                 if !has_hooks || modules.plugin_only_hook(name).is_some() {
-                    self.artifacts
-                        .modules_without_hooks
-                        .push(ModuleWithoutHooks {
-                            warning: modules.no_hook_warning(name, key),
-                            #[cfg(feature = "js")]
-                            is_allowed: has_hooks
-                                || modules.compiled.is_library_of(name, &spec.modules),
-                            #[cfg(not(feature = "js"))]
-                            is_allowed: has_hooks,
-                            module: Key::new(Kind::Module, &*key.namespace, &**name),
-                            pointer,
+                    let warning = modules.no_hook_warning(name, key);
+                    let module = module.clone();
+                    if has_hooks || modules.is_library_of(name, &spec.modules) {
+                        let usage = ModuleWithoutHooks { warning, module };
+                        self.artifacts.modules_without_hooks.push(usage);
+                    } else {
+                        self.report_outdated(Problem {
+                            other: Some(module),
+                            ..Problem::invalid(key, pointer, warning.detail)
                         });
+                    }
                 }
                 #[cfg(feature = "js")]
                 if modules.compiled.runs_through_import(name, &spec.modules) {
@@ -436,9 +455,7 @@ impl Compilation<'_> {
                                     key: key.clone(),
                                     detail,
                                 },
-                                is_allowed: true,
-                                module: Key::new(Kind::Module, &*key.namespace, &**name),
-                                pointer: format!("/modules/{at}"),
+                                module,
                             });
                     }
                     found.push(IMPORTED.clone());

@@ -2,6 +2,7 @@
 //! compilation holds a lock that blocks all other configuration changes.
 
 use super::{Compiler, Snapshot};
+use dgate_model::problem::CompileReason;
 use dgate_model::resource::{Key, State};
 
 /// A guard for preloaded modules. Compilations reuse them until the guard is dropped.
@@ -26,7 +27,16 @@ impl Preloaded {
 impl Compiler {
     /// Loads the modules that [`Self::compile`] would load, including for rollouts. Errors are left
     /// for that compilation to report. Modules in `retried` run even if they recently timed out.
-    pub fn preload(&self, state: &State, previous: &Snapshot, retried: &[Key]) -> Preloaded {
+    pub fn preload(
+        &self,
+        reason: CompileReason,
+        state: &State,
+        previous: &Snapshot,
+        retried: &[Key],
+    ) -> Preloaded {
+        if reason == CompileReason::Retry {
+            self.engine.clear_cached_timeouts();
+        }
         for key in retried {
             self.engine.forget_timeout(&key.namespace, &key.name);
         }
@@ -34,35 +44,32 @@ impl Compiler {
         let compiler = self
             .clone()
             .with_engine(self.engine.preloading(&preloaded.groups));
-        let Some(live) = compiler.compile_only_modules(state, &previous.reusable_for(state), None)
-        else {
+        let live =
+            compiler.compile_only_modules(reason, state, &previous.reusable_for(state), None);
+        if live.has_slow_module {
             return preloaded;
-        };
+        }
         for rollout in state.active_rollouts() {
             let reusable = live.reusable_for_candidate(rollout.id, Some(previous));
             let origin = super::CandidateOrigin::new(&live, rollout, Some(previous));
-            compiler.compile_only_modules(&origin.state(rollout), &reusable, Some(origin));
+            compiler.compile_only_modules(reason, &origin.state(rollout), &reusable, Some(origin));
         }
         preloaded
-    }
-
-    /// Lets the next compilation retry modules that recently timed out.
-    pub fn clear_cached_timeouts(&self) {
-        self.engine.clear_cached_timeouts();
     }
 }
 
 impl Compiler {
-    /// Compiles only the modules. Returns `None` if they contain errors.
+    /// Compiles only the modules.
     pub(super) fn compile_only_modules(
         &self,
+        reason: CompileReason,
         state: &State,
         old: &super::Artifacts,
         origin: Option<super::CandidateOrigin<'_>>,
-    ) -> Option<super::Artifacts> {
-        self.with_compilation(state, Some(old), origin, |mut run| {
+    ) -> super::Artifacts {
+        self.with_compilation(reason, state, Some(old), origin, |mut run| {
             run.modules();
-            run.problems.is_empty().then_some(run.artifacts)
+            run.artifacts
         })
     }
 }
@@ -80,12 +87,7 @@ impl Compiler {
     /// Does nothing without the `js` feature.
     // Public only for `dgate-cluster` and `dgate-control`.
     #[doc(hidden)]
-    pub fn preload(&self, _: &State, _: &Snapshot, _: &[Key]) -> Preloaded {
+    pub fn preload(&self, _: CompileReason, _: &State, _: &Snapshot, _: &[Key]) -> Preloaded {
         Preloaded::default()
     }
-
-    /// Does nothing without the `js` feature.
-    // Public only for `dgate-control`.
-    #[doc(hidden)]
-    pub fn clear_cached_timeouts(&self) {}
 }

@@ -11,7 +11,7 @@ use super::services::ServiceArtifact;
 use super::{Compilation, Problem, ProblemKind};
 use dgate_core::Upstream;
 use dgate_core::plugin::{Behavior, Plugged, Setup};
-use dgate_model::resource::{Key, Kind, MissingResource, Service, Spec};
+use dgate_model::resource::{Key, Kind, MissingResource, Service, Spec, Stored};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -52,6 +52,22 @@ impl ServiceSources {
     }
 }
 
+impl ChoosableService {
+    /// Creates the stand-in for a service that does not compile. It has no endpoints, so a call gets
+    /// 503 and cannot skip the service's plugins.
+    fn unavailable(stored: &Arc<Stored>) -> Option<Self> {
+        Some(Self {
+            stored: stored.clone(),
+            version: u64::MAX,
+            upstream: Upstream::builder().build().ok()?,
+            fallback: None,
+            order: PluginOrder::default(),
+            outer: Default::default(),
+            changes_body: false,
+        })
+    }
+}
+
 impl super::Artifacts {
     /// Returns the service set that is shared by all routes in the namespace that can select a
     /// service.
@@ -78,7 +94,7 @@ impl Compilation<'_> {
             .unwrap_or_default();
         let mut all = NamespaceServices::default();
         let mut choosable = ChoosableServices::new();
-        let mut is_unchanged = services.len() == previous.sources.len();
+        let mut is_unchanged = true;
         for (name, service) in services.iter() {
             let Spec::Service(spec) = &service.stored.spec else {
                 continue;
@@ -97,6 +113,9 @@ impl Compilation<'_> {
                     .cloned(),
                 plugins: self.plugins(Some(&key), &spec.plugins, &setup),
             };
+            if sources.plugins.len() < spec.plugins.len() || self.is_broken(&key) {
+                continue;
+            }
             let is_same = previous
                 .sources
                 .get(name)
@@ -120,7 +139,17 @@ impl Compilation<'_> {
             choosable.insert(name.clone(), compiled);
             all.sources.insert(name.clone(), sources);
         }
-        if is_unchanged {
+        for (key, stored) in self.state.of_kind_in_namespace(Kind::Service, namespace) {
+            if !choosable.contains_key(&*key.name)
+                && let Some(unavailable) = ChoosableService::unavailable(stored)
+            {
+                choosable.insert(key.name.as_str().into(), Arc::new(unavailable));
+            }
+        }
+        if is_unchanged
+            && all.sources.len() == previous.sources.len()
+            && choosable.keys().eq(previous.choosable.keys())
+        {
             return previous;
         }
         all.choosable = Arc::new(choosable);

@@ -10,6 +10,7 @@ use super::super::split::Split;
 use super::super::split::shadow::Shadows;
 use super::rollout_changes::changed_resources;
 use super::{Artifacts, Compiler, Problem, Snapshot, secrets};
+use dgate_model::problem::CompileReason;
 use dgate_model::resource::rollout::{Rollout, Status};
 use dgate_model::resource::{Key, Kind, State, Stored};
 use std::borrow::Cow;
@@ -60,12 +61,13 @@ impl Compiler {
     /// Adds the candidates of a state to its snapshot.
     pub(super) fn add_candidates(
         &self,
+        reason: CompileReason,
         live: &mut Snapshot,
         state: &State,
         previous: Option<&Snapshot>,
     ) {
         for rollout in state.active_rollouts() {
-            match self.candidate(&live.artifacts, rollout, previous) {
+            match self.candidate(reason, &live.artifacts, rollout, previous) {
                 Ok((split, artifacts)) => {
                     live.splits.push(Arc::new(split));
                     live.candidate_artifacts.insert(rollout.id, artifacts);
@@ -79,6 +81,7 @@ impl Compiler {
 
     fn candidate(
         &self,
+        reason: CompileReason,
         live: &Artifacts,
         rollout: &Arc<Rollout>,
         previous: Option<&Snapshot>,
@@ -97,8 +100,12 @@ impl Compiler {
         {
             origin.previous_version = None;
         }
-        let compiled = self.compile_resources(&state, Some(&reusable), Some(origin));
-        let artifacts = compiled.map_err(CandidateError::Invalid)?.artifacts;
+        let compiled = self.compile_resources(reason, &state, Some(&reusable), Some(origin));
+        let artifacts = compiled.artifacts;
+        let errors = artifacts.errors_since(live);
+        if !errors.is_empty() {
+            return Err(CandidateError::Invalid(errors));
+        }
         let changes = changed_resources(rollout, live, &artifacts);
         let table = |artifacts: &Artifacts| artifacts.tables.get(namespace).cloned();
         let live = table(live).ok_or(CandidateError::NoRoute)?;

@@ -22,11 +22,10 @@ use super::route_info::{RouteSpecs, add_referenced_services, ping_layer, route_m
 use super::services::UpstreamLease;
 use super::{Compilation, secrets};
 use dgate_core::exchange::RouteInfo;
-use dgate_core::hook::Handlers;
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::plugin::{Behavior, Plugged, Setup};
-use dgate_core::{Hooks, Pipeline, Upstream};
+use dgate_core::{Hooks, Upstream};
 use dgate_model::config::PluginUse;
 use dgate_model::input::DiagnosticKind::MissingHandler;
 use dgate_model::resource::rollout::Percent;
@@ -61,6 +60,25 @@ pub(super) struct RouteArtifact {
 }
 
 impl RouteArtifact {
+    /// Creates the stand-in for a route that fails to compile, or needs a resource that does.
+    pub(super) fn unavailable(key: &Key, stored: &Arc<Stored>) -> Self {
+        let paths = match &stored.spec {
+            Spec::Route(spec) => spec.effective_paths().into_owned(),
+            _ => Vec::new(),
+        };
+        Self {
+            stored: stored.clone(),
+            inputs: None,
+            _leases: [None, None],
+            route: Arc::new(CompiledRoute::unavailable(&key.namespace, &key.name, paths)),
+            cached: None,
+            referenced: ReferencedServices::new(),
+            cost_modules: CostModuleVersions::new(),
+            consumers: Vec::new(),
+            paths: None,
+        }
+    }
+
     pub(super) fn has_modules(&self) -> bool {
         self.inputs
             .as_ref()
@@ -179,14 +197,6 @@ impl RouteInputs {
     }
 }
 
-impl CompiledRoute {
-    /// Returns a stand-in for a route that failed to compile. A snapshot that contains one never
-    /// serves requests.
-    fn placeholder() -> Self {
-        Self::new(Arc::default(), Pipeline::of(Handlers))
-    }
-}
-
 /// Adds layers that record what the service's plugins set, so that these values survive
 /// `hide_client` and never reach a different service.
 fn watch_service_plugins(
@@ -241,28 +251,12 @@ impl Compilation<'_> {
         if spec.trace_sample > Some(Percent::ALL) {
             self.invalid(key, "/trace_sample", "`trace_sample` must be at most 100%");
         }
-        // A route that does not compile keeps its paths, so that errors and conflicts in them are
-        // found too.
-        let artifact = self
-            .reuse_or_build(key, stored, spec, global)
-            .unwrap_or_else(|| RouteArtifact {
-                stored: stored.clone(),
-                inputs: None,
-                _leases: [None, None],
-                route: Arc::new(CompiledRoute::placeholder()),
-                cached: None,
-                referenced: ReferencedServices::new(),
-                cost_modules: CostModuleVersions::new(),
-                consumers: Vec::new(),
-                paths: None,
-            });
+        let artifact = self.reuse_or_build(key, stored, spec, global);
+        let artifact = artifact.unwrap_or_else(|| RouteArtifact::unavailable(key, stored));
         if artifact.route.order.depends_on_consumers() {
             self.artifacts.ordered_by_consumers.insert(key.clone(), ());
         }
-        let name = match artifact.inputs {
-            Some(_) => artifact.route.info.name.clone(),
-            None => key.name.as_str().into(),
-        };
+        let name = artifact.route.info.name.clone();
         self.artifacts
             .routes
             .update(&key.namespace, |all| all.insert(name, artifact));

@@ -4,12 +4,12 @@
 use super::super::domain::{DomainPattern, DomainTable};
 use super::super::order::Checks;
 use super::super::streams::{NamedStream, Stream, StreamCounters, Streams};
-use super::domains::MatchedDomain;
+use super::domains::{MatchedDomain, table_key};
 use super::{Compilation, Domains, Problem};
 use dgate_core::Upstream;
 use dgate_core::networks::Networks;
 use dgate_model::resource::{self, Key, Kind, MissingResource, Spec, StreamTls};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// An entry of a [`DomainTable`].
@@ -23,12 +23,14 @@ impl Compilation<'_> {
         let mut streams = Streams::default();
         // Rollouts cannot change streams, and a candidate contains only part of the state.
         if self.live.is_none() && self.state.of_kind(Kind::Stream).next().is_some() {
-            self.fill_streams(&mut streams, domains);
+            streams = self.build_around_errors(|run, broken| run.build_streams(domains, broken));
         }
         self.artifacts.streams.insert(Arc::new(streams)).clone()
     }
 
-    fn fill_streams(&mut self, streams: &mut Streams, domains: &Domains) {
+    /// Builds the tables. The `broken` streams accept their connections, and close them.
+    fn build_streams(&mut self, domains: &Domains, broken: &BTreeSet<Key>) -> Streams {
+        let mut streams = Streams::default();
         let mut domains_by_pattern = HashMap::<_, Vec<_>>::new();
         for domain in domains.matches.values() {
             if let Ok(pattern) = DomainPattern::parse(&domain.pattern) {
@@ -48,7 +50,7 @@ impl Compilation<'_> {
             if spec.tls == StreamTls::Terminate {
                 self.check_tls_domains(key, &patterns, domains);
             }
-            let Some(stream) = self.stream(key, spec) else {
+            let Some(stream) = self.stream(key, spec, broken) else {
                 continue;
             };
             streams.all.insert(
@@ -56,7 +58,7 @@ impl Compilation<'_> {
                 stream.clone(),
             );
             if spec.hosts.is_empty() {
-                self.add_default_stream(streams, key, &spec.ports, &stream);
+                self.add_default_stream(&mut streams, key, &spec.ports, &stream);
                 continue;
             }
             let mut ports: Vec<_> = spec.ports.iter().copied().map(Some).collect();
@@ -69,7 +71,7 @@ impl Compilation<'_> {
                         pattern: pattern.clone(),
                         stream: stream.clone(),
                     };
-                    (pattern.clone(), 0, key.path(), named)
+                    (pattern.clone(), 0, table_key(key, broken), named)
                 });
                 names.entry(port).or_default().extend(entries);
             }
@@ -81,25 +83,31 @@ impl Compilation<'_> {
                 None => streams.anywhere = table,
             }
         }
+        streams
     }
 
-    fn stream(&mut self, key: &Key, spec: &resource::Stream) -> Option<Arc<Stream>> {
+    fn stream(
+        &mut self,
+        key: &Key,
+        spec: &resource::Stream,
+        broken: &BTreeSet<Key>,
+    ) -> Option<Arc<Stream>> {
         self.namespace_of(key);
         let clients = Networks::parse(&spec.clients)
             .map_err(|(index, detail)| self.invalid(key, format!("/clients/{index}"), detail));
-        let upstream = self.stream_upstream(key, &spec.service)?;
+        let upstream = match self.stream_upstream(key, &spec.service) {
+            Some(upstream) if !broken.contains(key) => upstream,
+            _ => Upstream::builder().build().ok()?,
+        };
         let namespace: Arc<str> = key.namespace.as_str().into();
         let name: Arc<str> = key.name.as_str().into();
-        let service = self
-            .artifacts
-            .services
-            .get(&key.namespace)?
-            .get(&*spec.service)?;
+        let services = self.artifacts.services.get(&key.namespace);
+        let service = services.and_then(|all| all.get(&*spec.service));
         let owners = [Key::namespace(&key.namespace)];
         let plugins = self.artifacts.plugins_for(owners.into_iter());
         Some(Arc::new(Stream {
             spec: spec.clone(),
-            endpoints: service.endpoints.clone(),
+            endpoints: service.map_or_else(Arc::default, |service| service.endpoints.clone()),
             skipped_checks: Checks::for_list(&self.members(&key.namespace, &plugins)),
             counts: StreamCounters::for_stream(namespace.clone(), name.clone()),
             namespace,
@@ -111,7 +119,7 @@ impl Compilation<'_> {
             closes_unhealthy: spec.close_unhealthy,
             closes_removed: spec.close_removed,
             max_connections: spec.max_connections,
-            clients: clients.ok()?,
+            clients: clients.unwrap_or_default(),
         }))
     }
 

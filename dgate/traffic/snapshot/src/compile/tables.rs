@@ -8,6 +8,7 @@ use super::routes::{RouteArtifact, Routes};
 use super::{Artifacts, Compilation};
 use dgate_core::plugin::{Plugged, Setup};
 use dgate_model::resource::{Key, Kind, Spec};
+use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 
 impl Artifacts {
@@ -110,6 +111,7 @@ impl Compilation<'_> {
         // Convert the route changes into router entries to remove and add.
         let mut removed = Vec::new();
         let mut added = Vec::new();
+        let mut with_invalid_matching = HashSet::new();
         let mut plugin_paths = PluginPaths::default();
         let mut declared = previous
             .map(|table| table.declared.clone())
@@ -124,17 +126,25 @@ impl Compilation<'_> {
                 None => drop(declared.remove(name)),
             }
             let key = Key::new(Kind::Route, namespace, &**name);
-            for (artifact, entries) in [(old, &mut removed), (new, &mut added)] {
+            let mut entries = |run: &mut Self, artifact: Option<&RouteArtifact>| {
+                let mut entries = Vec::new();
                 if let Some(artifact) = artifact
                     && let Spec::Route(spec) = &artifact.stored.spec
                 {
-                    let matching = self.matching(&key, spec, artifact);
-                    entries.extend(matching.entries(name, &artifact.route));
+                    let matching = run.matching(&key, spec, artifact);
+                    entries = matching.entries(name, &artifact.route);
                     entries.extend(plugin_paths.entries(&artifact.route, &matching));
                 }
+                entries
+            };
+            removed.extend(self.without_reporting(|run| entries(run, old)));
+            let problem_count = self.problems.len();
+            added.extend(entries(self, new));
+            if self.problems.len() > problem_count {
+                with_invalid_matching.insert(&**name);
             }
         }
-        let router = match previous {
+        let (router, conflicts) = match previous {
             Some(previous) => previous.router.with_changes(removed, added),
             None => {
                 for (matching, route) in &app_routes {
@@ -144,17 +154,18 @@ impl Compilation<'_> {
                 HostRouter::default().with_changes(removed, added)
             }
         };
-        let router = match router {
-            Ok(router) => router,
-            Err(conflicts) => {
-                for conflict in conflicts {
-                    let key = |name: &str| Key::new(Kind::Route, namespace, name);
-                    let other = key(&conflict.other_name);
-                    self.conflict(&key(&conflict.name), other, "/paths", conflict.to_string());
-                }
-                return;
+        for conflict in conflicts {
+            // Such a route matches more than it says, so its conflicts are not real.
+            let names = [&*conflict.name, &*conflict.other_name];
+            if names
+                .iter()
+                .any(|name| with_invalid_matching.contains(name))
+            {
+                continue;
             }
-        };
+            let [key, other] = names.map(|name| Key::new(Kind::Route, namespace, name));
+            self.conflict(&key, other, "/paths", conflict.to_string());
+        }
         let app_routes = app_routes.iter().map(|(_, route)| route.clone());
         let table = Table {
             namespace: namespace.into(),

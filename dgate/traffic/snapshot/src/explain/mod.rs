@@ -154,6 +154,9 @@ impl Snapshot {
         req: &Request,
         report: &mut Explanation,
     ) {
+        if route.is_unavailable {
+            return report.reject(&crate::compile::unavailable_error());
+        }
         let ctx = context.ctx;
         let name = &route.info.name;
         if !route.ignores_preflights && responds_to_preflight(&route.exclusive_plugins, req, report)

@@ -86,16 +86,13 @@ impl<T> Default for HostRouter<T> {
 
 impl<T: Clone> HostRouter<T> {
     /// A copy without the `removed` entries and with the `added` ones. It shares all other nodes
-    /// with the original.
-    ///
-    /// # Errors
-    /// The conflicts of [`Trie::with_changes`], between routes with the same host pattern or
-    /// without one.
+    /// with the original. Also returns the conflicts of [`Trie::with_changes`], between routes
+    /// with the same host pattern or without one.
     pub(crate) fn with_changes(
         &self,
         removed: Vec<ScopedEntry<T>>,
         added: Vec<ScopedEntry<T>>,
-    ) -> Result<Self, Vec<Conflict>> {
+    ) -> (Self, Vec<Conflict>) {
         let removed = removed.into_iter().map(|ScopedEntry { hosts, entry, .. }| {
             (hosts, Edit::remove(entry.name, entry.pattern))
         });
@@ -118,14 +115,13 @@ impl<T: Clone> HostRouter<T> {
         }
         let mut conflicts = Vec::new();
         let mut change = |trie: &Trie<T>, edits| {
-            trie.with_changes(edits).unwrap_or_else(|found| {
-                for conflict in found {
-                    if conflicts.len() < MAX_CONFLICTS && !conflicts.contains(&conflict) {
-                        conflicts.push(conflict);
-                    }
+            let (changed, found) = trie.with_changes(edits);
+            for conflict in found {
+                if conflicts.len() < MAX_CONFLICTS && !conflicts.contains(&conflict) {
+                    conflicts.push(conflict);
                 }
-                Trie::default()
-            })
+            }
+            changed
         };
         let mut next = Self {
             exact: self.exact.clone(),
@@ -139,11 +135,7 @@ impl<T: Clone> HostRouter<T> {
             let old = self.host(pattern).map_or(&empty, |host| &host.trie);
             next.set(pattern, change(old, edits));
         }
-        if conflicts.is_empty() {
-            Ok(next)
-        } else {
-            Err(conflicts)
-        }
+        (next, conflicts)
     }
 
     fn host(&self, pattern: &DomainPattern) -> Option<&Host<T>> {

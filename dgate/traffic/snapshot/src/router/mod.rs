@@ -195,7 +195,10 @@ impl<T> Router<T> {
             edits.push(Edit::add(indexed, all_clients.clone(), None));
             values.push(entry.value);
         }
-        let trie = Trie::default().with_changes(edits.iter().collect())?;
+        let (trie, conflicts) = Trie::default().with_changes(edits.iter().collect());
+        if !conflicts.is_empty() {
+            return Err(conflicts);
+        }
         Ok(Self { trie, values })
     }
 

@@ -136,11 +136,9 @@ impl<T> Default for Trie<T> {
 }
 
 impl<T: Clone> Trie<T> {
-    /// Returns a copy with `edits` applied.
-    ///
-    /// # Errors
-    /// As for [`Router::build`](super::Router::build).
-    pub(super) fn with_changes(&self, edits: Vec<&Edit<T>>) -> Result<Self, Vec<Conflict>> {
+    /// Returns a copy with `edits` applied, and the conflicts that
+    /// [`Router::build`](super::Router::build) describes.
+    pub(super) fn with_changes(&self, edits: Vec<&Edit<T>>) -> (Self, Vec<Conflict>) {
         let mut next = self.clone();
         let mut conflicts = Vec::new();
         let (regex_routes, others): (Vec<_>, _) =
@@ -150,12 +148,9 @@ impl<T: Clone> Trie<T> {
             next.regex_routes =
                 apply_edits(&self.regex_routes, &regex_routes, |_| true, &mut conflicts);
         }
-        if !conflicts.is_empty() {
-            conflicts.sort_by(|a, b| {
-                (&a.name, &a.path, &a.other_name).cmp(&(&b.name, &b.path, &b.other_name))
-            });
-            return Err(conflicts);
-        }
+        conflicts.sort_by(|a, b| {
+            (&a.name, &a.path, &a.other_name).cmp(&(&b.name, &b.path, &b.other_name))
+        });
         let regexes = || {
             next.regex_routes
                 .iter()
@@ -172,7 +167,7 @@ impl<T: Clone> Trie<T> {
                 None
             };
         }
-        Ok(next)
+        (next, conflicts)
     }
 }
 

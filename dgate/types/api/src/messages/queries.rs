@@ -144,8 +144,8 @@ pub struct ApplyQuery {
     pub take: bool,
     /// With `owner`, the part of the owner's resources and documents that this bundle contains.
     pub part: Option<Part>,
-    /// Marks the bundle as a backup, whose key and owners are in `x-identity`. `dgate apply` sets
-    /// this.
+    /// Marks the bundle as a backup, whose key and owners may be in `x-identity`. `dgate restore`
+    /// sets this.
     #[serde(default, deserialize_with = "flag")]
     pub restore: bool,
     /// In a restore, ignore `on_restore: keep_newer` for this collection or document:

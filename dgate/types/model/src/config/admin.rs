@@ -44,6 +44,16 @@ pub struct AdminConfig {
     pub tls: Option<AdminTlsConfig>,
 }
 
+impl AdminConfig {
+    /// The address of the Admin API, if it is enabled without authentication.
+    // Used by `dgate-program`.
+    #[doc(hidden)]
+    pub fn unauthenticated_address(&self) -> Option<std::net::SocketAddr> {
+        let address = self.listen.get()?.get();
+        (self.auth == AdminAuth::None).then_some(address)
+    }
+}
+
 impl Default for AdminConfig {
     fn default() -> Self {
         Self {

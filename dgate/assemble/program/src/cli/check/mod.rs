@@ -10,9 +10,7 @@ use dgate_model::StartError;
 use dgate_model::config::joined::{
     BundleReader, expand_folders, has_bundle, has_resources, has_settings, resource_key,
 };
-use dgate_model::config::{
-    self, AdminAuth, AdminConfig, Diagnostic, Environment, Node, Span, Value,
-};
+use dgate_model::config::{self, AdminConfig, Diagnostic, Environment, Node, Span, Value};
 use dgate_model::problem::AccessFinding;
 use dgate_model::resource::{Key, Kind};
 use dgate_store::seal::is_backup;
@@ -313,7 +311,7 @@ fn read_file(file: &Path) -> Result<Vec<u8>, StartError> {
 }
 
 fn check_config(
-    builder: Builder,
+    mut builder: Builder,
     file: &Path,
     bytes: &[u8],
     environment: &Environment,
@@ -332,6 +330,7 @@ fn check_config(
     loaded.config.storage = None;
     loaded.config.cluster = None;
     let admin = loaded.config.admin.clone();
+    builder.open_admin = admin.unauthenticated_address();
     let gateway = builder.loaded(loaded).build_now()?;
     warnings.extend(snapshot_warnings(&gateway, &tree, &admin));
     let name = file.display().to_string();
@@ -381,10 +380,8 @@ fn settings_warnings(loaded: &mut config::Loaded, tree: &Node) -> Vec<Diagnostic
 fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec<Diagnostic> {
     let snapshot = gateway.control().snapshot().load();
     let pointers = pointers(file);
-    let admin_routes = match admin.listen.get() {
-        Some(address) if admin.auth == AdminAuth::None => snapshot.admin_routes(address.get()),
-        _ => Vec::new(),
-    };
+    let open_admin = admin.unauthenticated_address();
+    let admin_routes = open_admin.map_or_else(Vec::new, |address| snapshot.admin_routes(address));
     let stream_port_warnings = gateway.control().stream_port_warnings();
     // Only a configuration file, not a bundle, determines whether traces are exported.
     let trace_sample_warnings = match file.get("version") {

@@ -58,7 +58,9 @@ fn compile(builder: &Builder, version: &LoadedProject) -> Result<Findings, Start
     loaded.config.storage = None;
     loaded.config.cluster = None;
     loaded.config.counters = None;
-    let built = builder.for_check().loaded(loaded).build_now();
+    let mut builder = builder.for_check();
+    builder.open_admin = loaded.config.admin.unauthenticated_address();
+    let built = builder.loaded(loaded).build_now();
     built.map_err(|error| version.locate(error))?;
     Ok(Findings {
         warnings: version.warnings.clone(),
