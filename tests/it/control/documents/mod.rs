@@ -403,7 +403,10 @@ async fn long_reference_chain_does_not_overflow_stack() {
         schema["$defs"][index.to_string()] = json!({"allOf": [next]});
     }
     schema["$defs"]["1000"] = json!({"type": "array", "items": {"$ref": "#"}});
-    let gateway = gateway_with_collection(json!({"schema": schema}));
+    // Only stored data can contain such a schema.
+    let collections = json!({"collections": [{"name": "col", "schema": schema}]});
+    let storage = super::Storage::with(collections);
+    let gateway = storage.serve();
 
     // The schema accepts only nested arrays, and each of the 20 levels follows all the references.
     for (innermost, status) in [(json!([]), 201), (json!(1), 422)] {
