@@ -16,11 +16,9 @@ pub struct ServiceLoad {
     pub revision: u64,
     /// The requests by normalized URL, across all addresses of the URL. Idle URLs are omitted.
     pub requests: BTreeMap<String, u64>,
-    /// The oldest open streams by normalized URL, oldest first. Earlier releases send none.
-    #[serde(default)]
+    /// The oldest open streams by normalized URL, oldest first.
     pub streams: BTreeMap<String, Vec<OpenStream>>,
-    /// The states of the service's endpoints. Earlier releases send none.
-    #[serde(default)]
+    /// The states of the service's endpoints.
     pub endpoints: Vec<EndpointStatus>,
 }
 

@@ -2,7 +2,8 @@
 //! versions, one frame per line.
 //!
 //! During a rolling upgrade, this release must read them and write what the previous release can
-//! read. Never change a fixture; add new files for a new format.
+//! read. The status of 3.0.0 stays readable too, so that such a node can be rejected by its ID. Never
+//! change a fixture; add new files for a new format.
 
 use super::snapshot::Incoming;
 use super::tests::Builder;

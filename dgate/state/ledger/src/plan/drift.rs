@@ -3,7 +3,7 @@
 //!
 //! The author of a manual change gets a warning, and the change is recorded on the resource until
 //! the owner's next `apply` reverts or adopts it. These records outlive the revision history. They
-//! are purely informational, so nodes on earlier releases may lack them.
+//! are purely informational.
 
 use super::Plan;
 use crate::change::MAX_LISTED;
