@@ -30,7 +30,7 @@ struct Release {
     response: &'static str,
 }
 
-const RELEASES: [Release; 7] = [
+const RELEASES: [Release; 8] = [
     Release {
         archive: "format-2",
         storages: &["data"],
@@ -94,7 +94,18 @@ const RELEASES: [Release; 7] = [
         request: "GET /overage HTTP/1.1\r\nHost: x.test\r\napikey: ann-key-0123456789\r\n\r\n",
         response: "x-consumer-username: ann",
     },
+    FORMAT_9,
 ];
+
+const FORMAT_9: Release = Release {
+    archive: "format-9",
+    storages: &["data", "clean"],
+    nodes: 3,
+    backup_export: "export.json",
+    backup_documents: None,
+    request: "GET /shop HTTP/1.1\r\nHost: x.test\r\napikey: shared-key-0123456789\r\n\r\n",
+    response: "x-consumer-username: shop-admin",
+};
 
 /// The key of the Admin API in every archive.
 const ADMIN_KEY: &str = "ops-key-0123456789";
@@ -187,6 +198,32 @@ async fn resumes_cluster_of_each_release() {
         assert_recorded_state(lagging, &folder).await;
         poll_until(DEADLINE, "a write", async || accepts_a_write(lagging).await).await;
     }
+}
+
+#[tokio::test]
+async fn applies_the_write_that_release_3_5_left_after_a_handover() {
+    let _addresses = StoredAddresses::reserve();
+    let unpacked = FORMAT_9.unpack();
+    let gateway = serve(&unpacked.path().join("single"), "data");
+    poll_until(DEADLINE, "the second increment", async || {
+        admin_get(&gateway, "/api/v1/document/default/counters/calls").await["data"] == 2
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn keeps_protections_beside_values_that_only_release_3_5_accepts() {
+    let _addresses = StoredAddresses::reserve();
+    let unpacked = FORMAT_9.unpack();
+    let gateway = serve(&unpacked.path().join("outdated"), "data");
+    for path in ["/newest", "/admin/users"] {
+        for (header, status) in [("", 401), ("apikey: old-key-0123456789\r\n", 200)] {
+            let request = format!("GET {path} HTTP/1.1\r\nHost: old.test\r\n{header}\r\n");
+            let reply = client::send_raw(gateway.addr(), request.as_str()).await;
+            assert_eq!(reply.status, status, "{request}");
+        }
+    }
+    assert!(accepts_a_write(&gateway).await);
 }
 
 impl Release {
