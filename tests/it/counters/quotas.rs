@@ -102,6 +102,53 @@ async fn usage_survives_redis_data_loss() {
     expect_usage(gateway.admin_addr(), "", 3).await;
 }
 
+fn start_with_storage(redis: &Redis, limit: Value) -> Process {
+    let mut counters = redis.counters();
+    counters["timeout"] = "2s".into();
+    Process::start(
+        json!({"storage": {"path": "data"}, "counters": counters, "resources": paid_api(limit)}),
+    )
+}
+
+#[tokio::test]
+async fn adds_usage_of_all_gateways_that_restart_during_an_outage() {
+    let mut redis = Redis::running().await;
+    let gateways = [(); 2].map(|()| start_with_storage(&redis, monthly(100)));
+    expect_statuses(gateways[0].addr(), &[200; 5]).await;
+    expect_usage(gateways[0].admin_addr(), "", 5).await;
+    assert_eq!(redis.command("save"), "OK");
+    redis.stop();
+    for gateway in &gateways {
+        expect_statuses(gateway.addr(), &[200; 10]).await;
+    }
+    let [first, second] = gateways.map(restart);
+    expect_statuses(first.addr(), &[200; 3]).await;
+    let first = restart(first);
+
+    redis.start(&[]).await;
+    expect_usage(second.admin_addr(), "", 28).await;
+    expect_usage(restart(first).admin_addr(), "", 28).await;
+}
+
+#[tokio::test]
+async fn counts_batch_that_redis_applies_after_the_gateway_has_stopped_once() {
+    let redis = Redis::running().await;
+    let gateway = start_with_storage(&redis, monthly(100));
+    expect_statuses(gateway.addr(), &[200; 5]).await;
+    expect_usage(gateway.admin_addr(), "", 5).await;
+    redis.signal("STOP");
+    expect_statuses(gateway.addr(), &[200; 20]).await;
+    let gateway = restart(gateway);
+    redis.signal("CONT");
+    poll_until(DEADLINE, "a complete report", async || {
+        let reply = get(gateway.admin_addr(), "/api/v1/usage").await;
+        let warning = reply.header("x-dgate-warning").unwrap_or_default();
+        reply.status == 200 && !warning.contains("saved")
+    })
+    .await;
+    expect_usage(gateway.admin_addr(), "", 25).await;
+}
+
 #[tokio::test]
 async fn reports_missing_acl_permissions() {
     let redis = Redis::running().await;

@@ -110,7 +110,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "request_handler.rs NOT_FOUND", "pooled_sleep.rs SPARE", "quota/meter.rs LAST_PERIOD", "relay.rs BUFFER",
         "wire/buffer.rs FREE_BUFFERS READ_LIMIT OUTSTANDING_BUFFERS", "alt_svc.rs LAST", "ingress.rs LAST",
         "tcp/connection.rs READ_BUFFER", "fiber.rs SPARE_STACKS", "date.rs CACHE", "schema/src/stack.rs REUSED_STACK",
-        "encoder.rs SPARE_GZIP", "key_cache.rs CACHE", "stack_guard.rs SPARE_STACK",
+        "encoder.rs SPARE_GZIP", "key_cache.rs CACHE", "stack_guard.rs SPARE_STACKS",
     ]),
 ];
 

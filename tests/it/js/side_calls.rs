@@ -350,3 +350,54 @@ async fn access_log_describes_only_request_of_client() {
     assert!(line.contains(r#""service":"main""#), "{line}");
     assert!(line.contains(&site.main.addr().to_string()), "{line}");
 }
+
+/// A gateway whose services call each other 20 times from the given hook. `/count` responds with
+/// the number of hook runs, and the last error.
+fn start_cycle(hook: &str, upstream: &TestUpstream) -> TestGateway {
+    let source = format!(
+        "let runs = 0, failure = '';
+        export async function {hook}(ctx) {{
+          if (ctx.url.pathname == '/count') return Response.json({{ runs, failure }});
+          runs++;
+          const service = `s${{Number(ctx.url.pathname.slice(1)) + 1}}`;
+          try {{
+            for (let i = 0; i < 20; i++) await ctx.next(new URL(`/${{service.slice(1)}}`, ctx.url), {{ service }});
+          }} catch (error) {{
+            failure = error.message;
+          }}
+          return new Response('done');
+        }}"
+    );
+    let services: Vec<_> = (1..=5)
+        .map(
+            |n| json!({"name": format!("s{n}"), "urls": [upstream.url()], "plugins": ["module/m"]}),
+        )
+        .collect();
+    TestGateway::start(bundle(json!({
+        "services": services,
+        "modules": [{"name": "m", "source": source}],
+        "routes": [{"name": "all", "paths": ["/**"], "service": "s5"}],
+    })))
+}
+
+#[tokio::test]
+async fn limits_total_of_nested_calls_for_each_request() {
+    let upstream = TestUpstream::echo();
+    for hook in ["requestModifier", "requestHandler"] {
+        let gateway = start_cycle(hook, &upstream);
+        let mut earlier_runs = 0;
+        for _ in 0..2 {
+            assert_eq!(send(&gateway, "GET /0").await.text(), "done");
+            let count = send(&gateway, "GET /count").await.json();
+            let runs = count["runs"].as_u64().unwrap() - earlier_runs;
+            earlier_runs += runs;
+            // The 20 calls of the first hook are not nested, and calls on the fifth level run no hook.
+            assert!((22..=1021).contains(&runs), "{hook}: {count}");
+            let failure = count["failure"].as_str().unwrap();
+            assert!(
+                failure.contains("limit of 1000 nested calls"),
+                "{hook}: {count}"
+            );
+        }
+    }
+}

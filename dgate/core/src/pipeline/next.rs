@@ -10,17 +10,13 @@ use super::stack_guard::{GUARD_INTERVAL, call_guarded};
 use super::{Answer, Pipeline};
 use crate::authenticate::set_identity_headers;
 use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::exchange::features::live_trace;
 use crate::exchange::{CallRecord, Exchange};
 use crate::timeline::live::{Phase, Reply, Step};
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-
-/// The maximum number of nested handler calls. It exceeds the number of entries that a route can
-/// have, but each cache runs again after every later handler that may authenticate.
-const MAX_HANDLER_DEPTH: u16 = 4096;
 
 /// A request handler, without the other hooks.
 pub(crate) trait Handler: Send + Sync + 'static {
@@ -117,9 +113,6 @@ impl Next {
         req: Request,
     ) -> BoxFuture<Result<Response, BoxError>> {
         let depth = call.handler_depth();
-        if depth > MAX_HANDLER_DEPTH {
-            return reject_too_deep();
-        }
         let run = |req| match live_trace::current_step(&self.ctx) {
             Some(step) => self.run_traced(step, call, req),
             None => self.run_in(call, req),
@@ -296,14 +289,6 @@ impl Next {
             has_later_responder: false,
         }
     }
-}
-
-#[cold]
-fn reject_too_deep() -> BoxFuture<Result<Response, BoxError>> {
-    let error = Error::new(ErrorKind::Internal).with_cause(format!(
-        "the request has passed {MAX_HANDLER_DEPTH} request handlers and cache lookups: list fewer `cache` entries or handlers"
-    ));
-    Box::pin(std::future::ready(Err(error.into())))
 }
 
 impl std::fmt::Debug for Next {

@@ -11,8 +11,8 @@ use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
 use bytes::Bytes;
 use corosensei::stack::{DefaultStack, Stack};
-use http_body::{Body as _, Frame, SizeHint};
-use std::cell::Cell;
+use http_body::{Frame, SizeHint};
+use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -26,8 +26,12 @@ const STACK_BYTES: usize = 64 << 20;
 /// that reads a body can enter another engine without switching stacks.
 const RESERVE_BYTES: usize = 16 << 20;
 
+/// The number of unused stacks that a thread keeps. A module runs on a stack of its own, so a body
+/// that it reads needs a second one here.
+const MAX_SPARE_STACKS: usize = 4;
+
 thread_local! {
-    static SPARE_STACK: Cell<Option<DefaultStack>> = const { Cell::new(None) };
+    static SPARE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
     /// The lowest address of the separate stack that this thread has entered last, or 0.
     static STACK_LIMIT: Cell<usize> = const { Cell::new(0) };
 }
@@ -76,14 +80,20 @@ fn with_reserve<T>(work: impl FnOnce() -> T) -> T {
     if limit != 0 && (limit + RESERVE_BYTES..limit + STACK_BYTES).contains(&position) {
         return work();
     }
-    let spare = SPARE_STACK.try_with(Cell::take).ok().flatten();
+    let spare = SPARE_STACKS.try_with(|stacks| stacks.borrow_mut().pop());
+    let spare = spare.ok().flatten();
     let Some(mut stack) = spare.or_else(|| DefaultStack::new(STACK_BYTES).ok()) else {
         return work();
     };
     let _restore = RestoreLimit(STACK_LIMIT.replace(stack.limit().get()));
     let result = corosensei::on_stack(&mut stack, work);
     // The variable is unavailable during thread shutdown, so the stack is freed instead.
-    let _ = SPARE_STACK.try_with(|spare| spare.set(Some(stack)));
+    let _ = SPARE_STACKS.try_with(|stacks| {
+        let mut stacks = stacks.borrow_mut();
+        if stacks.len() < MAX_SPARE_STACKS {
+            stacks.push(stack);
+        }
+    });
     result
 }
 

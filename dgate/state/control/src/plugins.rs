@@ -136,3 +136,41 @@ fn stored_time(at: SystemTime) -> Option<OffsetDateTime> {
     let millis = at.duration_since(UNIX_EPOCH).ok()?.as_millis();
     OffsetDateTime::from_unix_timestamp_nanos(i128::try_from(millis).ok()? * 1_000_000).ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{deferred_reads, deferred_writes};
+    use std::thread;
+
+    #[test]
+    fn the_next_process_serves_records_after_a_handover() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || {
+            Ledger::in_memory()
+                .unwrap()
+                .with_unsaved_files(dir.path().into())
+        };
+        let old = PluginRecords(Arc::new(open()));
+        let new = open();
+        old.0.unsaved_files().unwrap().begin_deferring().unwrap();
+        old.0.close().unwrap();
+
+        let plugin = thread::spawn(move || {
+            let record = Record::new("a", json!({"n": 1}), None);
+            assert!(old.create("oidc", record.clone()).unwrap());
+            assert!(!old.create("oidc", record.clone()).unwrap());
+            assert_eq!(old.get("oidc", "a").unwrap(), Some(record));
+            old.delete("oidc", "a").unwrap();
+            assert_eq!(old.get("oidc", "a").unwrap(), None);
+        });
+        let files = new.unsaved_files().unwrap();
+        while !plugin.is_finished() {
+            let reads = files.list(deferred_reads::READ).unwrap();
+            deferred_writes::submit(&new, files).unwrap();
+            deferred_reads::serve(&new, files, &reads).unwrap();
+            thread::yield_now();
+        }
+        plugin.join().unwrap();
+    }
+}

@@ -1,4 +1,4 @@
-//! Tests of what a process charges and writes after it has handed its storage to the next one.
+//! Tests of what a process charges, reads and writes after it has handed its storage to the next one.
 
 use super::*;
 use dgate_tests::client::Conn;
@@ -14,6 +14,11 @@ const COMPLETION_HOOK: &str = "
     export async function requestComplete() {
         const count = await notes.increment('calls');
         const conflict = await notes.put('calls', 0, { ifVersion: 0 }).catch((error) => error.code);
+        const read = await notes.get('calls', { consistent: true, revision: true });
+        const missing = await notes.get('missing');
+        const { items } = await notes.list({ prefix: 'c' });
+        const reads = [read.data >= count, read.revision > 0, missing, items.map((item) => item.id)];
+        await notes.put(`reads-${count}`, reads);
         await notes.put('last', { count, conflict });
     }";
 
@@ -101,7 +106,7 @@ async fn charges_budget_for_stream_that_outlives_the_handover() {
 }
 
 #[tokio::test]
-async fn applies_writes_of_completion_hook_after_the_handover() {
+async fn serves_reads_and_writes_of_completion_hook_after_the_handover() {
     let (new, _storage) = upgrade_during_stream(json!("module/hook")).await;
     let read = async |id: &str| {
         let path = format!("document/default/notes/{id}");
@@ -113,4 +118,7 @@ async fn applies_writes_of_completion_hook_after_the_handover() {
     .await;
     assert_eq!(read("calls").await["data"], 2);
     assert_eq!(read("last").await["data"]["conflict"], "conflict");
+    for id in ["reads-1", "reads-2"] {
+        assert_eq!(read(id).await["data"], json!([true, true, null, ["calls"]]));
+    }
 }
