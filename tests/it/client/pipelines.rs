@@ -346,7 +346,8 @@ fn wait_polls_for_readiness_before_change_and_for_catch_up_after_it() {
         nodes_at([9, 8]),
     ];
     let statuses = Mutex::new(until_ready.into_iter().chain(until_caught_up));
-    let (server, dir) = mock_gateway(move |method, _| match method {
+    let (server, dir) = mock_gateway(move |method, path| match method {
+        _ if path == "/api/v1/status" => (200, READ_RESPONSE.into()),
         "POST" => (200, r#"{"revision": 5, "changes": []}"#.into()),
         _ => statuses.lock().unwrap().next().expect("too many polls"),
     });
@@ -354,6 +355,7 @@ fn wait_polls_for_readiness_before_change_and_for_catch_up_after_it() {
     let requests = server.requests();
     let methods: Vec<_> = requests
         .iter()
+        .filter(|request| request.path() != "/api/v1/status")
         .map(|request| request.method.as_str())
         .collect();
     // Three polls until the gateway is ready, the change, and two polls until both nodes have it.
