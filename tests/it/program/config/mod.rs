@@ -4,6 +4,7 @@ mod commands;
 mod errors;
 mod owned;
 mod reload;
+mod replace;
 mod serve;
 mod sources;
 mod systemd;

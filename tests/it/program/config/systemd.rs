@@ -5,7 +5,7 @@
 
 use dgate_tests::cli::{assert_exit_code, assert_succeeds, client};
 use dgate_tests::client::get;
-use dgate_tests::process::{PROCESS_TIMEOUT, Process, ReservedPort, TestDir};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, TestDir};
 use serde_json::{Value, json};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -32,7 +32,7 @@ fn unreadable_certificate() -> Value {
 
 /// A directory whose processes report to the returned socket, which has either a name in Linux's
 /// abstract namespace or a path.
-fn dir_with_notify_socket(is_abstract: bool) -> (TestDir, UnixDatagram) {
+pub(super) fn dir_with_notify_socket(is_abstract: bool) -> (TestDir, UnixDatagram) {
     let dir = TestDir::new();
     let path = dir.path().join("notify").display().to_string();
     let (address, name) = if is_abstract {
@@ -45,7 +45,7 @@ fn dir_with_notify_socket(is_abstract: bool) -> (TestDir, UnixDatagram) {
     (dir.env("NOTIFY_SOCKET", &name), socket)
 }
 
-fn next_notification(socket: &UnixDatagram) -> String {
+pub(super) fn next_notification(socket: &UnixDatagram) -> String {
     let mut message = [0; 256];
     let length = socket.recv(&mut message).unwrap();
     String::from_utf8_lossy(&message[..length]).into_owned()
@@ -132,50 +132,4 @@ fn reload_command_fails_after_process_has_ended() {
     drop(gateway);
     let message = assert_exit_code(dir.run(&["reload", &pid]), 1).stderr;
     assert!(message.contains("no result from process"), "{message}");
-}
-
-/// Ends a process that is no child of the test.
-struct TerminateOnDrop(String);
-
-impl Drop for TerminateOnDrop {
-    fn drop(&mut self) {
-        let mut kill = std::process::Command::new("/bin/sh");
-        let _ = kill.args(["-c", "kill $0", &self.0]).status();
-    }
-}
-
-#[tokio::test]
-async fn replace_makes_new_process_the_main_one_unless_it_cannot_start() {
-    let is_abstract = true;
-    let (dir, manager) = dir_with_notify_socket(is_abstract);
-    let port = ReservedPort::any();
-    let config = |body| config_text(body, json!({"listen": port.addr().to_string()}));
-    let dir = dir.env("DGATE_STORAGE__PATH", "data");
-    let mut old = dir.file("dgate.yaml", &config("old")).serve(&[]);
-    assert_eq!(next_notification(&manager), "READY=1\n");
-    let pid = old.id().to_string();
-    let replace = || TestDir::new().run(&["reload", "--replace", &pid]);
-
-    old.dir().write("dgate.yaml", "nonsense: 1");
-    assert_exit_code(replace(), EXIT_INVALID_CONFIG);
-    assert_eq!(get(port.addr(), "/").await.text(), "old");
-
-    old.dir().write("dgate.yaml", &config("new"));
-    let output = replace();
-    let message = next_notification(&manager);
-    let _new = TerminateOnDrop(message.strip_prefix("MAINPID=").unwrap().trim().to_owned());
-    assert_exit_code(output, 0);
-    assert_eq!(get(port.addr(), "/").await.text(), "new");
-    assert_eq!(old.wait(PROCESS_TIMEOUT), Some(0));
-    // The old process has not reported that the service stops.
-    assert_eq!(next_notification(&manager), "READY=1\n");
-}
-
-#[test]
-fn replace_needs_service_manager() {
-    let mut gateway = Process::start(json!({"storage": {"path": "data"}}));
-    let output = TestDir::new().run(&["reload", "--replace", &gateway.id().to_string()]);
-    let message = assert_exit_code(output, 1).stderr;
-    assert!(message.contains("not a systemd service"), "{message}");
-    assert!(gateway.is_running());
 }

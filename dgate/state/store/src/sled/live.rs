@@ -15,6 +15,7 @@ use crate::Visit;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
@@ -171,22 +172,31 @@ impl Tree {
     /// Brings the page table up to date. The writer reuses a segment only after it has written its
     /// pages again, so a later replay supplies whatever an earlier one has missed.
     fn catch_up(&mut self) -> Result<()> {
-        let reader = &mut self.reader;
         for _ in 0..MAX_REPLAYS {
-            let from = reader.pages.end;
-            // One scan could miss a segment that is started meanwhile, and then mistake it for a
-            // reused one. All segments before the first scan's limit exist during the second.
-            let stable_until = Log::scan(&reader.log, from)?.stable_until;
-            let mut log = Log::scan(&reader.log, from)?;
-            log.stable_until = stable_until;
-            let end = log.walk(from.max(stable_until), |_, _| Ok(true))?.end;
-            replay(&reader.folder, &log, &mut reader.pages, from, end)?;
-            if reader.pages.end < from + SEGMENT && log.segments.range(end..).next().is_none() {
-                break;
+            match self.replay_once() {
+                Ok(true) => break,
+                Ok(false) => {}
+                // The writer has shortened the file. Applying messages again is harmless.
+                Err(OpenFailure::Io(error)) if error.kind() == ErrorKind::UnexpectedEof => {}
+                Err(error) => return Err(error),
             }
         }
-        reader.length = reader.log.metadata()?.len();
+        self.reader.length = self.reader.log.metadata()?.len();
         Ok(())
+    }
+
+    /// Replays the new part of the log. Returns whether it was too short to have missed a segment.
+    fn replay_once(&mut self) -> Result<bool> {
+        let reader = &mut self.reader;
+        let from = reader.pages.end;
+        // One scan could miss a segment that is started meanwhile, and then mistake it for a reused
+        // one. All segments before the first scan's limit exist during the second.
+        let stable_until = Log::scan(&reader.log, from)?.stable_until;
+        let mut log = Log::scan(&reader.log, from)?;
+        log.stable_until = stable_until;
+        let end = log.walk(from.max(stable_until), |_, _| Ok(true))?.end;
+        replay(&reader.folder, &log, &mut reader.pages, from, end)?;
+        Ok(reader.pages.end < from + SEGMENT && log.segments.range(end..).next().is_none())
     }
 }
 
