@@ -94,18 +94,21 @@ async fn only_the_first_secret_key_decides_whether_a_session_is_valid() {
 }
 
 #[tokio::test]
-async fn an_empty_or_invalid_secret_key_gives_no_predictable_state_key() {
+async fn an_empty_secret_key_gives_no_predictable_state_key() {
     let deployment = Deployment::new();
+    let first = deployment.replica("");
+    let browser = deployment.log_in(&first).await;
+    assert_eq!(status_at(&deployment.replica(""), &browser).await, 401);
+}
 
-    // If the state key were derived from such a value, a second replica would accept the session.
-    for key in ["", "changeme"] {
-        let first = deployment.replica(key);
-        let browser = deployment.log_in(&first).await;
-        assert_eq!(status_at(&deployment.replica(key), &browser).await, 401);
-        if !key.is_empty() {
-            first.wait_for_line("cannot use DGATE_SECRET_KEY");
-        }
-    }
+#[tokio::test]
+async fn an_invalid_secret_key_prevents_startup() {
+    let output = TestDir::new()
+        .file("dgate.yaml", &Deployment::new().config().to_string())
+        .env("DGATE_SECRET_KEY", "changeme")
+        .run(&["serve"]);
+    assert_eq!(output.code, Some(1), "{output:?}");
+    assert!(output.stderr.contains("DGATE_SECRET_KEY"), "{output:?}");
 }
 
 #[tokio::test]

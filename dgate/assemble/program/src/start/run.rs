@@ -301,8 +301,6 @@ impl Builder {
         gateway.set_server_settings(settings);
         if is_demo {
             start_demo(&gateway).await?;
-        } else {
-            warn_if_demo_resources_remain(&gateway);
         }
         if let Some(site) = &site {
             site.apply(gateway.control())?;
@@ -386,16 +384,6 @@ fn remove_storage_for_demo(loaded: &mut Loaded) {
         tracing::warn!(
             target: LOG_TARGET,
             "with --demo, the storage is not used: all changes are lost when this process ends"
-        );
-    }
-}
-
-fn warn_if_demo_resources_remain(gateway: &Gateway) {
-    if demo::has_stale_resources(&gateway.control().state()) {
-        tracing::warn!(
-            target: LOG_TARGET,
-            "namespace `demo` remains from an earlier start with --demo, and its domain matches all hosts without \
-             another domain: `dgate delete namespace demo --cascade` removes it"
         );
     }
 }

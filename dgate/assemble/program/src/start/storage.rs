@@ -44,14 +44,9 @@ pub(super) fn open_scratch(
 }
 
 fn in_memory() -> Result<Ledger, StartError> {
-    let ledger = match state_key_from_environment() {
-        Ok(Some(key)) => Ledger::in_memory_with_key(key),
-        Ok(None) => Ledger::in_memory(),
-        // Earlier releases ignore the variable without storage, so it must not prevent startup.
-        Err(error) => {
-            tracing::warn!(target: LOG_TARGET, error, "cannot use DGATE_SECRET_KEY: sessions and sticky cookies are valid only in this process");
-            Ledger::in_memory()
-        }
+    let ledger = match state_key_from_environment().map_err(StartError::Storage)? {
+        Some(key) => Ledger::in_memory_with_key(key),
+        None => Ledger::in_memory(),
     };
     ledger.map_err(|e| StartError::Storage(e.to_string()))
 }

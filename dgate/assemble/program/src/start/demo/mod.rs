@@ -4,7 +4,6 @@
 use axum::Json;
 use axum::extract::Request;
 use axum::response::IntoResponse;
-use dgate_model::resource::{Key, Kind, Spec, State};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
@@ -43,22 +42,6 @@ async fn respond(req: Request) -> impl IntoResponse {
         "headers": headers,
         "body": String::from_utf8_lossy(&body),
     }))
-}
-
-/// Whether the state contains demo resources persisted by an older release. Their upstream no
-/// longer exists.
-pub(crate) fn has_stale_resources(state: &State) -> bool {
-    let get = |kind, name| state.get(&Key::new(kind, "demo", name)).map(|s| &s.spec);
-    let everything = matches!(
-        get(Kind::Domain, "everything"),
-        Some(Spec::Domain(domain)) if domain.patterns == ["*"]
-    );
-    let echo = matches!(
-        get(Kind::Service, "echo"),
-        Some(Spec::Service(service))
-            if matches!(&*service.urls, [one] if one.url().starts_with("http://127.0.0.1:"))
-    );
-    everything && echo
 }
 
 /// Returns the example resources, which route every host to the `demo` namespace.
