@@ -104,7 +104,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "raw/mod.rs IS_LIMIT_SUSPENDED", "client_disconnect.rs IS_FORWARDED", "upload/mod.rs DEFERRED_WAKE",
         "logging/queue.rs SHARD", "recorder.rs THREAD_INDEX", "otlp/logs.rs EXPORTING",
         "capacity.rs BUSY LARGE_ENCODERS GZIP_ENCODERS", "worker/pacing.rs PACER", "worker/offloaded.rs OFFLOADED_TIME",
-        "engine/offload.rs THROTTLE", "stack_guard.rs STACK_LIMIT",
+        "engine/offload.rs THROTTLE", "stack_guard.rs CURRENT_STACK",
     ]),
     ("A thread's spare buffers, or its cache of a pure function.", &[
         "request_handler.rs NOT_FOUND", "pooled_sleep.rs SPARE", "quota/meter.rs LAST_PERIOD", "relay.rs BUFFER",

@@ -32,8 +32,15 @@ const MAX_SPARE_STACKS: usize = 4;
 
 thread_local! {
     static SPARE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
-    /// The lowest address of the separate stack that this thread has entered last, or 0.
-    static STACK_LIMIT: Cell<usize> = const { Cell::new(0) };
+    /// The separate stack that this thread has entered last.
+    static CURRENT_STACK: Cell<Bounds> = const { Cell::new(Bounds { low: 0, high: 0 }) };
+}
+
+/// The addresses of a stack, which grows downwards.
+#[derive(Clone, Copy)]
+struct Bounds {
+    low: usize,
+    high: usize,
 }
 
 type PendingResponse = BoxFuture<Result<Response, BoxError>>;
@@ -76,8 +83,8 @@ fn guard_body(body: Body) -> Body {
 fn with_reserve<T>(work: impl FnOnce() -> T) -> T {
     let marker = 0_u8;
     let position = (&raw const marker).addr();
-    let limit = STACK_LIMIT.get();
-    if limit != 0 && (limit + RESERVE_BYTES..limit + STACK_BYTES).contains(&position) {
+    let Bounds { low, high } = CURRENT_STACK.get();
+    if (low + RESERVE_BYTES..high).contains(&position) {
         return work();
     }
     let spare = SPARE_STACKS.try_with(|stacks| stacks.borrow_mut().pop());
@@ -85,7 +92,11 @@ fn with_reserve<T>(work: impl FnOnce() -> T) -> T {
     let Some(mut stack) = spare.or_else(|| DefaultStack::new(STACK_BYTES).ok()) else {
         return work();
     };
-    let _restore = RestoreLimit(STACK_LIMIT.replace(stack.limit().get()));
+    let bounds = Bounds {
+        low: stack.limit().get(),
+        high: stack.base().get(),
+    };
+    let _restore = RestoreBounds(CURRENT_STACK.replace(bounds));
     let result = corosensei::on_stack(&mut stack, work);
     // The variable is unavailable during thread shutdown, so the stack is freed instead.
     let _ = SPARE_STACKS.try_with(|stacks| {
@@ -97,12 +108,12 @@ fn with_reserve<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Restores [`STACK_LIMIT`], even during a panic.
-struct RestoreLimit(usize);
+/// Restores [`CURRENT_STACK`], even during a panic.
+struct RestoreBounds(Bounds);
 
-impl Drop for RestoreLimit {
+impl Drop for RestoreBounds {
     fn drop(&mut self) {
-        STACK_LIMIT.set(self.0);
+        CURRENT_STACK.set(self.0);
     }
 }
 
@@ -186,6 +197,18 @@ mod tests {
                 Ok(response)
             })
         }
+    }
+
+    #[test]
+    fn nested_guards_share_a_stack() {
+        let outer_and_inner = || {
+            (
+                CURRENT_STACK.get().low,
+                with_reserve(|| CURRENT_STACK.get().low),
+            )
+        };
+        let (outer, inner) = with_reserve(outer_and_inner);
+        assert_eq!(outer, inner);
     }
 
     #[tokio::test]
