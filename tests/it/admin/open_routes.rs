@@ -279,10 +279,7 @@ async fn file_may_only_repeat_a_stored_route_until_admin_auth_is_set() {
 
     // As new input, the route is an error at startup, for `dgate check` and in a reload.
     let dir = TestDir::new().file("dgate.yaml", &config.to_string());
-    for command in [
-        &["serve", "-c", "dgate.yaml", "--listen", "127.0.0.1:0"][..],
-        &["check", "dgate.yaml"],
-    ] {
+    for command in [&["serve", "-c", "dgate.yaml"][..], &["check", "dgate.yaml"]] {
         let output = dir.run(command);
         assert_eq!(output.code, Some(78), "{output:?}");
         assert!(format!("{output:?}").contains(WARNING), "{output:?}");
@@ -315,13 +312,18 @@ async fn file_may_only_repeat_a_stored_route_until_admin_auth_is_set() {
     config["admin"]["auth"] = json!({"type": "key", "keys": [{"name": "ann", "key": KEY}]});
     let routes = config["resources"]["routes"].as_array_mut().unwrap();
     routes.push(json!({"name": "second", "paths": ["/second"], "service": "svc"}));
-    process.reload(config);
+    process.reload(config.clone());
     process.wait_for_line("reloaded");
     assert!(!has_condition().await);
+
+    config["admin"].as_object_mut().unwrap().remove("auth");
+    process.reload(config);
+    process.wait_for_line("before you remove `admin.auth`");
+    assert_eq!(get(process.addr(), "/api/v1/status").await.status, 401);
 }
 
 #[test]
-fn import_warns_about_admin_route() {
+fn import_rejects_admin_route() {
     let port = ReservedPort::any();
     let v1_config = json!({"version": "v1", "storage": {"type": "memory"},
     "admin": {"host": "127.0.0.1", "port": port.addr().port()},
@@ -333,6 +335,6 @@ fn import_warns_about_admin_route() {
     let output = TestDir::new()
         .file("old.json", &v1_config.to_string())
         .run(&["import", "old.json", "--from", "dgate1"]);
-    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_eq!(output.code, Some(78), "{output:?}");
     assert!(output.stderr.contains(WARNING), "{output:?}");
 }

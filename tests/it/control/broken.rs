@@ -329,18 +329,95 @@ async fn consumers_with_the_same_key_are_locked_out_alone() {
 
 #[tokio::test]
 async fn repair_cannot_drop_authenticate() {
-    let source = "throw new Error('expired'); export const authenticate = () => undefined;";
-    let routes = [route("r", json!({"plugins": ["module/m", "mock"]}))];
-    let storage = Storage::with(with_other_routes(
-        json!({"modules": [module("m", source)], "routes": routes}),
-    ));
+    let hook = "export const authenticate = () => undefined;";
+    for (exports, expected) in [
+        (hook, 422),
+        ("export * from './lib';", 422),
+        ("export default (() => ({ authenticate() {} }))();", 422),
+        ("export const authenticate = ;", 422),
+        (
+            "export const requestModifier = () => 'www-authenticate';",
+            200,
+        ),
+        ("export default (() => ({ requestModifier() {} }))();", 200),
+    ] {
+        let source = format!("throw new Error('expired'); {exports}");
+        let modules = [module("m", &source), module("lib", hook)];
+        let routes = [route("r", json!({"plugins": ["module/m", "mock"]}))];
+        let storage = Storage::with(with_other_routes(
+            json!({"modules": modules, "routes": routes}),
+        ));
+        let gateway = storage.serve();
+        let without = module("m", "export const requestModifier = () => {};");
+        let change = json!({"modules": [without]});
+        assert_eq!(
+            apply_status(&gateway, "", change).await,
+            expected,
+            "{exports}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn working_route_cannot_start_to_need_a_broken_resource() {
+    let storage = Storage::with(broken_module());
     let gateway = storage.serve();
-    let without = module("m", "export const requestModifier = () => {};");
-    assert_eq!(
-        apply_status(&gateway, "", json!({"modules": [without]})).await,
-        422
+    for change in [
+        route_bundle(route("ok", json!({"modules": ["m"]}))),
+        json!({"namespaces": [{"name": "default", "plugins": ["module/m"]}]}),
+    ] {
+        assert_eq!(apply_status(&gateway, "", change).await, 422);
+    }
+    assert_eq!(status(&gateway, "/ok").await, 200);
+
+    let applied = gateway
+        .apply(route_bundle(route("new", json!({"modules": ["m"]}))))
+        .await;
+    assert!(
+        applied.to_string().contains("responds with 503"),
+        "{applied}"
     );
+}
+
+#[tokio::test]
+async fn secret_of_a_module_that_times_out_can_be_rotated() {
+    let mut resources = broken_module();
+    let fields = json!({"limits": {"cpu": "100ms"}, "env": {"A": {"secret": "s"}}});
+    resources["modules"][0] = with_fields(module("m", "for (;;) {}"), &fields);
+    resources["secrets"] = json!([{"name": "s", "data": "the first value"}]);
+    let storage = Storage::with(resources);
+    let gateway = storage.serve();
+    gateway
+        .apply(json!({"secrets": [{"name": "s", "data": "the second value"}]}))
+        .await;
     assert_eq!(status(&gateway, "/r").await, 503);
+}
+
+#[tokio::test]
+async fn login_callback_of_an_unavailable_route_does_not_fall_through() {
+    let upstream = TestUpstream::echo();
+    let config = json!({"issuer": upstream.url(), "client_id": "a", "client_secret": "b"});
+    let mut resources = broken_module();
+    resources["routes"][0]["plugins"] = json!([{"name": "oidc", "config": config}]);
+    let storage = Storage::with(resources);
+    let gateway = storage.serve();
+    assert_eq!(status(&gateway, "/r").await, 503);
+    assert_eq!(status(&gateway, "/oidc/callback?code=1").await, 400);
+}
+
+#[tokio::test]
+async fn broken_stream_keeps_its_server_name() {
+    let stream = |name: &str, hosts: Value| json!({"name": name, "service": name, "ports": [7000], "hosts": hosts});
+    let storage = Storage::with(bundle(json!({
+        "services": [{"name": "other", "urls": ["tcp://127.0.0.1:1"]}],
+        "streams": [stream("gone", json!(["db.test"])), stream("other", json!(["*.test"]))],
+    })));
+    let gateway = storage.serve();
+    let snapshot = gateway.gateway().control().snapshot().load();
+    for (host, name) in [("db.test", "gone"), ("a.test", "other")] {
+        let found = snapshot.find_stream(7000, false, Some(host)).unwrap();
+        assert_eq!(&*found.name, name);
+    }
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use std::time::Duration;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The current `admin` configuration and the authenticator built from it.
-pub struct Policy {
+pub(super) struct Policy {
     pub(super) config: AdminConfig,
     pub(super) auth: Arc<Auth>,
 }

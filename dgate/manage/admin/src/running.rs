@@ -74,7 +74,7 @@ impl Running {
     /// # Errors
     /// The configuration is invalid, or has no authentication although the listener is not on a
     /// loopback address.
-    pub fn policy(&self, config: AdminConfig, source: Option<&Path>) -> Result<Policy, StartError> {
+    fn policy(&self, config: AdminConfig, source: Option<&Path>) -> Result<Policy, StartError> {
         let policy = Policy::new(config, Some(&self.policy.load()), source)?;
         if policy.auth.is_none() && !self.address.ip().to_canonical().is_loopback() {
             let detail = format!(
@@ -91,13 +91,24 @@ impl Running {
     /// they may contain a route to the Admin API.
     pub fn change_policy(
         &self,
-        policy: Policy,
+        config: AdminConfig,
+        source: Option<&Path>,
         control: &Control,
         apply_resources: impl FnOnce() -> Result<(), StartError>,
     ) -> Result<(), StartError> {
         let open_address = |policy: &Policy| policy.auth.is_none().then_some(self.address);
         let previous = self.policy.load_full();
-        let policy = Arc::new(policy);
+        let policy = Arc::new(self.policy(config, source)?);
+        if policy.auth.is_none() && !previous.auth.is_none() {
+            let routes = control.snapshot().load().admin_routes(self.address);
+            if let Some(route) = routes.iter().find(|route| !route.may_authenticate) {
+                let detail = format!(
+                    "{} leads to the Admin API, and would be public: protect or delete it before you remove `admin.auth`",
+                    route.warning.key
+                );
+                return Err(ConfigError::at(source, "/admin/auth", detail).into());
+            }
+        }
         // Such a route must not work before the authentication does.
         if previous.auth.is_none() {
             self.policy.store(policy.clone());

@@ -78,15 +78,9 @@ impl Cluster {
         let admin = *self.admin_access.lock();
         let state = self.control.ledger().committed();
         let snapshot = self.control.snapshot().load();
-        // An older error must not make `--wait` fail for an unrelated change.
-        let latest_error = snapshot.errors().iter().find(|error| {
-            let stored = state.get(&error.key);
-            stored.is_none_or(|stored| stored.revision == state.revision())
-        });
-        let compile_problem = || {
-            let error = latest_error.or(snapshot.errors().first())?;
-            Some(format!("{} does not compile: {}", error.key, error.detail))
-        };
+        let compile_error = snapshot.errors().first();
+        let compile_error =
+            compile_error.map(|error| format!("{} does not compile: {}", error.key, error.detail));
         let mut status = NodeStatus {
             id: self.id,
             member: self.me.clone(),
@@ -98,14 +92,15 @@ impl Cluster {
             time,
             time_correction,
             has_cluster_time,
-            problem: self.problem().or_else(compile_problem),
+            has_broken_resources: compile_error.is_some(),
+            problem: self.problem().or(compile_error),
             expect: self.config.expect,
             other_cluster,
             admin,
             snapshot_space: self.machine.snapshot_space().problem(),
             halted: self.is_halted(),
             stalled: self.is_stalled(),
-            stale: latest_error.is_some(),
+            stale: self.control.has_failed_to_compile(state.revision()),
             stopping: self.lifecycle.is_stopping(),
             no_majority: self.lacks_majority(),
             ..NodeStatus::default()
@@ -282,6 +277,20 @@ impl Cluster {
             }
         }
         problems
+    }
+
+    /// Returns the other nodes on which a resource does not compile.
+    pub fn nodes_with_broken_resources(&self) -> Vec<u64> {
+        let mut ids = Vec::new();
+        for (id, view) in self.statuses.all() {
+            if view
+                .last_status()
+                .is_some_and(|status| status.has_broken_resources)
+            {
+                ids.push(id);
+            }
+        }
+        ids
     }
 
     /// Returns the number of nodes, excluding stopped learners.

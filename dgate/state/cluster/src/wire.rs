@@ -368,7 +368,9 @@ pub(crate) struct NodeStatus {
     /// Whether the node is unable to reach a quorum.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) no_majority: bool,
-    /// Whether the node serves an older revision because it cannot compile its state.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) has_broken_resources: bool,
+    /// Whether the node cannot compile a part of its newest revision's change.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) stale: bool,
     /// Whether the [`Requester`] is a member at `applied`. It replaces `members`.

@@ -6,7 +6,7 @@
 //!
 //! | The change adds | New input | An admin's rollback | An admin's restore |
 //! | --- | --- | --- | --- |
-//! | an error | rejected | rejected | rejected if a working route would fail |
+//! | an error, or a working route's use of a broken resource | rejected | rejected | rejected if a working route would fail |
 //! | an outdated value, or a route to the open Admin API | rejected | a warning | a warning |
 
 use super::writer::{CompileOutcome, Writer};

@@ -138,6 +138,8 @@ pub struct Control {
     active_sequence: Mutex<u64>,
     /// The revision of the current state.
     revisions: watch::Sender<u64>,
+    /// The last replicated revision that made a route unavailable on this node, or added an error.
+    failed_revision: Mutex<Option<u64>>,
     /// The reason that the configuration file was not applied at startup.
     conflict: OnceLock<String>,
     declarations: Mutex<drift::Declarations>,
@@ -415,6 +417,7 @@ impl Control {
             snapshot: Arc::new(ArcSwap::new(empty)),
             active_sequence: Mutex::new(0),
             retrying: Mutex::default(),
+            failed_revision: Mutex::default(),
             conflict: OnceLock::new(),
             declarations: Mutex::default(),
             open_admin: Mutex::default(),

@@ -5,6 +5,7 @@
 //! may write them. If another change alters the same group of modules in between, the compilation
 //! loads that group itself.
 
+use super::checks::check_module_sizes;
 use super::{ChangeSet, Control, Op};
 use dgate_ledger::Entry;
 use dgate_model::resource::{Key, Kind};
@@ -50,9 +51,17 @@ impl Control {
         let writer = self.writer.lock().clone();
         let current = self.committed();
         // The second plan reports the rejection.
-        match self.ledger.plan_on(&current, without_documents(entry)) {
-            Ok(planned) => writer.preload(&planned, &current, retried),
-            Err(_) => Preloaded::default(),
+        let Ok(planned) = self.ledger.plan_on(&current, without_documents(entry)) else {
+            return Preloaded::default();
+        };
+        match planned.configuration() {
+            Some(next) if check_module_sizes(&planned, &current, next).is_ok() => {
+                let reason = writer.reason_for(&planned, &current);
+                writer
+                    .compiler
+                    .preload(reason, next, &writer.compiled, retried)
+            }
+            _ => Preloaded::default(),
         }
     }
 }

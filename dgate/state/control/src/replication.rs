@@ -160,10 +160,27 @@ impl Control {
         });
         let (applied, outcome) = committed
             .map_err(|rejection| self.ledger.record_rejection(index, position, rejection))?;
+        if let CompileOutcome::Compiled(snapshot, _) = &outcome
+            && !snapshot.errors().is_empty()
+        {
+            let before = &writer.compiled;
+            if !snapshot
+                .unavailable_routes()
+                .is_subset(before.unavailable_routes())
+                || !snapshot.errors_since(before).is_empty()
+            {
+                *self.failed_revision.lock() = Some(applied.state.revision());
+            }
+        }
         self.activate(writer.advance(applied.state.clone(), outcome));
         drop(writer);
         log::applied(&applied, &author);
         Ok(applied)
+    }
+
+    /// Whether this replicated revision has added something that does not work on this node.
+    pub fn has_failed_to_compile(&self, revision: u64) -> bool {
+        *self.failed_revision.lock() == Some(revision) && !self.snapshot.load().errors().is_empty()
     }
 
     /// Compiles a change that the cluster has committed. It cannot be rejected any more, so a

@@ -1,12 +1,11 @@
 //! The single configuration writer. It keeps the last compiled state as the base for the next
 //! change.
 
-use super::checks::check_module_sizes;
 use dgate_ledger::{PlannedChange, Rejection};
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::problem::{CompileReason, Problem, Warning};
 use dgate_model::resource::{Key, State};
-use dgate_snapshot::{Compiler, Globals, Preloaded, Snapshot};
+use dgate_snapshot::{Compiler, Globals, Snapshot};
 use std::sync::Arc;
 
 /// The compiler state on which the next change builds. A clone can compile without the lock, but
@@ -55,23 +54,6 @@ impl Writer {
             return CompileReason::Stored;
         }
         CompileReason::Change
-    }
-
-    /// Loads the modules that compiling the change would load.
-    pub(super) fn preload(
-        &self,
-        planned: &PlannedChange,
-        current: &State,
-        retried: &[Key],
-    ) -> Preloaded {
-        let Some(next) = planned.configuration() else {
-            return Preloaded::default();
-        };
-        if check_module_sizes(planned, current, next).is_err() {
-            return Preloaded::default();
-        }
-        let reason = self.reason_for(planned, current);
-        self.compiler.preload(reason, next, &self.compiled, retried)
     }
 
     /// Compiles a state that must be served, whatever its errors.
@@ -182,6 +164,13 @@ impl Writer {
                     detail: detail.to_owned(),
                 });
             }
+        }
+        // A restore or a rollback can make a value outdated in a resource that it does not write.
+        if !planned.is_new_input() && self.has_compiled {
+            let outdated = snapshot.outdated_values_since(&self.compiled).into_iter();
+            let elsewhere = outdated.filter(|problem| !is_in_input(&problem.key));
+            let warnings = elsewhere.map(|Problem { key, detail, .. }| Warning { key, detail });
+            planned.warnings.extend(warnings);
         }
         for warning in snapshot.warnings_of(new_rollout) {
             if is_in_input(&warning.key) {

@@ -187,6 +187,9 @@ pub(super) fn check(
 
 impl CompiledRoute {
     fn is_no_stricter_than(&self, other: &Self) -> bool {
+        if self.is_unavailable {
+            return false;
+        }
         match (&self.resources, &other.resources) {
             (Some(resources), Some(others)) => resources.is_no_stricter_than(others),
             // The protection of a route defined in code is unknown.

@@ -68,6 +68,12 @@ impl OuterLayers {
         self.with_endpoints.iter().flat_map(|plugin| &plugin.paths)
     }
 
+    /// Returns whether the same plugin instances serve paths in both.
+    pub(super) fn has_same_paths(&self, other: &Self) -> bool {
+        let others = other.with_endpoints.iter().map(Arc::as_ptr);
+        self.with_endpoints.iter().map(Arc::as_ptr).eq(others)
+    }
+
     /// Returns a copy without the plugin layers that `other` also contains.
     pub(super) fn without(&self, other: &Self) -> Self {
         let mut own = self.clone();

@@ -330,9 +330,9 @@ async fn rejects_invalid_identity_without_echoing_it() {
     // The NUL character makes this owner invalid.
     let owner = json!({"route `default/r`": {"pipeline": {"name": "a\0b"}}});
     for (query, identity, expected_text) in [
-        ("", Value::Null, "valid `x-identity`"),
+        ("", json!("none"), "`x-identity` must be valid"),
         // One digit is missing.
-        ("", json!({"keys": keys[1..]}), "valid `x-identity`"),
+        ("", json!({"keys": keys[1..]}), "`x-identity` must be valid"),
         (
             "",
             json!({"keys": keys, "resources": owner}),

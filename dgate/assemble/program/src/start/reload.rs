@@ -28,8 +28,9 @@ pub(super) fn reload(
         };
         match admin {
             Some(admin) => {
-                let policy = admin.policy(loaded.config.admin.clone(), loaded.source.as_deref())?;
-                admin.change_policy(policy, gateway.control(), apply_resources)?;
+                let config = loaded.config.admin.clone();
+                let source = loaded.source.as_deref();
+                admin.change_policy(config, source, gateway.control(), apply_resources)?;
             }
             None => apply_resources()?,
         }

@@ -6,6 +6,7 @@ use dgate_core::condition::{Condition, Severity};
 
 pub(super) const CHECKS: &[Check] = &[
     check_cluster,
+    check_broken_resources,
     check_snapshot_space,
     check_releases,
     check_admin_auth,
@@ -30,6 +31,20 @@ fn check_cluster(node: &Components) -> Option<Condition> {
             .with_detail("`dgate cluster status` shows the cause")
     };
     Some(condition.with_subject("cluster"))
+}
+
+fn check_broken_resources(node: &Components) -> Option<Condition> {
+    let ids = node.status.cluster()?.nodes_with_broken_resources();
+    let count = format_count(ids.len(), "other node has", "other nodes have")?;
+    let summary = format!("{count} resources that do not compile");
+    let detail = "`dgate cluster status` shows the cause".to_owned();
+    problem(
+        Severity::Warning,
+        "cluster",
+        "peer_broken_resources",
+        &summary,
+        Some(detail),
+    )
 }
 
 fn check_snapshot_space(node: &Components) -> Option<Condition> {

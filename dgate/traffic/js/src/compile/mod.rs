@@ -274,6 +274,9 @@ impl Engine {
                     modules.extend(reused);
                     continue;
                 }
+                // A change is not to blame for a module that was broken before.
+                let is_change = context.reason == CompileReason::Change
+                    && !previous.is_some_and(|previous| previous.has_failed_member(&members));
                 match &load(&members).result {
                     Ok(loaded) => {
                         match self.build_modules(namespace, context.since, &members, loaded) {
@@ -281,7 +284,7 @@ impl Engine {
                             Err(found) => faults.extend(found),
                         }
                     }
-                    Err(failed) if context.reason == CompileReason::Change => {
+                    Err(failed) if is_change => {
                         faults.extend_from_slice(&failed.faults);
                         if failed.is_out_of_time {
                             usable.fail(faults);

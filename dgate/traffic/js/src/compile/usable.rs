@@ -5,9 +5,11 @@ use super::imports::{PreparedModules, specifiers, with_imports};
 use super::loads::LoadResult;
 use super::{Fault, Modules, PreparedModule};
 use crate::engine::code::sibling;
-use dgate_typescript::DefaultExport;
+use dgate_typescript::{DefaultExport, ImportKind};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+const AUTHENTICATE: &str = "authenticate";
 
 /// The modules for which no error has been found so far.
 pub(super) struct UsableModules {
@@ -114,22 +116,63 @@ impl Modules {
         self.0.is_out_of_time
     }
 
-    /// Whether a module exports `authenticate`. For a module that is left out, its declarations
-    /// decide.
-    pub fn exports_authenticate(&self, name: &str) -> bool {
-        const HOOK: &str = "authenticate";
+    /// Whether a module may export `authenticate` here, but does not in `newer`. `source` is the
+    /// module's source in this version.
+    pub fn loses_authenticate(&self, newer: &Self, name: &str, source: &str) -> bool {
+        let had_hook = self.may_export_authenticate(name);
+        had_hook.unwrap_or_else(|| source.contains(AUTHENTICATE))
+            && newer.may_export_authenticate(name) == Some(false)
+            && !self
+                .code_with_imports(name)
+                .eq(newer.code_with_imports(name))
+    }
+
+    /// Returns `None` if the module has a syntax error. The exports of a module that does not load
+    /// may be unknown, and then it is enough that its code contains the name.
+    fn may_export_authenticate(&self, name: &str) -> Option<bool> {
         if let Some(module) = self.get(name) {
-            return module.exports_authenticate();
+            return Some(module.exports_authenticate());
         }
-        let Some(member) = self.0.prepared.get(name) else {
-            return false;
-        };
-        let transpiled = &member.transpiled;
-        if let Some(DefaultExport::Object { properties, .. }) = &transpiled.default_export
-            && properties.iter().any(|property| property.name == HOOK)
-        {
-            return true;
+        let transpiled = &self.0.prepared.get(name)?.transpiled;
+        let mut names: Vec<_> = transpiled
+            .exports
+            .iter()
+            .map(|export| &export.name)
+            .collect();
+        let mut imports = transpiled.imports.iter();
+        let mut is_unknown =
+            names.is_empty() || imports.any(|import| import.kind == ImportKind::Star);
+        match &transpiled.default_export {
+            Some(DefaultExport::Object { properties, open }) => {
+                names.extend(properties.iter().map(|property| &property.name));
+                is_unknown |= open;
+            }
+            _ => is_unknown |= names.iter().any(|name| *name == "default"),
         }
-        transpiled.exports.iter().any(|export| export.name == HOOK)
+        let mut code = self.code_with_imports(name);
+        Some(
+            names.iter().any(|name| *name == AUTHENTICATE)
+                || is_unknown && code.any(|code| code.contains(AUTHENTICATE)),
+        )
+    }
+
+    fn code_with_imports<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let all = self.0.prepared.iter();
+        let imported = all.filter(move |(other, _)| self.with_importers(other).contains(name));
+        imported.map(|(_, member)| member.module.code())
+    }
+
+    /// Whether one of `members` has failed here with the same source.
+    pub(super) fn has_failed_member(&self, members: &[Arc<PreparedModule>]) -> bool {
+        let failed = self
+            .0
+            .faults
+            .iter()
+            .filter_map(|fault| self.0.prepared.get(&fault.module));
+        let mut failed = failed.map(|member| &member.module);
+        failed.any(|old| {
+            let mut modules = members.iter().map(|member| &member.module);
+            modules.any(|new| new.name == old.name && new.code() == old.code())
+        })
     }
 }

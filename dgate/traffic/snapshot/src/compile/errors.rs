@@ -124,7 +124,7 @@ impl Snapshot {
         &self.artifacts.unavailable_routes
     }
 
-    /// Returns the errors that the change from `before` adds.
+    /// Returns the errors that the change from `before` adds. Disabling a route is one.
     pub fn errors_since(&self, before: &Self) -> Vec<Problem> {
         self.artifacts.errors_since(&before.artifacts)
     }
@@ -163,7 +163,22 @@ impl Artifacts {
         if self.has_slow_module && added.is_empty() {
             return self.errors.clone();
         }
+        if added.is_empty() {
+            return self.disabled_routes_since(before);
+        }
         added
+    }
+
+    /// Reports the routes that worked in `before`, and now need a resource that is already broken.
+    fn disabled_routes_since(&self, before: &Self) -> Vec<Problem> {
+        let detail = "it would respond with 503, because it needs a resource that does not compile: repair that first, `dgate status` names it";
+        let disabled = self
+            .unavailable_routes
+            .difference(&before.unavailable_routes);
+        let existing = disabled.filter(|route| before.state.get(route).is_some());
+        existing
+            .map(|route| Problem::invalid(route, "", detail))
+            .collect()
     }
 
     fn is_out_of_service(&self, key: &Key) -> bool {

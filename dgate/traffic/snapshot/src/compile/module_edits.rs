@@ -5,7 +5,7 @@
 use super::secrets::are_same_versions;
 use super::{Artifacts, Compiler, Snapshot};
 use dgate_model::problem::{CompileReason, Problem};
-use dgate_model::resource::{Key, Kind, State};
+use dgate_model::resource::{Key, Kind, Spec, State};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -96,10 +96,13 @@ fn find_lost_authentication(before: &Artifacts, after: &Artifacts) -> Vec<Proble
         let Some((old, new)) = old.zip(new) else {
             continue;
         };
-        for module in new.stored.iter().map(|stored| stored.spec.key()) {
+        for stored in &old.stored {
+            let Spec::Module(spec) = &stored.spec else {
+                continue;
+            };
+            let module = stored.spec.key();
             let name = &module.name;
-            if old.exports_authenticate(name)
-                && !new.exports_authenticate(name)
+            if old.loses_authenticate(new, spec)
                 && let Some(owner) = owner_of_unchanged_entry(&before.state, &after.state, &module)
             {
                 let detail = format!(

@@ -111,7 +111,21 @@ pub struct Trigger {
 impl ModuleArtifacts {
     #[cfg(feature = "js")]
     pub(super) fn exports_authenticate(&self, name: &str) -> bool {
-        self.compiled.exports_authenticate(name)
+        self.compiled
+            .get(name)
+            .is_some_and(|module| module.exports_authenticate())
+    }
+
+    /// Whether a module may export `authenticate` here, but does not in `newer`.
+    #[cfg(feature = "js")]
+    pub(super) fn loses_authenticate(&self, newer: &Self, module: &resource::Module) -> bool {
+        self.compiled
+            .loses_authenticate(&newer.compiled, &module.name, module.code())
+    }
+
+    #[cfg(not(feature = "js"))]
+    pub(super) fn loses_authenticate(&self, _: &Self, _: &resource::Module) -> bool {
+        false
     }
 
     #[cfg(not(feature = "js"))]

@@ -61,16 +61,25 @@ pub(super) struct RouteArtifact {
 
 impl RouteArtifact {
     /// Creates the stand-in for a route that fails to compile, or needs a resource that does.
-    pub(super) fn unavailable(key: &Key, stored: &Arc<Stored>) -> Self {
+    pub(super) fn unavailable(key: &Key, stored: &Arc<Stored>, outer: stack::OuterLayers) -> Self {
         let paths = match &stored.spec {
             Spec::Route(spec) => spec.effective_paths().into_owned(),
             _ => Vec::new(),
+        };
+        let route = CompiledRoute {
+            outer,
+            latest: Some(Arc::default()),
+            resources: Some(RouteResources {
+                route: stored.clone(),
+                service: None,
+            }),
+            ..CompiledRoute::unavailable(&key.namespace, &key.name, paths)
         };
         Self {
             stored: stored.clone(),
             inputs: None,
             _leases: [None, None],
-            route: Arc::new(CompiledRoute::unavailable(&key.namespace, &key.name, paths)),
+            route: Arc::new(route),
             cached: None,
             referenced: ReferencedServices::new(),
             cost_modules: CostModuleVersions::new(),
@@ -252,7 +261,8 @@ impl Compilation<'_> {
             self.invalid(key, "/trace_sample", "`trace_sample` must be at most 100%");
         }
         let artifact = self.reuse_or_build(key, stored, spec, global);
-        let artifact = artifact.unwrap_or_else(|| RouteArtifact::unavailable(key, stored));
+        let artifact =
+            artifact.unwrap_or_else(|| RouteArtifact::unavailable(key, stored, Default::default()));
         if artifact.route.order.depends_on_consumers() {
             self.artifacts.ordered_by_consumers.insert(key.clone(), ());
         }

@@ -6,6 +6,7 @@
 //! so it finds their errors again, or puts them back in service.
 
 use super::super::router::{HostRouter, Pattern};
+use super::super::stack::OuterLayers;
 use super::super::{CompiledRoute, Table};
 use super::routes::RouteArtifact;
 use super::{Compilation, Matching};
@@ -15,7 +16,7 @@ use dgate_core::pipeline::Answer;
 use dgate_core::plugin::Plugged;
 use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Pipeline, Request, Response};
 use dgate_model::problem::{Problem, ProblemKind};
-use dgate_model::resource::{Key, Kind};
+use dgate_model::resource::{Key, Kind, Spec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -142,13 +143,34 @@ impl Compilation<'_> {
     }
 
     fn disable_route(&mut self, key: Key, route: &RouteArtifact) {
+        let service = match &route.stored.spec {
+            Spec::Route(spec) => spec.service.as_deref(),
+            _ => None,
+        };
+        let service = service.map(|name| Key::new(Kind::Service, &*key.namespace, name));
+        let owners = [
+            Some(Key::namespace(&key.namespace)),
+            service,
+            Some(key.clone()),
+        ];
+        // The plugins keep their own paths, such as a login callback, which other routes may share.
+        let mut outer = OuterLayers::default();
+        for owner in [None].into_iter().chain(owners.iter().flatten().map(Some)) {
+            for (_, plugin) in self.artifacts.plugins.all_of(owner) {
+                outer.add(&plugin.declared);
+            }
+        }
         // A rollout compares routes by pointer, so an unchanged route keeps its stand-in.
         let previous = self
             .old
             .and_then(|old| old.routes.get(&key.namespace)?.get(&*key.name))
-            .filter(|old| old.route.is_unavailable && Arc::ptr_eq(&old.stored, &route.stored));
+            .filter(|old| old.route.is_unavailable && Arc::ptr_eq(&old.stored, &route.stored))
+            .filter(|old| {
+                old.route.outer.is_same(&outer) && old.route.outer.has_same_paths(&outer)
+            });
         let artifact = previous.cloned();
-        let artifact = artifact.unwrap_or_else(|| RouteArtifact::unavailable(&key, &route.stored));
+        let artifact =
+            artifact.unwrap_or_else(|| RouteArtifact::unavailable(&key, &route.stored, outer));
         let name = artifact.route.info.name.clone();
         self.artifacts
             .routes

@@ -42,7 +42,7 @@ pub struct NodeStatus {
     pub applied_index: Option<u64>,
     /// The node's replication lag, in log entries.
     pub lag: Option<u64>,
-    /// Whether the node serves an older revision than it has applied.
+    /// Whether the node cannot compile a part of its newest revision's change.
     pub stale: bool,
     pub state_hash: Option<String>,
     pub problem: Option<String>,
