@@ -211,6 +211,24 @@ fn old_gateway_gets_only_reads_and_backups() {
 }
 
 #[test]
+fn restore_without_identity_omits_its_flag_for_release_3_5() {
+    let gateway = Process::start(json!({}));
+    let passphrase = "correct horse battery staple";
+    let source = client(&gateway).env("DGATE_BACKUP_PASSPHRASE", passphrase);
+    assert_succeeds(&source, &words("backup b"));
+    let backup = source.path().join("b");
+    let restore = ["apply", "--owner", "a", "-f", backup.to_str().unwrap()];
+    for (version, has_flag) in [("3.5.0", false), ("4.0.0", true)] {
+        let response = json!({"version": version, "revision": 1, "changes": []});
+        let (server, dir) = mock_gateway(move |_, _| (200, response.to_string()));
+        assert_succeeds(&dir.env("DGATE_BACKUP_PASSPHRASE", passphrase), &restore);
+        let sent = server.requests().pop().unwrap().path().to_owned();
+        assert!(sent.contains("bypass_document_validation=true"), "{sent}");
+        assert_eq!(sent.contains("restore=true"), has_flag, "{sent}");
+    }
+}
+
+#[test]
 fn sends_no_write_if_the_version_cannot_be_read() {
     let (server, dir) = mock_gateway(|_, path| match path {
         "/api/v1/status" => (502, String::new()),

@@ -136,7 +136,7 @@ pub(super) fn send(
             note("warning: with --owner, the key and the owners in the backup are not restored");
         }
         let query = &ApplyQuery {
-            restore: merged.is_restore(),
+            restore: restore::sends_flag(api, merged, query)?,
             ..query.clone()
         };
         if !parts::must_split(merged, query) {

@@ -3,8 +3,8 @@
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use data_encoding::BASE64;
@@ -100,8 +100,8 @@ pub struct Api {
     /// The base URL, without a trailing slash.
     base: String,
     headers: HeaderMap,
-    /// Whether the gateway has passed the [`version_check`].
-    is_supported: AtomicBool,
+    /// The gateway's major version, once it has passed the [`version_check`].
+    major_version: OnceLock<u32>,
 }
 
 /// A buffered Admin API response, which may be an error.
@@ -174,7 +174,7 @@ impl Connection {
             limit,
             base,
             headers,
-            is_supported: AtomicBool::new(false),
+            major_version: OnceLock::new(),
         })
     }
 
@@ -319,7 +319,7 @@ impl Api {
     /// Fails if the gateway is too old for changes. If its status cannot be read, returns that
     /// response, so that the caller handles a 401 or a 503 as for its own request.
     fn check_version(&self) -> Result<Option<ApiResponse>, Failure> {
-        if self.is_supported.load(Relaxed) {
+        if self.major_version.get().is_some() {
             return Ok(None);
         }
         // This read is part of a write, so it gets the write's time limit.
@@ -331,9 +331,16 @@ impl Api {
         if !response.is_success() && !lacks_endpoint {
             return Ok(Some(response));
         }
-        version_check::check(&response.json().unwrap_or_default(), &self.base)?;
-        self.is_supported.store(true, Relaxed);
+        let major = version_check::check(&response.json().unwrap_or_default(), &self.base)?;
+        self.major_version.get_or_init(|| major);
         Ok(None)
+    }
+
+    /// Returns the gateway's major version, or `None` if it responds with an error, which the next
+    /// write reports.
+    pub(super) fn major_version(&self) -> Result<Option<u32>, Failure> {
+        self.check_version()?;
+        Ok(self.major_version.get().copied())
     }
 
     /// Sends a read, and returns a successful response as a stream. Prints its warning.

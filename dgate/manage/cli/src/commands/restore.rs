@@ -5,6 +5,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::bundle::MergedBundle;
+use super::failure::Failure;
+use super::http::Api;
 use super::table::array_items;
 use dgate_api::messages::ApplyQuery;
 use dgate_model::resource::{
@@ -19,6 +21,19 @@ struct DocumentMetadata {
     id: String,
     /// Only in a streamed backup.
     owner: Option<Ownership>,
+}
+
+/// Whether the requests have `restore=true`. Release 3.5 rejects that flag without an identity, and
+/// recognizes such a restore by `bypass_document_validation`.
+pub(super) fn sends_flag(
+    api: &Api,
+    merged: &MergedBundle,
+    query: &ApplyQuery,
+) -> Result<bool, Failure> {
+    if !merged.is_restore() {
+        return Ok(false);
+    }
+    Ok(identity_to_send(merged, query).is_some() || api.major_version()? != Some(3))
 }
 
 /// The identity that the requests include. With `--owner` there is none, because that owner takes

@@ -10,11 +10,14 @@ use super::failure::Failure;
 /// The oldest release that accepts changes from this client, as major and minor version.
 const OLDEST_RELEASE: (u32, u32) = (3, 5);
 
-/// Checks the `version` in a gateway's status. `base` is the gateway's URL.
-pub(super) fn check(status: &Value, base: &str) -> Result<(), Failure> {
+/// Checks the `version` in a gateway's status, and returns its major version. `base` is the
+/// gateway's URL.
+pub(super) fn check(status: &Value, base: &str) -> Result<u32, Failure> {
     let version = status["version"].as_str();
-    if version.and_then(release) >= Some(OLDEST_RELEASE) {
-        return Ok(());
+    if let Some((major, minor)) = version.and_then(release)
+        && (major, minor) >= OLDEST_RELEASE
+    {
+        return Ok(major);
     }
     let (major, minor) = OLDEST_RELEASE;
     let found = version.map_or("an older release".to_owned(), |v| format!("DGate {v:.32}"));
