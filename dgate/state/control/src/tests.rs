@@ -342,8 +342,9 @@ fn a_restore_fails_if_one_of_its_consumers_changes_before_the_commit() {
         )
     };
     let backup = consumer("ann", json!([{"key": "the-leaked-key-of-ann"}]));
+    let rules = dgate_ledger::RestoreRules::new(&Vec::new(), None, None);
     let restore = Options {
-        bypass_document_validation: true,
+        restore_rules: Some(Arc::new(rules)),
         ..Options::default()
     };
     for (concurrent, is_conflict) in [

@@ -9,7 +9,7 @@
 use super::change::{Change, Item, Put, ResourceForm};
 use super::consumers::{self, ConsumerLimits};
 use super::hold::{FrozenSources, StoredResource};
-use crate::resource::{DesiredResource, KINDS, Resource, ResourceKey, SourceId, fingerprint};
+use crate::resource::{DesiredResource, KINDS, ResourceKey, SourceId, fingerprint};
 use ahash::HashMap;
 use dgate_api::messages::{ChangeWarning, InputError};
 use dgate_model::input::DiagnosticKind;
