@@ -179,7 +179,7 @@ impl http_body::Body for Guarded<Body> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::body::hold;
+    use crate::body::observe;
     use http_body_util::BodyExt;
     use std::hint::black_box;
 
@@ -188,12 +188,12 @@ mod tests {
 
     impl Answer for LargeFrame {
         fn answer(&self, req: Request) -> PendingResponse {
-            let frame = black_box([0_u8; 4096]);
+            let frame = black_box([0_u8; 16_384]);
             let response = self.0.answer(req);
             black_box(&frame);
             Box::pin(async move {
                 let mut response = response.await?;
-                hold(&mut response, ());
+                observe(response.body_mut(), |_, _| {});
                 Ok(response)
             })
         }
@@ -214,7 +214,7 @@ mod tests {
     #[tokio::test]
     async fn runs_and_drops_a_chain_that_needs_several_stacks() {
         let end = Pipeline::handler(|_: Exchange| async { "done" });
-        let chain = nest_layers(0..30_000, end, |_, inner| Pipeline::of(LargeFrame(inner)));
+        let chain = nest_layers(0..5000, end, |_, inner| Pipeline::of(LargeFrame(inner)));
         drop(chain.answer(Request::default()));
         let response = chain.answer(Request::default()).await.unwrap();
         let body = response.into_body().collect().await.unwrap();
