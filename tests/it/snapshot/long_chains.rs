@@ -27,7 +27,11 @@ fn start_with_lists(upstream: &TestUpstream, entry: &Value, count: usize) -> Pro
 async fn rejects_lists_beyond_the_limit() {
     let gateway = Process::start(json!({}));
     let plugins = repeated(&json!("cache"), MAX_ENTRIES + 1);
-    let modules: Vec<_> = (0..=MAX_ENTRIES).map(|index| format!("m{index}")).collect();
+    let modules: Vec<_> = (0..2001).map(|index| format!("m{index}")).collect();
+    let svc = json!({"urls": ["http://127.0.0.1:1"]});
+    gateway
+        .call_api("PUT", "service/default/svc", Some(svc))
+        .await;
     let cases = [
         ("namespace/shop", json!({"plugins": plugins})),
         (
@@ -36,7 +40,7 @@ async fn rejects_lists_beyond_the_limit() {
         ),
         (
             "route/default/all",
-            json!({"paths": ["/**"], "plugins": plugins}),
+            json!({"paths": ["/**"], "service": "svc", "plugins": plugins}),
         ),
         (
             "route/default/all",
@@ -47,7 +51,7 @@ async fn rejects_lists_beyond_the_limit() {
         let reply = gateway.call_api("PUT", path, Some(body)).await;
         assert_eq!(reply.status, 422, "{path}");
         assert!(
-            reply.text().contains("has 501 entries, but at most 500"),
+            reply.text().contains("entries, but at most 500"),
             "{}",
             reply.text()
         );
@@ -75,6 +79,45 @@ async fn serves_and_replaces_the_longest_chain() {
         assert_eq!(deleted.status, 204, "{}", deleted.text());
         assert_eq!(get(gateway.addr(), "/a").await.status, 404);
     }
+}
+
+#[tokio::test]
+async fn serves_a_longer_stored_list() {
+    let upstream = TestUpstream::echo();
+    let gateway = Process::start(json!({}));
+    let mut backup = proxy_to(upstream.url());
+    backup["routes"][0]["plugins"] = repeated(&json!("cache"), MAX_ENTRIES + 100);
+    let restored = gateway
+        .call_api("POST", "apply?restore=true", Some(backup))
+        .await;
+    assert!(
+        restored.text().contains("has 600 entries"),
+        "{}",
+        restored.status
+    );
+    assert_eq!(get(gateway.addr(), "/a").await.json()["path"], "/a");
+}
+
+#[tokio::test]
+async fn handlers_that_each_repeat_the_request_share_a_total() {
+    let source =
+        "export async function requestHandler(ctx) { await ctx.next(); return ctx.next(); }";
+    let mut plugins = vec!["module/twice"; 25];
+    plugins.push("module/end");
+    let end = "let count = 0; export const requestHandler = () => String(++count);";
+    let limits = json!({"wall": "1h"});
+    let resources = json!({
+        "modules": [{"name": "twice", "source": source, "limits": limits}, {"name": "end", "source": end}],
+        "routes": [
+            {"name": "long", "paths": ["/long"], "plugins": plugins},
+            {"name": "count", "paths": ["/count"], "plugins": ["module/end"]},
+        ],
+    });
+    let gateway = Process::start(json!({"proxy": {"workers": 1}, "resources": resources}));
+    assert_eq!(get(gateway.addr(), "/long").await.status, 500);
+    gateway.wait_for_line("limit of 1000 nested calls");
+    let count: u32 = get(gateway.addr(), "/count").await.text().parse().unwrap();
+    assert!(count < 1100, "{count}");
 }
 
 /// The cache looks the request up again after each handler, which doubles the depth.

@@ -91,7 +91,7 @@ pub mod pipeline {
     pub use crate::pipeline::choice::{ChoiceError, FoundService, ServiceFinder};
     pub use crate::pipeline::compat::warnings::DeferredHandler;
     pub use crate::pipeline::nested_calls::{
-        TooManyNestedCalls, count_nested_call, reset_nested_calls,
+        TooManyNestedCalls, begin_repeating, count_nested_call, reset_nested_calls,
     };
     pub use crate::pipeline::outline::WarnOnce;
     pub use crate::pipeline::pooled_sleep::reuse_timers;

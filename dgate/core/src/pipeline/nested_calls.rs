@@ -1,5 +1,6 @@
 //! Limits the *nested calls* of one client request: the calls that a module makes while it serves
-//! another module's call to a service or a service binding.
+//! another module's call to a service or a service binding, and its repeated calls of `ctx.next`
+//! while it serves another module's.
 //!
 //! Each hook has its own `limits.fetches`, so the total could otherwise grow exponentially with the
 //! depth.
@@ -12,7 +13,7 @@ const MAX_NESTED_CALLS: u32 = 1000;
 /// The error for a call beyond the limit.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this request has reached its limit of {MAX_NESTED_CALLS} nested calls to services and service bindings: check for a loop"
+    "this request has reached its limit of {MAX_NESTED_CALLS} nested calls to services, service bindings and `ctx.next`: check for a loop"
 )]
 pub struct TooManyNestedCalls;
 
@@ -21,6 +22,9 @@ struct Total(AtomicU32);
 
 /// Marks a call that has entered the plugins of a service that a module has named.
 struct InCalledService;
+
+/// Marks a call whose handler, or an outer one, has passed the request on more than once.
+struct Repeated;
 
 /// Counts one nested call.
 ///
@@ -38,6 +42,14 @@ pub fn reset_nested_calls(ctx: &Exchange) {
     if let Some(Total(total)) = ctx.request_locals().get() {
         total.store(0, Relaxed);
     }
+}
+
+/// Records that a handler passes its request on for the second time. Returns whether an outer
+/// handler has done so too, which makes this handler's repetitions nested calls.
+pub fn begin_repeating(ctx: &Exchange) -> bool {
+    let is_nested = ctx.call_var::<Repeated>().is_some();
+    ctx.set_call_var(Repeated);
+    is_nested
 }
 
 /// Makes further calls to services from `ctx` nested calls.

@@ -23,7 +23,9 @@ use dgate_core::content::is_signed;
 use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::CallRecord;
-use dgate_core::internal::pipeline::{ChoiceError, FoundService};
+use dgate_core::internal::pipeline::{
+    ChoiceError, FoundService, begin_repeating, count_nested_call,
+};
 use dgate_core::internal::reply::{remove_error_marks, set_relayed};
 use dgate_core::internal::upstream::AssignedHeader;
 use dgate_core::layer::trace::TRACEPARENT;
@@ -272,12 +274,17 @@ pub(super) fn begin<'js>(
 
 /// Enforces the call limit. Returns the rest of the route and the new call's sequence number.
 fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<(Next, u32)> {
-    let (next, calls) = {
+    let exchange = call.exchange();
+    let (next, calls, is_nested) = {
         let mut forwarding = lock_forwarding(ctx, call, "ctx.next")?;
         let progress = forwarding.progress.get_or_insert_default();
         progress.calls += 1;
+        if progress.calls == 2 {
+            progress.repeats_are_nested = begin_repeating(&exchange);
+        }
         let calls = progress.calls;
-        (forwarding.next.clone(), calls)
+        let is_nested = progress.repeats_are_nested;
+        (forwarding.next.clone(), calls, is_nested)
     };
     let limit = call.module.limits.fetches.max(MAX_CALLS);
     if call.serves_socket() {
@@ -288,6 +295,9 @@ fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<(Next, u32)> {
             "ctx.next: this hook call has forwarded its request {limit} times (limits.fetches)"
         );
         return Err(Exception::throw_type(ctx, &message));
+    }
+    if is_nested && let Err(error) = count_nested_call(&exchange) {
+        return Err(Exception::throw_type(ctx, &format!("ctx.next: {error}")));
     }
     Ok((next, calls))
 }

@@ -20,6 +20,8 @@ pub(crate) struct Forwarding {
 #[derive(Default)]
 pub(crate) struct ForwardingProgress {
     pub(crate) calls: u32,
+    /// Whether each call after the first counts towards the client request's nested calls.
+    pub(crate) repeats_are_nested: bool,
     /// The `CF-Connecting-IP` value sent by the client. The handler sees the gateway's value
     /// instead.
     pub(crate) connecting_ip: Option<HeaderValue>,

@@ -58,7 +58,7 @@ fn outdated_value(spec: &Spec) -> Option<(&'static str, String)> {
         }
         #[cfg(feature = "js")]
         Spec::Module(module) => Some(("/source", dgate_js::size_problem(module)?)),
-        _ => None,
+        _ => super::list_lengths::outdated_length(spec),
     }
 }
 
