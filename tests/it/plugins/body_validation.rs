@@ -1,8 +1,8 @@
 //! Tests of `body-validation`, and of its validator with deep or recursive schemas.
 //!
 //! A chain is a series of definitions, each of which refers to the next one.
-//! `recursion_problem` reports a schema that can nest more than 1,024 subschemas for one value. The
-//! Admin API rejects such a schema in a new resource, but stored ones must still validate.
+//! `recursion_problem` reports a schema that can nest more than 1,024 subschemas for one value. Such a
+//! schema is an error in new input, but stored ones must still validate.
 
 use super::{Site, arrays_with_equal_hashes, header_driven_upstream};
 use dgate_core::json_schema::{GuardedValidator, recursion_problem};
@@ -222,6 +222,16 @@ async fn locates_error_in_deep_document_of_collection() {
     assert!(text.contains(&pointer), "{text}");
 }
 
+/// Starts a gateway from a backup, which may contain a chain that is too long for new input.
+async fn restored(backup: Value) -> TestGateway {
+    let gateway = TestGateway::start(json!({}));
+    let response = gateway
+        .admin("POST", "/api/v1/apply?restore=true", Some(backup))
+        .await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    gateway
+}
+
 #[tokio::test]
 async fn validates_long_chain_without_stack_overflow() {
     // The chain refers to its links first by JSON pointer, and then by anchor.
@@ -235,16 +245,20 @@ async fn validates_long_chain_without_stack_overflow() {
                 _ => json!({"$anchor": name, "$ref": reference(index + 1)}),
             };
         }
-        let site =
-            Site::with(json!([{"name": "body-validation", "config": {"body_schema": schema}}]));
+        let upstream = header_driven_upstream();
+        let plugins = json!([{"name": "body-validation", "config": {"body_schema": schema}}]);
+        let gateway = restored(proxy_with_plugins(upstream.url(), plugins)).await;
         let nested =
             |depth, item| format!("{POST}\n\n{}{item}{}", "[".repeat(depth), "]".repeat(depth));
-        site.assert_responses(json!([
-            // Only arrays are valid at any depth, so the innermost array must be empty.
-            [nested(20, ""), 200],
-            [nested(20, "1"), 422],
-            [nested(100, ""), 200],
-        ]))
+        assert_responses(
+            &gateway,
+            json!([
+                // Only arrays are valid at any depth, so the innermost array must be empty.
+                [nested(20, ""), 200],
+                [nested(20, "1"), 422],
+                [nested(100, ""), 200],
+            ]),
+        )
         .await;
     }
 }
@@ -382,10 +396,9 @@ fn long_chain() -> Value {
 async fn tolerates_long_chain_only_in_resources_that_already_have_it() {
     let upstream = header_driven_upstream();
     let plugins = json!([{"name": "body-validation", "config": {"body_schema": long_chain()}}]);
-    // Resources from the configuration file may contain a chain that the Admin API would reject.
     let mut resources = proxy_with_plugins(upstream.url(), plugins.clone());
     resources["collections"] = json!([{"name": "old", "schema": long_chain()}]);
-    let gateway = TestGateway::configured(resources, json!({}));
+    let gateway = restored(resources).await;
 
     assert_existing_resources_validate(&gateway).await;
     assert_edits_only_warn_about_chain(&gateway, &plugins).await;
