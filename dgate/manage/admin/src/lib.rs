@@ -176,7 +176,7 @@ impl Admin {
         certificate(&self.config, source).map(drop)
     }
 
-    /// The address to listen on, if there is no authentication.
+    /// Returns the listen address, or `None` if the Admin API requires authentication.
     pub fn unauthenticated_address(&self) -> Option<std::net::SocketAddr> {
         let address: ListenAddr = self.address.parse().ok()?;
         (self.config.auth == AdminAuth::None).then_some(address.get())

@@ -24,7 +24,7 @@ struct Service {
     admin_port: ReservedPort,
     /// The file at startup, whose route responds with "old".
     config: Value,
-    /// The process that has taken over, which is no child of the test.
+    /// The process that has taken over, which the test did not start.
     new_pid: Option<String>,
 }
 

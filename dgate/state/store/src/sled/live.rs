@@ -5,11 +5,11 @@
 //! detected. The reader then replays the new part of the log, and tries again. Every leaf that it
 //! returns was current at some time since the reader was opened, but not all at the same time.
 
-use super::failure::{OpenFailure, checksum_error_message};
+use super::failure::OpenFailure;
 use super::log::{Log, SEGMENT};
 use super::pages::PageTable;
-use super::read_only::{Node, PageReader, in_order, invalid};
-use super::record::{self, Record};
+use super::read_only::{Node, PageReader, decode_record, in_order, invalid};
+use super::record;
 use super::recover::replay;
 use crate::Visit;
 use parking_lot::Mutex;
@@ -67,16 +67,8 @@ impl LiveReader {
             .transpose()
     }
 
-    /// Decodes a record, reassembling a large value from its chunks.
     fn decode_value(&self, sled_key: &[u8], found: &[u8]) -> Result<Vec<u8>> {
-        let damaged = || OpenFailure::Damaged(checksum_error_message(sled_key));
-        match record::decode(sled_key, found).ok_or_else(damaged)? {
-            Record::Inline(value) => Ok(value.to_vec()),
-            Record::Chunked(chunks) => chunks.keys().try_fold(Vec::new(), |mut value, key| {
-                value.extend(self.value(&key)?.ok_or_else(damaged)?);
-                Ok(value)
-            }),
-        }
+        decode_record(sled_key, found, |key| self.value(key))
     }
 
     /// Visits the entries in a range of store keys.

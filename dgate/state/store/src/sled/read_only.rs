@@ -214,16 +214,8 @@ impl ReadOnlyStore {
             .transpose()
     }
 
-    /// Decodes a record, reassembling a large value from its chunks.
     fn decode_value(&self, sled_key: &[u8], found: &[u8]) -> Result<Vec<u8>> {
-        let damaged = || OpenFailure::Damaged(checksum_error_message(sled_key));
-        match record::decode(sled_key, found).ok_or_else(damaged)? {
-            Record::Inline(value) => Ok(value.to_vec()),
-            Record::Chunked(chunks) => chunks.keys().try_fold(Vec::new(), |mut full_value, key| {
-                full_value.extend(self.value(&key)?.ok_or_else(damaged)?);
-                Ok(full_value)
-            }),
-        }
+        decode_record(sled_key, found, |key| self.value(key))
     }
 
     /// Visits the entries in a range of store keys.
@@ -397,5 +389,21 @@ impl<'a> PayloadCursor<'a> {
     fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = usize::try_from(self.number()?).ok()?;
         self.take(length)
+    }
+}
+
+/// Decodes a record, reassembling a large value from the chunks that `lookup` finds.
+pub(super) fn decode_record(
+    sled_key: &[u8],
+    found: &[u8],
+    lookup: impl Fn(&[u8]) -> Result<Option<Vec<u8>>>,
+) -> Result<Vec<u8>> {
+    let damaged = || OpenFailure::Damaged(checksum_error_message(sled_key));
+    match record::decode(sled_key, found).ok_or_else(damaged)? {
+        Record::Inline(value) => Ok(value.to_vec()),
+        Record::Chunked(chunks) => chunks.keys().try_fold(Vec::new(), |mut value, key| {
+            value.extend(lookup(&key)?.ok_or_else(damaged)?);
+            Ok(value)
+        }),
     }
 }
