@@ -27,9 +27,9 @@ pub use dgate_model::config::{
     AdminTlsConfig, AdminUser, ClusterConfig, ClusterTlsConfig, Config, ConfigError, Diagnostic,
     DnsHook, DnsProvider, DnsProviderConfig, Environment, ExternalAccount, Files, Format, Jwt,
     JwtAlgorithm, Key, LimitsConfig, ListenAddr, Loaded, LogConfig, LogFormat, LogLevel,
-    MAX_DATA_DEPTH, MAX_DEPTH, MetricsConfig, Node, NodeConfig, OnDemandConfig, PluginUse, Problem,
-    ProxyConfig, ProxyStreamsConfig, ProxyTlsConfig, Reload, SecretText, Span, StorageConfig,
-    Value, Within, check, load, load_file, parse, validate,
+    MAX_DATA_DEPTH, MAX_DEPTH, MetricsConfig, NestedError, Node, NodeConfig, OnDemandConfig,
+    PluginUse, Problem, ProxyConfig, ProxyStreamsConfig, ProxyTlsConfig, Reload, SecretText, Span,
+    StorageConfig, Value, check, load, load_file, parse, validate,
 };
 #[cfg_attr(not(dgate_full_api), doc(hidden))]
 pub use dgate_model::config::{

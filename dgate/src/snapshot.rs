@@ -10,7 +10,7 @@ pub use dgate_snapshot::{Compiler, Current, Globals, Route, Routed, Site, Snapsh
 pub mod certificates {
     pub use dgate_model::tls::ClientAuth;
     #[cfg(feature = "tls")]
-    pub use dgate_model::tls::{Handshake, Served, TlsError};
+    pub use dgate_model::tls::{Handshake, ServerCertificate, TlsError};
     pub use dgate_snapshot::certificates::Access;
     #[cfg(feature = "tls")]
     pub use dgate_snapshot::certificates::DomainTls;

@@ -1,13 +1,13 @@
 //! Tests of `acl` in a pipeline.
 
 use dgate_core::exchange::{Client, Identity};
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_core::{Body, BoxError, Error, Exchange, FieldError, Pipeline, Registry, Request, Setup};
 use dgate_plugin_acl::Acl;
 use serde_json::{Value, json};
 use tower::{Layer, ServiceExt};
 
-fn plug(config: Value) -> Result<Plugged, BoxError> {
+fn plug(config: Value) -> Result<PluginInstance, BoxError> {
     let mut registry = Registry::default();
     registry.add::<Acl>();
     let entry = registry.get("acl").unwrap();

@@ -1,6 +1,6 @@
 //! Tests of `cors` in a pipeline.
 
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_core::{
     Body, BoxError, Error, ErrorKind, FieldError, Pipeline, Registry, Request, Response, Setup,
 };
@@ -11,7 +11,7 @@ use tower::{Layer, service_fn};
 
 use crate::stack::send;
 
-fn plug(config: Value) -> Result<Plugged, BoxError> {
+fn plug(config: Value) -> Result<PluginInstance, BoxError> {
     let mut registry = Registry::default();
     registry.add::<CorsLayer>();
     registry

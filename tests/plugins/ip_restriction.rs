@@ -1,13 +1,13 @@
 //! Tests of `ip-restriction` in a pipeline.
 
 use dgate_core::exchange::Client;
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_core::{Body, BoxError, Error, Exchange, FieldError, Pipeline, Registry, Request, Setup};
 use dgate_plugin_ip_restriction::IpRestriction;
 use serde_json::{Value, json};
 use tower::{Layer, ServiceExt};
 
-fn plug(config: Value) -> Result<Plugged, BoxError> {
+fn plug(config: Value) -> Result<PluginInstance, BoxError> {
     let mut registry = Registry::default();
     registry.add::<IpRestriction>();
     registry

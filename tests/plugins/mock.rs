@@ -1,6 +1,6 @@
 //! Tests of `mock` in a pipeline.
 
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_core::{
     Body, BoxError, FieldError, HookSet, ModuleLayer, Pipeline, Registry, Request, Response, Setup,
 };
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tower::{ServiceExt, service_fn};
 
-fn plug(config: Value) -> Result<Plugged, BoxError> {
+fn plug(config: Value) -> Result<PluginInstance, BoxError> {
     let mut registry = Registry::default();
     registry.add::<Mock>();
     registry

@@ -194,7 +194,7 @@ fn admitted_by_sixteen_threads(buckets: &Buckets, key: impl Fn(u64) -> u128 + Sy
 #[test]
 fn is_accurate_with_sixteen_threads() {
     let rate = Rate::new(10_000, Duration::from_secs(1), 100).unwrap();
-    for buckets in [Buckets::one(rate), Buckets::new(rate)] {
+    for buckets in [Buckets::single(rate), Buckets::new(rate)] {
         let (admitted, elapsed) = admitted_by_sixteen_threads(&buckets, |_| 7);
         let expected = 100.0 + 10_000.0 * elapsed;
         let off = (admitted as f64 - expected).abs() / expected;

@@ -1,6 +1,6 @@
 //! Tests of `redirect` in a pipeline.
 
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_core::{
     Body, BoxError, FieldError, HookSet, ModuleLayer, Pipeline, Registry, Request, Response, Setup,
 };
@@ -8,7 +8,7 @@ use dgate_plugin_redirect::Redirect;
 use serde_json::{Value, json};
 use tower::{ServiceExt, service_fn};
 
-fn plug(config: Value) -> Result<Plugged, BoxError> {
+fn plug(config: Value) -> Result<PluginInstance, BoxError> {
     let mut registry = Registry::default();
     registry.add::<Redirect>();
     registry

@@ -3,7 +3,7 @@
 use dgate_core::Exchange;
 use dgate_core::authenticate::{hide, hide_cookies, hide_parameters};
 use dgate_core::exchange::{Client, Identity};
-use dgate_core::key::Keys;
+use dgate_core::key::KeyHasher;
 use dgate_core::upstream::HashKey;
 use http::request::Parts;
 
@@ -60,7 +60,7 @@ fn released_hashes_do_not_change() {
             "{by}"
         );
         assert_eq!(
-            Keys::new(by.parse().unwrap()).shared("limit", &ctx, &head.headers),
+            KeyHasher::new(by.parse().unwrap()).shared("limit", &ctx, &head.headers),
             account,
             "{by}"
         );

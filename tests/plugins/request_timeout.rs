@@ -10,7 +10,7 @@ use tower::{Layer, service_fn};
 
 use crate::stack::send;
 
-fn plug(config: Value) -> Result<dgate_core::plugin::Plugged, BoxError> {
+fn plug(config: Value) -> Result<dgate_core::plugin::PluginInstance, BoxError> {
     let mut registry = Registry::default();
     registry.add::<RequestTimeoutLayer>();
     let entry = registry.get("request-timeout").unwrap();

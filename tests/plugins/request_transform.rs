@@ -314,7 +314,7 @@ async fn notes_for_the_cache_stay_in_their_call() {
         RequestTransform::new(serde_json::from_value(config).unwrap(), &Setup::default()).unwrap();
     let ctx = Exchange::new(Default::default());
     let mut route = RouteInfo::default();
-    route.notes_dropped_parameters = true;
+    route.records_dropped_parameters = true;
     ctx.set_route(route.into(), Vec::new());
     let mut request = get("/?a=1", &[]);
     let call = ctx.new_call(&mut request);

@@ -1,6 +1,6 @@
 //! Building blocks for authentication plugins.
 //!
-//! A plugin checks the request's credentials and produces a [`Proof`]. An [`Access`] policy then
+//! A plugin checks the request's credentials and produces a [`AuthenticationResult`]. An [`Access`] policy then
 //! accepts or rejects the request and identifies the consumer to the upstream.
 //!
 //! The `hide*` functions remove credentials from the request so that the upstream does not receive
@@ -8,7 +8,7 @@
 //! authentication plugins can still check them.
 //!
 //! ```
-//! use dgate_core::authenticate::{Access, Proof};
+//! use dgate_core::authenticate::{Access, AuthenticationResult};
 //! use dgate_core::consumer::{Consumer, Consumers, Credential};
 //! use dgate_core::{Exchange, exchange::Client};
 //! use http::{HeaderMap, HeaderValue};
@@ -19,9 +19,9 @@
 //! let ctx = Exchange::new(Client::default());
 //! let mut headers = HeaderMap::new();
 //!
-//! let refused = access.admit(&ctx, &mut headers, Proof::Missing).unwrap_err();
+//! let refused = access.admit(&ctx, &mut headers, AuthenticationResult::Missing).unwrap_err();
 //! assert_eq!(refused.status(), 401);
-//! let proof = all.by_key("s3cret").map_or(Proof::Wrong("no such key"), Proof::from);
+//! let proof = all.by_key("s3cret").map_or(AuthenticationResult::Wrong("no such key"), AuthenticationResult::from);
 //! access.admit(&ctx, &mut headers, proof).unwrap();
 //! assert_eq!(headers["x-consumer-username"], "ann");
 //! assert_eq!(ctx.identity().unwrap().name, "ann");
@@ -47,8 +47,7 @@ pub const X_CREDENTIAL_IDENTIFIER: HeaderName = HeaderName::from_static("x-crede
 
 /// The result of checking the credentials of a request.
 #[derive(Clone, Debug)]
-#[doc(alias = "AuthenticationResult")]
-pub enum Proof {
+pub enum AuthenticationResult {
     /// The request has no credentials of this kind.
     Missing,
     /// The credentials are invalid. Contains the reason to report to the client.
@@ -63,7 +62,7 @@ pub enum Proof {
 }
 
 /// Updates the credential's last-used time, so the caller must have verified the credential.
-impl From<Found<'_>> for Proof {
+impl From<Found<'_>> for AuthenticationResult {
     fn from(found: Found<'_>) -> Self {
         found.record_use();
         Self::Of {
@@ -158,27 +157,27 @@ impl Access {
         &self,
         ctx: &Exchange,
         headers: &mut HeaderMap,
-        proof: Proof,
+        proof: AuthenticationResult,
     ) -> Result<(), Error> {
-        let is_authenticated = matches!(proof, Proof::Of { .. });
+        let is_authenticated = matches!(proof, AuthenticationResult::Of { .. });
         let (identity, credential) = match proof {
-            Proof::Of {
+            AuthenticationResult::Of {
                 identity,
                 credential,
             } => (identity, credential),
-            Proof::Wrong(reason) => {
-                return Err(refusal(&self.invalid_challenge).with_detail(reason));
+            AuthenticationResult::Wrong(reason) => {
+                return Err(unauthorized(&self.invalid_challenge).with_detail(reason));
             }
-            Proof::Missing => match &self.anonymous {
+            AuthenticationResult::Missing => match &self.anonymous {
                 Some(name) => (self.anonymous_identity(ctx, name)?, None),
-                None => return Err(refusal(&self.missing_challenge)),
+                None => return Err(unauthorized(&self.missing_challenge)),
             },
         };
         let route = ctx.route().map_or("", |route| &*route.name);
         let is_in_scope = identity.is_in_scopes(&self.scopes);
         if identity.is_disabled() || !is_in_scope || !identity.may_use_route(route) {
             if !is_authenticated {
-                return Err(refusal(&self.missing_challenge));
+                return Err(unauthorized(&self.missing_challenge));
             }
             let detail = if identity.is_disabled() {
                 "the consumer is disabled: contact the operator of this API"
@@ -324,8 +323,11 @@ pub(crate) fn share_hidden_credentials(from: &Exchange, to: &Exchange) {
 
 /// Returns the values that the client sent in a credentials header, even if an outer plugin has
 /// removed the header.
-#[doc(alias = "original_header_values")]
-pub fn shown(ctx: &Exchange, headers: &HeaderMap, name: &HeaderName) -> SmallVec<[HeaderValue; 1]> {
+pub fn original_header_values(
+    ctx: &Exchange,
+    headers: &HeaderMap,
+    name: &HeaderName,
+) -> SmallVec<[HeaderValue; 1]> {
     let locals = ctx.locals();
     let hidden = locals.get::<HiddenHeaders>().map_or(&[][..], |all| &all.0);
     let matching = hidden.iter().filter(|(hidden, _)| hidden == name);
@@ -347,7 +349,7 @@ pub fn shown(ctx: &Exchange, headers: &HeaderMap, name: &HeaderName) -> SmallVec
 }
 
 /// Removes a credentials header from a request. Inner authentication plugins can still read the
-/// client's original values with [`shown`].
+/// client's original values with [`original_header_values`].
 pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
     let Ok(header::Entry::Occupied(entry)) = headers.try_entry(name) else {
         return;
@@ -369,10 +371,10 @@ pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
 }
 
 /// Removes the named cookies from a request. Inner authentication plugins can still read them
-/// with [`shown`].
+/// with [`original_header_values`].
 pub fn hide_cookies(ctx: &Exchange, headers: &mut HeaderMap, names: &[String]) {
-    // A cookie that replaces a hidden one is meant for the upstream, so `shown` omits it.
-    let lines = shown(ctx, headers, &header::COOKIE);
+    // A cookie that replaces a hidden one is meant for the upstream, so `original_header_values` omits it.
+    let lines = original_header_values(ctx, headers, &header::COOKIE);
     let pairs: SmallVec<[HeaderValue; 1]> = lines
         .iter()
         .flat_map(cookie::in_line)
@@ -385,7 +387,7 @@ pub fn hide_cookies(ctx: &Exchange, headers: &mut HeaderMap, names: &[String]) {
     }
 }
 
-/// Records cookies that the caller has removed, so that [`shown`] still includes them.
+/// Records cookies that the caller has removed, so that [`original_header_values`] still includes them.
 pub(crate) fn record_hidden_cookies(ctx: &Exchange, pairs: &[HeaderValue]) {
     let record = |HiddenCookies(hidden): &mut HiddenCookies| {
         hidden.retain(|existing| !pairs.contains(existing));
@@ -466,22 +468,20 @@ pub fn retain_values(
 }
 
 /// Returns the original request URI if a plugin has removed credentials from it.
-#[doc(alias = "original_uri")]
-pub fn shown_target(ctx: &Exchange) -> Option<Uri> {
+pub fn original_uri(ctx: &Exchange) -> Option<Uri> {
     Some(ctx.locals().get::<UriWithCredentials>()?.0.clone())
 }
 
 /// Returns the path as the client sent it, which is also the form that the upstream receives.
 /// `path` is the request's current path, in which the gateway has resolved dot segments.
-#[doc(alias = "original_path")]
-pub fn shown_path<'a>(ctx: &'a Exchange, path: &'a str) -> &'a str {
+pub fn original_path<'a>(ctx: &'a Exchange, path: &'a str) -> &'a str {
     ctx.original_path()
         .and_then(|original| original.as_sent(path, ""))
         .unwrap_or(path)
 }
 
 /// Replaces the request URI with `stripped_uri`, a copy that omits the credentials.
-/// [`shown_target`] still returns the original URI.
+/// [`original_uri`] still returns the original URI.
 pub fn hide_in_target(ctx: &Exchange, target: &mut Uri, stripped_uri: Uri) {
     let original_uri = std::mem::replace(target, stripped_uri);
     let remaining: Vec<_> = raw_parameters(target).collect();
@@ -519,7 +519,7 @@ pub(crate) fn hide_parameters_again(ctx: &Exchange, target: &mut Uri) {
 }
 
 /// Removes the query parameters with these decoded names, and keeps the others byte for byte.
-/// [`shown_target`] still returns the original URI.
+/// [`original_uri`] still returns the original URI.
 ///
 /// # Errors
 /// The remaining URI is invalid.
@@ -543,8 +543,7 @@ pub fn hide_parameters(ctx: &Exchange, target: &mut Uri, names: &[String]) -> Re
 }
 
 /// Creates a 401 error with the given `WWW-Authenticate` challenge.
-#[doc(alias = "unauthorized")]
-pub fn refusal(challenge: &HeaderValue) -> Error {
+pub fn unauthorized(challenge: &HeaderValue) -> Error {
     Error::new(ErrorKind::Unauthorized).with_header(header::WWW_AUTHENTICATE, challenge.clone())
 }
 
@@ -607,9 +606,12 @@ mod tests {
         Access::new(HeaderValue::from_static("Key")).among(Arc::new(all))
     }
 
-    fn proof(access: &Access, key: &str) -> Proof {
+    fn proof(access: &Access, key: &str) -> AuthenticationResult {
         let all = access.consumers.as_ref().unwrap();
-        all.by_key(key).map_or(Proof::Wrong("no"), Proof::from)
+        all.by_key(key).map_or(
+            AuthenticationResult::Wrong("no"),
+            AuthenticationResult::from,
+        )
     }
 
     fn empty_request() -> (Exchange, HeaderMap) {
@@ -641,7 +643,7 @@ mod tests {
         let access = access().challenge_when_wrong(invalid_challenge);
         for (key, challenge) in [(None, "Key"), (Some("k-eve"), "Key error=\"x\"")] {
             let (ctx, mut headers) = empty_request();
-            let proof = key.map_or(Proof::Missing, |key| proof(&access, key));
+            let proof = key.map_or(AuthenticationResult::Missing, |key| proof(&access, key));
             let error = access.admit(&ctx, &mut headers, proof).unwrap_err();
             assert_eq!(error.code(), "unauthorized");
             let (name, value) = &error.headers()[0];
@@ -658,9 +660,11 @@ mod tests {
         let access = access().anonymous(Some("guest".into()));
         let (ctx, mut headers) = empty_request();
         access
-            .admit(&ctx, &mut headers, Proof::Wrong("no"))
+            .admit(&ctx, &mut headers, AuthenticationResult::Wrong("no"))
             .unwrap_err();
-        access.admit(&ctx, &mut headers, Proof::Missing).unwrap();
+        access
+            .admit(&ctx, &mut headers, AuthenticationResult::Missing)
+            .unwrap();
         assert_eq!(headers[X_CONSUMER_USERNAME], "guest");
         assert!(!headers.contains_key(X_CREDENTIAL_IDENTIFIER));
         // A consumer that a later plugin recognises replaces the anonymous one.
@@ -669,7 +673,7 @@ mod tests {
         assert_eq!(headers[X_CONSUMER_USERNAME], "ann");
         assert_eq!(ctx.identity().unwrap().name, "ann");
         // The first authenticated consumer takes precedence.
-        for later in [Proof::Missing, proof(&access, "k-bob")] {
+        for later in [AuthenticationResult::Missing, proof(&access, "k-bob")] {
             access.admit(&ctx, &mut headers, later).unwrap();
             assert_eq!(headers[X_CONSUMER_USERNAME], "ann");
             assert_eq!(ctx.identity().unwrap().name, "ann");
@@ -677,7 +681,7 @@ mod tests {
         let nobody = access.anonymous(Some("nobody".into()));
         let (ctx, mut headers) = empty_request();
         let error = nobody
-            .admit(&ctx, &mut headers, Proof::Missing)
+            .admit(&ctx, &mut headers, AuthenticationResult::Missing)
             .unwrap_err();
         assert_eq!(error.status(), 500);
     }
@@ -687,9 +691,10 @@ mod tests {
         let strict = access();
         let (ctx, mut headers) = empty_request();
         let lax = strict.clone().anonymous(Some("guest".into()));
-        lax.admit(&ctx, &mut headers, Proof::Missing).unwrap();
+        lax.admit(&ctx, &mut headers, AuthenticationResult::Missing)
+            .unwrap();
         let error = strict
-            .admit(&ctx, &mut headers, Proof::Missing)
+            .admit(&ctx, &mut headers, AuthenticationResult::Missing)
             .unwrap_err();
         assert_eq!(error.status(), 401);
     }

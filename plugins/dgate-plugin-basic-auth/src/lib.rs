@@ -19,13 +19,13 @@
 
 mod users;
 
-use dgate_core::authenticate::{self, Access, Proof};
+use dgate_core::authenticate::{self, Access, AuthenticationResult};
 use dgate_core::consumer::{
     BasicCredential, Consumers, Credential, DEFAULT_SCOPE, Found, IdentitySource, ScopedConsumers,
 };
-use dgate_core::key::{Key, Keys};
+use dgate_core::key::{Key, KeyHasher};
 use dgate_core::password::{self, Limits, Verdict, Verifier};
-use dgate_core::plugin::{CacheRole, Fact, Login, Recognition, Sensitive};
+use dgate_core::plugin::{CacheRole, CredentialMatch, Fact, Login, Sensitive};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
@@ -39,8 +39,10 @@ use users::LocalUsers;
 
 /// Longer passwords are rejected without hashing them.
 const MAX_PASSWORD: usize = 4096;
-const WRONG_CREDENTIALS: Proof = Proof::Wrong("wrong user name or password");
-const MALFORMED: Proof = Proof::Wrong("the credentials are malformed");
+const WRONG_CREDENTIALS: AuthenticationResult =
+    AuthenticationResult::Wrong("wrong user name or password");
+const MALFORMED: AuthenticationResult =
+    AuthenticationResult::Wrong("the credentials are malformed");
 
 /// Authenticates consumers by user name and password (RFC 7617).
 #[non_exhaustive]
@@ -189,27 +191,32 @@ impl BasicAuth {
     /// Builds the proof for a verified user. Users from `users_file` inherit the groups and
     /// metadata of the consumer with the same name. Inline `users` do not, because their author may
     /// lack permission to manage consumers.
-    fn build_proof(&self, ctx: &Exchange, found: Found<'_>) -> Proof {
+    fn build_proof(&self, ctx: &Exchange, found: Found<'_>) -> AuthenticationResult {
         if matches!(self.local_users, Some(LocalUsers::File(_)))
             && let Some(consumers) = self.access.consumers(ctx)
             && let Some(identity) = consumers.by_name(&found.consumer.name)
         {
-            return Proof::Of {
+            return AuthenticationResult::Of {
                 identity: identity.clone(),
                 credential: found.credential_id(),
             };
         }
-        let mut proof = Proof::from(found);
+        let mut proof = AuthenticationResult::from(found);
         if self.local_users.is_some()
-            && let Proof::Of { identity, .. } = &mut proof
+            && let AuthenticationResult::Of { identity, .. } = &mut proof
         {
             Arc::make_mut(identity).source = IdentitySource::External;
         }
         proof
     }
 
-    fn admit(&self, ctx: &Exchange, req: &mut Request, proof: Proof) -> Result<(), Error> {
-        let has_credentials = !matches!(proof, Proof::Missing);
+    fn admit(
+        &self,
+        ctx: &Exchange,
+        req: &mut Request,
+        proof: AuthenticationResult,
+    ) -> Result<(), Error> {
+        let has_credentials = !matches!(proof, AuthenticationResult::Missing);
         self.access.admit(ctx, req.headers_mut(), proof)?;
         if self.hide && has_credentials {
             authenticate::hide(ctx, req.headers_mut(), &header::AUTHORIZATION);
@@ -235,7 +242,7 @@ fn strip_basic_scheme(value: &[u8]) -> Option<&[u8]> {
 
 /// Reads the user name and the password. Headers with other schemes are for other plugins.
 fn read_credentials(ctx: &Exchange, headers: &HeaderMap) -> PresentedCredentials {
-    let values = authenticate::shown(ctx, headers, &header::AUTHORIZATION);
+    let values = authenticate::original_header_values(ctx, headers, &header::AUTHORIZATION);
     let mut credentials = values
         .iter()
         .filter_map(|value| strip_basic_scheme(value.as_bytes()));
@@ -245,7 +252,7 @@ fn read_credentials(ctx: &Exchange, headers: &HeaderMap) -> PresentedCredentials
     if credentials.next().is_some() {
         return PresentedCredentials::Malformed;
     }
-    match password::of_header(text) {
+    match password::decode_basic_credentials(text) {
         Some((name, password)) if password.len() <= MAX_PASSWORD => {
             PresentedCredentials::User { name, password }
         }
@@ -283,7 +290,7 @@ async fn verify(
     ctx: &Exchange,
 ) -> Verdict {
     /// For IPv6, a client is a /64 network.
-    static CLIENTS: LazyLock<Keys> = LazyLock::new(|| Keys::new(Key::ClientIp));
+    static CLIENTS: LazyLock<KeyHasher> = LazyLock::new(|| KeyHasher::new(Key::ClientIp));
     match &basic.password_hash {
         // Shadow requests must not occupy the verification queue.
         Some(_) if ctx.is_shadow() => {
@@ -305,12 +312,12 @@ fn recognize(
     value: &str,
     consumers: ScopedConsumers<'_>,
     local_users: Option<&LocalUsers>,
-) -> Recognition {
+) -> CredentialMatch {
     let Some(text) = strip_basic_scheme(value.as_bytes()) else {
-        return Recognition::Ignored;
+        return CredentialMatch::Ignored;
     };
-    let Some((name, _)) = password::of_header(text) else {
-        return Recognition::Refused;
+    let Some((name, _)) = password::decode_basic_credentials(text) else {
+        return CredentialMatch::Refused;
     };
     if let Some(local_users) = local_users {
         // A file that is currently unreadable may still contain the user.
@@ -318,13 +325,13 @@ fn recognize(
             .get()
             .is_some_and(|users| users.owner_of_username(&name).is_none());
         if lacks_user {
-            return Recognition::Refused;
+            return CredentialMatch::Refused;
         }
-        return Recognition::Accepted(None);
+        return CredentialMatch::Accepted(None);
     }
     match consumers.owner_of_username(&name) {
-        Some(owner) => Recognition::Accepted(Some(owner.to_owned())),
-        None => Recognition::Refused,
+        Some(owner) => CredentialMatch::Accepted(Some(owner.to_owned())),
+        None => CredentialMatch::Refused,
     }
 }
 
@@ -360,7 +367,7 @@ impl Plugin for BasicAuth {
     /// users file must be checked for changes.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let proof = match read_credentials(ctx, req.headers()) {
-            PresentedCredentials::Missing => Proof::Missing,
+            PresentedCredentials::Missing => AuthenticationResult::Missing,
             PresentedCredentials::Malformed => MALFORMED,
             PresentedCredentials::User { .. }
                 if self.local_users.as_ref().is_some_and(LocalUsers::is_due) =>

@@ -27,7 +27,7 @@ impl CacheableRequest {
     pub(crate) fn was_forwarded(&self) -> bool {
         self.handler_report
             .as_ref()
-            .is_some_and(|handler_report| handler_report.has_passed_on())
+            .is_some_and(|handler_report| handler_report.has_called_next())
     }
 
     pub(crate) fn has_reached_handler(&self) -> bool {
@@ -49,7 +49,7 @@ impl CacheableRequest {
             return false;
         }
         let has_become_personal = match self.client_identity_level {
-            IdentityLevel::Anonymous | IdentityLevel::WithCookies => self.ctx.is_personal(),
+            IdentityLevel::Anonymous | IdentityLevel::WithCookies => self.ctx.is_user_specific(),
             IdentityLevel::Authenticated => false,
             IdentityLevel::Consumer => self.ctx.consumer_key().is_none(),
         };

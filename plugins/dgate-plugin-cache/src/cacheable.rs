@@ -192,7 +192,7 @@ impl CacheableRequest {
             .filter(|host| Some(*host) != public_host.as_ref());
         let rewritten_target = if_different(path_and_query(req.uri()), path_and_query(&target));
         let path = req.uri().path();
-        let original_path = if_different(dgate_core::authenticate::shown_path(ctx, path), path);
+        let original_path = if_different(dgate_core::authenticate::original_path(ctx, path), path);
         // The scope's memory address identifies the current version of the route.
         let route = ctx
             .cache_scope()
@@ -203,7 +203,7 @@ impl CacheableRequest {
         let may_require_auth = ctx.route().is_some_and(|route| route.may_require_auth);
         // Everything that can make the same route and URL produce a different response.
         let overrides = (
-            ctx.diverting_rollout(),
+            ctx.rerouting_rollout_id(),
             ctx.chosen_service(),
             ctx.target().map(|target| target.to_string()),
             choice.map(|choice| choice.version),
@@ -232,7 +232,7 @@ impl CacheableRequest {
             client_identity_level: identity_level,
             selection_context: shared.selection_context(ctx),
             is_head: req.method() == http::Method::HEAD,
-            will_be_compressed: Encodings::is_announced(ctx),
+            will_be_compressed: Encodings::is_compression_enabled(ctx),
             original_accept_encoding: None,
             handler_report: None,
             review: None,
@@ -243,7 +243,7 @@ impl CacheableRequest {
     /// Restores the client's original identity level if plugins only added a static credential and
     /// did not identify the client.
     pub(crate) fn ignore_added_credentials(&mut self, before_plugins: IdentityLevel) {
-        if before_plugins == self.identity_level || self.ctx.is_personal() {
+        if before_plugins == self.identity_level || self.ctx.is_user_specific() {
             return;
         }
         if self.ctx.credential_source() == Some(CredentialSource::Configuration) {
@@ -403,7 +403,7 @@ impl CacheableRequest {
         if self.will_be_compressed {
             // Let the `compress` plugin reuse or store compressed copies of this body.
             let encodings = entry.encodings.get_or_init(|| self.new_encodings(entry));
-            encodings.clone().offer(&self.ctx);
+            encodings.clone().attach(&self.ctx);
         }
         let mut response = Response::new(if self.is_head {
             Body::empty()

@@ -55,7 +55,7 @@ impl ClientRequest {
 /// Removes the query parameters that later plugins dropped. Returns `None` if none were recorded.
 pub(crate) fn without_dropped_parameters(ctx: &Exchange, target: &Uri) -> Option<Uri> {
     let query = target.query()?;
-    if !ctx.route()?.notes_dropped_parameters {
+    if !ctx.route()?.records_dropped_parameters {
         return None;
     }
     let DroppedParameters(dropped) = ctx.dropped_parameters()?;

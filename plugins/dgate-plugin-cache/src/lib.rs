@@ -70,7 +70,7 @@ pub struct Cache {
 impl Plugin for Cache {
     const NAME: &'static str = "cache";
     const CACHE_ROLE: CacheRole = CacheRole::Stores;
-    const ADMITS_EVERYBODY: bool = true;
+    const NEVER_AUTHENTICATES: bool = true;
     const PASSES_ON: bool = true;
     type Config = CacheConfig;
 

@@ -19,8 +19,8 @@ use crate::flights::{FailedRequest, Failure, FlightRole, FlightWaiter};
 use crate::stale_if_error::StaleFallback;
 use crate::vary::CacheKey;
 use dgate_core::content::is_signed;
-use dgate_core::exchange::{CacheResult, MissEnd, ServiceChoice};
-use dgate_core::upstream::HoldCookies;
+use dgate_core::exchange::{CacheMissOutcome, CacheResult, ServiceChoice};
+use dgate_core::upstream::SuppressStickyCookies;
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, Next, Request, Response};
 use http::{HeaderMap, HeaderValue, Uri, header};
 use std::sync::Arc;
@@ -148,13 +148,13 @@ pub(crate) async fn serve(
     // session cookie until the cache has processed the response.
     let is_outermost = cacheable.caller_review.is_none();
     if is_outermost {
-        HoldCookies::begin(ctx);
+        SuppressStickyCookies::begin(ctx);
     }
     // The miss path has a large future. Boxing it keeps it out of this function's future, which
     // every cache hit would otherwise have to allocate and move.
     let mut response = Box::pin(miss(cacheable, cached_entry, directives, req, next)).await?;
     if is_outermost {
-        HoldCookies::release(ctx, response.headers_mut());
+        SuppressStickyCookies::release(ctx, response.headers_mut());
     }
     Ok(response)
 }
@@ -308,11 +308,11 @@ async fn miss(
     ctx.begin_cache_miss();
     let result = fetching.await;
     let end = if has_failed(&ctx, &result) {
-        MissEnd::Failed
+        CacheMissOutcome::Failed
     } else if shared.flights.is_unshared(key) {
-        MissEnd::Unshared
+        CacheMissOutcome::Unshared
     } else {
-        MissEnd::Shared
+        CacheMissOutcome::Shared
     };
     ctx.end_cache_miss(end);
     result
@@ -458,7 +458,7 @@ async fn bypass(
         remove_tags(response.headers_mut());
         // An earlier handler may have sent another request through the cache, whose sticky session
         // cookie is still deferred.
-        HoldCookies::release(ctx, response.headers_mut());
+        SuppressStickyCookies::release(ctx, response.headers_mut());
     }
     let has_reached_a_service = || ctx.fallbacks().fixed == fallbacks.fixed;
     if !is_safe && response.status().as_u16() < 400 && has_reached_a_service() {

@@ -3,7 +3,7 @@
 
 use crate::config::CacheConfig;
 use crate::directives::{Directives, MAX_LIFETIME, age, date};
-use dgate_core::authenticate::shown;
+use dgate_core::authenticate::original_header_values;
 use dgate_core::content::{MediaTypes, is_stream};
 use dgate_core::units::Statuses;
 use dgate_core::{Exchange, FieldError, Request, cookie};
@@ -217,7 +217,7 @@ impl Policy {
         if ctx.is_shadow() || self.bypass_headers.iter().any(was_sent) {
             return bypass("a header matches `bypass.headers`");
         }
-        if ctx.is_personal() {
+        if ctx.is_user_specific() {
             return Some(IdentityLevel::Authenticated);
         }
         Some(identity_level)

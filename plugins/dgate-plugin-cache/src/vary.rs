@@ -2,9 +2,9 @@
 //! seed.
 
 use dgate_core::Exchange;
-use dgate_core::authenticate::shown;
+use dgate_core::authenticate::original_header_values;
 use dgate_core::content::{is_encoded, list_items};
-use dgate_core::key::Bits;
+use dgate_core::key::IdentityHasher;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 
@@ -12,7 +12,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 pub(crate) type CacheKey = u128;
 
 /// A pass-through hasher for maps keyed by [`CacheKey`], which is already a hash.
-pub(crate) type CacheKeyHasher = BuildHasherDefault<Bits>;
+pub(crate) type CacheKeyHasher = BuildHasherDefault<IdentityHasher>;
 
 #[derive(Default)]
 pub(crate) struct Seed(RandomState);

@@ -77,7 +77,7 @@ fn report_authentication(config: &CacheConfig, setup: &Setup) {
         "on an authenticated route, `{field}` applies only to responses with `Cache-Control: public`: send that for shared content, \
          or set `per_consumer: true` if authentication identifies a consumer, which `forward-auth` does not"
     );
-    setup.warn_behind_login(format!("/{field}"), detail);
+    setup.warn_if_authentication_required(format!("/{field}"), detail);
 }
 
 fn report_ignored_headers(config: &CacheConfig, setup: &Setup) {

@@ -134,7 +134,7 @@ async fn compress_or_reuse(
     // only.
     if let Some(encoding_cache) = encoding_cache
         && let Ok(existing) = encoding_cache
-            .get_or_make(encoding_index, ready(Err(())))
+            .get_or_compress(encoding_index, ready(Err(())))
             .await
     {
         return Ok(Some(existing));
@@ -154,7 +154,7 @@ async fn compress_or_reuse(
         compressed.map(|compressed| Bytes::copy_from_slice(&compressed))
     };
     encoding_cache
-        .get_or_make(encoding_index, make)
+        .get_or_compress(encoding_index, make)
         .await
         .map(Some)
 }

@@ -141,7 +141,7 @@ impl Answer for Compress {
         ctx.set_call_var(Innermost(Arc::as_ptr(&rules).addr()));
         // Tell the cache whether the response will be compressed, so that it can fetch one
         // uncompressed copy for all encodings.
-        Encodings::announce(&ctx, rules.is_enabled());
+        Encodings::set_compression_enabled(&ctx, rules.is_enabled());
         let request_info = rules.request_info(&req);
         if rules.is_enabled() && !self.layer.has_guard {
             rules.prepare_request(&ctx, &mut req);

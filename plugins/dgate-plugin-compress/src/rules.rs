@@ -2,8 +2,8 @@
 
 use crate::config::{CompressConfig, Encoding, Levels};
 use dgate_core::content::{
-    MediaTypes, about_another_body, accepted_encodings, declared_length, is_encoded, is_stream,
-    list_items, restore_if_match,
+    MediaTypes, accepted_encodings, declared_length, invalidate_body_headers, is_encoded,
+    is_stream, list_items, restore_if_match,
 };
 use dgate_core::hook::require_whole_body;
 use dgate_core::metrics::Counter;
@@ -176,7 +176,7 @@ impl CompressionRules {
         let encoding = request_info.encoding?;
         if status == StatusCode::NOT_MODIFIED && request_info.has_weak_tag {
             // The client cached a compressed response, so the 304 must carry the same weak ETag.
-            about_another_body(headers, true);
+            invalidate_body_headers(headers, true);
         }
         let has_full_body = !matches!(status.as_u16(), 204..=206 | 304)
             && !headers.contains_key(header::CONTENT_RANGE);
@@ -238,7 +238,7 @@ pub(crate) fn set_encoding_headers(
     length: Option<usize>,
 ) {
     // Weaken the ETag and remove headers that describe the uncompressed bytes.
-    about_another_body(headers, false);
+    invalidate_body_headers(headers, false);
     headers.insert(
         header::CONTENT_ENCODING,
         HeaderValue::from_static(encoding.name()),

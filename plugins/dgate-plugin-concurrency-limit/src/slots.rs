@@ -3,7 +3,7 @@
 
 use dgate_core::Key;
 use dgate_core::concurrency_limiter::{AdmissionLimits, Allowance, ConcurrencyLimiter, Permit};
-use dgate_core::key::{Bits, Keys};
+use dgate_core::key::{IdentityHasher, KeyHasher};
 use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::HashMap;
@@ -13,14 +13,14 @@ use std::sync::Arc;
 /// Number of shards, so that requests with different keys rarely need the same lock.
 const SHARDS: usize = 64;
 
-type Shard = HashMap<u128, Arc<ConcurrencyLimiter>, BuildHasherDefault<Bits>>;
+type Shard = HashMap<u128, Arc<ConcurrencyLimiter>, BuildHasherDefault<IdentityHasher>>;
 
 /// The limiters for all keys. Only keys with an active or queued request are stored, which bounds
 /// memory usage.
 #[derive(Debug)]
 pub(crate) struct KeyedLimiters {
     /// Computes a request's key, such as a hash of its IP address.
-    pub(crate) keys: Keys,
+    pub(crate) keys: KeyHasher,
     /// The concurrency limit, queue length and queue timeout for each key.
     pub(crate) allowance: Allowance,
     by_key: LimiterMap,
@@ -43,7 +43,7 @@ impl KeyedLimiters {
                 Key::Global => LimiterMap::Global(Arc::default()),
                 _ => LimiterMap::Sharded((0..SHARDS).map(|_| Mutex::default()).collect()),
             },
-            keys: Keys::new(by),
+            keys: KeyHasher::new(by),
             allowance,
             _zones: None,
         }
@@ -78,7 +78,7 @@ impl KeyedLimiters {
         limits: AdmissionLimits,
     ) -> Option<KeyedPermit> {
         let entry = self.entry(key);
-        let permit = entry.limiter.as_ref()?.enter(limits).await?;
+        let permit = entry.limiter.as_ref()?.acquire(limits).await?;
         Some(KeyedPermit {
             _permit: permit,
             _entry: entry,

@@ -221,7 +221,7 @@ fn log_disallowed_origin(ctx: &Exchange, origin: &str) {
     // Browsers also send `Origin` to the page's own site, which needs no permission.
     let address = ctx.client().address.as_ref();
     if !address.is_some_and(|address| address.same_origin) {
-        ctx.note_refusal(format!("cors does not allow the origin `{origin}`"));
+        ctx.record_denial(format!("cors does not allow the origin `{origin}`"));
     }
 }
 
@@ -273,7 +273,7 @@ impl Plugin for CorsLayer {
     // Browsers send preflights without credentials, so this plugin must respond before
     // authentication can reject them. Only one instance applies, because two policies could
     // conflict.
-    const DECIDES_ALONE: bool = true;
+    const EXCLUSIVE: bool = true;
     type Config = CorsConfig;
 
     fn new(config: CorsConfig, setup: &Setup) -> Result<Self, BoxError> {
@@ -338,7 +338,7 @@ impl Service<Request> for Cors {
             .as_deref()
             .filter(|_| handles_preflight)
             .cloned();
-        let is_grpc_web = Variant::of_call(&req).is_some_and(Variant::is_web);
+        let is_grpc_web = Variant::from_request(&req).is_some_and(Variant::is_web);
         let future = self.inner.call(req);
         Box::pin(async move {
             let Ok(mut response) = future.await;

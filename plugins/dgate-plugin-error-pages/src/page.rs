@@ -140,7 +140,7 @@ impl PreparedPage {
                     placeholders,
                     &field_pointer("body"),
                     &body,
-                    Escape::of_content_type(&content_type),
+                    Escape::from_content_type(&content_type),
                 )?;
                 template.map_or_else(|| Content::Text(body.into()), Content::Template)
             }

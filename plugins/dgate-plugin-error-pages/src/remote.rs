@@ -89,7 +89,7 @@ impl RemotePage {
             Ok(Ok(other)) => format!("the response has status {}", other.status().as_u16()),
             Ok(Err(failure)) => {
                 let failure = Error::classify(failure);
-                failure.cause_text().unwrap_or_else(|| failure.to_string())
+                failure.error_chain().unwrap_or_else(|| failure.to_string())
             }
             Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
         };

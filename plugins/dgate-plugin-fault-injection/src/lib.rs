@@ -116,7 +116,7 @@ impl ParsedAbort {
     fn error(&self, req: &Request) -> Error {
         let error = Error::new(ErrorKind::Injected).with_status(self.status);
         if let Some(code) = self.grpc_status
-            && Variant::of_call(req).is_some()
+            && Variant::from_request(req).is_some()
         {
             return error.with_header(grpc::STATUS, code.into());
         }

@@ -31,7 +31,7 @@ mod tags;
 mod variants;
 
 use dgate_core::content::FromFiles;
-use dgate_core::layer::rewrite::{path_of_client, path_of_upstream, trailing_slash_redirect};
+use dgate_core::layer::rewrite::{original_path, trailing_slash_redirect, upstream_path};
 use dgate_core::plugin::{Behavior, CacheRole};
 use dgate_core::transform::{HeaderOperations, Operations};
 use dgate_core::{
@@ -203,7 +203,7 @@ enum Action {
 impl Plugin for Files {
     const NAME: &'static str = "files";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
-    const ADMITS_EVERYBODY: bool = true;
+    const NEVER_AUTHENTICATES: bool = true;
     type Config = FilesConfig;
 
     fn new(config: FilesConfig, setup: &Setup) -> Result<Self, BoxError> {
@@ -275,7 +275,7 @@ impl Plugin for Files {
             return Box::pin(self.download(ctx, prefix, req, next)).await;
         }
         let (head, body) = req.into_parts();
-        let path = path_of_upstream(ctx, head.uri.path());
+        let path = upstream_path(ctx, head.uri.path());
         let name = decode_name(path);
         let has_service = route_has_service(ctx);
         let lookup = if self.needs_lookup(&head.method, has_service) {
@@ -539,7 +539,7 @@ impl Files {
     }
 
     async fn list(&self, folder: &str, head: &Parts) -> Result<Response, Error> {
-        let path = path_of_client(head).to_string();
+        let path = original_path(head).to_string();
         let response = listing::respond(&self.root, folder, &path).await;
         let mut response = response.map_err(|error| self.read_error(error))?;
         response.extensions_mut().insert(FromFiles);
@@ -547,7 +547,7 @@ impl Files {
     }
 
     fn redirect_to_folder(&self, ctx: &Exchange, head: Parts) -> Result<Response, Error> {
-        let mut response = trailing_slash_redirect(ctx, &path_of_client(&head), head.uri.query());
+        let mut response = trailing_slash_redirect(ctx, &original_path(&head), head.uri.query());
         if let Some(origin) = &self.redirect_origin {
             origin.make_absolute(ctx, head, response.headers_mut())?;
         }
@@ -649,7 +649,7 @@ fn is_read(method: &Method) -> bool {
 /// Whether to redirect to the directory path with a trailing slash, so that relative links in the
 /// index work. The route must also match the redirected request.
 fn needs_slash(ctx: &Exchange, head: &Parts) -> bool {
-    let path = path_of_client(head);
+    let path = original_path(head);
     let is_catch_all = |pattern: &String| {
         pattern.ends_with("**") || pattern.contains("{*") || pattern.starts_with('~')
     };

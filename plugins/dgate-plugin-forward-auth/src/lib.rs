@@ -299,7 +299,7 @@ impl Plugin for ForwardAuth {
             });
             // An error handler may build a new response, which lacks the headers that were taken.
             let all = all_client_headers(ctx);
-            dgate_core::reply::complete_handled(ctx, move |_, res| {
+            dgate_core::reply::on_error_handler_response(ctx, move |_, res| {
                 add_client_headers(all.clone(), res)
             });
         }
@@ -374,7 +374,7 @@ impl ForwardAuth {
                 .with_cause("the `forward-auth` plugin's `address` points to a route that also uses this plugin")
                 .into());
         }
-        let cause = error.cause_text().unwrap_or_else(|| error.to_string());
+        let cause = error.error_chain().unwrap_or_else(|| error.to_string());
         let address = &self.origin;
         self.report_outage(&cause);
         if !self.fail_open {

@@ -2,7 +2,7 @@
 
 use crate::Style;
 use crate::names::HeaderPatterns;
-use dgate_core::authenticate::{drop_all, is_of_family, is_same_name, shown, shown_path};
+use dgate_core::authenticate::{drop_all, is_of_family, is_same_name, original_path, shown};
 use dgate_core::transform::is_framing;
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, FieldError, Request};
 use http::uri::Authority;
@@ -51,7 +51,7 @@ pub(crate) fn headers(
     style: Style,
 ) -> Result<HeaderMap, BoxError> {
     // The service and the upstream might resolve the path differently.
-    if has_parent_segment(shown_path(ctx, req.uri().path())) {
+    if has_parent_segment(original_path(ctx, req.uri().path())) {
         let detail = "the path is ambiguous: send it without `..` segments";
         return Err(Error::new(ErrorKind::BadRequest).with_detail(detail).into());
     }

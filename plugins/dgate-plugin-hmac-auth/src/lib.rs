@@ -6,8 +6,8 @@ mod draft;
 mod signed;
 mod standard;
 
-use dgate_core::authenticate::{self, Access, Proof};
-use dgate_core::body::patient;
+use dgate_core::authenticate::{self, Access, AuthenticationResult};
+use dgate_core::body::with_read_timeout;
 use dgate_core::consumer::{Consumers, Credential, DEFAULT_SCOPE};
 use dgate_core::plugin::{Behavior, CacheRole, Fact, Login};
 use dgate_core::units::Duration;
@@ -69,7 +69,7 @@ pub struct HmacAuth {
 
 /// A valid signature.
 struct ValidSignature {
-    proof: Proof,
+    proof: AuthenticationResult,
     digest: Option<Digest>,
     /// The headers with the signature.
     signature_headers: Vec<HeaderName>,
@@ -116,10 +116,11 @@ impl Plugin for HmacAuth {
             .verify(ctx, &Message::new(ctx, &head))
             .map_err(unauthorized)?
         else {
-            self.access.admit(ctx, &mut head.headers, Proof::Missing)?;
+            self.access
+                .admit(ctx, &mut head.headers, AuthenticationResult::Missing)?;
             return Ok(Request::from_parts(head, body));
         };
-        let body = patient(
+        let body = with_read_timeout(
             body,
             ctx.route()
                 .map_or(Some(BODY_TIMEOUT.get()), |route| route.body_timeout),
@@ -202,5 +203,5 @@ fn is_signed_with(signed: &UnverifiedSignature, credential: &Credential) -> bool
 }
 
 fn unauthorized(detail: impl Into<String>) -> Error {
-    authenticate::refusal(&CHALLENGE).with_detail(detail)
+    authenticate::unauthorized(&CHALLENGE).with_detail(detail)
 }

@@ -2,7 +2,7 @@
 //! signature's coverage and age.
 
 use dgate_core::Exchange;
-use dgate_core::authenticate::{shown, shown_path, shown_target};
+use dgate_core::authenticate::{original_path, original_uri, shown};
 use http::request::Parts;
 use http::{HeaderName, Uri, header};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,7 +19,7 @@ pub(crate) struct Message<'a> {
 
 impl<'a> Message<'a> {
     pub(crate) fn new(ctx: &'a Exchange, head: &'a Parts) -> Self {
-        let uri = shown_target(ctx).unwrap_or_else(|| head.uri.clone());
+        let uri = original_uri(ctx).unwrap_or_else(|| head.uri.clone());
         Self { ctx, head, uri }
     }
 
@@ -28,7 +28,7 @@ impl<'a> Message<'a> {
     }
 
     pub(crate) fn path(&self) -> &str {
-        shown_path(self.ctx, self.uri.path())
+        original_path(self.ctx, self.uri.path())
     }
 
     /// The path with the query.

@@ -97,7 +97,7 @@ impl IpRestriction {
             .ok_or_else(|| FieldError::new("/status", "expected a status from 400 to 599"))?;
         let allow = network_set(&config.allow);
         Ok(Self {
-            is_allowlist: !allow.is_empty() && !allow.covers_a_protocol(),
+            is_allowlist: !allow.is_empty() && !allow.covers_address_family(),
             allow,
             deny: network_set(&config.deny),
             status,

@@ -32,13 +32,14 @@ mod scopes;
 
 pub use dgate_core::jwt::{Algorithm, check};
 
-use dgate_core::authenticate::{self, Access, Proof};
+use dgate_core::authenticate::{self, Access, AuthenticationResult};
 use dgate_core::consumer::{Consumers, Credential, DEFAULT_SCOPE, ScopedConsumers};
-use dgate_core::jwt::bearer::{CHALLENGE, MIN_FETCH_INTERVAL, refused_with};
+use dgate_core::jwt::bearer::{CHALLENGE, MIN_FETCH_INTERVAL, unauthorized_with_challenge};
 use dgate_core::jwt::{
-    Claims, Issuer, Refresh, Refused, Rejected, Rules, Signatures, Token, algorithm_of, proof_of,
+    Claims, InvalidToken, Issuer, RefreshPolicy, Rules, SignatureVerifier, Token, VerifyError,
+    algorithm_of, identity_from_claims,
 };
-use dgate_core::plugin::{Behavior, CacheRole, Fact, Login, Recognition};
+use dgate_core::plugin::{Behavior, CacheRole, CredentialMatch, Fact, Login};
 use dgate_core::units::Duration;
 use dgate_core::{
     BoxError, Error, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
@@ -135,16 +136,16 @@ pub struct Jwt {
 
 /// A token with a valid signature and valid claims.
 struct VerifiedToken {
-    proof: Proof,
+    proof: AuthenticationResult,
     has_scopes: bool,
 }
 
 impl VerifiedToken {
     /// Takes the consumer from the claims of an issuer's token.
-    fn from_claims(claims: Claims, scopes: &RequiredScopes) -> Result<Self, Rejected> {
+    fn from_claims(claims: Claims, scopes: &RequiredScopes) -> Result<Self, InvalidToken> {
         Ok(Self {
             has_scopes: scopes.are_granted(&claims),
-            proof: proof_of(claims)?,
+            proof: identity_from_claims(claims)?,
         })
     }
 }
@@ -162,7 +163,7 @@ struct ConsumerKeys {
     /// The accepted algorithms, or all if empty.
     algorithms: Vec<Algorithm>,
     rules: Rules,
-    signatures: Signatures,
+    signatures: SignatureVerifier,
 }
 
 /// The `key` of the credential that a token names. As in Kong, a claim takes precedence over the
@@ -175,21 +176,21 @@ fn credential_key<'t>(token: &'t Token<'_>, claim: &str) -> Option<&'t str> {
 }
 
 /// Classifies a constant token set by another plugin. Only the issuer is checked.
-fn recognize(config: &JwtConfig, text: &[u8], consumers: &Consumers) -> Recognition {
+fn recognize(config: &JwtConfig, text: &[u8], consumers: &Consumers) -> CredentialMatch {
     let Ok(token) = Token::parse(text) else {
-        return Recognition::Refused;
+        return CredentialMatch::Refused;
     };
     let issuer = credential_key(&token, &config.key_claim);
     if config.jwks_uri.is_some() {
         if config.issuer.is_some() && config.issuer.as_deref() != issuer {
-            return Recognition::Refused;
+            return CredentialMatch::Refused;
         }
-        return Recognition::Accepted(None);
+        return CredentialMatch::Accepted(None);
     }
     let consumers = consumers.in_scopes(&config.consumer_scopes);
     match issuer.and_then(|issuer| consumers.owner_of_issuer(issuer)) {
-        Some(owner) => Recognition::Accepted(Some(owner.to_owned())),
-        None => Recognition::Refused,
+        Some(owner) => CredentialMatch::Accepted(Some(owner.to_owned())),
+        None => CredentialMatch::Refused,
     }
 }
 
@@ -232,11 +233,11 @@ impl Plugin for Jwt {
         let searched = locations.clone();
         setup.recognizes(Arc::new(move |field, value, consumers| {
             let Ok(value) = HeaderValue::from_str(value) else {
-                return Recognition::Refused;
+                return CredentialMatch::Refused;
             };
             match searched.token_in_constant(field, &value) {
                 Some(token) => recognize(&settings, token, consumers),
-                None => Recognition::Ignored,
+                None => CredentialMatch::Ignored,
             }
         }));
         setup.provides(Fact::Consumer);
@@ -280,14 +281,15 @@ impl Plugin for Jwt {
 
     /// The synchronous fast path. Defers to `request_modifier` if the key set must be fetched.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
-        let authorization = authenticate::shown(ctx, req.headers(), &header::AUTHORIZATION);
-        let refused = |reason: Refused| refused_with(&self.challenge, reason);
+        let authorization =
+            authenticate::original_header_values(ctx, req.headers(), &header::AUTHORIZATION);
+        let refused = |reason: VerifyError| unauthorized_with_challenge(&self.challenge, reason);
         let token = self
             .locations
             .find(ctx, req, &authorization)
             .map_err(|reason| refused(reason.into()))?;
         let proof = match token {
-            None => Proof::Missing,
+            None => AuthenticationResult::Missing,
             Some(text) => match self
                 .verify(ctx, &text)
                 .inspect_err(|reason| explain(ctx, &text, *reason))
@@ -302,11 +304,12 @@ impl Plugin for Jwt {
     }
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
-        let authorization = authenticate::shown(ctx, req.headers(), &header::AUTHORIZATION);
+        let authorization =
+            authenticate::original_header_values(ctx, req.headers(), &header::AUTHORIZATION);
         let token = self
             .locations
             .find(ctx, &req, &authorization)
-            .map_err(|reason| refused_with(&self.challenge, reason))?;
+            .map_err(|reason| unauthorized_with_challenge(&self.challenge, reason))?;
         let verified = self
             .verify_with_new_keys(token.as_deref())
             .await
@@ -327,15 +330,15 @@ impl Jwt {
         self
     }
 
-    fn error_after_fetch(&self, reason: Refused) -> Error {
-        let error = refused_with(&self.challenge, reason);
+    fn error_after_fetch(&self, reason: VerifyError) -> Error {
+        let error = unauthorized_with_challenge(&self.challenge, reason);
         match &self.keys {
             Keys::Issuer(issuer) => issuer.add_cause(error),
             Keys::Consumers(_) => error,
         }
     }
 
-    fn check_scopes(&self, token: VerifiedToken) -> Result<Proof, Error> {
+    fn check_scopes(&self, token: VerifiedToken) -> Result<AuthenticationResult, Error> {
         if !token.has_scopes {
             return Err(self.scopes.insufficient(&self.challenge));
         }
@@ -347,9 +350,9 @@ impl Jwt {
         ctx: &Exchange,
         req: &mut Request,
         authorization: &[HeaderValue],
-        proof: Proof,
+        proof: AuthenticationResult,
     ) -> Result<(), Error> {
-        let has_token = matches!(proof, Proof::Of { .. });
+        let has_token = matches!(proof, AuthenticationResult::Of { .. });
         self.access.admit(ctx, req.headers_mut(), proof)?;
         if has_token {
             self.locations.strip_tokens(ctx, req, authorization)?;
@@ -358,7 +361,7 @@ impl Jwt {
     }
 
     /// Verifies a token with the cached keys. Returns `None` if the key set must be fetched first.
-    fn verify(&self, ctx: &Exchange, text: &[u8]) -> Result<Option<VerifiedToken>, Refused> {
+    fn verify(&self, ctx: &Exchange, text: &[u8]) -> Result<Option<VerifiedToken>, VerifyError> {
         match &self.keys {
             Keys::Issuer(issuer) => {
                 let claims = issuer.verify_now(text)?;
@@ -367,7 +370,7 @@ impl Jwt {
                 Ok(verified.transpose()?)
             }
             Keys::Consumers(keys) => {
-                let consumers = self.access.scoped_consumers(ctx).ok_or(Rejected::Key);
+                let consumers = self.access.scoped_consumers(ctx).ok_or(InvalidToken::Key);
                 Ok(Some(keys.verify(consumers, text, &self.scopes)?))
             }
         }
@@ -375,25 +378,28 @@ impl Jwt {
 
     /// Refreshes the issuer's key set, unless it was fetched too recently, and then verifies the
     /// token.
-    async fn verify_with_new_keys(&self, token: Option<&[u8]>) -> Result<VerifiedToken, Refused> {
-        let text = token.ok_or(Rejected::Malformed)?;
+    async fn verify_with_new_keys(
+        &self,
+        token: Option<&[u8]>,
+    ) -> Result<VerifiedToken, VerifyError> {
+        let text = token.ok_or(InvalidToken::Malformed)?;
         match &self.keys {
             Keys::Issuer(issuer) => {
-                let claims = issuer.verify_anew(text).await?;
+                let claims = issuer.refresh_and_verify(text).await?;
                 Ok(VerifiedToken::from_claims(claims, &self.scopes)?)
             }
-            Keys::Consumers(_) => Err(Rejected::Key.into()),
+            Keys::Consumers(_) => Err(InvalidToken::Key.into()),
         }
     }
 }
 
 /// Adds the claim that caused a rejection to the live trace.
-fn explain(ctx: &Exchange, text: &[u8], reason: Refused) {
+fn explain(ctx: &Exchange, text: &[u8], reason: VerifyError) {
     let claim = match reason {
-        Refused::Rejected(Rejected::Expired) => "exp",
-        Refused::Rejected(Rejected::NotYet) => "nbf",
-        Refused::Rejected(Rejected::Issuer | Rejected::Key) => "iss",
-        Refused::Rejected(Rejected::Audience) => "aud",
+        VerifyError::Rejected(InvalidToken::Expired) => "exp",
+        VerifyError::Rejected(InvalidToken::NotYet) => "nbf",
+        VerifyError::Rejected(InvalidToken::Issuer | InvalidToken::Key) => "iss",
+        VerifyError::Rejected(InvalidToken::Audience) => "aud",
         _ => return,
     };
     if ctx.is_traced()
@@ -403,7 +409,7 @@ fn explain(ctx: &Exchange, text: &[u8], reason: Refused) {
             Some(value) => format!("the claim `{claim}` is {value}"),
             None => format!("the claim `{claim}` is missing"),
         });
-        if reason == Refused::Rejected(Rejected::Key)
+        if reason == VerifyError::Rejected(InvalidToken::Key)
             && let Some(kid) = &token.kid
         {
             ctx.trace_note(|| format!("`kid` is {kid:?}"));
@@ -414,23 +420,23 @@ fn explain(ctx: &Exchange, text: &[u8], reason: Refused) {
 impl ConsumerKeys {
     fn verify(
         &self,
-        consumers: Result<ScopedConsumers<'_>, Rejected>,
+        consumers: Result<ScopedConsumers<'_>, InvalidToken>,
         text: &[u8],
         scopes: &RequiredScopes,
-    ) -> Result<VerifiedToken, Rejected> {
+    ) -> Result<VerifiedToken, InvalidToken> {
         let token = Token::parse(text)?;
         // Check the claims first, because signature verification is expensive.
         self.rules.check(&token.claims)?;
-        let key_id = credential_key(&token, &self.claim).ok_or(Rejected::Key)?;
-        let found = consumers?.by_issuer(key_id).ok_or(Rejected::Key)?;
+        let key_id = credential_key(&token, &self.claim).ok_or(InvalidToken::Key)?;
+        let found = consumers?.by_issuer(key_id).ok_or(InvalidToken::Key)?;
         let Credential::Jwt(credential) = found.credential else {
-            return Err(Rejected::Key);
+            return Err(InvalidToken::Key);
         };
         let accepted = self.algorithms.is_empty() || self.algorithms.contains(&token.algorithm);
         if algorithm_of(credential) != Some(token.algorithm) || !accepted {
-            return Err(Rejected::Algorithm);
+            return Err(InvalidToken::Algorithm);
         }
-        let key = self.signatures.key(credential).ok_or(Rejected::Key)?;
+        let key = self.signatures.key(credential).ok_or(InvalidToken::Key)?;
         self.signatures.verify(&key, &token)?;
         Ok(VerifiedToken {
             proof: found.into(),
@@ -451,7 +457,7 @@ impl Keys {
                 claim: config.key_claim.clone(),
                 algorithms: config.algorithms.clone(),
                 rules,
-                signatures: Signatures::default(),
+                signatures: SignatureVerifier::default(),
             })));
         };
         if config.key_claim != KEY_CLAIM {
@@ -487,7 +493,7 @@ impl Keys {
         } else {
             config.algorithms.clone()
         };
-        let refresh = Refresh {
+        let refresh = RefreshPolicy {
             age: config.refresh.get(),
             apart: MIN_FETCH_INTERVAL,
         };

@@ -1,8 +1,8 @@
 //! Finds and removes tokens in `Authorization`, query parameters and cookies.
 
 use crate::JwtConfig;
-use dgate_core::authenticate::{hide, hide_cookies, hide_parameters, shown, shown_target};
-use dgate_core::jwt::{Rejected, bearer};
+use dgate_core::authenticate::{hide, hide_cookies, hide_parameters, original_uri, shown};
+use dgate_core::jwt::{InvalidToken, bearer};
 use dgate_core::plugin::Fact;
 use dgate_core::{Error, Exchange, FieldError, Request, cookie, query};
 use http::HeaderValue;
@@ -56,20 +56,20 @@ impl TokenLocations {
         ctx: &Exchange,
         req: &Request,
         authorization: &'a [HeaderValue],
-    ) -> Result<Option<Cow<'a, [u8]>>, Rejected> {
+    ) -> Result<Option<Cow<'a, [u8]>>, InvalidToken> {
         let mut first = bearer::find(authorization)?.map(Cow::Borrowed);
         let mut consider = |token: &[u8]| {
             match first.as_deref() {
                 None => first = Some(Cow::Owned(token.to_vec())),
                 Some(first_token) if self.forwards_tokens && first_token != token => {
-                    return Err(Rejected::Conflicting);
+                    return Err(InvalidToken::Conflicting);
                 }
                 Some(_) => {}
             }
             Ok(())
         };
         if !self.parameters.is_empty() {
-            let original = shown_target(ctx);
+            let original = original_uri(ctx);
             let query_string = original
                 .as_ref()
                 .unwrap_or(req.uri())

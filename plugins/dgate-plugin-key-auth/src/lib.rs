@@ -18,9 +18,9 @@
 //! # Ok(()) }
 //! ```
 
-use dgate_core::authenticate::{self, Access, Proof};
+use dgate_core::authenticate::{self, Access, AuthenticationResult};
 use dgate_core::consumer::{Consumers, DEFAULT_SCOPE, ScopedConsumers};
-use dgate_core::plugin::{CacheRole, Fact, Login, Recognition};
+use dgate_core::plugin::{CacheRole, CredentialMatch, Fact, Login};
 use dgate_core::query::parameters;
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
@@ -41,7 +41,7 @@ pub struct KeyAuthConfig {
     pub key_names: Vec<String>,
     /// Where to look for the API key: `header`, `query` or both. Default both.
     #[schemars(length(min = 1))]
-    pub r#in: Vec<Place>,
+    pub r#in: Vec<KeyLocation>,
     /// Removes the key from the request. Default true.
     pub hide_credentials: bool,
     /// The consumer to use for requests without a key. If unset, such requests are rejected.
@@ -57,8 +57,7 @@ pub struct KeyAuthConfig {
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[doc(alias = "KeyLocation")]
-pub enum Place {
+pub enum KeyLocation {
     /// In a header.
     Header,
     /// In a query parameter.
@@ -69,7 +68,7 @@ impl Default for KeyAuthConfig {
     fn default() -> Self {
         Self {
             key_names: vec!["apikey".to_owned()],
-            r#in: vec![Place::Header, Place::Query],
+            r#in: vec![KeyLocation::Header, KeyLocation::Query],
             hide_credentials: true,
             anonymous: None,
             consumer_scopes: vec![DEFAULT_SCOPE.to_owned()],
@@ -89,8 +88,8 @@ impl KeyAuthConfig {
         let mut facts = Vec::new();
         for place in &self.r#in {
             facts.extend(self.key_names.iter().map(|name| match place {
-                Place::Header => Fact::header(name),
-                Place::Query => Fact::query(name),
+                KeyLocation::Header => Fact::header(name),
+                KeyLocation::Query => Fact::query(name),
             }));
         }
         facts
@@ -137,14 +136,14 @@ impl KeyAuth {
             if name.is_empty() {
                 return Err(FieldError::new(pointer, "expected a name"));
             }
-            if places.contains(&Place::Header) {
+            if places.contains(&KeyLocation::Header) {
                 headers.push(name.parse().map_err(|_| {
                     FieldError::new(pointer, format!("invalid header name `{name}`"))
                 })?);
             }
         }
         let missing_key_message = missing_key_message(&names[0], places);
-        let params = if places.contains(&Place::Query) {
+        let params = if places.contains(&KeyLocation::Query) {
             config.key_names
         } else {
             Vec::new()
@@ -173,14 +172,14 @@ impl KeyAuth {
     /// Calls `visit` for each key in the request's headers and query.
     fn for_each_key(&self, ctx: &Exchange, req: &Request, mut visit: impl FnMut(&[u8])) {
         for name in &self.headers {
-            for value in authenticate::shown(ctx, req.headers(), name) {
+            for value in authenticate::original_header_values(ctx, req.headers(), name) {
                 if let Some(key) = key_in(name, &value) {
                     visit(key);
                 }
             }
         }
         if !self.params.is_empty() {
-            let original = authenticate::shown_target(ctx);
+            let original = authenticate::original_uri(ctx);
             if let Some(query) = original.as_ref().unwrap_or(req.uri()).query() {
                 for parameter in parameters(query) {
                     let name = parameter.name();
@@ -202,7 +201,7 @@ impl KeyAuth {
     }
 
     fn check(&self, ctx: &Exchange, req: &mut Request) -> Result<(), Error> {
-        let mut proof = Proof::Missing;
+        let mut proof = AuthenticationResult::Missing;
         let mut keys = 0_usize;
         self.for_each_key(ctx, req, |key| {
             if keys == 0 {
@@ -213,9 +212,9 @@ impl KeyAuth {
         // The upstream might use a different key from the one verified here. Comparing them in a
         // second pass saves a copy of the key on the fast path.
         if keys > 1 && self.has_different_keys(ctx, req) {
-            proof = Proof::Wrong("the request has more than one API key");
+            proof = AuthenticationResult::Wrong("the request has more than one API key");
         }
-        let has_key = !matches!(proof, Proof::Missing);
+        let has_key = !matches!(proof, AuthenticationResult::Missing);
         if let Err(error) = self.access.admit(ctx, req.headers_mut(), proof) {
             if !has_key && error.kind() == ErrorKind::Unauthorized {
                 return Err(error.with_detail(self.missing_key_message.as_str()));
@@ -228,14 +227,14 @@ impl KeyAuth {
         Ok(())
     }
 
-    fn verify(&self, ctx: &Exchange, key: &[u8]) -> Proof {
+    fn verify(&self, ctx: &Exchange, key: &[u8]) -> AuthenticationResult {
         let consumers = self.access.scoped_consumers(ctx);
         match consumers.and_then(|consumers| consumers.by_key(key)) {
             Some(found) => found.into(),
             None if consumers.is_some_and(|consumers| consumers.has_expired(key)) => {
-                Proof::Wrong("the API key has expired")
+                AuthenticationResult::Wrong("the API key has expired")
             }
-            None => Proof::Wrong("the API key is not valid"),
+            None => AuthenticationResult::Wrong("the API key is not valid"),
         }
     }
 
@@ -251,8 +250,8 @@ impl KeyAuth {
 }
 
 /// The message for a request without a key. It prefers the header, because URLs end up in logs.
-fn missing_key_message(name: &str, places: &[Place]) -> String {
-    let place = if places.contains(&Place::Header) {
+fn missing_key_message(name: &str, places: &[KeyLocation]) -> String {
+    let place = if places.contains(&KeyLocation::Header) {
         "header"
     } else {
         "query parameter"
@@ -279,17 +278,17 @@ fn key_in_authorization(value: &[u8]) -> Option<&[u8]> {
 }
 
 /// Classifies a constant API key set by another plugin.
-fn recognize(place: &Fact, value: &str, consumers: ScopedConsumers<'_>) -> Recognition {
+fn recognize(place: &Fact, value: &str, consumers: ScopedConsumers<'_>) -> CredentialMatch {
     let mut key = value.as_bytes();
     if Fact::header(header::AUTHORIZATION).includes(place) {
         let Some(found) = key_in_authorization(key) else {
-            return Recognition::Ignored;
+            return CredentialMatch::Ignored;
         };
         key = found;
     }
     match consumers.owner_of_key(key) {
-        Some(owner) => Recognition::Accepted(Some(owner.to_owned())),
-        None => Recognition::Refused,
+        Some(owner) => CredentialMatch::Accepted(Some(owner.to_owned())),
+        None => CredentialMatch::Refused,
     }
 }
 

@@ -66,7 +66,7 @@ pub struct Mirror {
 impl Plugin for Mirror {
     const NAME: &'static str = "mirror";
     const CACHE_ROLE: CacheRole = CacheRole::Outside;
-    const ADMITS_EVERYBODY: bool = true;
+    const NEVER_AUTHENTICATES: bool = true;
     const PASSES_ON: bool = true;
     type Config = MirrorConfig;
 

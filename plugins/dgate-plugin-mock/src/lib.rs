@@ -135,7 +135,7 @@ impl Plugin for Mock {
             }
             let value = HeaderValue::from_str(text).map_err(|_| invalid("invalid header value"))?;
             if name == header::CONTENT_TYPE {
-                escape = Escape::of_content_type(text);
+                escape = Escape::from_content_type(text);
             }
             match setup.template(
                 config.placeholders,
@@ -170,7 +170,7 @@ impl Plugin for Mock {
         setup.renders_in_place();
         setup.always_responds();
         if status.is_client_error() || status.is_server_error() {
-            setup.always_refuses();
+            setup.always_rejects();
         }
         if status == StatusCode::SERVICE_UNAVAILABLE {
             setup.declare("/status", Behavior::RejectsTemporarily);

@@ -4,7 +4,7 @@
 use crate::client::Client;
 use crate::user::User;
 use dgate_core::authenticate::{refusal, shown};
-use dgate_core::jwt::Rejected;
+use dgate_core::jwt::InvalidToken;
 use dgate_core::jwt::bearer::{find, refused};
 use dgate_core::{Error, ErrorKind, Exchange};
 use http::{HeaderMap, HeaderValue, header};
@@ -45,11 +45,12 @@ pub(crate) async fn user(
         .logouts
         .is_revoked(&client.registration.subjects(&claims, None), issued_at)
     {
-        return Err(refused(Rejected::Expired));
+        return Err(refused(InvalidToken::Expired));
     }
     if let Err(reason) = client.assurance.check_bearer(&claims) {
         return Err(refusal(&STEP_UP_CHALLENGE).with_detail(reason));
     }
     let user = User::from_claims(claims, &client.config, provider.document.has_userinfo());
-    user.map(Some).ok_or_else(|| refused(Rejected::Malformed))
+    user.map(Some)
+        .ok_or_else(|| refused(InvalidToken::Malformed))
 }

@@ -216,7 +216,7 @@ impl Oidc {
                     replaced,
                 };
                 PendingRenewals::add(ctx, self.instance(), renewal.clone());
-                dgate_core::reply::complete_handled(ctx, move |_, res| {
+                dgate_core::reply::on_error_handler_response(ctx, move |_, res| {
                     pages::set_cookies(res, renewal.deliver())
                 });
                 Ok(Some(session))

@@ -15,7 +15,7 @@ use crate::time::now;
 use crate::tokens::{self, Grant};
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::BASE64URL_NOPAD;
-use dgate_core::authenticate::refusal;
+use dgate_core::authenticate::unauthorized;
 use dgate_core::{Error, ErrorKind, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde::{Deserialize, Serialize};
@@ -395,7 +395,7 @@ fn login_error(
         }
         Failure::Invalid(reason) => {
             tracing::warn!(namespace, issuer, reason, "a login has failed");
-            refusal(&CHALLENGE).with_detail(reason)
+            unauthorized(&CHALLENGE).with_detail(reason)
         }
     };
     browser.with_retry_page(error, browser.site.target_url(target))

@@ -1,7 +1,7 @@
 //! Determines the site's public URL as the browser sees it, for use in redirects and cookie scopes.
 
 use crate::config::is_in_domain;
-use dgate_core::authenticate::{shown_path, shown_target};
+use dgate_core::authenticate::{original_path, original_uri};
 use dgate_core::{Error, ErrorKind, Exchange, Request};
 use http::{HeaderValue, header};
 use std::sync::Arc;
@@ -155,8 +155,8 @@ fn url_authority(url: &str) -> Option<&str> {
 
 /// Returns the path and query that the browser requested.
 pub(crate) fn target(ctx: &Exchange, req: &Request) -> String {
-    let uri = shown_target(ctx).unwrap_or_else(|| req.uri().clone());
-    let path = shown_path(ctx, uri.path());
+    let uri = original_uri(ctx).unwrap_or_else(|| req.uri().clone());
+    let path = original_path(ctx, uri.path());
     match uri.query() {
         Some(query) => format!("{path}?{query}"),
         None => path.to_owned(),

@@ -2,12 +2,12 @@
 
 use crate::claims::{has_verification, normalize_groups, verified_email};
 use crate::config::{GOOGLE, OidcConfig};
-use dgate_core::authenticate::{Proof, omits_claim};
+use dgate_core::authenticate::{AuthenticationResult, omits_claim};
 use dgate_core::jwt::{Claims, proof_of};
 use serde_json::json;
 
 pub(crate) struct User {
-    pub(crate) proof: Proof,
+    pub(crate) proof: AuthenticationResult,
     pub(crate) email: Email,
     /// Whether the provider omitted the groups because there are too many.
     pub(crate) has_unknown_groups: bool,

@@ -6,7 +6,9 @@ use crate::failure::Failure;
 use crate::time::now;
 use dgate_core::condition::ConditionFlag;
 use dgate_core::jwt::bearer::MIN_FETCH_INTERVAL;
-use dgate_core::jwt::{Algorithm, Claims, Issuer, Key, Refresh, Refused, Rejected, Rules};
+use dgate_core::jwt::{
+    Algorithm, Claims, InvalidToken, Issuer, Key, RefreshPolicy, Rules, VerifyError,
+};
 use dgate_core::units;
 use http::HeaderMap;
 use serde_json::Value;
@@ -59,7 +61,7 @@ impl Verifier {
             let algorithms = Algorithm::ALL
                 .into_iter()
                 .filter(|algorithm| !algorithm.is_symmetric());
-            let refresh = Refresh {
+            let refresh = RefreshPolicy {
                 age: KEYS_TTL,
                 apart,
             };
@@ -123,17 +125,17 @@ impl Verifier {
     }
 
     /// Verifies a bearer token. The caller must ensure that `bearer_audiences` is not empty.
-    pub(crate) async fn bearer_token(&self, token: &[u8]) -> Result<Claims, Refused> {
+    pub(crate) async fn bearer_token(&self, token: &[u8]) -> Result<Claims, VerifyError> {
         let claims = self.untrusted_tokens.verify(token).await?;
         self.bearer_rules.check(&claims)?;
         if is_logout_token(&claims) {
-            return Err(Rejected::Audience.into());
+            return Err(InvalidToken::Audience.into());
         }
         Ok(claims)
     }
 
     /// Builds the error for a token that [`Self::bearer_token`] rejected.
-    pub(crate) fn bearer_error(&self, reason: Refused) -> dgate_core::Error {
+    pub(crate) fn bearer_error(&self, reason: VerifyError) -> dgate_core::Error {
         let error = dgate_core::jwt::bearer::refused(reason);
         self.untrusted_tokens.add_cause(error)
     }
@@ -149,7 +151,7 @@ impl Verifier {
             return Err(Failure::Invalid("the token is not a logout token"));
         }
         if token_age(&claims)? > MAX_LOGOUT_AGE && !claims.contains_key("exp") {
-            return Err(Failure::Invalid(Rejected::Expired.text()));
+            return Err(Failure::Invalid(InvalidToken::Expired.text()));
         }
         Ok(claims)
     }
@@ -164,8 +166,8 @@ impl Verifier {
         keys.verify(token.as_bytes())
             .await
             .map_err(|refused| match refused {
-                Refused::Rejected(rejected) => Failure::Invalid(rejected.text()),
-                Refused::Unavailable => {
+                VerifyError::Rejected(rejected) => Failure::Invalid(rejected.text()),
+                VerifyError::Unavailable => {
                     let cause = keys.key_set_failure();
                     Failure::Unavailable(format!(
                         "the keys of the provider cannot be fetched: {cause}"

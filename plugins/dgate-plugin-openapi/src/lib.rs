@@ -112,7 +112,7 @@ struct OperationRequest {
 impl Plugin for OpenApi {
     const NAME: &'static str = "openapi";
     const PASSES_ON: bool = true;
-    const ADMITS_EVERYBODY: bool = true;
+    const NEVER_AUTHENTICATES: bool = true;
     const CHECKS_REQUESTS: bool = true;
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
     type Config = OpenApiConfig;
@@ -381,7 +381,7 @@ impl OpenApi {
         if self.config.enforce {
             return Err(error);
         }
-        ctx.note_refusal(error.detail().to_owned());
+        ctx.record_denial(error.detail().to_owned());
         if let Some(suppressed) = self.log_limit.admit() {
             let namespace = ctx.namespace();
             tracing::warn!(

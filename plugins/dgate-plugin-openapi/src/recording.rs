@@ -6,7 +6,7 @@
 //! queued and forwarded unchanged.
 
 use bytes::{Bytes, BytesMut};
-use dgate_core::body::patient;
+use dgate_core::body::with_read_timeout;
 use dgate_core::{Body, Error, ErrorKind, Exchange};
 use http_body::{Body as _, Frame, SizeHint};
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ impl Recording {
         let is_within_limit = body.size_hint().lower() <= limit;
         let timeout = ctx.route().and_then(|route| route.body_timeout);
         let recorder = Arc::new(Mutex::new(Recorder {
-            source: patient(std::mem::take(body), timeout),
+            source: with_read_timeout(std::mem::take(body), timeout),
             has_ended: false,
             copy: if is_within_limit {
                 Ok(BytesMut::new())

@@ -9,7 +9,7 @@
 use crate::Limiter;
 use crate::counter::Counter;
 use dgate_core::pipeline::Answer;
-use dgate_core::plugin::LoginWatch;
+use dgate_core::plugin::AuthenticationObserver;
 use dgate_core::reply::CallOutcome;
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
@@ -24,7 +24,7 @@ type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 
 /// Returns the layers to place around authentication, or `None` for a limit that is never
 /// reordered.
-pub(crate) fn monitoring_layers(limiter: &Arc<Limiter>) -> Option<LoginWatch> {
+pub(crate) fn monitoring_layers(limiter: &Arc<Limiter>) -> Option<AuthenticationObserver> {
     let failures = Arc::new(FailureLimit {
         counter: limiter.auth_failures.clone()?,
         limiter: limiter.clone(),
@@ -42,7 +42,7 @@ pub(crate) fn monitoring_layers(limiter: &Arc<Limiter>) -> Option<LoginWatch> {
             inner,
         })
     };
-    Some(LoginWatch::new(
+    Some(AuthenticationObserver::new(
         PipelineLayer::new(layer_fn(before)),
         PipelineLayer::new(layer_fn(after)),
     ))

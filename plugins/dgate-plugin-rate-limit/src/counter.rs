@@ -8,7 +8,7 @@
 use crate::gcra::{Buckets, Rate, Verdict};
 use crate::lease::{Decision, Leases};
 use crate::{RateLimitConfig, Scope};
-use dgate_core::key::Keys;
+use dgate_core::key::KeyHasher;
 use dgate_core::{Exchange, Key, Setup};
 use http::HeaderMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct Counter {
     /// Computes a request's bucket key, such as a hash of its IP address.
-    pub(crate) keys: Keys,
+    pub(crate) keys: KeyHasher,
     pub(crate) rate: Rate,
     buckets: Buckets,
     /// Set with `scope: cluster`.
@@ -34,11 +34,11 @@ impl Counter {
     ) -> Self {
         let keys = match live {
             Some(live) => live.keys.clone(),
-            None => Keys::new(config.by.clone()),
+            None => KeyHasher::new(config.by.clone()),
         };
         let buckets = match live {
             Some(live) => live.buckets.converted(rate),
-            None if config.by == Key::Global => Buckets::one(rate),
+            None if config.by == Key::Global => Buckets::single(rate),
             None => Buckets::new(rate),
         };
         let leases = match config.scope {

@@ -4,7 +4,7 @@
 //! by one interval, and is rejected if it would be further ahead than a burst allows. There is no
 //! background task, and at most 114,688 keys are stored.
 
-use dgate_core::key::Bits;
+use dgate_core::key::IdentityHasher;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
@@ -20,7 +20,7 @@ pub(crate) const SHARDS: usize = 64;
 /// together need at most 4.5 MiB.
 pub(crate) const KEYS_PER_SHARD: usize = 1792;
 
-type Shard = HashMap<u128, u64, BuildHasherDefault<Bits>>;
+type Shard = HashMap<u128, u64, BuildHasherDefault<IdentityHasher>>;
 
 /// A rate and a burst size.
 #[derive(Clone, Copy, Debug)]
@@ -179,8 +179,7 @@ impl Buckets {
     }
 
     /// Creates a single bucket for all keys.
-    #[doc(alias = "single")]
-    pub fn one(rate: Rate) -> Self {
+    pub fn single(rate: Rate) -> Self {
         Self::with_storage(rate, Storage::Single(AtomicU64::new(0)))
     }
 
@@ -215,7 +214,7 @@ impl Buckets {
         }
     }
 
-    /// Counts a request for a key ([`dgate_core::key::Keys`]) at the current time.
+    /// Counts a request for a key ([`dgate_core::key::KeyHasher`]) at the current time.
     pub fn take(&self, key: u128) -> Verdict {
         self.take_at(key, self.started.elapsed())
     }

@@ -119,7 +119,7 @@ impl RateLimitLayer {
             if config.enforce
                 && let Some(watch) = auth_failures::monitoring_layers(&limiter)
             {
-                setup.watch_logins(watch);
+                setup.observe_authentication(watch);
             }
             if !config.is_budget() {
                 let reserve = config.reserve;

@@ -13,8 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schemars(inline)]
-#[doc(alias = "Allowlists")]
-pub struct Kept {
+pub struct Allowlists {
     /// The headers to keep, in addition to headers that the connection requires or the gateway
     /// sets. By default, all are kept.
     #[serde(skip_serializing_if = "Option::is_none")]

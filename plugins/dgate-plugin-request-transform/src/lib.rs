@@ -30,17 +30,17 @@ mod query_aliases;
 mod query_string;
 mod warnings;
 
-pub use keep::Kept;
+pub use keep::Allowlists;
 pub use method::NewMethod;
 
-use dgate_core::body::patient;
+use dgate_core::body::with_read_timeout;
 use dgate_core::exchange::CredentialSource;
 use dgate_core::layer::body_limit;
 use dgate_core::plugin::{CacheRole, Fact};
 use dgate_core::transform::{BodyTransform, HeaderOperations, JsonOperations};
 use dgate_core::transform_operations;
 use dgate_core::units::Size;
-use dgate_core::upstream::{PassProxyAuthorization, UnaskedUpgrade};
+use dgate_core::upstream::{PassProxyAuthorization, UnsolicitedUpgrade};
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, Flow, Plugin, Request, Setup, plugin};
 use header_aliases::HeaderAliases;
 use http::uri::PathAndQuery;
@@ -63,7 +63,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 #[serde(deny_unknown_fields, default)]
 pub struct RequestTransformConfig {
     /// Allowlists of fields to forward, applied before all other operations.
-    pub keep: Kept,
+    pub keep: Allowlists,
     /// Fields to delete.
     pub remove: Removals,
     /// Fields to rename. An existing field with the new name is overwritten.
@@ -94,7 +94,7 @@ pub struct RequestTransformConfig {
 impl Default for RequestTransformConfig {
     fn default() -> Self {
         Self {
-            keep: Kept::default(),
+            keep: Allowlists::default(),
             remove: Removals::default(),
             rename: Renames::default(),
             replace: Values::default(),
@@ -232,7 +232,7 @@ impl Plugin for RequestTransform {
             let limit = ctx
                 .route()
                 .map_or(Some(BODY_TIMEOUT), |route| route.body_timeout);
-            body = patient(body_limit::buffered(ctx, body)?, limit);
+            body = with_read_timeout(body_limit::buffered(ctx, body)?, limit);
         }
         // Transform the body first, because header operations may change the headers that describe
         // it.
@@ -286,5 +286,5 @@ impl RequestTransform {
 fn offer_websocket(ctx: &Exchange, headers: &mut HeaderMap) {
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     headers.append(header::CONNECTION, HeaderValue::from_static("upgrade"));
-    ctx.set_call_var(UnaskedUpgrade);
+    ctx.set_call_var(UnsolicitedUpgrade);
 }

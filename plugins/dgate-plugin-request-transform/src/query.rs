@@ -112,7 +112,7 @@ impl QueryOperations {
         let mut pairs: Vec<Pair> = parameters(query).map(Pair::from_parameter).collect();
         for pair in &pairs {
             if self.drops(pair) || self.overwrites(pair) {
-                ctx.note_dropped_parameter(&pair.name);
+                ctx.record_dropped_parameter(&pair.name);
             }
         }
         pairs.retain(|pair| !self.drops(pair));

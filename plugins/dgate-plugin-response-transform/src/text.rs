@@ -3,7 +3,7 @@
 
 use crate::rule_text::RuleText;
 use bytes::{Buf, Bytes};
-use dgate_core::content::about_another_body;
+use dgate_core::content::invalidate_body_headers;
 use dgate_core::placeholder::Escape;
 use dgate_core::{Body, BoxError, Exchange, FieldError, Request, Setup};
 use http::{HeaderMap, header};
@@ -87,7 +87,7 @@ pub(crate) fn render_rules(
 ) -> Vec<RenderedRule> {
     let media_type = headers.get(header::CONTENT_TYPE);
     let media_type = media_type.and_then(|value| value.to_str().ok());
-    let is_script = media_type.map(Escape::of_content_type) == Some(Escape::Json);
+    let is_script = media_type.map(Escape::from_content_type) == Some(Escape::Json);
     let render = |rule: &TextRule| RenderedRule {
         from: rule.from.render(ctx),
         to: if is_script {
@@ -187,7 +187,7 @@ impl ReplacedBody {
             Err(frame) => {
                 self.trailers = frame.into_trailers().ok();
                 if let Some(trailers) = &mut self.trailers {
-                    about_another_body(trailers, false);
+                    invalidate_body_headers(trailers, false);
                 }
                 self.has_all_data = true;
             }

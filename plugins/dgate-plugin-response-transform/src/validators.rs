@@ -4,7 +4,7 @@
 //! The `ETag` gets a [suffix](tag_suffix) that hashes the rules and their placeholder values.
 //! `Last-Modified` cannot reflect these inputs, so it is removed.
 
-use dgate_core::content::{about_another_body, list_items, tag_suffix};
+use dgate_core::content::{invalidate_body_headers, list_items, tag_suffix};
 use dgate_core::{Body, Exchange, Request, Response};
 use http::header::{ACCEPT, CONTENT_LENGTH, ETAG, IF_NONE_MATCH, LAST_MODIFIED, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 /// Replaces the original body's validators. `hash` identifies the transformation.
 pub(crate) fn update_for_transformed_body(headers: &mut HeaderMap, hash: u64, is_empty: bool) {
     // Weaken the ETag and remove headers that describe the original bytes.
-    about_another_body(headers, is_empty);
+    invalidate_body_headers(headers, is_empty);
     headers.remove(LAST_MODIFIED);
     if let Some(tag) = headers.remove(ETAG)
         && let Some(tag) = tag_suffix::append(&tag, hash)
@@ -57,9 +57,9 @@ impl ClientEtags {
                 && client_tags
                     .lines
                     .iter()
-                    .any(|line| line == "*" || tag_suffix::lists(line, tag))
+                    .any(|line| line == "*" || tag_suffix::if_none_match_contains(line, tag))
         });
-        if matches_client_etag && res.status() == StatusCode::OK && tag_suffix::is_in(tag) {
+        if matches_client_etag && res.status() == StatusCode::OK && tag_suffix::has_suffix(tag) {
             *res.status_mut() = StatusCode::NOT_MODIFIED;
             *res.body_mut() = Body::empty();
             res.headers_mut().remove(CONTENT_LENGTH);

@@ -322,7 +322,7 @@ impl Bill {
 }
 
 impl UsageMeter for Bill {
-    fn settle(self: Arc<Self>, record: AccessRecordGuard) {
+    fn finish(self: Arc<Self>, record: AccessRecordGuard) {
         self.delay_record(record);
     }
 }

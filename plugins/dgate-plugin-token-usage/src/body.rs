@@ -4,7 +4,7 @@
 use crate::meter::{Meter, USAGE_WAIT};
 use crate::reader::ResponseReader;
 use bytes::Bytes;
-use dgate_core::content::{about_another_body, is_encoded, list_items};
+use dgate_core::content::{invalidate_body_headers, is_encoded, list_items};
 use dgate_core::{Body, BoxError, Error, ErrorKind, Response};
 use flate2::write::MultiGzDecoder;
 use http::HeaderMap;
@@ -40,7 +40,7 @@ pub(crate) fn metered(
     if filters_stream {
         headers.remove(CONTENT_LENGTH);
         headers.remove(CONTENT_ENCODING);
-        about_another_body(headers, false);
+        invalidate_body_headers(headers, false);
     }
     let decoder = is_gzip.then(|| Box::new(MultiGzDecoder::new(Decoded::default())));
     response.map(|inner| {

@@ -101,7 +101,7 @@ pub struct TokenUsage {
 impl Plugin for TokenUsage {
     const NAME: &'static str = "token-usage";
     const CACHE_ROLE: CacheRole = CacheRole::Outside;
-    const ADMITS_EVERYBODY: bool = true;
+    const NEVER_AUTHENTICATES: bool = true;
     const PASSES_ON: bool = true;
     type Config = TokenUsageConfig;
 
@@ -156,7 +156,7 @@ impl TokenUsage {
             return next.run(req).await;
         }
         let is_free = is_free_of_tokens(&req);
-        if !is_free && let Some(error) = ctx.usage_refusal(meter::provider(ctx, &req).as_deref()) {
+        if !is_free && let Some(error) = ctx.budget_error(meter::provider(ctx, &req).as_deref()) {
             return Err(error.into());
         }
         if req.method() != Method::POST {

@@ -135,7 +135,7 @@ impl Meter {
         outer.inner_calls.push(meter.inner_calls.clone());
         req.extensions_mut().insert(outer);
         // Discard earlier failed attempts, which belong to the exchange's other requests.
-        ctx.take_lost_attempts();
+        ctx.take_retried_attempts();
         let weak = Arc::downgrade(&meter);
         ctx.add_usage_meter(weak);
         meter
@@ -146,7 +146,7 @@ impl Meter {
         for calls in &self.outer_meters {
             calls.lock().failed += 1;
         }
-        let attempts = self.ctx.take_lost_attempts() + u64::from(may_be_billed);
+        let attempts = self.ctx.take_retried_attempts() + u64::from(may_be_billed);
         let state = &mut *self.state.lock();
         state.skips_charging = attempts == 0 || self.inner_calls.lock().started > 0;
         // The prompt is counted once anyway, so record only the additional attempts.
@@ -164,7 +164,7 @@ impl Meter {
         }
         state.reader = reader;
         state.tracker.add_headers(headers);
-        state.sent_prompt.lost_attempts += self.ctx.take_lost_attempts();
+        state.sent_prompt.lost_attempts += self.ctx.take_retried_attempts();
     }
 
     /// Stops parsing because the rest of the response cannot be decoded.
@@ -250,7 +250,7 @@ impl Meter {
                 .add((&self.service, &requested_model), &prefixes);
         }
         if !state.has_response {
-            state.sent_prompt.lost_attempts += self.ctx.take_lost_attempts();
+            state.sent_prompt.lost_attempts += self.ctx.take_retried_attempts();
         }
         let count = state.tracker.count(state.sent_prompt);
         let main_model = state.tracker.reported.model.clone().or(requested_model);
@@ -299,7 +299,7 @@ impl Meter {
 impl UsageMeter for Meter {
     /// Called when the request ends. Reports the usage, delaying the access log `record` briefly if
     /// the usage event is still expected.
-    fn settle(self: Arc<Self>, record: AccessRecordGuard) {
+    fn finish(self: Arc<Self>, record: AccessRecordGuard) {
         self.state.lock().record = Some(record);
         let runtime = match Handle::try_current() {
             Ok(runtime) if self.awaits_usage() => runtime,

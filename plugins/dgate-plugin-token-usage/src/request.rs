@@ -2,8 +2,8 @@
 //! can read.
 
 use bytes::Bytes;
-use dgate_core::body::patient;
-use dgate_core::content::{about_another_body, is_encoded, list_items};
+use dgate_core::body::with_read_timeout;
+use dgate_core::content::{invalidate_body_headers, is_encoded, list_items};
 use dgate_core::{Body, BoxError, Error, Exchange, Request};
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue};
@@ -51,7 +51,7 @@ pub(crate) async fn set_usage_option(
         return Ok(false);
     }
     let timeout = ctx.route().and_then(|route| route.body_timeout);
-    let mut rest = patient(std::mem::take(req.body_mut()), timeout);
+    let mut rest = with_read_timeout(std::mem::take(req.body_mut()), timeout);
     let mut start = Vec::new();
     while let Some(frame) = rest.frame().await {
         let frame = frame.map_err(|error| Error::classify(error.into_inner()))?;
@@ -71,7 +71,7 @@ pub(crate) async fn set_usage_option(
     headers.remove(TRANSFER_ENCODING);
     headers.insert(CONTENT_LENGTH, complete_body.len().into());
     if is_changed {
-        about_another_body(headers, false);
+        invalidate_body_headers(headers, false);
     }
     *req.body_mut() = Body::from(complete_body);
     Ok(is_changed)

@@ -174,7 +174,7 @@ impl TrafficSplit {
 impl Plugin for TrafficSplit {
     const NAME: &'static str = "traffic-split";
     const CACHE_ROLE: CacheRole = CacheRole::ChoosesService;
-    const ADMITS_EVERYBODY: bool = true;
+    const NEVER_AUTHENTICATES: bool = true;
     type Config = TrafficSplitConfig;
 
     fn new(config: TrafficSplitConfig, setup: &Setup) -> Result<Self, BoxError> {

@@ -456,7 +456,7 @@ async fn proxy_gets_only_checked_addresses_for_restricted_targets() {
         (target("near.test").public_only(), "not a public address"),
         (target("lan.test").public_only(), "not a public address"),
         (
-            target("near.test").elsewhere_only(),
+            target("near.test").non_local_only(),
             "a loopback or link-local address",
         ),
         (
@@ -464,7 +464,7 @@ async fn proxy_gets_only_checked_addresses_for_restricted_targets() {
             "resolves only hosts with a permission",
         ),
         (
-            target("lan.test").elsewhere_only(),
+            target("lan.test").non_local_only(),
             "allow CONNECT to 192.0.2.7:80",
         ),
     ] {

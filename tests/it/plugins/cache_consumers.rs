@@ -140,7 +140,7 @@ async fn separates_consumers_of_same_name_from_different_issuers() {
 
     // Each issuer's `ann` first misses, and then hits. A request that another authentication has
     // marked as personal does not get her page.
-    for (is_personal, status) in [
+    for (is_user_specific, status) in [
         (false, "dgate; fwd=miss; stored"),
         (false, "dgate; hit"),
         (true, "dgate; fwd=miss"),
@@ -153,7 +153,7 @@ async fn separates_consumers_of_same_name_from_different_issuers() {
             let mut req = Request::new(Body::empty());
             let ctx = Exchange::ensure(&mut req);
             ctx.set_identity(identity);
-            if is_personal {
+            if is_user_specific {
                 ctx.set_personal();
             }
             let response = stack.answer(req).await.unwrap();

@@ -176,7 +176,7 @@ async fn dropped_body_is_disconnect_only_before_declared_length() {
         let client_left_watch = Arc::new(OnceLock::new());
         let handler_slot = client_left_watch.clone();
         let stack = Pipeline::handler(move |ctx: Exchange| {
-            handler_slot.get_or_init(|| ctx.client_left());
+            handler_slot.get_or_init(|| ctx.client_disconnected());
             std::future::ready(([("content-length", length)], streamed_body()))
         });
         let gateway = gateway_with_stack(stack).build().await.unwrap();

@@ -222,8 +222,7 @@ pub trait Hooks: Send + Sync + 'static {
 
     /// Returns whether the request handler is known not to perform authentication, so that a cache
     /// can safely respond without calling it.
-    #[doc(alias = "never_authenticates")]
-    fn admits_everybody(&self) -> bool {
+    fn never_authenticates(&self) -> bool {
         false
     }
 
@@ -232,7 +231,7 @@ pub trait Hooks: Send + Sync + 'static {
     // Used by `dgate-js` and `dgate-snapshot`.
     #[doc(hidden)]
     fn checks_requests(&self) -> bool {
-        !self.admits_everybody()
+        !self.never_authenticates()
     }
 
     /// Returns the cheaper in-place versions of `request_modifier` and `response_modifier`, if

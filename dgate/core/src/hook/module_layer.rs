@@ -19,8 +19,8 @@ use crate::pipeline::next::{self, Handler};
 use crate::pipeline::outline::{End, WarnOnce};
 use crate::pipeline::{Answer, CompatibleService, Pipeline};
 use crate::reply::{
-    describe_error, is_early, is_for_error, mark_handled, mark_plugin_reply, restore_error,
-    take_error,
+    describe_error, is_converted_error, is_for_error, mark_handled, mark_plugin_reply,
+    restore_error, take_error,
 };
 use http_body::Body as _;
 use std::future::ready;
@@ -93,7 +93,7 @@ impl ModuleLayer {
         }
         let handler = DeferredHandler {
             name: self.hooks.name(),
-            may_authenticate: !self.hooks.admits_everybody(),
+            may_authenticate: !self.hooks.never_authenticates(),
         };
         handler.check_layer(inner, &self.warning);
     }
@@ -295,7 +295,9 @@ pub(super) async fn run_response_hooks(
     };
     // Errors are rare, so their futures are boxed instead of enlarging the future of every request.
     match result {
-        Ok(response) if points.contains(HookSet::ERROR_HANDLER) && is_early(&response) => {
+        Ok(response)
+            if points.contains(HookSet::ERROR_HANDLER) && is_converted_error(&response) =>
+        {
             Box::pin(handle_error_response(hooks, ctx, response)).await
         }
         Err(error) if points.contains(HookSet::ERROR_HANDLER) => {

@@ -85,7 +85,7 @@ fn record_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &mut 
     if is_for_error(response) {
         record.status = Some(response.status());
     } else if !handler.is_internal() {
-        let may_replace = !handler.admits_everybody();
+        let may_replace = !handler.never_authenticates();
         record.pass_handler(handler, response, may_replace);
     }
     adopt_response(ctx, response, record);
@@ -98,7 +98,7 @@ fn record_error(ctx: &Exchange, handler: &dyn Hooks, error: BoxError) -> Error {
     // The cache repeats the failure of a request that it has coalesced with this one.
     let is_relayed = handler.is_internal()
         || CallRecord::carried(ctx, error.attachments()).is_some()
-        || handler.admits_everybody() && error.origin() == Origin::Upstream;
+        || handler.never_authenticates() && error.origin() == Origin::Upstream;
     if is_relayed || error.kind() == ErrorKind::ClientClosed {
         return error;
     }
@@ -127,7 +127,8 @@ impl Handler for Arc<dyn Hooks> {
                 // are exempt, because they only relay the upstream's response and must not be
                 // blamed if it is inconsistent.
                 Ok(mut part)
-                    if part.status() == StatusCode::PARTIAL_CONTENT && !self.admits_everybody() =>
+                    if part.status() == StatusCode::PARTIAL_CONTENT
+                        && !self.never_authenticates() =>
                 {
                     record_response(&ctx, self.clone(), &mut part);
                     partial::check(&ctx, part, self.name(), "request_handler")
@@ -147,11 +148,11 @@ impl Handler for Arc<dyn Hooks> {
     }
 
     fn may_authenticate(&self) -> bool {
-        !self.admits_everybody()
+        !self.never_authenticates()
     }
 
     fn stays_deferred(&self) -> bool {
-        self.admits_everybody()
+        self.never_authenticates()
     }
 
     fn purpose(&self) -> Purpose {

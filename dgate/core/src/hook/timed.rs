@@ -92,8 +92,8 @@ impl Hooks for TracedHooks {
         self.hooks.is_internal()
     }
 
-    fn admits_everybody(&self) -> bool {
-        self.hooks.admits_everybody()
+    fn never_authenticates(&self) -> bool {
+        self.hooks.never_authenticates()
     }
 
     fn checks_requests(&self) -> bool {

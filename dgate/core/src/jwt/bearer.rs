@@ -1,8 +1,8 @@
 //! Extracts tokens from `Authorization: Bearer` headers (RFC 6750) and builds errors for invalid
 //! tokens.
 
-use super::rejection::{Refused, Rejected};
-use crate::authenticate::refusal;
+use super::rejection::{InvalidToken, VerifyError};
+use crate::authenticate::unauthorized;
 use crate::error::{Error, ErrorKind};
 use http::{HeaderValue, header};
 use std::time::Duration;
@@ -19,11 +19,11 @@ const RETRY_AFTER: HeaderValue = HeaderValue::from_static("2");
 
 /// Extracts the bearer token from a request's `Authorization` header. Other authentication schemes
 /// are ignored, so that other plugins can handle them. An empty token counts as absent.
-pub fn find(authorization: &[HeaderValue]) -> Result<Option<&[u8]>, Rejected> {
+pub fn find(authorization: &[HeaderValue]) -> Result<Option<&[u8]>, InvalidToken> {
     let value = match authorization {
         [] => return Ok(None),
         [value] => value.as_bytes(),
-        _ => return Err(Rejected::Several),
+        _ => return Err(InvalidToken::Several),
     };
     let (scheme, rest) = value.split_at(value.len().min(SCHEME.len()));
     if !scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) {
@@ -37,23 +37,25 @@ pub fn find(authorization: &[HeaderValue]) -> Result<Option<&[u8]>, Rejected> {
 
 /// Builds the error for a failed verification: 401 with a `WWW-Authenticate` challenge if the token
 /// is invalid, or an error with `Retry-After` if the key set is unavailable.
-pub fn refused(reason: impl Into<Refused>) -> Error {
-    refused_with(&CHALLENGE, reason)
+pub fn refused(reason: impl Into<VerifyError>) -> Error {
+    unauthorized_with_challenge(&CHALLENGE, reason)
 }
 
 /// Like [`refused`], but appends the reason to a custom `WWW-Authenticate` challenge.
-#[doc(alias = "unauthorized_with_challenge")]
-pub fn refused_with(base_challenge: &HeaderValue, reason: impl Into<Refused>) -> Error {
+pub fn unauthorized_with_challenge(
+    base_challenge: &HeaderValue,
+    reason: impl Into<VerifyError>,
+) -> Error {
     match reason.into() {
-        Refused::Rejected(rejected) => {
+        VerifyError::Rejected(rejected) => {
             let text = rejected.text();
             let reason = format!(", error=\"invalid_token\", error_description=\"{text}\"");
             let challenge = [base_challenge.as_bytes(), reason.as_bytes()].concat();
             let challenge =
                 HeaderValue::try_from(challenge).unwrap_or_else(|_| base_challenge.clone());
-            refusal(&challenge).with_detail(text)
+            unauthorized(&challenge).with_detail(text)
         }
-        Refused::Unavailable => {
+        VerifyError::Unavailable => {
             Error::new(ErrorKind::AuthUnavailable).with_header(header::RETRY_AFTER, RETRY_AFTER)
         }
     }

@@ -1,6 +1,6 @@
 //! Validates a JWT's registered claims: `exp`, `nbf`, `iss` and `aud` (RFC 7519 §4.1).
 
-use super::rejection::Rejected;
+use super::rejection::InvalidToken;
 use crate::units::Duration;
 use serde_json::{Map, Value};
 use std::time::SystemTime;
@@ -52,30 +52,30 @@ impl Rules {
     ///
     /// # Errors
     /// Returns the reason for the first claim that fails validation.
-    pub fn check(&self, claims: &Claims) -> Result<(), Rejected> {
+    pub fn check(&self, claims: &Claims) -> Result<(), InvalidToken> {
         let now = crate::clock::system_time().duration_since(SystemTime::UNIX_EPOCH);
         // With a clock before 1970, every token would be valid.
-        let now = now.map_err(|_| Rejected::Expired)?.as_secs_f64();
+        let now = now.map_err(|_| InvalidToken::Expired)?.as_secs_f64();
         self.check_at(claims, now)
     }
 
-    fn check_at(&self, claims: &Claims, now: f64) -> Result<(), Rejected> {
+    fn check_at(&self, claims: &Claims, now: f64) -> Result<(), InvalidToken> {
         let leeway = self.leeway.as_secs_f64();
         match time_claim(claims, "exp")? {
-            None if self.needs_expiry => return Err(Rejected::NoExpiry),
-            Some(expiry) if now >= expiry + leeway => return Err(Rejected::Expired),
+            None if self.needs_expiry => return Err(InvalidToken::NoExpiry),
+            Some(expiry) if now >= expiry + leeway => return Err(InvalidToken::Expired),
             _ => {}
         }
         if time_claim(claims, "nbf")?.is_some_and(|at| at > now + leeway) {
-            return Err(Rejected::NotYet);
+            return Err(InvalidToken::NotYet);
         }
         if let Some(issuer) = &self.issuer
             && claims.get("iss").and_then(Value::as_str) != Some(issuer)
         {
-            return Err(Rejected::Issuer);
+            return Err(InvalidToken::Issuer);
         }
         if !self.accepts_audience(claims) {
-            return Err(Rejected::Audience);
+            return Err(InvalidToken::Audience);
         }
         Ok(())
     }
@@ -99,10 +99,10 @@ impl Rules {
 }
 
 /// Reads a NumericDate: a Unix timestamp in seconds, which may be fractional (RFC 7519 §2).
-fn time_claim(claims: &Claims, name: &str) -> Result<Option<f64>, Rejected> {
+fn time_claim(claims: &Claims, name: &str) -> Result<Option<f64>, InvalidToken> {
     claims
         .get(name)
-        .map(|value| value.as_f64().ok_or(Rejected::Malformed))
+        .map(|value| value.as_f64().ok_or(InvalidToken::Malformed))
         .transpose()
 }
 
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn check(claims: Value) -> Result<(), Rejected> {
+    fn check(claims: Value) -> Result<(), InvalidToken> {
         let rules = Rules::new(Duration::from_secs(10))
             .issuer("them")
             .audiences(["us".to_owned(), "ours".to_owned()]);
@@ -134,25 +134,25 @@ mod tests {
             (json!({}), Ok(())),
             (json!({"exp": 991}), Ok(())),
             (json!({"exp": 990.5}), Ok(())),
-            (json!({"exp": 990}), Err(Rejected::Expired)),
-            (json!({"exp": -1}), Err(Rejected::Expired)),
+            (json!({"exp": 990}), Err(InvalidToken::Expired)),
+            (json!({"exp": -1}), Err(InvalidToken::Expired)),
             (json!({"exp": u64::MAX}), Ok(())),
-            (json!({"exp": "1100"}), Err(Rejected::Malformed)),
-            (json!({"exp": [1100]}), Err(Rejected::Malformed)),
-            (json!({"exp": true}), Err(Rejected::Malformed)),
-            (json!({"exp": null}), Err(Rejected::NoExpiry)),
+            (json!({"exp": "1100"}), Err(InvalidToken::Malformed)),
+            (json!({"exp": [1100]}), Err(InvalidToken::Malformed)),
+            (json!({"exp": true}), Err(InvalidToken::Malformed)),
+            (json!({"exp": null}), Err(InvalidToken::NoExpiry)),
             (json!({"nbf": 1010}), Ok(())),
-            (json!({"nbf": 1010.5}), Err(Rejected::NotYet)),
-            (json!({"nbf": "0"}), Err(Rejected::Malformed)),
-            (json!({"iss": "Them"}), Err(Rejected::Issuer)),
-            (json!({"iss": ["them"]}), Err(Rejected::Issuer)),
-            (json!({"iss": null}), Err(Rejected::Issuer)),
+            (json!({"nbf": 1010.5}), Err(InvalidToken::NotYet)),
+            (json!({"nbf": "0"}), Err(InvalidToken::Malformed)),
+            (json!({"iss": "Them"}), Err(InvalidToken::Issuer)),
+            (json!({"iss": ["them"]}), Err(InvalidToken::Issuer)),
+            (json!({"iss": null}), Err(InvalidToken::Issuer)),
             (json!({"aud": ["others", "ours"]}), Ok(())),
-            (json!({"aud": []}), Err(Rejected::Audience)),
-            (json!({"aud": "others"}), Err(Rejected::Audience)),
-            (json!({"aud": {"us": true}}), Err(Rejected::Audience)),
-            (json!({"aud": [["us"]]}), Err(Rejected::Audience)),
-            (json!({"aud": null}), Err(Rejected::Audience)),
+            (json!({"aud": []}), Err(InvalidToken::Audience)),
+            (json!({"aud": "others"}), Err(InvalidToken::Audience)),
+            (json!({"aud": {"us": true}}), Err(InvalidToken::Audience)),
+            (json!({"aud": [["us"]]}), Err(InvalidToken::Audience)),
+            (json!({"aud": null}), Err(InvalidToken::Audience)),
         ];
         for (claims, expected) in cases {
             assert_eq!(check(claims.clone()), expected, "{claims}");

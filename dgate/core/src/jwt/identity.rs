@@ -1,8 +1,8 @@
 //! Derives a consumer identity from a verified JWT's claims.
 
 use super::claims::Claims;
-use super::rejection::Rejected;
-use crate::authenticate::Proof;
+use super::rejection::InvalidToken;
+use crate::authenticate::AuthenticationResult;
 use crate::consumer::IdentitySource;
 use crate::exchange::Identity;
 use http::HeaderValue;
@@ -15,17 +15,16 @@ use std::sync::Arc;
 ///
 /// # Errors
 /// The name is not valid in a header.
-#[doc(alias = "identity_from_claims")]
-pub fn proof_of(claims: Claims) -> Result<Proof, Rejected> {
+pub fn identity_from_claims(claims: Claims) -> Result<AuthenticationResult, InvalidToken> {
     let issuer = claims.get("iss").and_then(Value::as_str);
     let credential = issuer.and_then(|issuer| HeaderValue::from_str(issuer).ok());
     let name = match claims.get("sub") {
         None => issuer
             .filter(|name| is_valid_name(name))
-            .ok_or(Rejected::Issuer)?
+            .ok_or(InvalidToken::Issuer)?
             .to_owned(),
         Some(Value::String(name)) if is_valid_name(name) => name.clone(),
-        Some(_) => return Err(Rejected::Malformed),
+        Some(_) => return Err(InvalidToken::Malformed),
     };
     let groups = claims.get("groups").map(group_names).unwrap_or_default();
     let source = match issuer {
@@ -39,7 +38,7 @@ pub fn proof_of(claims: Claims) -> Result<Proof, Rejected> {
         metadata: Value::Object(claims),
         ..Identity::default()
     };
-    Ok(Proof::Of {
+    Ok(AuthenticationResult::Of {
         identity: Arc::new(identity),
         credential,
     })

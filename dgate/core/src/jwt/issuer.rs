@@ -3,9 +3,9 @@
 use super::algorithm::Algorithm;
 use super::claims::{Claims, Rules};
 use super::key::Key;
-use super::rejection::{Refused, Rejected};
-use super::remote::{Refresh, RemoteKeySet};
-use super::signatures::Signatures;
+use super::rejection::{InvalidToken, VerifyError};
+use super::remote::{RefreshPolicy, RemoteKeySet};
+use super::signatures::SignatureVerifier;
 use super::token::{MAX_TOKEN, Token};
 use crate::error::{Error, ErrorKind};
 use http::HeaderMap;
@@ -14,7 +14,7 @@ use http::HeaderMap;
 pub struct Issuer {
     rules: Rules,
     keys: KeySource,
-    signatures: Signatures,
+    signatures: SignatureVerifier,
     max_size: usize,
 }
 
@@ -38,7 +38,7 @@ impl Issuer {
         rules: Rules,
         url: &str,
         algorithms: Vec<Algorithm>,
-        refresh: Refresh,
+        refresh: RefreshPolicy,
     ) -> Result<Self, String> {
         Self::with_key_set_and_headers(rules, url, HeaderMap::new(), algorithms, refresh)
     }
@@ -49,7 +49,7 @@ impl Issuer {
         url: &str,
         headers: HeaderMap,
         algorithms: Vec<Algorithm>,
-        refresh: Refresh,
+        refresh: RefreshPolicy,
     ) -> Result<Self, String> {
         let keys = RemoteKeySet::new(url, headers, algorithms, refresh)?;
         Ok(Self::new(rules, KeySource::Remote(keys)))
@@ -59,7 +59,7 @@ impl Issuer {
         Self {
             rules,
             keys,
-            signatures: Signatures::default(),
+            signatures: SignatureVerifier::default(),
             max_size: MAX_TOKEN,
         }
     }
@@ -93,10 +93,10 @@ impl Issuer {
     ///
     /// # Errors
     /// The token is invalid or cannot be verified.
-    pub async fn verify(&self, encoded: &[u8]) -> Result<Claims, Refused> {
+    pub async fn verify(&self, encoded: &[u8]) -> Result<Claims, VerifyError> {
         match self.verify_now(encoded)? {
             Some(claims) => Ok(claims),
-            None => self.verify_anew(encoded).await,
+            None => self.refresh_and_verify(encoded).await,
         }
     }
 
@@ -105,11 +105,11 @@ impl Issuer {
     ///
     /// # Errors
     /// The token is invalid.
-    pub fn verify_now(&self, encoded: &[u8]) -> Result<Option<Claims>, Refused> {
+    pub fn verify_now(&self, encoded: &[u8]) -> Result<Option<Claims>, VerifyError> {
         let token = self.parse_and_validate(encoded)?;
         let remote = match &self.keys {
             KeySource::Fixed(key) if key.algorithm() != token.algorithm => {
-                return Err(Rejected::Algorithm.into());
+                return Err(InvalidToken::Algorithm.into());
             }
             KeySource::Fixed(key) => {
                 self.signatures.verify(key, &token)?;
@@ -132,11 +132,10 @@ impl Issuer {
     ///
     /// # Errors
     /// The token is invalid or cannot be verified.
-    #[doc(alias = "refresh_and_verify")]
-    pub async fn verify_anew(&self, encoded: &[u8]) -> Result<Claims, Refused> {
+    pub async fn refresh_and_verify(&self, encoded: &[u8]) -> Result<Claims, VerifyError> {
         let token = self.parse_and_validate(encoded)?;
         let KeySource::Remote(remote) = &self.keys else {
-            return Err(Rejected::Key.into());
+            return Err(InvalidToken::Key.into());
         };
         let key = remote
             .fetch_key(token.kid.as_deref(), token.algorithm)
@@ -146,7 +145,7 @@ impl Issuer {
     }
 
     /// Returns the reason that the key set could not be fetched. Call this after a
-    /// [`Refused::Unavailable`] error.
+    /// [`VerifyError::Unavailable`] error.
     pub fn key_set_failure(&self) -> String {
         match &self.keys {
             KeySource::Remote(remote) => remote.failure(),
@@ -154,7 +153,7 @@ impl Issuer {
         }
     }
 
-    /// Attaches the key set fetch failure as the cause of a [`Refused::Unavailable`] error. Other
+    /// Attaches the key set fetch failure as the cause of a [`VerifyError::Unavailable`] error. Other
     /// errors are returned unchanged.
     pub fn add_cause(&self, error: Error) -> Error {
         if error.kind() != ErrorKind::AuthUnavailable {
@@ -166,7 +165,7 @@ impl Issuer {
 
     /// Parses a token and validates its claims. This happens first, because verifying a signature
     /// and fetching a key set are expensive.
-    fn parse_and_validate<'t>(&self, encoded: &'t [u8]) -> Result<Token<'t>, Rejected> {
+    fn parse_and_validate<'t>(&self, encoded: &'t [u8]) -> Result<Token<'t>, InvalidToken> {
         let token = Token::parse_up_to(encoded, self.max_size)?;
         self.rules.check(&token.claims)?;
         Ok(token)

@@ -2,7 +2,7 @@
 //!
 //! An [`Issuer`] verifies tokens with a single key or with the key set that the issuer publishes.
 //! For tokens that consumers sign, the caller selects the key: it parses a [`Token`], checks the
-//! claims with [`Rules`], and verifies the signature with [`Signatures`] and a [`Key`].
+//! claims with [`Rules`], and verifies the signature with [`SignatureVerifier`] and a [`Key`].
 //!
 //! ```
 //! use dgate_core::jwt::{Algorithm, Issuer, Key, Rules};
@@ -32,10 +32,10 @@ mod token;
 
 pub use algorithm::Algorithm;
 pub use claims::{Claims, Rules};
-pub use identity::proof_of;
+pub use identity::identity_from_claims;
 pub use issuer::Issuer;
 pub use key::{Key, KeyError, algorithm_of, check};
-pub use rejection::{Refused, Rejected};
-pub use remote::Refresh;
-pub use signatures::Signatures;
+pub use rejection::{InvalidToken, VerifyError};
+pub use remote::RefreshPolicy;
+pub use signatures::SignatureVerifier;
 pub use token::Token;

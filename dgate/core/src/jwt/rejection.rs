@@ -3,8 +3,7 @@
 /// The reason why a token is invalid.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(alias = "InvalidToken")]
-pub enum Rejected {
+pub enum InvalidToken {
     /// The request has several tokens.
     Several,
     /// The token is malformed.
@@ -35,7 +34,7 @@ pub enum Rejected {
     Conflicting,
 }
 
-impl Rejected {
+impl InvalidToken {
     /// Returns the error message for the client. The message never includes key or token data, and
     /// uses only characters that are valid in `error_description` (RFC 6750 §3).
     pub fn text(self) -> &'static str {
@@ -60,16 +59,15 @@ impl Rejected {
 
 /// The error returned when a token is invalid or cannot be verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(alias = "VerifyError")]
-pub enum Refused {
+pub enum VerifyError {
     /// The token is invalid.
-    Rejected(Rejected),
+    Rejected(InvalidToken),
     /// The key set could not be fetched yet, so the token cannot be verified.
     Unavailable,
 }
 
-impl From<Rejected> for Refused {
-    fn from(rejected: Rejected) -> Self {
+impl From<InvalidToken> for VerifyError {
+    fn from(rejected: InvalidToken) -> Self {
         Self::Rejected(rejected)
     }
 }

@@ -4,7 +4,7 @@
 
 use super::algorithm::Algorithm;
 use super::key::Key;
-use super::rejection::{Refused, Rejected};
+use super::rejection::{InvalidToken, VerifyError};
 use super::set::KeySet;
 use crate::condition::{Condition, ConditionFlag};
 use crate::plugin::HttpUrl;
@@ -31,8 +31,7 @@ const MAX_SIZE: usize = 512 * 1024;
 
 /// Determines when a key set is fetched again.
 #[derive(Clone, Copy, Debug)]
-#[doc(alias = "RefreshPolicy")]
-pub struct Refresh {
+pub struct RefreshPolicy {
     /// The age at which the key set is refreshed in the background. At twice this age, requests
     /// wait for the refresh.
     pub age: Duration,
@@ -40,8 +39,7 @@ pub struct Refresh {
     ///
     /// Use zero for tokens received directly from the issuer. A failed fetch for an unknown key
     /// then reports the issuer as unavailable.
-    #[doc(alias = "min_interval")]
-    pub apart: Duration,
+    pub min_interval: Duration,
 }
 
 /// How long a failed fetch is reported. The report must expire by itself, because fetches are
@@ -63,7 +61,7 @@ struct KeySetState {
     namespace: OnceLock<String>,
     outage: OnceLock<ConditionFlag>,
     algorithms: Vec<Algorithm>,
-    refresh: Refresh,
+    refresh: RefreshPolicy,
     cached: ArcSwapOption<CachedSet>,
     last_fetch: Mutex<LastFetch>,
     /// Notifies waiting requests when a fetch completes.
@@ -94,9 +92,9 @@ impl LastFetch {
         self.task.as_ref().is_some_and(|task| !task.is_finished())
     }
 
-    fn may_start(&self, refresh: Refresh) -> bool {
+    fn may_start(&self, refresh: RefreshPolicy) -> bool {
         self.started_at
-            .is_none_or(|at| at.elapsed() >= refresh.apart)
+            .is_none_or(|at| at.elapsed() >= refresh.min_interval)
     }
 }
 
@@ -109,7 +107,7 @@ impl RemoteKeySet {
         url: &str,
         headers: HeaderMap,
         algorithms: Vec<Algorithm>,
-        refresh: Refresh,
+        refresh: RefreshPolicy,
     ) -> Result<Self, String> {
         let uri: Uri = url.parse().map_err(|_| "invalid URL".to_owned())?;
         let url = HttpUrl::try_from(&uri).map_err(|error| error.to_string())?;
@@ -143,10 +141,10 @@ impl RemoteKeySet {
         &self,
         kid: Option<&str>,
         algorithm: Algorithm,
-    ) -> Result<Option<Arc<Key>>, Refused> {
+    ) -> Result<Option<Arc<Key>>, VerifyError> {
         let shared = &self.0;
         if !shared.algorithms.contains(&algorithm) {
-            return Err(Rejected::Algorithm.into());
+            return Err(InvalidToken::Algorithm.into());
         }
         let cached = shared.cached.load();
         let Some(cached) = &*cached else {
@@ -184,7 +182,7 @@ impl RemoteKeySet {
         &self,
         kid: Option<&str>,
         algorithm: Algorithm,
-    ) -> Result<Arc<Key>, Refused> {
+    ) -> Result<Arc<Key>, VerifyError> {
         let shared = &self.0;
         let requested_at = Instant::now();
         if let Some(mut fetch_completed) = shared.fetch() {
@@ -193,13 +191,13 @@ impl RemoteKeySet {
         }
         // While the issuer is unavailable, the old keys stay in use.
         let cached = shared.cached.load();
-        let cached = cached.as_ref().ok_or(Refused::Unavailable)?;
+        let cached = cached.as_ref().ok_or(VerifyError::Unavailable)?;
         match cached.keys.find(kid, algorithm) {
             Some(key) => Ok(key.clone()),
-            None if shared.refresh.apart.is_zero() && cached.fetched_at < requested_at => {
-                Err(Refused::Unavailable)
+            None if shared.refresh.min_interval.is_zero() && cached.fetched_at < requested_at => {
+                Err(VerifyError::Unavailable)
             }
-            None => Err(Rejected::Key.into()),
+            None => Err(InvalidToken::Key.into()),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! token.
 
 use super::key::{self, Key};
-use super::rejection::Rejected;
+use super::rejection::InvalidToken;
 use super::token::Token;
 use crate::consumer::JwtCredential;
 use crate::expiring::{Entry, ExpiringCache};
@@ -16,8 +16,7 @@ const MAX_KEYS: u64 = 1024;
 const MAX_TOKENS: u64 = 8192;
 
 /// A JWT signature verifier with bounded caches.
-#[doc(alias = "SignatureVerifier")]
-pub struct Signatures {
+pub struct SignatureVerifier {
     /// Parsed keys, indexed by algorithm and PEM, so that a changed credential gets a new entry.
     keys: ExpiringCache<(String, String), Arc<Key>>,
     /// Valid signatures, indexed by the SHA-256 of the key ID and the encoded token. Claims are
@@ -25,7 +24,7 @@ pub struct Signatures {
     tokens: ExpiringCache<[u8; 32], ()>,
 }
 
-impl Default for Signatures {
+impl Default for SignatureVerifier {
     fn default() -> Self {
         Self {
             keys: ExpiringCache::with_count(MAX_KEYS),
@@ -34,7 +33,7 @@ impl Default for Signatures {
     }
 }
 
-impl Signatures {
+impl SignatureVerifier {
     /// Returns the credential's verification key, or `None` if the credential is invalid. Use
     /// [`check`](super::check) to find out why.
     pub fn key(&self, credential: &JwtCredential) -> Option<Arc<Key>> {
@@ -56,12 +55,12 @@ impl Signatures {
     ///
     /// # Errors
     /// Fails if the signature is invalid, or if the token and the key use different algorithms.
-    pub fn verify(&self, key: &Key, token: &Token<'_>) -> Result<(), Rejected> {
+    pub fn verify(&self, key: &Key, token: &Token<'_>) -> Result<(), InvalidToken> {
         let check_signature = || {
             if key.verifies(token.message, &token.signature) && key.algorithm() == token.algorithm {
                 Ok(())
             } else {
-                Err(Rejected::Signature)
+                Err(InvalidToken::Signature)
             }
         };
         if key.algorithm().is_symmetric() {

@@ -3,7 +3,7 @@
 
 use super::algorithm::Algorithm;
 use super::claims::Claims;
-use super::rejection::Rejected;
+use super::rejection::InvalidToken;
 use data_encoding::BASE64URL_NOPAD;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
@@ -32,35 +32,35 @@ impl<'t> Token<'t> {
     ///
     /// # Errors
     /// The token is malformed, or requires an unknown algorithm or extension.
-    pub fn parse(text: &'t [u8]) -> Result<Self, Rejected> {
+    pub fn parse(text: &'t [u8]) -> Result<Self, InvalidToken> {
         Self::parse_up_to(text, MAX_TOKEN)
     }
 
-    pub(super) fn parse_up_to(text: &'t [u8], max_size: usize) -> Result<Self, Rejected> {
+    pub(super) fn parse_up_to(text: &'t [u8], max_size: usize) -> Result<Self, InvalidToken> {
         if text.len() > max_size {
-            return Err(Rejected::TooLong);
+            return Err(InvalidToken::TooLong);
         }
         let mut parts = text.split(|byte| *byte == b'.');
-        let header = parts.next().ok_or(Rejected::Malformed)?;
-        let claims = parts.next().ok_or(Rejected::Malformed)?;
-        let signature = parts.next().ok_or(Rejected::Malformed)?;
+        let header = parts.next().ok_or(InvalidToken::Malformed)?;
+        let claims = parts.next().ok_or(InvalidToken::Malformed)?;
+        let signature = parts.next().ok_or(InvalidToken::Malformed)?;
         if parts.next().is_some() {
-            return Err(Rejected::Malformed);
+            return Err(InvalidToken::Malformed);
         }
         let message = &text[..header.len() + 1 + claims.len()];
         let mut header = parse_object(header)?;
         // No extension is supported (RFC 7515 §4.1.11).
         if header.contains_key("crit") {
-            return Err(Rejected::Critical);
+            return Err(InvalidToken::Critical);
         }
         let Some(Value::String(algorithm)) = header.get("alg") else {
-            return Err(Rejected::Malformed);
+            return Err(InvalidToken::Malformed);
         };
-        let algorithm = Algorithm::named(algorithm).ok_or(Rejected::Algorithm)?;
+        let algorithm = Algorithm::named(algorithm).ok_or(InvalidToken::Algorithm)?;
         let kid = match header.remove("kid") {
             None => None,
             Some(Value::String(kid)) => Some(kid),
-            Some(_) => return Err(Rejected::Malformed),
+            Some(_) => return Err(InvalidToken::Malformed),
         };
         Ok(Self {
             algorithm,
@@ -79,20 +79,20 @@ impl<'t> Token<'t> {
 }
 
 /// Decodes base64url without padding (RFC 7515 §2). Unused bits must be zero.
-fn decode_base64(part: &[u8]) -> Result<Vec<u8>, Rejected> {
+fn decode_base64(part: &[u8]) -> Result<Vec<u8>, InvalidToken> {
     BASE64URL_NOPAD
         .decode(part)
-        .map_err(|_| Rejected::Malformed)
+        .map_err(|_| InvalidToken::Malformed)
 }
 
-fn parse_object(part: &[u8]) -> Result<Claims, Rejected> {
+fn parse_object(part: &[u8]) -> Result<Claims, InvalidToken> {
     match serde_json::from_slice(&decode_base64(part)?) {
         Ok(Object {
             has_duplicate: true,
             ..
-        }) => Err(Rejected::Duplicate),
+        }) => Err(InvalidToken::Duplicate),
         Ok(Object { members, .. }) => Ok(members),
-        Err(_) => Err(Rejected::Malformed),
+        Err(_) => Err(InvalidToken::Malformed),
     }
 }
 

@@ -40,7 +40,7 @@ impl<S: Answer> Answer for GrpcTimeout<S> {
     }
 
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        if Variant::of_call(&req).is_none() {
+        if Variant::from_request(&req).is_none() {
             return self.0.answer_in(ctx, req);
         }
         let Some(deadline) = deadline_of(&ctx, &req) else {

@@ -107,12 +107,12 @@ struct ResponseFormat {
 
 /// Translates a request. `None` if it is not gRPC-Web.
 fn to_grpc(req: &mut Request) -> Option<ResponseFormat> {
-    let request_variant = Variant::of_call(req).filter(|variant| variant.is_web())?;
+    let request_variant = Variant::from_request(req).filter(|variant| variant.is_web())?;
     let headers = req.headers_mut();
     let sent_type = headers.get(header::CONTENT_TYPE)?.clone();
     let (_, suffix) = Variant::parse(&sent_type)?;
     let accepted = headers.remove(header::ACCEPT);
-    let accepted = accepted.as_ref().and_then(Variant::of_type);
+    let accepted = accepted.as_ref().and_then(Variant::from_content_type);
     let variant = accepted
         .filter(|variant| variant.is_web())
         .unwrap_or(request_variant);

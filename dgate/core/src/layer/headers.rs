@@ -57,14 +57,14 @@ pub struct SetHeaders<S> {
 impl<S: CompatibleService> Service<Request> for SetHeaders<S> {
     type Response = Response;
     type Error = BoxError;
-    type Future = Setting<S::Fut>;
+    type Future = SetHeadersFuture<S::Fut>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         self.inner.poll_ready(cx).map_err(Into::into)
     }
 
     fn call(&mut self, req: Request) -> Self::Future {
-        Setting {
+        SetHeadersFuture {
             inner: self.inner.call(req),
             headers: self.headers.clone(),
         }
@@ -73,15 +73,14 @@ impl<S: CompatibleService> Service<Request> for SetHeaders<S> {
 
 pin_project! {
     /// The response future for [`SetHeaders`].
-    #[doc(alias = "SetHeadersFuture")]
-    pub struct Setting<F> {
+    pub struct SetHeadersFuture<F> {
         #[pin]
         inner: F,
         headers: Arc<HeaderMap>,
     }
 }
 
-impl<F, T, E> Future for Setting<F>
+impl<F, T, E> Future for SetHeadersFuture<F>
 where
     F: Future<Output = Result<T, E>>,
     T: IntoResponse,

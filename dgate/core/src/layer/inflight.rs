@@ -102,9 +102,8 @@ impl Inflight {
     }
 
     /// Number of requests in flight.
-    #[doc(alias = "in_flight")]
-    pub fn under_way(&self) -> usize {
-        self.places.taken()
+    pub fn in_flight(&self) -> usize {
+        self.places.in_flight()
     }
 
     /// Number of waiting requests.
@@ -116,25 +115,24 @@ impl Inflight {
     ///
     /// # Errors
     /// Returns [`ErrorKind::Overloaded`] if the queue is full or the queue timeout expires.
-    #[doc(alias = "acquire")]
-    pub async fn enter(&self) -> Result<Place, Error> {
+    pub async fn acquire(&self) -> Result<Place, Error> {
         self.enter_with_limits(self.allowance.limits_for(|| false))
             .await
     }
 
     async fn enter_with_limits(&self, limits: AdmissionLimits) -> Result<Place, Error> {
-        let permit = self.places.enter(limits).await;
+        let permit = self.places.acquire(limits).await;
         Ok(Place {
             _place: permit.ok_or_else(|| self.overloaded())?,
         })
     }
 
-    /// Like [`Self::enter`], but also records the queue time. A shadow request (a copy whose
+    /// Like [`Self::acquire`], but also records the queue time. A shadow request (a copy whose
     /// response the client never sees) takes no slot, and is discarded if none is free.
     pub(crate) async fn enter_for(&self, ctx: &Exchange) -> Result<Option<Place>, Error> {
         let limits = self.allowance.limits_for(|| ctx.is_candidate());
         if ctx.is_shadow() {
-            if self.places.has_room(limits) {
+            if self.places.has_capacity(limits) {
                 return Ok(None);
             }
             ctx.discard_shadow();
@@ -283,52 +281,52 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn queues_requests_and_rejects_the_rest() {
         let limit = limit(1, 1);
-        let first = limit.enter().await.expect("a free slot");
+        let first = limit.acquire().await.expect("a free slot");
         let waiting = tokio::spawn({
             let limit = limit.clone();
-            async move { limit.enter().await.map(drop) }
+            async move { limit.acquire().await.map(drop) }
         });
         while limit.waiting() == 0 {
             tokio::task::yield_now().await;
         }
-        let error = limit.enter().await.expect_err("the queue is full");
+        let error = limit.acquire().await.expect_err("the queue is full");
         assert_eq!(error.kind(), ErrorKind::Overloaded);
         assert_eq!(error.headers().len(), 1);
         drop(first);
         waiting.await.expect("no panic").expect("a free slot");
-        assert_eq!((limit.under_way(), limit.waiting()), (0, 0));
+        assert_eq!((limit.in_flight(), limit.waiting()), (0, 0));
     }
 
     #[tokio::test(start_paused = true)]
     async fn waiting_times_out_and_frees_the_queue() {
         let limit = limit(1, 5);
-        let held = limit.enter().await.expect("a free slot");
+        let held = limit.acquire().await.expect("a free slot");
         let begun = tokio::time::Instant::now();
-        assert!(limit.enter().await.is_err());
+        assert!(limit.acquire().await.is_err());
         assert_eq!(begun.elapsed(), Duration::from_millis(200));
         // The client disconnects while its request waits.
-        let gone = tokio::time::timeout(Duration::from_millis(10), limit.enter()).await;
+        let gone = tokio::time::timeout(Duration::from_millis(10), limit.acquire()).await;
         assert!(gone.is_err());
         drop(held);
-        assert_eq!((limit.under_way(), limit.waiting()), (0, 0));
-        assert!(limit.enter().await.is_ok());
+        assert_eq!((limit.in_flight(), limit.waiting()), (0, 0));
+        assert!(limit.acquire().await.is_ok());
     }
 
     #[tokio::test]
     async fn holds_a_slot_until_the_body_ends() {
         use http_body_util::BodyExt;
         let limit = limit(1, 0);
-        let permit = limit.enter().await.expect("a free slot");
+        let permit = limit.acquire().await.expect("a free slot");
         let mut response = Response::new(Body::from("text"));
         hold(&mut response, permit);
-        assert_eq!(limit.under_way(), 1);
+        assert_eq!(limit.in_flight(), 1);
         let mut body = response.into_body();
         body.frame().await.expect("a frame").expect("no error");
-        assert_eq!(limit.under_way(), 0);
-        let permit = limit.enter().await.expect("a free slot");
+        assert_eq!(limit.in_flight(), 0);
+        let permit = limit.acquire().await.expect("a free slot");
         let mut response = Response::new(Body::from("text"));
         hold(&mut response, permit);
         drop(response);
-        assert_eq!(limit.under_way(), 0);
+        assert_eq!(limit.in_flight(), 0);
     }
 }

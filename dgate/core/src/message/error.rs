@@ -454,7 +454,7 @@ impl Error {
     /// Sets the number of attempts after `calls` calls. The last call does not count if it was
     /// [refused](Self::refused).
     pub(crate) fn with_attempts_after(self, calls: u32) -> Self {
-        let attempts = calls - u32::from(self.refused());
+        let attempts = calls - u32::from(self.is_rejected_locally());
         self.with_attempts(attempts, None)
     }
 
@@ -538,8 +538,7 @@ impl Error {
     }
 
     /// Formats the chain of underlying causes as a string, for logs and error handlers.
-    #[doc(alias = "error_chain")]
-    pub fn cause_text(&self) -> Option<String> {
+    pub fn error_chain(&self) -> Option<String> {
         let links: Vec<_> = chain(self.source()).map(ToString::to_string).collect();
         (!links.is_empty()).then(|| links.join(": "))
     }
@@ -555,8 +554,7 @@ impl Error {
 
     /// Returns whether the request was rejected without contacting an endpoint, because the circuit
     /// is open, no endpoint is available, or the concurrency limit was reached.
-    #[doc(alias = "is_rejected_locally")]
-    pub fn refused(&self) -> bool {
+    pub fn is_rejected_locally(&self) -> bool {
         matches!(
             self.0.kind,
             ErrorKind::CircuitOpen | ErrorKind::NoEndpoint | ErrorKind::Overloaded
@@ -565,10 +563,9 @@ impl Error {
 
     /// Returns whether circuit breakers and health checks count this error as an upstream failure.
     /// Errors caused by clients, limits, modules or file descriptor exhaustion are not counted.
-    #[doc(alias = "is_upstream_failure")]
-    pub fn blames_inside(&self) -> bool {
+    pub fn is_upstream_failure(&self) -> bool {
         let failed = self.0.origin == Origin::Upstream || self.0.kind == ErrorKind::Internal;
-        failed && !self.refused() && !self.is_resource_shortage()
+        failed && !self.is_rejected_locally() && !self.is_resource_shortage()
     }
 
     /// Whether a connection failed because this process has no file descriptor or memory left.
@@ -629,7 +626,7 @@ impl Error {
         // The titles of an upstream's errors hide what to repair, such as a certificate for
         // another name.
         let is_vague = self.0.origin == Origin::Upstream && self.0.detail.is_none();
-        let reason = match self.cause_text() {
+        let reason = match self.error_chain() {
             Some(text) if is_vague => text,
             _ => self.detail().to_owned(),
         };
@@ -695,7 +692,7 @@ impl Error {
             plugin: self.0.plugin.clone(),
             setting_cause: self.0.setting_cause.clone(),
             attachments: self.0.attachments.clone(),
-            cause: self.cause_text().map(BoxError::from),
+            cause: self.error_chain().map(BoxError::from),
             ..*self.0
         }))
     }

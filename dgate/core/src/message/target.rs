@@ -254,8 +254,7 @@ impl Target {
     /// machine or its host. Addresses are checked in the same way as for the stricter
     /// [`public_only`](Self::public_only).
     #[must_use]
-    #[doc(alias = "non_local_only")]
-    pub fn elsewhere_only(self) -> Self {
+    pub fn non_local_only(self) -> Self {
         let allowed_addresses = match self.allowed_addresses {
             AllowedAddresses::Any => AllowedAddresses::NonLocal,
             stricter => stricter,
@@ -266,8 +265,7 @@ impl Target {
         }
     }
     /// Whether loopback and link-local addresses are excluded.
-    #[doc(alias = "excludes_local_addresses")]
-    pub fn is_elsewhere_only(&self) -> bool {
+    pub fn excludes_local_addresses(&self) -> bool {
         self.allowed_addresses == AllowedAddresses::NonLocal
     }
     /// Returns a copy that connects to `pinned_ip`, or to `alternative` if that accepts the

@@ -6,8 +6,8 @@
 //! ```
 //! use dgate_core::password;
 //! let hash = password::hash("open sesame").expect("random numbers and 19 MiB of memory");
-//! assert!(hash.starts_with("$argon2id$") && password::fits("open sesame", &hash));
-//! assert!(!password::fits("open", &hash));
+//! assert!(hash.starts_with("$argon2id$") && password::verify("open sesame", &hash));
+//! assert!(!password::verify("open", &hash));
 //! ```
 
 mod htpasswd;
@@ -30,8 +30,7 @@ pub fn hash(password: &str) -> Option<String> {
 
 /// Verifies a password against a hash. Supports argon2, bcrypt, and the `htpasswd` formats
 /// `$apr1$`, `$1$` and `{SHA}`.
-#[doc(alias = "verify")]
-pub fn fits(password: &str, hash: &str) -> bool {
+pub fn verify(password: &str, hash: &str) -> bool {
     if hash.starts_with("$argon2") {
         PasswordHash::new(hash).is_ok_and(|hash| {
             Argon2::default()
@@ -68,8 +67,7 @@ pub fn check(hash: &str) -> Result<(), &'static str> {
 }
 
 /// Decodes the user name and password that follow `Basic` in an `Authorization` header (RFC 7617).
-#[doc(alias = "decode_basic_credentials")]
-pub fn of_header(credentials: &[u8]) -> Option<(String, String)> {
+pub fn decode_basic_credentials(credentials: &[u8]) -> Option<(String, String)> {
     let text = String::from_utf8(crate::base64::decode(credentials)?).ok()?;
     let (name, password) = text.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
@@ -118,10 +116,13 @@ mod tests {
         let apr1 = "$apr1$mzQ1x8.a$4oCD3efxdmgnp6n9jrGqQ0";
         let sha = "{SHA}W8r/fyL/UzygmbNAjq2HbA67qac=";
         for hash in [&argon2, &bcrypt, apr1, sha, "$1$abc$n6H250boi0sp0yw9RWhqY0"] {
-            assert!(fits("open sesame", hash) && !fits("open", hash), "{hash}");
+            assert!(
+                verify("open sesame", hash) && !verify("open", hash),
+                "{hash}"
+            );
             assert_eq!(check(hash), Ok(()));
             assert!(check(&hash[..20]).is_err());
         }
-        assert!(!fits("open sesame", "open sesame") && !fits("", ""));
+        assert!(!verify("open sesame", "open sesame") && !verify("", ""));
     }
 }

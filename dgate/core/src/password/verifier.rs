@@ -1,7 +1,7 @@
 //! Verifies passwords on blocking threads behind a bounded queue, and caches successful results for
 //! a minute.
 
-use super::{Digests, fits};
+use super::{Digests, verify};
 use crate::expiring::{Entry, ExpiringCache};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -22,13 +22,11 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The maximum number of concurrent password verifications.
-    #[doc(alias = "max_concurrent")]
-    pub at_once: usize,
+    pub max_concurrent: usize,
     /// The maximum number of queued requests. Each waits for at most 5 seconds.
     pub waiting: usize,
     /// The maximum number of queued requests per client, so that one client cannot fill the queue.
-    #[doc(alias = "max_queued_per_client")]
-    pub of_one: usize,
+    pub max_queued_per_client: usize,
 }
 
 /// The result of verifying a password.
@@ -129,9 +127,9 @@ impl Verifier {
             digests: Digests::default(),
             verified: ExpiringCache::with_count(CACHE_CAPACITY),
             running: Mutex::default(),
-            permits: Arc::new(Semaphore::new(limits.at_once)),
+            permits: Arc::new(Semaphore::new(limits.max_concurrent)),
             waiting: Semaphore::new(limits.waiting),
-            max_queued_per_client: limits.of_one,
+            max_queued_per_client: limits.max_queued_per_client,
             queued_per_client: Mutex::default(),
         }
     }
@@ -193,7 +191,7 @@ impl Verifier {
         let verified = tokio::task::spawn_blocking(move || {
             // Held until the verification ends, even if the request is cancelled.
             let _permit = permit;
-            fits(&password, &hash)
+            verify(&password, &hash)
         });
         match verified.await {
             Ok(true) => Verdict::Right,
@@ -209,9 +207,9 @@ mod tests {
     use std::sync::LazyLock;
 
     const LIMITS: Limits = Limits {
-        at_once: 2,
+        max_concurrent: 2,
         waiting: 128,
-        of_one: 16,
+        max_queued_per_client: 16,
     };
 
     /// A cheap hash of `open sesame`.
@@ -277,7 +275,7 @@ mod tests {
         let (guesses, other_client) = futures_util::future::join(guesses, other_client).await;
         assert_eq!(other_client, Verdict::Right);
         let waited = guesses.iter().filter(|entry| **entry == Verdict::Wrong);
-        assert_eq!(waited.count(), LIMITS.of_one);
+        assert_eq!(waited.count(), LIMITS.max_queued_per_client);
         assert!(verifier.queued_per_client.lock().is_empty());
     }
 

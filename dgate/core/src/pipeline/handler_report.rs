@@ -13,7 +13,7 @@ const MAX_READ_HEADERS: usize = 32;
 #[derive(Debug, Default)]
 pub struct HandlerReport {
     pub(super) was_called: AtomicBool,
-    pub(super) has_passed_on: AtomicBool,
+    pub(super) has_called_next: AtomicBool,
     pub(super) depends_on_client: AtomicBool,
     read_headers: Mutex<Vec<HeaderName>>,
 }
@@ -26,9 +26,8 @@ impl HandlerReport {
     }
 
     /// Returns whether the handler passed the request to the rest of the route.
-    #[doc(alias = "has_called_next")]
-    pub fn has_passed_on(&self) -> bool {
-        self.has_passed_on.load(Relaxed)
+    pub fn has_called_next(&self) -> bool {
+        self.has_called_next.load(Relaxed)
     }
 
     /// Returns the headers that the handler read by name. Reads are tracked only for modules.

@@ -312,7 +312,7 @@ where
     F: Fn(Exchange, Request, Next) -> BoxFuture<Result<Response, BoxError>> + Send + Sync + 'static,
 {
     fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        self.handler_report.has_passed_on.store(true, Relaxed);
+        self.handler_report.has_called_next.store(true, Relaxed);
         let step = self
             .trace_step_name
             .as_ref()

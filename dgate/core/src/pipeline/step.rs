@@ -36,7 +36,7 @@ pub(crate) struct Call {
 
 impl Call {
     pub(crate) fn new(ctx: Exchange, req: Request) -> Self {
-        let is_grpc = Variant::of_call(&req).is_some();
+        let is_grpc = Variant::from_request(&req).is_some();
         let (head, body) = req.into_parts();
         Self {
             ctx,

@@ -47,8 +47,7 @@ impl Escape {
     }
 
     /// Returns the escaping mode for a body with the given `Content-Type`.
-    #[doc(alias = "from_content_type")]
-    pub fn of_content_type(content_type: &str) -> Self {
+    pub fn from_content_type(content_type: &str) -> Self {
         let media_type = content_type.split(';').next().unwrap_or_default();
         let media_type = media_type.trim().to_ascii_lowercase();
         match &*media_type {

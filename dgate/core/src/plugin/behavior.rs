@@ -29,7 +29,7 @@ pub enum Behavior {
     /// The configuration field applies only to routes without a service. The gateway warns if it is
     /// used on other routes.
     NeedsRouteWithoutService,
-    /// The plugin sets [`DECIDES_ALONE`](super::Plugin::DECIDES_ALONE) but does not respond to CORS
+    /// The plugin sets [`EXCLUSIVE`](super::Plugin::EXCLUSIVE) but does not respond to CORS
     /// preflights, so they are routed like any other `OPTIONS` request.
     IgnoresPreflights,
     /// The plugin inserts configured values into requests, as `request-transform` does.
@@ -42,7 +42,7 @@ pub enum Behavior {
     /// The plugin sends requests, or copies of them, to its own [services](super::Setup::service),
     /// as `mirror` does.
     ForwardsRequests,
-    /// The plugin [rejects every request](super::Setup::always_refuses) as a temporary measure,
+    /// The plugin [rejects every request](super::Setup::always_rejects) as a temporary measure,
     /// such as a maintenance page. Deleting its route is therefore not reported as making anything
     /// public.
     RejectsTemporarily,

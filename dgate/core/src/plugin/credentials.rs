@@ -6,7 +6,7 @@
 //! by putting them back for the duration of the hook.
 
 use super::role::{Fact, Login};
-use crate::authenticate::{hide, hide_in_target, record_hidden_cookies, shown, shown_target};
+use crate::authenticate::{hide, hide_in_target, original_uri, record_hidden_cookies, shown};
 use crate::body::Request;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
@@ -149,7 +149,7 @@ impl CredentialLocation {
         match self {
             Self::Header(name) => shown(ctx, req.headers(), name),
             Self::Query(name) => {
-                parameters_named(shown_target(ctx).as_ref().unwrap_or(req.uri()), name)
+                parameters_named(original_uri(ctx).as_ref().unwrap_or(req.uri()), name)
             }
             Self::Cookie(name) => cookies_named(&shown(ctx, req.headers(), &COOKIE), name),
         }

@@ -53,7 +53,7 @@ pub use cache_role::CacheRole;
 pub use cost_hook::CostHook;
 pub use file::WatchedFile;
 pub use records::{Record, RecordEvent, Records, Subscription};
-pub use role::{Effect, LoginWatch, Recognition, Recognizer};
+pub use role::{AuthenticationObserver, CredentialMatch, CredentialMatcher, Effect};
 pub use role::{Fact, GroupRule, Login};
 pub use route_lookup::{RouteContract, RouteLookup};
 pub use secret_key::SecretKey;
@@ -95,8 +95,7 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     ///
     /// If several instances apply, the most specific one wins (route, then service, namespace and
     /// global). It runs before all other plugins, regardless of the configured order.
-    #[doc(alias = "EXCLUSIVE")]
-    const DECIDES_ALONE: bool = false;
+    const EXCLUSIVE: bool = false;
     /// Whether the plugin's `request_handler` relies on [`Next`] to produce the response. A route
     /// that has only such handlers fails validation.
     const PASSES_ON: bool = false;
@@ -106,12 +105,11 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     const CACHE_ROLE: CacheRole = CacheRole::Unknown;
     /// Set to `true` if the plugin's `request_handler` never performs authentication, so that a
     /// cache can respond without calling it.
-    #[doc(alias = "NEVER_AUTHENTICATES")]
-    const ADMITS_EVERYBODY: bool = false;
+    const NEVER_AUTHENTICATES: bool = false;
     /// Whether the plugin's `request_handler` may reject requests, so that it also runs if a later
-    /// plugin responds early, as `mock` does. Set it together with [`Self::ADMITS_EVERYBODY`] if
+    /// plugin responds early, as `mock` does. Set it together with [`Self::NEVER_AUTHENTICATES`] if
     /// the handler validates requests.
-    const CHECKS_REQUESTS: bool = !Self::ADMITS_EVERYBODY;
+    const CHECKS_REQUESTS: bool = !Self::NEVER_AUTHENTICATES;
     /// The plugin's configuration type, or `()` if it has no settings. Add
     /// `#[serde(deny_unknown_fields)]` to the type. Its field documentation appears in the manual.
     /// Derive `Clone`, so that each gateway can create its own instance for a [layer](new).
@@ -265,8 +263,8 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
     fn name(&self) -> &str {
         P::NAME
     }
-    fn admits_everybody(&self) -> bool {
-        P::ADMITS_EVERYBODY
+    fn never_authenticates(&self) -> bool {
+        P::NEVER_AUTHENTICATES
     }
     fn checks_requests(&self) -> bool {
         P::CHECKS_REQUESTS
@@ -334,8 +332,7 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
 
 /// A configured plugin instance, consisting of its hooks and an optional tower layer.
 #[derive(Clone)]
-#[doc(alias = "PluginInstance")]
-pub struct Plugged {
+pub struct PluginInstance {
     /// The plugin's hooks.
     pub hooks: Arc<dyn Hooks>,
     /// The tower layer that wraps the plugin's hooks, if any.
@@ -344,7 +341,7 @@ pub struct Plugged {
     pub consumer: Option<Arc<str>>,
 }
 
-impl Plugged {
+impl PluginInstance {
     /// Converts a plugin instance to its type-erased form.
     pub fn new<P: Plugin>(plugin: P) -> Self {
         let layer = plugin.layer();
@@ -358,14 +355,14 @@ impl Plugged {
 }
 
 /// Adds the plugin to a pipeline. Its own layer is outside its hooks.
-impl Layer<Pipeline> for Plugged {
+impl Layer<Pipeline> for PluginInstance {
     type Service = Pipeline;
     fn layer(&self, inner: Pipeline) -> Pipeline {
         self.around(ModuleLayer::from_plugin(self.hooks.clone()), inner)
     }
 }
 
-impl Plugged {
+impl PluginInstance {
     fn around(&self, hooks: ModuleLayer, inner: Pipeline) -> Pipeline {
         let inner = match self.hooks.points() {
             HookSet::NONE => inner,

@@ -168,7 +168,7 @@ pub struct Role {
     pub login: Option<Login>,
     /// Predicts how this authentication plugin treats another plugin's constant. If absent, all
     /// constants are assumed to be rejected.
-    pub recognizer: Option<Recognizer>,
+    pub recognizer: Option<CredentialMatcher>,
     /// The consumer groups that the plugin allows or denies.
     pub group_rule: Option<GroupRule>,
     /// The IP addresses that the plugin allows or denies.
@@ -179,24 +179,21 @@ pub struct Role {
     pub always_responds: bool,
     /// Whether the plugin always responds with an error, so that skipping later plugins grants no
     /// access.
-    #[doc(alias = "always_rejects")]
-    pub always_refuses: bool,
+    pub always_rejects: bool,
     /// The layers to place around each authentication plugin that this plugin is moved past.
-    pub auth_observer: Option<LoginWatch>,
+    pub auth_observer: Option<AuthenticationObserver>,
     /// A JSON pointer and a warning, reported if all of the plugin's routes require authentication.
     pub warning_if_authenticated: Option<(String, String)>,
 }
 
 /// A function that predicts how an authentication plugin would treat a credential value. It runs
 /// while the configuration is compiled, so it must be fast.
-#[doc(alias = "CredentialMatcher")]
-pub type Recognizer = Arc<dyn Fn(&Fact, &str, &Consumers) -> Recognition + Send + Sync>;
+pub type CredentialMatcher = Arc<dyn Fn(&Fact, &str, &Consumers) -> CredentialMatch + Send + Sync>;
 
 /// How an authentication plugin would treat a potential credential.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(alias = "CredentialMatch")]
-pub enum Recognition {
+pub enum CredentialMatch {
     /// The plugin does not treat the value as a credential.
     Ignored,
     /// The plugin rejects the request.
@@ -255,7 +252,7 @@ impl AddressRule {
         Self {
             allow: allow.iter().map(text).collect(),
             deny: deny.iter().map(text).collect(),
-            is_effective_allowlist: !allowed.is_empty() && !allowed.covers_a_protocol(),
+            is_effective_allowlist: !allowed.is_empty() && !allowed.covers_address_family(),
         }
     }
 }
@@ -328,15 +325,14 @@ pub enum Effect {
 /// reaches the first layer but not the second has failed authentication.
 #[non_exhaustive]
 #[derive(Clone)]
-#[doc(alias = "AuthenticationObserver")]
-pub struct LoginWatch {
+pub struct AuthenticationObserver {
     /// The layer that runs before authentication.
     pub before: PipelineLayer,
     /// The layer that runs after successful authentication.
     pub after: PipelineLayer,
 }
 
-impl LoginWatch {
+impl AuthenticationObserver {
     /// Creates a pair of layers, with `before` outside the authentication plugin and `after` inside
     /// it.
     pub fn new(before: PipelineLayer, after: PipelineLayer) -> Self {

@@ -9,8 +9,8 @@ use super::cost_hook::CostHook;
 use super::file::WatchedFile;
 use super::records::{LateStore, RecordStore, Records, StoreLink};
 use super::role::{
-    AddressRule, Effect, Fact, FactDependency, GroupRule, Input, Login, LoginWatch, Output,
-    Recognizer, Role, ServedFolder,
+    AddressRule, AuthenticationObserver, CredentialMatcher, Effect, Fact, FactDependency,
+    GroupRule, Input, Login, Output, Role, ServedFolder,
 };
 use super::secret_key::SecretKey;
 use crate::body::{BoxError, BoxFuture, Response};
@@ -724,7 +724,7 @@ impl Setup {
         declared.role.login = Some(login);
     }
 
-    /// Like [`Self::reads`], for a plugin that uses [`shown`](crate::authenticate::shown) to read
+    /// Like [`Self::reads`], for a plugin that uses [`shown`](crate::authenticate::original_header_values) to read
     /// credentials even after an authentication plugin has removed them.
     pub fn reads_even_if_hidden(&self, pointer: impl Into<String>, fact: Fact) {
         self.input(pointer.into(), fact, FactDependency::ReadsEvenIfHidden);
@@ -773,21 +773,23 @@ impl Setup {
     /// Declares how this authentication plugin treats a constant that another plugin
     /// [sets](Self::sets_constant). Without a recognizer, the gateway assumes that all such values
     /// are rejected.
-    pub fn recognizes(&self, recognizer: Recognizer) {
+    pub fn recognizes(&self, recognizer: CredentialMatcher) {
         self.link.declared.lock().role.recognizer = Some(recognizer);
     }
 
     /// Wraps a pair of layers around each authentication plugin that ends up before this plugin
     /// through reordering, for example to count authentication failures.
-    #[doc(alias = "observe_authentication")]
-    pub fn watch_logins(&self, watch: LoginWatch) {
+    pub fn observe_authentication(&self, watch: AuthenticationObserver) {
         self.link.declared.lock().role.auth_observer = Some(watch);
     }
 
     /// Like [`Self::warn`], but warns only if every route that uses the plugin requires
     /// authentication.
-    #[doc(alias = "warn_if_authentication_required")]
-    pub fn warn_behind_login(&self, pointer: impl Into<String>, detail: impl Into<String>) {
+    pub fn warn_if_authentication_required(
+        &self,
+        pointer: impl Into<String>,
+        detail: impl Into<String>,
+    ) {
         let warning = (pointer.into(), detail.into());
         self.link.declared.lock().role.warning_if_authenticated = Some(warning);
     }
@@ -838,10 +840,9 @@ impl Setup {
     }
 
     /// Like [`Self::always_responds`], for a plugin whose responses are all errors.
-    #[doc(alias = "always_rejects")]
-    pub fn always_refuses(&self) {
+    pub fn always_rejects(&self) {
         self.always_responds();
-        self.link.declared.lock().role.always_refuses = true;
+        self.link.declared.lock().role.always_rejects = true;
     }
 
     /// Declares that the plugin serves files from a directory. The access audit treats routes that

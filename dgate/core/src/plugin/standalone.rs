@@ -3,7 +3,7 @@
 
 use super::binding::{LayerPlugin, Recreate, log_notice};
 use super::setup::{Declarations, Setup};
-use super::{CacheRole, FieldError, Plugged, Plugin};
+use super::{CacheRole, FieldError, Plugin, PluginInstance};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::hook::{HookLayer, ModuleLayer, PluginParts};
 use crate::pipeline::{Answer, Pipeline, PipelineLayer};
@@ -74,7 +74,10 @@ pub fn layer<P: Plugin>(config: P::Config) -> Result<PipelineLayer, BoxError> {
     })))
 }
 
-fn deferring_layer<P: Plugin>(plugin: Plugged, declared: Arc<Declarations>) -> PipelineLayer {
+fn deferring_layer<P: Plugin>(
+    plugin: PluginInstance,
+    declared: Arc<Declarations>,
+) -> PipelineLayer {
     PipelineLayer::new(layer_fn(move |inner: Pipeline| {
         let mut outline = inner
             .outline()
@@ -91,11 +94,11 @@ impl HookLayer {
     /// Prefer [`plugin::new`](new), which also applies what the plugin declares in its [`Setup`],
     /// and connects the plugin to its gateway.
     pub fn plugin<P: Plugin>(plugin: P) -> Self {
-        hook_layer::<P>(Plugged::new(plugin), Arc::default())
+        hook_layer::<P>(PluginInstance::new(plugin), Arc::default())
     }
 }
 
-fn hook_layer<P: Plugin>(plugin: Plugged, declared: Arc<Declarations>) -> HookLayer {
+fn hook_layer<P: Plugin>(plugin: PluginInstance, declared: Arc<Declarations>) -> HookLayer {
     let hooks = plugin.hooks.clone();
     let parts = PluginParts {
         authentication: authentication::<P>(&declared),
@@ -117,7 +120,7 @@ fn authentication<P: Plugin>(declared: &Declarations) -> Option<&'static str> {
 
 /// The instance that is created with the layer.
 struct FirstInstance {
-    plugin: Plugged,
+    plugin: PluginInstance,
     declared: Arc<Declarations>,
     /// Set if the plugin uses its gateway, which makes this instance a stand-in.
     per_gateway: Option<Arc<LayerPlugin>>,
@@ -126,11 +129,11 @@ struct FirstInstance {
 /// `into_layer` wraps the instances that gateways create later.
 fn create<P: Plugin>(
     config: P::Config,
-    into_layer: fn(Plugged, Arc<Declarations>) -> PipelineLayer,
+    into_layer: fn(PluginInstance, Arc<Declarations>) -> PipelineLayer,
 ) -> Result<FirstInstance, BoxError> {
     let copier = P::config_copier(&config);
     let setup = Setup::for_stand_in(P::NAME);
-    let plugin = Plugged::new(P::new(config, &setup)?);
+    let plugin = PluginInstance::new(P::new(config, &setup)?);
     let declared = Arc::new(setup.take_declarations());
     if let Some(service) = declared.services.first() {
         let detail = format!(
@@ -161,7 +164,7 @@ fn create<P: Plugin>(
     }
     let recreate = copier.map(|copy_config| -> Recreate {
         Box::new(move |setup| {
-            let plugin = Plugged::new(P::new(copy_config(), setup)?);
+            let plugin = PluginInstance::new(P::new(copy_config(), setup)?);
             let declared = Arc::new(setup.take_declarations());
             Ok((into_layer(plugin, declared.clone()), declared))
         })

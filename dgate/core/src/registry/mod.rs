@@ -6,7 +6,7 @@ pub use factory::{Awaited, Factory, Immediate, Mode};
 
 use crate::body::BoxError;
 use crate::hook::HookSet;
-use crate::plugin::{CacheRole, Plugged, Plugin, Setup};
+use crate::plugin::{CacheRole, Plugin, PluginInstance, Setup};
 use serde_json::Value;
 use std::any::TypeId;
 use std::collections::BTreeMap;
@@ -36,9 +36,9 @@ pub struct Entry {
     name: &'static str,
     hooks: HookSet,
     consumers: bool,
-    passes_on: bool,
+    calls_next: bool,
     cache_role: CacheRole,
-    decides_alone: bool,
+    is_exclusive: bool,
     is_default: bool,
     is_stateless: bool,
     /// Created on first use, because most plugins are never configured.
@@ -51,7 +51,7 @@ pub struct Entry {
 impl std::panic::UnwindSafe for Entry {}
 impl std::panic::RefUnwindSafe for Entry {}
 
-type Constructor = dyn Fn(Value, &Setup) -> Result<Plugged, BoxError> + Send + Sync;
+type Constructor = dyn Fn(Value, &Setup) -> Result<PluginInstance, BoxError> + Send + Sync;
 
 fn has_no_config<P: Plugin>() -> bool {
     TypeId::of::<P::Config>() == TypeId::of::<()>()
@@ -76,7 +76,7 @@ impl Registry {
     /// Registers a plugin, replacing any existing plugin with the same name.
     pub fn add<P: Plugin>(&mut self) -> &mut Self {
         self.insert::<P>(Box::new(|config, setup| {
-            Ok(Plugged::new(P::new(parse::<P>(config)?, setup)?))
+            Ok(PluginInstance::new(P::new(parse::<P>(config)?, setup)?))
         }))
     }
 
@@ -95,7 +95,7 @@ impl Registry {
     /// Like [`Self::add`], but `factory` creates the plugin instead of [`Plugin::new`].
     pub fn add_with<P: Plugin, M: Mode>(&mut self, factory: impl Factory<P, M>) -> &mut Self {
         self.insert::<P>(Box::new(move |config, setup| {
-            Ok(Plugged::new(Factory::<P, M>::create_plugin(
+            Ok(PluginInstance::new(Factory::<P, M>::create_plugin(
                 &factory,
                 parse::<P>(config)?,
                 setup,
@@ -110,9 +110,9 @@ impl Registry {
                 name: P::NAME,
                 hooks: P::HOOKS,
                 consumers: P::CONSUMERS,
-                passes_on: P::PASSES_ON,
+                calls_next: P::PASSES_ON,
                 cache_role: P::CACHE_ROLE,
-                decides_alone: P::DECIDES_ALONE,
+                is_exclusive: P::EXCLUSIVE,
                 is_default: false,
                 is_stateless: false,
                 schema: LazyLock::new(schema::<P> as fn() -> Value),
@@ -159,15 +159,13 @@ impl Entry {
     }
     /// Returns whether the plugin's request handler relies on the rest of the stack to respond. See
     /// [`Plugin::PASSES_ON`].
-    #[doc(alias = "calls_next")]
-    pub fn passes_on(&self) -> bool {
-        self.passes_on
+    pub fn calls_next(&self) -> bool {
+        self.calls_next
     }
-    /// Returns whether [only one instance](Plugin::DECIDES_ALONE) of the plugin runs for each
+    /// Returns whether [only one instance](Plugin::EXCLUSIVE) of the plugin runs for each
     /// request.
-    #[doc(alias = "is_exclusive")]
-    pub fn decides_alone(&self) -> bool {
-        self.decides_alone
+    pub fn is_exclusive(&self) -> bool {
+        self.is_exclusive
     }
     /// Returns the JSON Schema for the plugin's configuration.
     pub fn schema(&self) -> &Value {
@@ -175,7 +173,7 @@ impl Entry {
     }
     /// Creates a plugin instance from its JSON configuration.
     #[doc(alias = "instantiate")]
-    pub fn plug(&self, config: Value, setup: &Setup) -> Result<Plugged, BoxError> {
+    pub fn plug(&self, config: Value, setup: &Setup) -> Result<PluginInstance, BoxError> {
         (self.constructor)(config, setup)
     }
 }

@@ -28,8 +28,7 @@ struct EarlyErrorResponse {
 
 /// Converts an error to a response immediately, and saves the error to be logged when the exchange
 /// ends. If `expose_details` is true, uses [`problem_exposed`].
-#[doc(alias = "error_to_response")]
-pub fn respond_early(ctx: &Exchange, error: BoxError, expose_details: bool) -> Response {
+pub fn error_to_response(ctx: &Exchange, error: BoxError, expose_details: bool) -> Response {
     let error = Error::classify(error);
     let mut response = if expose_details {
         problem_exposed(&error, ctx.id())
@@ -74,7 +73,7 @@ pub fn expose_module_errors(ctx: &Exchange) {
 pub(crate) fn result_to_response(ctx: &Exchange, result: Result<Response, BoxError>) -> Response {
     let mut response = result.unwrap_or_else(|error| {
         let expose_details = ctx.request_locals().get::<ExposeModuleErrors>().is_some();
-        respond_early(ctx, error, expose_details)
+        error_to_response(ctx, error, expose_details)
     });
     set_relayed(&mut response, false);
     response
@@ -97,8 +96,7 @@ struct ResponseCallbacks(Vec<(CallPath, u16, ResponseCallback)>);
 /// The callback receives the error handler's exchange. That may be an outer call, which does not see
 /// this call's [variables](Exchange::set_call_var), so move the data into the closure. Do not capture
 /// the exchange itself, because the exchange owns the callback.
-#[doc(alias = "on_error_handler_response")]
-pub fn complete_handled(
+pub fn on_error_handler_response(
     ctx: &Exchange,
     callback: impl Fn(&Exchange, &mut Response) + Send + Sync + 'static,
 ) {
@@ -152,12 +150,11 @@ pub(crate) fn adopt_response(ctx: &Exchange, response: &mut Response, record: Ca
 /// Returns whether a response was generated from an error or by an error handler. Response
 /// modifiers skip both kinds.
 pub fn is_for_error(response: &Response) -> bool {
-    is_early(response) || response.extensions().get::<FromErrorHandler>().is_some()
+    is_converted_error(response) || response.extensions().get::<FromErrorHandler>().is_some()
 }
 
-/// Returns whether [`respond_early`] created this response from an error.
-#[doc(alias = "is_converted_error")]
-pub fn is_early(response: &Response) -> bool {
+/// Returns whether [`error_to_response`] created this response from an error.
+pub fn is_converted_error(response: &Response) -> bool {
     response.extensions().get::<EarlyErrorResponse>().is_some()
 }
 

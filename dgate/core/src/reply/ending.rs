@@ -15,12 +15,12 @@ use std::sync::Arc;
 /// is converted to a response, including an error page or an error handler's response.
 ///
 /// ```
-/// use dgate_core::reply::{CallOutcome, EndedBy, respond_early};
+/// use dgate_core::reply::{CallOutcome, EndedBy, error_to_response};
 /// use dgate_core::{Error, ErrorKind, Exchange};
 ///
 /// let ctx = Exchange::new(Default::default());
 /// let error = Error::new(ErrorKind::Forbidden).with_plugin("acl");
-/// let outcome = CallOutcome::from_result(&ctx, &Ok(respond_early(&ctx, error.into(), false)));
+/// let outcome = CallOutcome::from_result(&ctx, &Ok(error_to_response(&ctx, error.into(), false)));
 /// assert_eq!(outcome.by, EndedBy::Plugin("acl".into()));
 /// assert_eq!(outcome.error, Some(ErrorKind::Forbidden));
 /// ```

@@ -33,7 +33,7 @@ impl GrpcClient {
     /// Returns `None` if the request is not a gRPC call.
     #[inline]
     pub(crate) fn from_request<B>(req: &http::Request<B>) -> Option<Self> {
-        let variant = Variant::of_call(req)?;
+        let variant = Variant::from_request(req)?;
         let (_, suffix) = Variant::parse(req.headers().get(header::CONTENT_TYPE)?)?;
         let format = FORMATS.iter().position(|known| *known == suffix);
         Some(Self {

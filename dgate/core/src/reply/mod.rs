@@ -14,7 +14,8 @@ pub(crate) use early::{
     adopt_response, describe_error, mark_handled, restore_error, result_to_response, take_error,
 };
 pub use early::{
-    complete_handled, expose_module_errors, is_early, is_for_error, is_relayed_error, respond_early,
+    error_to_response, expose_module_errors, is_converted_error, is_for_error, is_relayed_error,
+    on_error_handler_response,
 };
 pub(crate) use ending::write_responder;
 pub use ending::{CallOutcome, EndedBy, mark_plugin_reply};
@@ -77,7 +78,7 @@ pub fn problem(error: &Error, request_id: &str) -> Response {
 
 /// Builds an error response that reveals the cause of module errors. Intended for development.
 pub fn problem_exposed(error: &Error, request_id: &str) -> Response {
-    match (error.kind(), error.cause_text()) {
+    match (error.kind(), error.error_chain()) {
         (ErrorKind::Module | ErrorKind::ModuleLimit, Some(cause)) => {
             let detail = format!("{}: {cause}", error.detail());
             problem_with_detail(error, &detail, request_id)

@@ -143,9 +143,8 @@ pub struct Permit {
 
 impl ConcurrencyLimiter {
     /// Number of requests in flight.
-    #[doc(alias = "in_flight")]
-    pub fn taken(&self) -> usize {
-        self.0.lock().taken() as usize
+    pub fn in_flight(&self) -> usize {
+        self.0.lock().in_flight() as usize
     }
 
     /// Number of waiting requests.
@@ -154,15 +153,13 @@ impl ConcurrencyLimiter {
     }
 
     /// Returns whether a request could acquire a slot without waiting.
-    #[doc(alias = "has_capacity")]
-    pub fn has_room(&self, limits: AdmissionLimits) -> bool {
+    pub fn has_capacity(&self, limits: AdmissionLimits) -> bool {
         self.0.lock().can_admit(limits)
     }
 
     /// Waits for a free slot, in arrival order. Returns `None` if the queue is full or the wait
     /// times out.
-    #[doc(alias = "acquire")]
-    pub async fn enter(self: &Arc<Self>, limits: AdmissionLimits) -> Option<Permit> {
+    pub async fn acquire(self: &Arc<Self>, limits: AdmissionLimits) -> Option<Permit> {
         let version = limits.version;
         let permit = |ticket| Permit {
             limiter: self.clone(),
@@ -193,7 +190,7 @@ impl ConcurrencyLimiter {
 }
 
 impl Occupancy {
-    fn taken(&self) -> u64 {
+    fn in_flight(&self) -> u64 {
         self.versions
             .iter()
             .map(|version| u64::from(version.taken))
@@ -209,7 +206,8 @@ impl Occupancy {
 
     fn can_admit(&self, limits: AdmissionLimits) -> bool {
         let total_limit = limits.limit.max(self.versions[1 - limits.version].limit);
-        self.versions[limits.version].taken < limits.usable && self.taken() < u64::from(total_limit)
+        self.versions[limits.version].taken < limits.usable
+            && self.in_flight() < u64::from(total_limit)
     }
 
     fn take(&mut self, limits: AdmissionLimits) {

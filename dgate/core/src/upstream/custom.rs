@@ -178,7 +178,7 @@ async fn send(req: Request) -> Result<Response, Error> {
     }
     *shared.connect_error.lock() = match &send_result {
         Err(error) if error.unsent() && is_endpoint_fault(error) => {
-            Some(Error::new(error.kind()).with_cause(error.cause_text().unwrap_or_default()))
+            Some(Error::new(error.kind()).with_cause(error.error_chain().unwrap_or_default()))
         }
         _ => None,
     };

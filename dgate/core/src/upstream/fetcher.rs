@@ -112,7 +112,7 @@ impl Fetcher {
 fn underlying_cause(error: BoxError) -> BoxError {
     let error = Error::classify(error);
     error
-        .cause_text()
+        .error_chain()
         .unwrap_or_else(|| error.to_string())
         .into()
 }

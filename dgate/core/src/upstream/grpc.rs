@@ -16,7 +16,7 @@ impl<S: Answer> Answer for GrpcErrorAttribution<S> {
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        if Variant::of_call(&req).is_none() {
+        if Variant::from_request(&req).is_none() {
             return self.0.answer_in(ctx, req);
         }
         Box::pin(attribute_errors(self.0.answer_in(ctx, req)))

@@ -48,14 +48,14 @@ pub(crate) use config::TlsFields;
 pub use config::{
     ConnectionsConfig, HeaderCase, Protocol, ProxyProtocol, TimeoutsConfig, TlsConfig,
 };
-pub use endpoint::HoldCookies;
+pub use endpoint::SuppressStickyCookies;
 pub use endpoint::{
     ActiveConfig, Balancing, EndpointStatus, GrpcCheckConfig, HashKey, HealthConfig,
     LoadBalancerConfig, PassiveConfig, StickyCookieConfig, StickySameSite,
 };
 pub use fetcher::Fetcher;
 pub use forward::PassProxyAuthorization;
-pub use forward::UnaskedUpgrade;
+pub use forward::UnsolicitedUpgrade;
 pub use hop::{Via, join_cookies};
 
 use crate::body::{BoxError, BoxFuture, Request, Response};

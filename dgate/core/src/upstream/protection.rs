@@ -126,7 +126,7 @@ impl Watched for StatusReporter {
     fn seen(&self) -> Seen {
         Seen {
             breaker: self.breaker.as_ref().map(|b| b.state_label()),
-            inflight: self.inflight.as_ref().map(|i| i.under_way() as u64),
+            inflight: self.inflight.as_ref().map(|i| i.in_flight() as u64),
             waiting: self.inflight.as_ref().map(|i| i.waiting() as u64),
             ..Seen::default()
         }
@@ -149,14 +149,14 @@ mod tests {
     #[tokio::test]
     async fn only_services_with_the_same_zone_and_settings_share_slots() {
         let first = protection(1, Some("pods"), None);
-        let _slot = first.inflight.as_ref().unwrap().enter().await.unwrap();
+        let _slot = first.inflight.as_ref().unwrap().acquire().await.unwrap();
         for (other, in_flight) in [
             (protection(1, Some("pods"), None), 1),
             (protection(2, Some("pods"), None), 0),
             (protection(1, Some("others"), None), 0),
             (protection(1, None, Some(&first)), 0),
         ] {
-            assert_eq!(other.inflight.as_ref().unwrap().under_way(), in_flight);
+            assert_eq!(other.inflight.as_ref().unwrap().in_flight(), in_flight);
         }
     }
 }

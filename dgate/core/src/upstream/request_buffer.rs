@@ -2,7 +2,7 @@
 //! sends it with `Content-Length`. WSGI and CGI applications would otherwise treat a chunked body
 //! as empty.
 
-use crate::body::{Body, BoxError, BoxFuture, Request, Response, patient};
+use crate::body::{Body, BoxError, BoxFuture, Request, Response, with_read_timeout};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::grpc::Variant;
@@ -42,7 +42,7 @@ impl RequestBuffer {
         idle_timeout: Option<Duration>,
     ) -> Result<(), Error> {
         body_limit::apply_named(req, self.max_body, "the service's `request_buffer`")?;
-        let mut body = patient(std::mem::take(req.body_mut()), idle_timeout);
+        let mut body = with_read_timeout(std::mem::take(req.body_mut()), idle_timeout);
         let mut buffered = BufferedData {
             bytes: Vec::new(),
             owner: self,
@@ -118,7 +118,7 @@ impl Answer for BufferedStack {
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let has_length = req.body().is_end_stream() || req.body().size_hint().exact().is_some();
         // A gRPC client may wait for a response before it ends its request.
-        if has_length || Variant::of_call(&req).is_some() {
+        if has_length || Variant::from_request(&req).is_some() {
             return self.inner.answer_in(ctx, req);
         }
         let buffer = self.buffer.clone();

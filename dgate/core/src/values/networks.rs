@@ -111,8 +111,7 @@ impl Networks {
 
     /// Returns whether the set covers the entire IPv4 or IPv6 address space, which makes it
     /// ineffective as an allowlist.
-    #[doc(alias = "covers_address_family")]
-    pub fn covers_a_protocol(&self) -> bool {
+    pub fn covers_address_family(&self) -> bool {
         self.v4 == [(0, u32::MAX.into())] || self.v6 == [(0, u128::MAX)]
     }
 

@@ -3,12 +3,12 @@
 //! When a host disappears or a firewall drops a connection's state, TCP retransmits for about
 //! fifteen minutes. `TCP_USER_TIMEOUT` closes such connections sooner, but also disconnects slow
 //! readers, because the kernel counts time during which the receive window is closed or small. A
-//! [`Watch`] queries the kernel for acknowledgements instead, which a live peer sends even when its
+//! [`DeadPeerDetector`] queries the kernel for acknowledgements instead, which a live peer sends even when its
 //! window is closed.
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-//! use dgate_core::internal::peer_liveness::Watch;
+//! use dgate_core::internal::peer_liveness::DeadPeerDetector;
 //! use std::time::Duration;
 //! use tokio::io::AsyncWriteExt;
 //! use tokio::net::{TcpListener, TcpStream};
@@ -16,9 +16,9 @@
 //! let listener = TcpListener::bind("127.0.0.1:0").await?;
 //! let mut near = TcpStream::connect(listener.local_addr()?).await?;
 //! let (_far, _) = listener.accept().await?;
-//! let mut watch = Watch::new(Duration::from_secs(10));
+//! let mut watch = DeadPeerDetector::new(Duration::from_secs(10));
 //! near.write_all(b"anybody there?").await?;
-//! assert!(watch.look(&near).is_ok());
+//! assert!(watch.check(&near).is_ok());
 //! # std::io::Result::Ok(()) }).unwrap();
 //! ```
 
@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
 
-/// The number of checks that [`Watch::poll_gone`] makes per timeout period.
+/// The number of checks that [`DeadPeerDetector::poll_dead_peer`] makes per timeout period.
 const CHECKS_PER_LIMIT: u32 = 4;
 /// How long to wait for a stalled receiver to accept pending data before the connection is reset.
 pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,9 +39,8 @@ const DELIVERY_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(1), Duration::from_millis(100));
 
 /// Detects a dead TCP peer by measuring how long sent data goes unacknowledged.
-#[doc(alias = "DeadPeerDetector")]
 #[derive(Debug)]
-pub struct Watch {
+pub struct DeadPeerDetector {
     limit: Duration,
     /// The later of the last acknowledgement and the time when unacknowledged data was first
     /// observed.
@@ -66,7 +65,7 @@ struct TcpInfo {
     receive_counter: u64,
 }
 
-impl Watch {
+impl DeadPeerDetector {
     /// Creates a monitor that considers the peer dead after `limit` without an acknowledgement.
     pub fn new(limit: Duration) -> Self {
         Self {
@@ -87,25 +86,23 @@ impl Watch {
     ///
     /// # Errors
     /// Returns `TimedOut` if the peer is considered dead.
-    #[doc(alias = "check")]
-    pub fn look(&mut self, socket: &TcpStream) -> io::Result<bool> {
+    pub fn check(&mut self, socket: &TcpStream) -> io::Result<bool> {
         let Some(info) = read_tcp_info(socket) else {
             return Ok(false);
         };
         self.update(Instant::now(), info)
     }
 
-    /// Calls [`Self::look`] periodically, and becomes ready when the peer is considered dead.
+    /// Calls [`Self::check`] periodically, and becomes ready when the peer is considered dead.
     /// Registers the waker for the next check.
-    #[doc(alias = "poll_dead_peer")]
-    pub fn poll_gone(&mut self, socket: &TcpStream, cx: &mut Context<'_>) -> Poll<io::Error> {
+    pub fn poll_dead_peer(&mut self, socket: &TcpStream, cx: &mut Context<'_>) -> Poll<io::Error> {
         let interval = self.limit / CHECKS_PER_LIMIT;
         loop {
             let timer = self
                 .timer
                 .get_or_insert_with(|| Box::pin(tokio::time::sleep(interval)));
             ready!(timer.as_mut().poll(cx));
-            if let Err(error) = self.look(socket) {
+            if let Err(error) = self.check(socket) {
                 return Poll::Ready(error);
             }
             self.timer = None;
@@ -143,11 +140,11 @@ pub async fn delivered(socket: &TcpStream) {
     // Poll, because the kernel provides no readiness event for this.
     let mut interval = DELIVERY_BACKOFF.initial();
     let mut last_progress = Instant::now();
-    let mut watch = Watch::new(DELIVERY_TIMEOUT);
+    let mut watch = DeadPeerDetector::new(DELIVERY_TIMEOUT);
     while has_undelivered_bytes(socket) && last_progress.elapsed() < DELIVERY_TIMEOUT {
         tokio::time::sleep(interval).await;
         interval = DELIVERY_BACKOFF.after(interval);
-        if watch.look(socket).unwrap_or(false) {
+        if watch.check(socket).unwrap_or(false) {
             last_progress = Instant::now();
         }
     }
@@ -230,7 +227,7 @@ mod tests {
     #[test]
     fn only_silence_after_data_was_sent_counts() {
         let begin = Instant::now() + 1000 * SECOND;
-        let mut watch = Watch::new(10 * SECOND);
+        let mut watch = DeadPeerDetector::new(10 * SECOND);
         // Data was just sent after 100 s of inactivity.
         assert!(!watch.update(begin, sent(true, 100, 0)).unwrap());
         assert!(
@@ -250,7 +247,7 @@ mod tests {
     fn retransmitted_data_is_not_an_acknowledgement() {
         let begin = Instant::now() + 1000 * SECOND;
         for (receive_counter, alive) in [(0, false), (1, true)] {
-            let mut watch = Watch::new(10 * SECOND);
+            let mut watch = DeadPeerDetector::new(10 * SECOND);
             watch.update(begin, sent(true, 0, 5)).unwrap();
             let later = TcpInfo {
                 receive_counter,
@@ -263,7 +260,7 @@ mod tests {
     #[test]
     fn a_quiet_connection_is_alive() {
         let begin = Instant::now() + 1000 * SECOND;
-        let mut watch = Watch::new(10 * SECOND);
+        let mut watch = DeadPeerDetector::new(10 * SECOND);
         for second in [0, 5, 50, 500] {
             let result = watch.update(begin + second * SECOND, sent(false, second, 0));
             assert!(!result.unwrap());

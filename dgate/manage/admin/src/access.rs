@@ -7,7 +7,7 @@ use super::problem::ApiError;
 use super::{Shared, audit, permission};
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::response::{IntoResponse, Response};
-use dgate_core::body::patient;
+use dgate_core::body::with_read_timeout;
 use dgate_model::StartError;
 use dgate_model::config::{AdminConfig, ConfigError};
 use http::{HeaderMap, HeaderName, StatusCode, header};
@@ -83,7 +83,7 @@ pub(super) fn check_source(
              Host, or its Sec-Fetch-Site names another site. Behind a proxy, set admin.public_url",
         ));
     }
-    let mut req = req.map(|body| patient(body, Some(BODY_TIMEOUT)));
+    let mut req = req.map(|body| with_read_timeout(body, Some(BODY_TIMEOUT)));
     DefaultBodyLimit::max(policy.config.max_body.as_usize()).apply(&mut req);
     Ok(req)
 }

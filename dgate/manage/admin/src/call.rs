@@ -248,7 +248,8 @@ mod tests {
     async fn a_stalled_body_gets_408() {
         let silence = futures_util::stream::pending::<std::io::Result<Bytes>>();
         let pause = Some(std::time::Duration::from_secs(30));
-        let stalled = dgate_core::body::patient(axum::body::Body::from_stream(silence), pause);
+        let stalled =
+            dgate_core::body::with_read_timeout(axum::body::Body::from_stream(silence), pause);
         let rejection = Bytes::from_request(http::Request::new(stalled), &()).await;
         let response = body_read_error(rejection.unwrap_err()).into_response();
         assert_eq!(response.status(), StatusCode::REQUEST_TIMEOUT);

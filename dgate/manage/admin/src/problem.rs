@@ -129,7 +129,7 @@ impl From<Rejection> for ApiError {
             },
             Rejection::Revision { current, .. } => Self::conflict("revision_mismatch", detail)
                 .with_field("current_revision", current.into()),
-            Rejection::Changed { .. } | Rejection::Forgotten { .. } => {
+            Rejection::Changed { .. } | Rejection::HistoryTruncated { .. } => {
                 Self::conflict("revision_mismatch", detail)
             }
             Rejection::Owned(_) => Self::conflict("owned", detail),

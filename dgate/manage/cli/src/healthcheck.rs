@@ -83,7 +83,7 @@ impl Healthcheck {
     /// The Admin API is the fallback, because a newly configured status listener opens only after a
     /// restart.
     fn configured(&self) -> Result<Vec<String>, String> {
-        let settings = Preview::new(self.file.config.as_deref(), Environment::of_process());
+        let settings = Preview::new(self.file.config.as_deref(), Environment::from_env());
         let status = settings.admin_address("status_listen");
         let status = status.filter(|text| *text != "none");
         let admin = match (settings.admin_address("listen"), &settings.error) {

@@ -8,7 +8,7 @@ use super::Acme;
 use super::names::ManagedName;
 use dgate_core::BoxFuture;
 use dgate_model::config::{AcmeConfig, OnDemandConfig};
-use dgate_model::tls::Served;
+use dgate_model::tls::ServerCertificate;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
@@ -56,7 +56,7 @@ impl Acme {
     pub fn demand(
         self: &Arc<Self>,
         name: &str,
-        default: impl FnOnce() -> Option<Served>,
+        default: impl FnOnce() -> Option<ServerCertificate>,
     ) -> Option<BoxFuture<()>> {
         self.on_demand.as_ref()?;
         let name = name.trim_end_matches('.');

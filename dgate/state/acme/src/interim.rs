@@ -8,16 +8,16 @@
 use super::Acme;
 use super::names::{self, CertificateNames, ManagedName};
 use dgate_model::resource::{Kind, Spec, State};
-use dgate_model::tls::Served;
+use dgate_model::tls::ServerCertificate;
 use std::collections::HashMap;
 
 /// Current and recently removed domain certificates, by host name.
 #[derive(Default)]
-pub(super) struct InterimCertificates(HashMap<String, Served>);
+pub(super) struct InterimCertificates(HashMap<String, ServerCertificate>);
 
 impl InterimCertificates {
     /// Returns an unexpired certificate for a server name.
-    pub(super) fn find(&self, name: &str) -> Option<&Served> {
+    pub(super) fn find(&self, name: &str) -> Option<&ServerCertificate> {
         if self.0.is_empty() {
             return None;
         }
@@ -91,14 +91,14 @@ fn lacks_certificate(acme: &Acme, name: &str, managed_name: &ManagedName) -> boo
 
 /// Returns the previous certificates of the domains that `revision` changed, by namespace. The
 /// result is empty if the revision was pruned.
-fn certificates_before(acme: &Acme, revision: u64) -> HashMap<String, Vec<Served>> {
+fn certificates_before(acme: &Acme, revision: u64) -> HashMap<String, Vec<ServerCertificate>> {
     let changes = acme.control.ledger().changes(revision, revision);
     let mut certificates: HashMap<_, Vec<_>> = HashMap::new();
     for changed in changes.unwrap_or_default() {
         if let Some(Spec::Domain(domain)) = &changed.before
             && let Some(cert) = &domain.cert
             && let Some(key) = &domain.key
-            && let Ok(served) = Served::from_pem(cert.as_bytes(), key.as_bytes())
+            && let Ok(served) = ServerCertificate::from_pem(cert.as_bytes(), key.as_bytes())
         {
             certificates
                 .entry(domain.namespace.clone())

@@ -8,7 +8,7 @@ use super::settings::{DnsRecordHook, Settings};
 use dgate_core::internal::upstream::is_public_address;
 use dgate_model::config::{AcmeConfig, OnDemandConfig};
 use dgate_model::resource::{Key, Kind, Spec, State};
-use dgate_model::tls::Served;
+use dgate_model::tls::ServerCertificate;
 use dgate_snapshot::Snapshot;
 use dgate_snapshot::domain::{DomainPattern, DomainTable};
 use std::collections::{BTreeMap, HashMap};
@@ -36,7 +36,7 @@ pub(super) struct CertificateNames {
     /// `a.example.com` and `*.example.com`.
     pub(super) covered: Vec<(String, String)>,
     /// The names whose domain configures its own `cert`.
-    pub(super) manual_certificates: HashMap<String, Served>,
+    pub(super) manual_certificates: HashMap<String, ServerCertificate>,
     domain_policies: DomainTable<DomainPolicy>,
     /// The collection or module that authorizes on-demand names.
     on_demand_authorizer: Option<Key>,

@@ -44,7 +44,9 @@ impl Acme {
     async fn call_module(&self, key: &Key, name: &str) -> Result<bool, String> {
         let module = self.control.snapshot().load().module(key);
         let module = module.ok_or("it is not compiled")?;
-        let is_allowed = module.ask("allowCertificate", name.to_owned()).await;
+        let is_allowed = module
+            .call_predicate("allowCertificate", name.to_owned())
+            .await;
         is_allowed.map_err(|error| error.to_string())
     }
 

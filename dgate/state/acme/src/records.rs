@@ -8,7 +8,7 @@ use dgate_control::{Ledger, PluginRecords};
 use dgate_core::BoxError;
 use dgate_core::internal::plugin::{RecordStore, RecordWatcher};
 use dgate_core::plugin::{Record, RecordEvent};
-use dgate_model::tls::{CertificateInfo, Served};
+use dgate_model::tls::{CertificateInfo, ServerCertificate};
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -70,7 +70,7 @@ pub(super) struct Certificate {
     cert_info: OnceLock<Option<CertificateInfo>>,
     /// Initialized on the first handshake, so that thousands of certificates do not delay startup.
     #[serde(skip)]
-    served: OnceLock<Option<Served>>,
+    served: OnceLock<Option<ServerCertificate>>,
 }
 
 /// A challenge that the authority is about to check.
@@ -199,9 +199,11 @@ impl Certificate {
 
     /// Returns the certificate prepared for TLS handshakes, or `None` if the chain or key is
     /// invalid.
-    pub(super) fn served(&self) -> Option<&Served> {
+    pub(super) fn served(&self) -> Option<&ServerCertificate> {
         self.served
-            .get_or_init(|| Served::from_pem(self.chain.as_bytes(), self.key.as_bytes()).ok())
+            .get_or_init(|| {
+                ServerCertificate::from_pem(self.chain.as_bytes(), self.key.as_bytes()).ok()
+            })
             .as_ref()
     }
 }

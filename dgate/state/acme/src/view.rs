@@ -6,7 +6,7 @@ use super::interim::{self, InterimCertificates};
 use super::names::{self, CertificateNames, ManagedName};
 use super::records::Certificate;
 use dgate_model::resource::State;
-use dgate_model::tls::Served;
+use dgate_model::tls::ServerCertificate;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -89,11 +89,15 @@ impl CertificateView {
 impl Acme {
     /// Selects the certificate for a handshake's server name. A matching `default` takes precedence
     /// over local and predecessor certificates.
-    pub fn find(&self, name: &str, default: Option<&Served>) -> Option<Served> {
+    pub fn find(
+        &self,
+        name: &str,
+        default: Option<&ServerCertificate>,
+    ) -> Option<ServerCertificate> {
         let view = self.view.load();
         let name = name.trim_end_matches('.');
         let found = view.certificate_for(name);
-        let is_usable = |default: &Served| default.is_current() && default.is_for(name);
+        let is_usable = |default: &ServerCertificate| default.is_current() && default.is_for(name);
         if !found.is_some_and(|certificate| certificate.is_current()) {
             if let Some(interim) = view.interim.find(name) {
                 return Some(interim.clone());
@@ -114,10 +118,14 @@ impl Acme {
 
     /// Like [`Self::find`], for a client that has connected to the IP address `local` and sends no
     /// server name.
-    pub fn find_by_address(&self, local: IpAddr, default: Option<&Served>) -> Option<Served> {
+    pub fn find_by_address(
+        &self,
+        local: IpAddr,
+        default: Option<&ServerCertificate>,
+    ) -> Option<ServerCertificate> {
         let view = self.view.load();
         let found = view.certificate_at(local.to_canonical())?;
-        if found.is_local() && default.is_some_and(Served::is_current) {
+        if found.is_local() && default.is_some_and(ServerCertificate::is_current) {
             return None;
         }
         found.served().cloned()

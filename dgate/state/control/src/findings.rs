@@ -90,7 +90,7 @@ impl Control {
             }
             if !self.ledger.has_history_after(since) {
                 let key = first.clone();
-                return Err(Rejection::Forgotten { key, since });
+                return Err(Rejection::HistoryTruncated { key, since });
             }
         }
         entry.options.findings.missing = missing.iter().map(Key::to_string).collect();

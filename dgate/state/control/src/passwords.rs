@@ -3,7 +3,7 @@
 
 use super::{ChangeSet, Op, Rejection};
 use dgate_core::consumer::{BasicCredential, Credential};
-use dgate_core::password::{self, Digests, fits};
+use dgate_core::password::{self, Digests, verify};
 use dgate_model::resource::{Consumer, Spec, State};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
@@ -94,7 +94,7 @@ impl Hasher {
         if let Some(hash) = stored {
             let cache_key = self.digests.of(&[hash, &password]);
             let is_cached = self.verified.lock().contains(&cache_key);
-            if is_cached || fits(&password, hash) {
+            if is_cached || verify(&password, hash) {
                 self.cache_verification(cache_key);
                 basic.password_hash = Some(hash.to_owned());
                 return Some(());
@@ -196,7 +196,7 @@ mod tests {
         let hasher = Hasher::default();
         hasher.hash(&mut change, &State::default()).unwrap();
         let first = hashes(&change);
-        assert!(fits("one", &first[0]) && fits("two", &first[1]) && !fits("one", &first[1]));
+        assert!(verify("one", &first[0]) && verify("two", &first[1]) && !verify("one", &first[1]));
         assert!(first[0].starts_with("$argon2id$v=19$m=19456,t=2,p=1$"));
         assert_eq!(first[2], given);
 

@@ -530,9 +530,8 @@ impl Ledger {
     }
 
     /// Returns whether another process is waiting for the storage lock.
-    #[doc(alias = "is_lock_requested")]
-    pub fn is_wanted(&self) -> bool {
-        self.store.is_wanted()
+    pub fn is_lock_requested(&self) -> bool {
+        self.store.is_lock_requested()
     }
 
     /// Closes the storage so that another process can open it.

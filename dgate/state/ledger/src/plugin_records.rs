@@ -136,7 +136,7 @@ fn send(plugin: &str, watcher: &Weak<RecordWatcher>, event: &RecordEvent) {
     if let Some(watcher) = watcher.upgrade()
         && let Err(error) = catch_panic(|| watcher(event))
     {
-        let cause = error.cause_text();
+        let cause = error.error_chain();
         tracing::error!(
             target: LOG_TARGET,
             plugin,

@@ -111,8 +111,7 @@ pub enum Rejection {
         "{key} may have been deleted after revision {since}, which is older than the stored history: review the change \
          again"
     )]
-    #[doc(alias = "HistoryTruncated")]
-    Forgotten {
+    HistoryTruncated {
         /// The resource that would be created.
         key: Key,
         /// The revision that the change was based on.

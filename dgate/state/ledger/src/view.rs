@@ -145,8 +145,8 @@ impl Store for ViewableStore {
         self.store.report_rejected_write(error);
     }
 
-    fn is_wanted(&self) -> bool {
-        self.store.is_wanted()
+    fn is_lock_requested(&self) -> bool {
+        self.store.is_lock_requested()
     }
 
     fn close(&self) -> Result<(), StoreError> {

@@ -133,8 +133,7 @@ pub trait Store: Send + Sync + 'static {
     fn report_rejected_write(&self, _error: &StoreError) {}
 
     /// Returns whether another process is waiting for the storage lock.
-    #[doc(alias = "is_lock_requested")]
-    fn is_wanted(&self) -> bool {
+    fn is_lock_requested(&self) -> bool {
         false
     }
 

@@ -12,7 +12,7 @@ use dgate_core::internal::placeholder::record_original_uri;
 use dgate_core::layer::rewrite::StripPrefixLayer;
 use dgate_core::layer::trace;
 use dgate_core::pipeline::CompatibleService;
-use dgate_core::reply::respond_early;
+use dgate_core::reply::error_to_response;
 use dgate_core::{
     BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
 };
@@ -171,12 +171,12 @@ impl Service<Request> for Adapter {
             let future = stack.answer(req);
             return Box::pin(async move {
                 let result = future.await;
-                Ok(result.unwrap_or_else(|error| respond_early(&ctx, error, false)))
+                Ok(result.unwrap_or_else(|error| error_to_response(&ctx, error, false)))
             });
         }
         let future = self.begin_exchange(req, prefix);
         Box::pin(async move {
-            let response = future.await.map(trace::Recorded::boxed);
+            let response = future.await.map(trace::RecordedBody::boxed);
             Ok(response.map(trailers::sanitize_response))
         })
     }

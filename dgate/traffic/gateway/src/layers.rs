@@ -6,7 +6,7 @@ use dgate_core::error::catch_panic;
 use dgate_core::internal::exchange::RoutedCall;
 use dgate_core::internal::reply::set_relayed;
 use dgate_core::pipeline::Answer;
-use dgate_core::reply::{CallOutcome, is_early, respond_early};
+use dgate_core::reply::{CallOutcome, error_to_response, is_early};
 use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, PipelineLayer, Request, Response};
 use std::future::{poll_fn, ready};
 use std::sync::Arc;
@@ -50,7 +50,8 @@ impl Answer for ErrorsToResponses {
                 Ok(Poll::Ready(result)) => result,
                 Err(panic) => Err(panic.into()),
             };
-            let mut response = result.unwrap_or_else(|error| respond_early(&ctx, error, exposed));
+            let mut response =
+                result.unwrap_or_else(|error| error_to_response(&ctx, error, exposed));
             set_relayed(&mut response, false);
             Poll::Ready(Ok(response))
         }))
@@ -77,7 +78,8 @@ impl Answer for Router {
             let error = CallOutcome::from_result(ctx, &result)
                 .error
                 .filter(|_| is_error);
-            let mut response = result.unwrap_or_else(|error| respond_early(ctx, error, exposed));
+            let mut response =
+                result.unwrap_or_else(|error| error_to_response(ctx, error, exposed));
             call.respond(&mut response, error);
             Ok(response)
         })

@@ -340,7 +340,7 @@ impl Drop for ResponseFuture {
 }
 
 impl Future for ResponseFuture {
-    type Output = http::Response<trace::Recorded>;
+    type Output = http::Response<trace::RecordedBody>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
@@ -376,7 +376,7 @@ impl Future for ResponseFuture {
 impl DataPlane {
     /// Adds the headers that the gateway sets outside all stacks.
     #[inline]
-    fn decorate(&self, ctx: &Exchange, response: &mut http::Response<trace::Recorded>) {
+    fn decorate(&self, ctx: &Exchange, response: &mut http::Response<trace::RecordedBody>) {
         // First, so that `response_headers` can replace it.
         alt_svc::set(ctx, response.headers_mut());
         self.settings.load().set_response_headers(ctx, response);

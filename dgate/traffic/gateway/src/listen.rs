@@ -5,11 +5,11 @@ use crate::Gateway;
 use bytes::Bytes;
 use dgate_core::Request;
 use dgate_core::body::boxed;
-use dgate_core::layer::trace::Recorded;
+use dgate_core::layer::trace::RecordedBody;
 use dgate_core::upstream::{HeaderCase, TunnelGuard};
 use dgate_model::StartError;
 #[cfg(feature = "tls")]
-use dgate_model::tls::{Handshake, Served};
+use dgate_model::tls::{Handshake, ServerCertificate};
 use dgate_server::{
     ConnInfo, ConnLimits, Drain, Handler, Host, InheritedListeners, Listen, Server, StreamHandler,
     StreamPort, Upload,
@@ -121,7 +121,7 @@ impl Host for Gateway {
         &self,
         name: &str,
         local: std::net::SocketAddr,
-        default: Option<&Served>,
+        default: Option<&ServerCertificate>,
     ) -> Option<Handshake> {
         #[cfg(feature = "acme")]
         let automatic = self.0.data_plane.acme.load().as_ref().and_then(|acme| {
@@ -170,7 +170,7 @@ impl Host for Gateway {
 #[cfg(feature = "tls")]
 impl Gateway {
     /// Returns the certificate for server names that have no certificate of their own.
-    pub fn default_certificate(&self) -> Option<Served> {
+    pub fn default_certificate(&self) -> Option<ServerCertificate> {
         self.0.data_plane.default_certificate.get()?.get()
     }
 }
@@ -194,7 +194,7 @@ impl Proxy {
 }
 
 impl Handler for Proxy {
-    type Body = Recorded;
+    type Body = RecordedBody;
     type Future = ResponseFuture;
 
     fn call(&self, conn: &Arc<ConnInfo>, req: http::Request<Upload>) -> ResponseFuture {
@@ -202,7 +202,7 @@ impl Handler for Proxy {
         self.gateway.handle(Some(conn), req, Some(&self.tunnels))
     }
 
-    fn abort_body(body: &mut Recorded) {
+    fn abort_body(body: &mut RecordedBody) {
         body.record_abort();
     }
 

@@ -3,7 +3,7 @@
 use super::acceptor::{Address, Permit};
 use super::protocol::ExpectedProtocol;
 use super::state::ConnState;
-use dgate_core::exchange::{Belongings, ClientCert, ClientTls, Link};
+use dgate_core::exchange::{ClientCert, ClientConnection, ClientTls, ConnectionState};
 use dgate_core::internal::proxy_protocol::TlsVersion;
 use dgate_model::tls::ClientAuth;
 use http::header::COOKIE;
@@ -37,7 +37,7 @@ pub struct ConnInfo {
     forwarded_for: OnceLock<HeaderValue>,
     forwarded_port: OnceLock<HeaderValue>,
     /// Storage for values that live as long as the connection.
-    belongings: Belongings,
+    connection_state: ConnectionState,
     /// Set when the connection is served.
     pub(super) drain: OnceLock<super::drain::Drain>,
     /// Held as long as the socket is open, including after an upgrade.
@@ -180,7 +180,7 @@ impl ConnInfo {
             state: Arc::default(),
             forwarded_for: OnceLock::new(),
             forwarded_port: OnceLock::new(),
-            belongings: Belongings::default(),
+            connection_state: ConnectionState::default(),
             drain: OnceLock::new(),
             permit,
         }
@@ -235,8 +235,8 @@ impl ConnInfo {
     }
 }
 
-impl Link for ConnInfo {
-    fn inform(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+impl ClientConnection for ConnInfo {
+    fn send_interim_response(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         self.state.queue_interim(status, headers)
     }
 
@@ -261,8 +261,8 @@ impl Link for ConnInfo {
         Some(self.local)
     }
 
-    fn belongings(&self) -> &Belongings {
-        &self.belongings
+    fn connection_state(&self) -> &ConnectionState {
+        &self.connection_state
     }
 }
 

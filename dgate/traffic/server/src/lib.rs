@@ -100,7 +100,7 @@ use dgate_core::upstream;
 use dgate_model::StartError;
 use dgate_model::config::ListenAddr;
 #[cfg(feature = "tls")]
-use dgate_model::tls::{Handshake, Served};
+use dgate_model::tls::{Handshake, ServerCertificate};
 use drain::Level;
 pub use inherited::{InheritedListeners, PassedSockets, predecessor};
 use std::io;
@@ -163,7 +163,7 @@ pub trait Host: Clone + Send + Sync + 'static {
         &self,
         name: &str,
         local: std::net::SocketAddr,
-        default: Option<&Served>,
+        default: Option<&ServerCertificate>,
     ) -> Option<Handshake>;
     /// Returns whether a client's certificate chain is valid. A successful handshake does not prove
     /// this, because `auth` may allow invalid chains.

@@ -21,7 +21,7 @@ use super::state::Phase;
 use super::target::{LinePart, TargetEncoder};
 use bytes::{Buf, Bytes};
 use dgate_core::internal::buffer::{self, ReadSize};
-use dgate_core::internal::peer_liveness::Watch;
+use dgate_core::internal::peer_liveness::DeadPeerDetector;
 use dgate_core::internal::write_batching::{self, BatchedStream};
 use http::StatusCode;
 use socket2::SockRef;
@@ -100,7 +100,7 @@ pub(super) struct ConnectionIo<S> {
     /// How many of [`ZEROS`] were sent.
     zeros_sent: usize,
     /// Detects a client that has stopped acknowledging TCP data.
-    ack_watch: Option<Watch>,
+    ack_watch: Option<DeadPeerDetector>,
     resets_on_drop: bool,
 }
 
@@ -118,7 +118,7 @@ impl<S> ConnectionIo<S> {
             target_encoder: TargetEncoder::at(LinePart::Outside),
             status_bytes_sent: 0,
             zeros_sent: 0,
-            ack_watch: ack_timeout.map(Watch::new),
+            ack_watch: ack_timeout.map(DeadPeerDetector::new),
             resets_on_drop: false,
         }
     }
@@ -295,7 +295,7 @@ impl<S: Transport> ConnectionIo<S> {
         let Some(tcp) = self.stream.tcp() else {
             return Ok(());
         };
-        let has_progressed = ack_watch.look(tcp).map_err(|error| self.abort(error))?;
+        let has_progressed = ack_watch.check(tcp).map_err(|error| self.abort(error))?;
         if has_progressed {
             self.info.state.record_progress();
         }
@@ -307,7 +307,7 @@ impl<S: Transport> ConnectionIo<S> {
     fn watch_tunnel(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if let Some(ack_watch) = &mut self.ack_watch
             && let Some(tcp) = self.stream.tcp()
-            && let Poll::Ready(error) = ack_watch.poll_gone(tcp, cx)
+            && let Poll::Ready(error) = ack_watch.poll_dead_peer(tcp, cx)
         {
             Reason::Unreachable.report_error(self.info.peer, &error);
             return Err(self.abort(error));
@@ -416,7 +416,7 @@ impl<S: Transport> ConnectionIo<S> {
         {
             *sent += written?;
             if let Poll::Ready(sent) =
-                write_batching::strictly(|| Pin::new(&mut self.stream).poll_flush(cx))
+                write_batching::without_batching(|| Pin::new(&mut self.stream).poll_flush(cx))
             {
                 sent?;
             }

@@ -93,7 +93,7 @@ use dgate_core::hook::Handlers;
 use dgate_core::internal::placeholder::{record_original_uri, record_raw_parameter};
 use dgate_core::internal::plugin::LayerHost;
 use dgate_core::log_limit::NamespaceRateLimit;
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_core::{Error, ErrorKind, Exchange, Pipeline, Request};
 use dgate_model::problem::Warning;
 use dgate_model::resource::TrailingSlash;
@@ -175,7 +175,7 @@ pub struct CompiledRoute {
     /// The public view of the route, created on first use.
     public: OnceLock<Arc<Route>>,
     /// The exclusive plugins, such as `cors`, which form the outermost part of the stack.
-    exclusive_plugins: Vec<Plugged>,
+    exclusive_plugins: Vec<PluginInstance>,
     /// Whether the route's `cors` plugin sets `ignore_preflights`.
     ignores_preflights: bool,
     /// The outer layers that the route's plugins add around the whole stack.
@@ -699,7 +699,7 @@ fn log_ambiguous_path(ctx: &Exchange, namespace: &str, req: &Request, error: &Er
         return;
     };
     // Logged at this level because the client is not told which other route matched.
-    let reason = error.cause_text().unwrap_or_default();
+    let reason = error.error_chain().unwrap_or_default();
     tracing::event!(
         target: LOG_TARGET,
         tracing::Level::INFO,

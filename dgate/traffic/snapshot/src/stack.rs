@@ -20,7 +20,7 @@ use dgate_core::layer::grpc_timeout::GrpcTimeoutLayer;
 use dgate_core::layer::rewrite::trailing_slash_redirect;
 use dgate_core::layer::{BodyLimitLayer, PingLayer, UpstreamPathLayer};
 use dgate_core::pipeline::Answer;
-use dgate_core::plugin::{Behavior, Plugged, RouteLookup};
+use dgate_core::plugin::{Behavior, PluginInstance, RouteLookup};
 use dgate_core::reply::ResponseCause;
 use dgate_core::{BoxError, BoxFuture, Error, Exchange, Hooks, ModuleLayer, Pipeline};
 use dgate_core::{Flow, HookLayer, HookSet, Next, Request, Response, Upstream};
@@ -254,7 +254,7 @@ fn around(plugins: &[impl Layer<Pipeline, Service = Pipeline>], inner: Pipeline)
 
 /// Assembles the stack for `trailing_slash` redirects. It includes `cors`, so that cross-origin
 /// requests can follow the redirect.
-pub(super) fn redirect(exclusive: &[Plugged], outer: &OuterLayers) -> Pipeline {
+pub(super) fn redirect(exclusive: &[PluginInstance], outer: &OuterLayers) -> Pipeline {
     struct Redirecting;
     impl Answer for Redirecting {
         fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
@@ -281,7 +281,7 @@ pub(super) fn trailing_slash_cause(route: &str) -> ResponseCause {
 /// Passes an error that occurred before the route's stack through the outer layers and exclusive
 /// plugins, so that CORS lets web pages read it.
 pub(super) fn reject(
-    exclusive: &[Plugged],
+    exclusive: &[PluginInstance],
     outer: &OuterLayers,
     error: Error,
 ) -> Result<Pipeline, Error> {

@@ -6,7 +6,7 @@ use super::router::{Conditions, HostRouter, Match, Methods};
 use super::{CompiledRoute, stack};
 use dgate_core::Request;
 use dgate_core::exchange::{Client, RouteInfo};
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_model::resource::SharedMap;
 use dgate_pattern::path;
 use http::{HeaderMap, HeaderName, Method, header};
@@ -24,7 +24,7 @@ pub(super) struct Table {
     /// The routes defined in code.
     pub(super) app_routes: Vec<Arc<CompiledRoute>>,
     /// The namespace and global exclusive plugins, which apply to errors when no route matches.
-    pub(super) exclusive_plugins: Vec<Plugged>,
+    pub(super) exclusive_plugins: Vec<PluginInstance>,
     /// The outer layers for these errors.
     pub(super) outer: stack::OuterLayers,
     pub(super) consumers: Option<Arc<ConsumerVersion>>,

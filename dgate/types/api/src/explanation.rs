@@ -329,7 +329,7 @@ impl Explanation {
             code: Some(error.code().to_owned()),
             detail: Some(detail.to_owned()),
             cause: error.response_cause().map(|cause| cause.to_string()),
-            reason: error.cause_text(),
+            reason: error.error_chain(),
             headers: header_strings(error.headers().iter().map(|(name, value)| (name, value))),
         });
     }

@@ -1,7 +1,7 @@
 //! Errors and warnings from compiling resources into a snapshot. The ledger converts errors into
 //! rejections, and returns warnings with the result of a change.
 
-use crate::input::Within;
+use crate::input::NestedError;
 use crate::resource::Key;
 
 /// An error in the configuration.
@@ -19,7 +19,7 @@ pub struct Problem {
     /// Whether the resource is invalid or conflicts with another resource.
     pub kind: ProblemKind,
     /// The error's position within the string value that `pointer` refers to.
-    pub within: Option<Within>,
+    pub within: Option<NestedError>,
 }
 
 impl Problem {

@@ -11,7 +11,7 @@ use crate::document::{Document, entries};
 use crate::media::is_json;
 use crate::schema::{SchemaCompiler, SchemaId, Schemas};
 use crate::violation::{MAX_VIOLATIONS, Violation};
-use dgate_core::authenticate::{shown, shown_target};
+use dgate_core::authenticate::{original_uri, shown};
 use dgate_core::{Exchange, cookie, query};
 use field::{Escaping, Field, Syntax, check_interpretations, parse_json};
 use http::{HeaderMap, HeaderName, header};
@@ -295,7 +295,7 @@ impl Parameters {
                 // URL too.
                 if field.is_empty()
                     && parameter.is_required
-                    && let Some(original) = shown_target(ctx)
+                    && let Some(original) = original_uri(ctx)
                 {
                     let pairs = query_pairs(original.query().unwrap_or_default());
                     return parameter.check(&self.extract_field(parameter, &pairs), schemas);

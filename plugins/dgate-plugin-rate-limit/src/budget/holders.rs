@@ -5,7 +5,7 @@
 
 use super::allowance::Allowance;
 use crate::gcra::SHARDS;
-use dgate_core::authenticate::shown;
+use dgate_core::authenticate::original_header_values;
 use dgate_core::consumer::IdentitySource;
 use dgate_core::plugin::BudgetHolder;
 use dgate_core::{Exchange, Key};

@@ -17,7 +17,7 @@ use super::store::AccountStore;
 use crate::config::{Count, RateLimitConfig, Scope};
 use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::Identity;
-use dgate_core::key::Keys;
+use dgate_core::key::KeyHasher;
 use dgate_core::quota::{AccountOwner, Meter, UsageLabel};
 use dgate_core::{BoxError, BoxFuture, Exchange, Key, Setup};
 use http::HeaderMap;
@@ -64,7 +64,7 @@ pub(super) struct BudgetAccounts {
     namespace: String,
     /// The limit's location in the configuration, as shown in logs and the Admin API.
     pub(super) place: String,
-    pub(super) keys: Keys,
+    pub(super) keys: KeyHasher,
     /// Set for a calendar quota.
     pub(super) meter: Option<Meter>,
     store: AccountStore,
@@ -112,7 +112,7 @@ impl BudgetAccounts {
             cache_seed: RandomState::new(),
             cache_salt: RandomState::new().hash_one("salt"),
             place: config.display_location(setup),
-            keys: Keys::new(config.by.clone()),
+            keys: KeyHasher::new(config.by.clone()),
             meter: meter.transpose()?,
             store: AccountStore::new(config.scope, journal, setup)?,
             scope: config.scope,

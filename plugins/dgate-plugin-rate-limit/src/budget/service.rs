@@ -89,7 +89,7 @@ impl BudgetService {
     ) -> ResponseFuture {
         let budget = &self.budget;
         if let Some(meter) = &budget.accounts.meter
-            && !meter.has_room_for(account.key)
+            && !meter.has_capacity_for(account.key)
             && budget.accounts.consumer(&ctx).is_some()
         {
             if !budget.config.enforce {
@@ -278,7 +278,7 @@ impl UsagePayer for Payer {
         self.account.key
     }
 
-    fn pay(&self, usage: TokenUsage, service: Option<&str>) {
+    fn charge(&self, usage: TokenUsage, service: Option<&str>) {
         let amount = match self.budget.config.count {
             Count::Cost => usage.cost,
             _ => usage.tokens() as f64,

@@ -315,25 +315,25 @@ async fn version_queues_keep_arrival_order() {
     let live = live.limits_for(|| false);
 
     // One request takes the slot, and three more queue up in this order.
-    let mut slot = limiter.enter(live).await.unwrap();
+    let mut slot = limiter.acquire(live).await.unwrap();
     let mut queue = Vec::new();
     for version in [next, next, live] {
         let shared = limiter.clone();
-        queue.push(tokio::spawn(async move { shared.enter(version).await }));
+        queue.push(tokio::spawn(async move { shared.acquire(version).await }));
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         assert_eq!(limiter.waiting(), queue.len());
     }
 
     // Both queues are full. Each released slot then goes to the oldest waiting request.
-    assert!(limiter.enter(live).await.is_none());
-    assert!(limiter.enter(next).await.is_none());
+    assert!(limiter.acquire(live).await.is_none());
+    assert!(limiter.acquire(next).await.is_none());
     for waiting in queue {
         drop(slot);
         slot = waiting.await.unwrap().unwrap();
-        assert_eq!(limiter.taken(), 1);
+        assert_eq!(limiter.in_flight(), 1);
     }
     drop(slot);
-    assert_eq!(limiter.taken(), 0);
+    assert_eq!(limiter.in_flight(), 0);
     assert_eq!(limiter.waiting(), 0);
 }
 

@@ -56,7 +56,7 @@ impl Plugin for DeclaringPlugin {
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
         if self.drops_query {
-            ctx.note_dropped_parameter("utm");
+            ctx.record_dropped_parameter("utm");
             *req.uri_mut() = http::Uri::from_static("/");
         }
         Ok(req)
@@ -69,7 +69,7 @@ struct Outermost;
 #[plugin]
 impl Plugin for Outermost {
     const NAME: &'static str = "outermost";
-    const DECIDES_ALONE: bool = true;
+    const EXCLUSIVE: bool = true;
     type Config = Value;
 
     fn new(config: Value, setup: &Setup) -> Result<Self, BoxError> {

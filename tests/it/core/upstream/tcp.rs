@@ -440,7 +440,7 @@ async fn rejects_tcp_url_for_http() {
         .await
         .unwrap_err();
     assert!(
-        error.cause_text().unwrap().contains("only a stream"),
+        error.error_chain().unwrap().contains("only a stream"),
         "{error:?}"
     );
 }

@@ -105,7 +105,7 @@ async fn failure_cause(addr: SocketAddr, protocol: Protocol, tls: TlsConfig) -> 
     call_upstream(&upstream, get("/"))
         .await
         .unwrap_err()
-        .cause_text()
+        .error_chain()
         .unwrap()
 }
 

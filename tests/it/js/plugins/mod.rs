@@ -286,10 +286,10 @@ fn start_service_chooser(upstream: &TestUpstream, owner_kind: &str) -> TestGatew
         &mut resources["modules"],
         json!({"name": "choose", "source": chooses_service}),
     );
-    let passes_on = "export const requestHandler = (ctx) => ctx.next(ctx.request, ctx.config);";
+    let calls_next = "export const requestHandler = (ctx) => ctx.next(ctx.request, ctx.config);";
     push(
         &mut resources["modules"],
-        json!({"name": "pass", "source": passes_on}),
+        json!({"name": "pass", "source": calls_next}),
     );
     let pass_to = |service: &str| plugin("module/pass", json!({"service": service}));
     resources["services"] = json!([

@@ -394,7 +394,7 @@ async fn quotes_pattern_of_document_in_error() {
 
 #[tokio::test]
 async fn reads_unions_as_their_generators_mean_them() {
-    let of_type = |name: &str| json!({"type": name});
+    let from_content_type = |name: &str| json!({"type": name});
     let list = |name: &str| json!({"type": "array", "items": {"type": name}});
     let needs = |name: &str| json!({"type": "object", "required": [name]});
     assert_schemas(shared_components(), json!([
@@ -404,9 +404,9 @@ async fn reads_unions_as_their_generators_mean_them() {
         [{"allOf": [schema_ref("Id"), {"type": ["integer", "null"]}]}, [null, 1], ["a"]],
         [{"oneOf": [{"type": "string", "nullable": true}, {"type": "integer", "nullable": true}]}, [null], [true]],
         // Litestar writes every union as `oneOf`.
-        [{"oneOf": [schema_ref("Id"), {"type": "number", "minimum": 1}, of_type("null")]}, [2, 2.5, -1, null], ["2", 0.5]],
+        [{"oneOf": [schema_ref("Id"), {"type": "number", "minimum": 1}, from_content_type("null")]}, [2, 2.5, -1, null], ["2", 0.5]],
         [{"oneOf": [list("number"), list("integer")]}, [[], [2]], [["a"]]],
-        [{"oneOf": [{"type": "string", "const": "a"}, of_type("string")]}, ["a", "b"], [1]],
+        [{"oneOf": [{"type": "string", "const": "a"}, from_content_type("string")]}, ["a", "b"], [1]],
         // Branches that only overlap are still exclusive.
         [{"oneOf": [{"type": "integer", "multipleOf": 2}, {"type": "integer", "multipleOf": 3}]}, [2, 3], [6]],
         [{"oneOf": [{"const": null}, needs("a"), needs("b")]}, [null, {"a": 1}], [{"a": 1, "b": 1}]],

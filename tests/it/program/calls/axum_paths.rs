@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::Path;
 use axum::middleware::from_fn;
 use axum::response::IntoResponse;
-use dgate::layer::rewrite::path_of_upstream;
+use dgate::layer::rewrite::upstream_path;
 use dgate::{DGate, Exchange, Flow, HookLayer, HookSet, Hooks, Next, Request, Response, for_axum};
 use http::StatusCode;
 use std::collections::HashMap;
@@ -91,7 +91,7 @@ impl Hooks for PathAfterCall {
     ) -> Flow<Response> {
         let uri = req.uri().clone();
         next.run(req).await?;
-        Ok(path_of_upstream(ctx, uri.path()).to_owned().into_response())
+        Ok(upstream_path(ctx, uri.path()).to_owned().into_response())
     }
 }
 

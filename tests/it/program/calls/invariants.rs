@@ -8,7 +8,7 @@
 
 use super::super::gateway_with_stack;
 use super::{ANN, BOB, Backend, ReceivedRequest, configured, get, stable_headers};
-use dgate::authenticate::{Access, Proof, hide};
+use dgate::authenticate::{Access, AuthenticationResult, hide};
 use dgate::consumer::{Consumer, Consumers, Credential};
 use dgate::hook::RequestModifierLayer;
 use dgate::js::JsModule;
@@ -297,7 +297,7 @@ async fn native_auth(ctx: Exchange, mut req: Request) -> Flow<Request> {
         .headers()
         .get("apikey")
         .and_then(|key| consumers.by_key(key));
-    let proof = found.map_or(Proof::Missing, Proof::from);
+    let proof = found.map_or(AuthenticationResult::Missing, AuthenticationResult::from);
     Access::new(HeaderValue::from_static("Key")).admit(&ctx, req.headers_mut(), proof)?;
     hide(&ctx, req.headers_mut(), &HeaderName::from_static("apikey"));
     Ok(req)

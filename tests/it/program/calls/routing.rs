@@ -200,10 +200,10 @@ fn exchange_methods_do_not_block_while_variables_are_borrowed() {
     ctx.set_attempt_headers(Default::default());
     ctx.set_identity(dgate::exchange::Identity::default());
     ctx.set_call_var(7_u8);
-    dgate::reply::complete_handled(&ctx, |_, _| {});
+    dgate::reply::on_error_handler_response(&ctx, |_, _| {});
 
     // Getters, which return the values set above or the defaults.
-    assert!(ctx.is_personal());
+    assert!(ctx.is_user_specific());
     assert!(ctx.consumer_key().is_none());
     assert!(ctx.namespace().is_none());
     assert!(ctx.response_deadline().is_none());

@@ -319,7 +319,7 @@ async fn configured_body_limit_applies_before_first_plugin() {
     impl dgate::Plugin for BodyReader {
         const NAME: &'static str = "reads";
         // Makes the plugin run before all others.
-        const DECIDES_ALONE: bool = true;
+        const EXCLUSIVE: bool = true;
         type Config = ();
         fn new((): (), _: &dgate::Setup) -> Result<Self, dgate::BoxError> {
             Ok(Self)

@@ -306,7 +306,7 @@ impl Plugin for DeclaringPlugin {
         match config.declares.as_str() {
             "login" => setup.authenticates(Login::new(Vec::new())),
             "addresses" => setup.checks_addresses([OFFICE.parse()?], []),
-            "refusal" => setup.always_refuses(),
+            "refusal" => setup.always_rejects(),
             "groups" => setup.checks_groups(GroupRule {
                 allow: vec!["staff".to_owned()],
                 deny: Vec::new(),

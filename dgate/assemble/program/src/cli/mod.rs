@@ -229,14 +229,14 @@ fn run_with(builder: Builder) -> ExitCode {
                 Some(upstream) => builder.site(domain, upstream).await_restore(await_restore),
                 None => builder,
             };
-            let settings = Preview::new(file.config.as_deref(), Environment::of_process());
+            let settings = Preview::new(file.config.as_deref(), Environment::from_env());
             let format = settings.log_format();
             for warning in settings.misspelt_variables() {
                 warn(format, &warning);
             }
             let config_path = config::find(
                 file.config.as_deref(),
-                &Environment::of_process(),
+                &Environment::from_env(),
                 Path::new(""),
             );
             if config_path.is_none()

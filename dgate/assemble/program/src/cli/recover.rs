@@ -23,7 +23,7 @@ fn failure(cause: impl std::fmt::Display, hint: &str) -> Failure {
 }
 
 pub(super) fn run(arguments: &Recover) -> Result<ExitCode, Failure> {
-    let environment = Environment::of_process();
+    let environment = Environment::from_env();
     let loaded = match config::load(
         arguments.file.config.as_deref(),
         &environment,

@@ -63,7 +63,7 @@ fn load_storage_config(
     command: &str,
     file: &ConfigFile,
 ) -> Result<(StorageConfig, PathBuf), ExitCode> {
-    let environment = Environment::of_process();
+    let environment = Environment::from_env();
     let loaded = config::load(file.config.as_deref(), &environment, Path::new(""));
     let loaded = loaded.map_err(|error| report_start_error(&error.into()))?;
     let message = "this configuration has no `storage`: everything is in memory, and so is the key";

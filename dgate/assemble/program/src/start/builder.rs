@@ -139,7 +139,7 @@ impl ConfigFile {
     }
 
     pub(super) fn load(&self) -> Result<Loaded, ConfigError> {
-        let environment = Environment::of_process();
+        let environment = Environment::from_env();
         match self {
             Self::Named(path) => config::load_file(path, &environment),
             Self::Embedded { yaml, variables } => {

@@ -135,7 +135,7 @@ impl Reloader<'_> {
             ),
             _ => None,
         };
-        let prepared = prepare(&loaded, &Environment::of_process())
+        let prepared = prepare(&loaded, &Environment::from_env())
             .map_err(|error| self.report_invalid(error))?;
         {
             #[cfg(feature = "cluster")]

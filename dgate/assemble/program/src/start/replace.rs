@@ -85,7 +85,7 @@ impl Replacer {
         if ledger.is_in_memory() {
             return Err(io::Error::other("the gateway has no storage to hand over"));
         }
-        if ledger.is_wanted() {
+        if ledger.is_lock_requested() {
             return Err(io::Error::other(
                 "another process already waits for the storage",
             ));
@@ -95,7 +95,7 @@ impl Replacer {
             executable.ok_or_else(|| io::Error::other("the path of the binary is unknown"))?;
         let pid = self.spawn(executable)?;
         let mut waiting = pin!(timeout(START_TIMEOUT, cancelled));
-        while !ledger.is_wanted() {
+        while !ledger.is_lock_requested() {
             if !is_running(pid) {
                 tracing::error!(target: LOG_TARGET, pid, "the new process has exited during startup: this process continues");
                 return Ok(ReplaceOutcome::Exited);

@@ -40,7 +40,7 @@ pub(super) fn find(config: &Config, base_dir: &Path, state: &State) -> Option<Re
 #[cfg(feature = "seal")]
 fn from_storage(storage: &StorageConfig, base_dir: &Path) -> Option<ResetSecret> {
     let folder = base_dir.join(&storage.path);
-    let variable = Environment::of_process().value("DGATE_SECRET_KEY").ok()?;
+    let variable = Environment::from_env().value("DGATE_SECRET_KEY").ok()?;
     let key = match (variable, &storage.secret_key_file) {
         (Some(key), _) if !key.trim().is_empty() => key.into_bytes(),
         (_, Some(file)) => read_key_file(&base_dir.join(file))?,

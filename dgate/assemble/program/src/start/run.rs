@@ -232,7 +232,7 @@ impl Builder {
             let detail = "--domain is for a single gateway: in a cluster, declare the domain and its route under `resources`";
             return Err(site::invalid(detail.to_owned()));
         }
-        let mut prepared = prepare(&loaded, &Environment::of_process())?;
+        let mut prepared = prepare(&loaded, &Environment::from_env())?;
         if let Some(admin) = &custom_admin {
             admin.check()?;
         }

@@ -349,7 +349,7 @@ async fn wait_for_deferred_records(
 
 /// Waits until a replacement gateway process requests the storage lock.
 async fn wait_for_successor(ledger: &Ledger) {
-    while !ledger.is_wanted() {
+    while !ledger.is_lock_requested() {
         sleep(POLL_INTERVAL).await;
     }
 }

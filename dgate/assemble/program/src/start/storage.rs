@@ -53,7 +53,7 @@ fn in_memory() -> Result<Ledger, StartError> {
 
 /// Returns the key that replicas without storage share.
 fn state_key_from_environment() -> Result<Option<[u8; 32]>, String> {
-    let variable = Environment::of_process().value("DGATE_SECRET_KEY");
+    let variable = Environment::from_env().value("DGATE_SECRET_KEY");
     let variable = variable.map_err(|error| error.to_string())?;
     let variable = variable.filter(|text| !text.trim().is_empty());
     variable.as_deref().map(derive_state_key).transpose()
@@ -92,7 +92,7 @@ fn on_disk(config: &StorageConfig, base_dir: &Path) -> Result<Ledger, StartError
 
 #[cfg(feature = "sled")]
 fn key_from_environment() -> Result<Option<String>, StartError> {
-    let key = Environment::of_process().value("DGATE_SECRET_KEY");
+    let key = Environment::from_env().value("DGATE_SECRET_KEY");
     let key = key.map_err(|error| StartError::Storage(error.to_string()))?;
     Ok(key.filter(|text| !text.trim().is_empty()))
 }
@@ -139,7 +139,7 @@ fn load_ledger(
     }
     let sealer = Sealer::load(key_file.as_deref(), env_key.as_deref(), &path)
         .map_err(|e| open_error(&path, e.to_string()))?;
-    if let Some(new_key_file) = sealer.made() {
+    if let Some(new_key_file) = sealer.created_key_file() {
         tracing::info!(target: LOG_TARGET, path = %new_key_file.display(), "created an encryption key for sensitive fields: keep a copy of it elsewhere");
     }
     Ledger::open(store, Codec::sealed(sealer), config.history)

@@ -447,7 +447,7 @@ impl Consumers {
     }
 }
 
-/// Lookups for a [`Recognizer`](crate::plugin::Recognizer), whose result must not depend on the
+/// Lookups for a [`CredentialMatcher`](crate::plugin::CredentialMatcher), whose result must not depend on the
 /// time. Never authenticate with them.
 impl Consumers {
     /// Returns the name of the consumer that owns this API key, even if the key has expired.

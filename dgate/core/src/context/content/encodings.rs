@@ -4,11 +4,11 @@
 //! The `compress` plugin runs in a layer outside the cache, and the two communicate through the
 //! request's `Exchange`:
 //!
-//! 1. Before forwarding the request, `compress` calls `Encodings::announce` to record that
+//! 1. Before forwarding the request, `compress` calls `Encodings::set_compression_enabled` to record that
 //!    compression is enabled.
-//! 2. The cache checks that flag with `is_announced`, and attaches its entry's `Encodings` to the
-//!    exchange with `offer`.
-//! 3. `compress` takes them with `of`, and calls `get_or_make` to reuse or create the variant that
+//! 2. The cache checks that flag with `is_compression_enabled`, and attaches its entry's `Encodings` to the
+//!    exchange with `attach`.
+//! 3. `compress` takes them with `of`, and calls `get_or_compress` to reuse or create the variant that
 //!    the client accepts.
 
 use crate::exchange::Exchange;
@@ -19,7 +19,7 @@ use tokio::sync::OnceCell;
 /// A cached response body and its compressed variants.
 pub struct Encodings {
     uncompressed: Bytes,
-    variants: [OnceCell<Bytes>; Self::FORMS],
+    variants: [OnceCell<Bytes>; Self::MAX_VARIANTS],
     on_variant_added: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -29,8 +29,7 @@ struct CompressionEnabled(bool);
 
 impl Encodings {
     /// The maximum number of compressed variants per body.
-    #[doc(alias = "MAX_VARIANTS")]
-    pub const FORMS: usize = 3;
+    pub const MAX_VARIANTS: usize = 3;
 
     /// Wraps an uncompressed body. `on_variant_added` is called each time a compressed variant is
     /// added.
@@ -43,15 +42,13 @@ impl Encodings {
     }
 
     /// Records in the exchange whether response compression is enabled, for an inner cache to read.
-    #[doc(alias = "set_compression_enabled")]
-    pub fn announce(ctx: &Exchange, is_enabled: bool) {
+    pub fn set_compression_enabled(ctx: &Exchange, is_enabled: bool) {
         ctx.locals().insert(CompressionEnabled(is_enabled));
     }
 
     /// Returns whether an outer layer will compress the response, in which case a cache needs to
     /// store only the uncompressed body.
-    #[doc(alias = "is_compression_enabled")]
-    pub fn is_announced(ctx: &Exchange) -> bool {
+    pub fn is_compression_enabled(ctx: &Exchange) -> bool {
         ctx.locals()
             .get::<CompressionEnabled>()
             .is_some_and(|enabled| enabled.0)
@@ -59,8 +56,7 @@ impl Encodings {
 
     /// Attaches the cached body and its compressed variants to the exchange, for the compression
     /// layer to take.
-    #[doc(alias = "attach")]
-    pub fn offer(self: Arc<Self>, ctx: &Exchange) {
+    pub fn attach(self: Arc<Self>, ctx: &Exchange) {
         ctx.request_locals().insert(self);
     }
 
@@ -72,13 +68,12 @@ impl Encodings {
     }
 
     /// Returns the compressed variant at `index`, running `compress` to create it if necessary. The
-    /// caller assigns each compression algorithm an index below [`Self::FORMS`]. Concurrent callers
+    /// caller assigns each compression algorithm an index below [`Self::MAX_VARIANTS`]. Concurrent callers
     /// share one compression.
     ///
     /// # Errors
     /// Returns the error if `compress` fails.
-    #[doc(alias = "get_or_compress")]
-    pub async fn get_or_make<E>(
+    pub async fn get_or_compress<E>(
         &self,
         index: usize,
         compress: impl Future<Output = Result<Bytes, E>>,

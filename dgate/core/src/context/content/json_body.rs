@@ -2,7 +2,7 @@
 
 use super::charset::{Charset, decode_latin_1, escape_non_ascii};
 use super::is_encoded;
-use crate::body::{Body, patient};
+use crate::body::{Body, with_read_timeout};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use bytes::Bytes;
@@ -49,7 +49,7 @@ impl JsonBody {
         if has_declared_content {
             require_plain_utf_8(headers)?;
         }
-        let body = patient(body, ctx.route().and_then(|route| route.body_timeout));
+        let body = with_read_timeout(body, ctx.route().and_then(|route| route.body_timeout));
         let json = Self::read(headers, body, ctx.max_buffered_body()).await?;
         let json = json.ok_or_else(|| {
             let reason = "the request body is too large to be read into memory";

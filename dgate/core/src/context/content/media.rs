@@ -105,5 +105,5 @@ pub fn is_stream(value: &HeaderValue) -> bool {
     };
     starts_with("text/event-stream")
         || starts_with("multipart/x-mixed-replace")
-        || crate::grpc::Variant::of_type(value).is_some()
+        || crate::grpc::Variant::from_content_type(value).is_some()
 }

@@ -27,7 +27,7 @@ pub use range::cut_to_range;
 pub use signed::is_signed;
 pub(crate) use signed::signs_expect;
 pub(crate) use validators::remove_digests;
-pub use validators::{about_another_body, restore_if_match};
+pub use validators::{invalidate_body_headers, restore_if_match};
 
 use http::HeaderMap;
 use http::header::{AsHeaderName, CONTENT_ENCODING, CONTENT_LENGTH};

@@ -18,15 +18,13 @@ pub fn append(tag: &HeaderValue, hash: u64) -> Option<HeaderValue> {
 }
 
 /// Returns whether an ETag contains a suffix added by DGate.
-#[doc(alias = "has_suffix")]
-pub fn is_in(tag: &HeaderValue) -> bool {
+pub fn has_suffix(tag: &HeaderValue) -> bool {
     tag.to_str().is_ok_and(|tag| tag.contains(SUFFIX_MARKER))
 }
 
 /// Returns whether the `If-None-Match` value `if_none_match` contains the ETag, using weak
 /// comparison.
-#[doc(alias = "if_none_match_contains")]
-pub fn lists(if_none_match: &HeaderValue, tag: &HeaderValue) -> bool {
+pub fn if_none_match_contains(if_none_match: &HeaderValue, tag: &HeaderValue) -> bool {
     fn opaque(tag: &[u8]) -> &[u8] {
         tag.strip_prefix(b"W/").unwrap_or(tag)
     }

@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderValue, header};
 
 /// Restores the upstream's original ETags in `If-Match` by removing the `W/` prefix that
-/// [`about_another_body`] added. Weak ETags never satisfy this condition (RFC 9110 §13.1.1).
+/// [`invalidate_body_headers`] added. Weak ETags never satisfy this condition (RFC 9110 §13.1.1).
 pub fn restore_if_match(headers: &mut HeaderMap) {
     let header::Entry::Occupied(mut tags) = headers.entry(header::IF_MATCH) else {
         return;
@@ -26,8 +26,7 @@ pub fn restore_if_match(headers: &mut HeaderMap) {
 ///
 /// Set `empty` for a message without a body, such as a HEAD or 304 response, whose headers describe
 /// a body that would have been transformed.
-#[doc(alias = "invalidate_body_headers")]
-pub fn about_another_body(headers: &mut HeaderMap, empty: bool) {
+pub fn invalidate_body_headers(headers: &mut HeaderMap, empty: bool) {
     if empty {
         let is_zero = |length: &HeaderValue| length == "0";
         if !headers.get(header::CONTENT_LENGTH).is_some_and(is_zero) {

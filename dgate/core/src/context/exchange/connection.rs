@@ -1,8 +1,8 @@
 //! Gives request processing access to the client's connection, to send interim (1xx) responses and
 //! to store per-connection state, such as NTLM-authenticated upstream connections.
 //!
-//! A listener implements the [`Link`] trait for each connection that it accepts, and owns that
-//! connection's state in a `Belongings` value. Requests reach both through the weak handle in
+//! A listener implements the [`ClientConnection`] trait for each connection that it accepts, and owns that
+//! connection's state in a `ConnectionState` value. Requests reach both through the weak handle in
 //! [`Client::connection`](super::Client::connection).
 
 use super::interim;
@@ -12,14 +12,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// The interface through which a listener exposes a client connection.
-#[doc(alias = "ClientConnection")]
-pub trait Link: Send + Sync + 'static {
+pub trait ClientConnection: Send + Sync + 'static {
     /// Sends an interim response (1xx) for the current request. `false` if that is not possible.
-    #[doc(alias = "send_interim_response")]
-    fn inform(&self, status: StatusCode, headers: &HeaderMap) -> bool;
+    fn send_interim_response(&self, status: StatusCode, headers: &HeaderMap) -> bool;
     /// Returns the per-connection state, which is dropped with the connection.
-    #[doc(alias = "connection_state")]
-    fn belongings(&self) -> &Belongings;
+    fn connection_state(&self) -> &ConnectionState;
     /// Whether the client has closed its sending side.
     fn has_ended(&self) -> bool {
         false
@@ -53,23 +50,23 @@ pub trait Link: Send + Sync + 'static {
 /// A weak reference to the client connection that a request arrived on.
 #[derive(Clone)]
 pub struct Connection {
-    link: Weak<dyn Link>,
+    link: Weak<dyn ClientConnection>,
     version: Version,
     /// The request's stream ID in HTTP/2 and HTTP/3.
     stream: u32,
     had_connection_state: bool,
 }
 
-// A `Link` contains only flags and a queue, which remain valid if a handler panics.
+// A `ClientConnection` contains only flags and a queue, which remain valid if a handler panics.
 impl std::panic::UnwindSafe for Connection {}
 impl std::panic::RefUnwindSafe for Connection {}
 
 impl Connection {
     /// Creates a connection handle for a request with the given HTTP version.
-    pub fn new<L: Link>(link: &Arc<L>, version: Version) -> Self {
+    pub fn new<L: ClientConnection>(link: &Arc<L>, version: Version) -> Self {
         let weak = Arc::downgrade(link);
         Self {
-            had_connection_state: link.belongings().0.get().is_some(),
+            had_connection_state: link.connection_state().0.get().is_some(),
             link: weak,
             version,
             stream: interim::running_stream(),
@@ -124,7 +121,7 @@ impl Connection {
             && self
                 .link
                 .upgrade()
-                .is_some_and(|link| link.inform(status, headers))
+                .is_some_and(|link| link.send_interim_response(status, headers))
     }
 
     /// Calls `use_state` with the per-connection state. Returns `None` if there is no state of type
@@ -134,7 +131,7 @@ impl Connection {
         use_state: impl FnOnce(&T) -> R,
     ) -> Option<R> {
         let link = self.stateful_link()?;
-        let state = link.belongings().0.get()?;
+        let state = link.connection_state().0.get()?;
         state.downcast_ref().map(use_state)
     }
 
@@ -144,13 +141,16 @@ impl Connection {
         T: Any + Default + Send + Sync,
     {
         let link = self.stateful_link()?;
-        let state = link.belongings().0.get_or_init(|| Box::new(T::default()));
+        let state = link
+            .connection_state()
+            .0
+            .get_or_init(|| Box::new(T::default()));
         state.downcast_ref().map(use_state)
     }
 
     /// Returns `None` if the connection is closed or uses HTTP/2 or later, where several users'
     /// requests may share a connection.
-    fn stateful_link(&self) -> Option<Arc<dyn Link>> {
+    fn stateful_link(&self) -> Option<Arc<dyn ClientConnection>> {
         if self.version >= Version::HTTP_2 {
             return None;
         }
@@ -159,7 +159,7 @@ impl Connection {
 }
 
 impl super::Exchange {
-    /// See [`Link::background_token`]. Returns `None` once the client connection is gone.
+    /// See [`ClientConnection::background_token`]. Returns `None` once the client connection is gone.
     pub(crate) fn background_token(&self) -> Option<Arc<()>> {
         let connection = self.client().connection.as_ref()?;
         connection.link.upgrade()?.background_token()
@@ -176,10 +176,9 @@ impl std::fmt::Debug for Connection {
 
 /// Opaque state that the upstream client in `dgate-core` stores for each client connection.
 #[derive(Default)]
-#[doc(alias = "ConnectionState")]
-pub struct Belongings(OnceLock<Box<dyn Any + Send + Sync>>);
+pub struct ConnectionState(OnceLock<Box<dyn Any + Send + Sync>>);
 
-impl std::fmt::Debug for Belongings {
+impl std::fmt::Debug for ConnectionState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Belongings")
             .field(&self.0.get().is_some())

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Maximum number of hints for a request. Older Go clients fail at the sixth interim response.
 const MAX_RESPONSES: u8 = 5;
 
-/// Identifies a stream by the memory address of its connection's `Link` and its stream ID.
+/// Identifies a stream by the memory address of its connection's `ClientConnection` and its stream ID.
 type StreamAddress = (usize, u32);
 
 thread_local! {

@@ -54,8 +54,8 @@ pub(crate) use attempt::{AttemptFailure, AttemptRecord, AttemptState, Destinatio
 pub(crate) use authentication::Authentication;
 pub(crate) use call_path::CallPath;
 pub use client::{Client, ClientCert, ClientTls};
-pub use connection::{Belongings, Connection, Link};
-pub use features::cache_scope::{CacheScope, MissEnd};
+pub use connection::{ClientConnection, Connection, ConnectionState};
+pub use features::cache_scope::{CacheMissOutcome, CacheScope};
 pub use features::caching::{CacheResult, CredentialSource, DroppedParameters};
 pub use features::cancellation::Cancellation;
 pub use features::choice::ServiceChoice;
@@ -115,7 +115,7 @@ const MAX_RECORDED_ENTRIES: usize = 64;
 ///
 /// [`host`](Self::host), [`id`](Self::id), [`id_value`](Self::id_value), [`started`](Self::started),
 /// [`wants_upgrade`](Self::wants_upgrade), [`max_buffered_body`](Self::max_buffered_body),
-/// [`client_ip`](Self::client_ip), [`client`](Self::client), [`client_left`](Self::client_left)
+/// [`client_ip`](Self::client_ip), [`client`](Self::client), [`client_disconnected`](Self::client_disconnected)
 ///
 /// ```
 /// # use dgate_core::{BoxError, Exchange, Flow, Interrupt, Request};
@@ -145,7 +145,7 @@ const MAX_RECORDED_ENTRIES: usize = 64;
 ///
 /// [`identity`](Self::identity), [`set_identity`](Self::set_identity),
 /// [`is_authenticated`](Self::is_authenticated), [`is_verified`](Self::is_verified),
-/// [`set_verified`](Self::set_verified), [`is_personal`](Self::is_personal),
+/// [`set_verified`](Self::set_verified), [`is_user_specific`](Self::is_user_specific),
 /// [`set_personal`](Self::set_personal)
 ///
 /// ```
@@ -176,7 +176,7 @@ const MAX_RECORDED_ENTRIES: usize = 64;
 /// # Add to the log and the trace
 ///
 /// [`set_log_field`](Self::set_log_field), [`log_field`](Self::log_field),
-/// [`note_refusal`](Self::note_refusal), [`trace_id`](Self::trace_id),
+/// [`record_denial`](Self::record_denial), [`trace_id`](Self::trace_id),
 /// [`trace_note`](Self::trace_note), [`is_traced`](Self::is_traced)
 ///
 /// ```
@@ -274,7 +274,7 @@ struct ClientRequest {
     /// See [`Exchange::mark_passed_through_module`].
     has_passed_through_module: AtomicBool,
     /// See [`Exchange::set_personal`].
-    is_personal: AtomicBool,
+    is_user_specific: AtomicBool,
     max_buffered_body: AtomicU64,
     /// Whether `max_buffered_body` also applies to routes with their own `max_body`.
     buffer_limit_is_fixed: AtomicBool,
@@ -284,7 +284,7 @@ struct ClientRequest {
     recording: Option<Box<Recording>>,
     slots: slots::Slots,
     upgrade: LazyOption<OnUpgrade>,
-    /// See [`Exchange::client_left`].
+    /// See [`Exchange::client_disconnected`].
     client_disconnected: OnceLock<watch::Sender<bool>>,
     progress: progress::Progress,
     vars: Mutex<http::Extensions>,
@@ -317,8 +317,7 @@ pub struct RouteInfo {
     /// The name of the service's sticky session cookie, which is not forwarded to endpoints.
     pub sticky_cookie: Option<String>,
     /// Whether plugins should record [`DroppedParameters`] for a cache on this route.
-    #[doc(alias = "records_dropped_parameters")]
-    pub notes_dropped_parameters: bool,
+    pub records_dropped_parameters: bool,
     /// Whether the route can forward to a service that sets `require_auth`. If so, a cache must
     /// store responses to [verified](Exchange::is_verified) requests separately from other
     /// responses.
@@ -394,7 +393,7 @@ impl Exchange {
                 revision: AtomicU64::new(0),
                 has_deferred_hook: AtomicBool::new(false),
                 has_passed_through_module: AtomicBool::new(false),
-                is_personal: AtomicBool::new(false),
+                is_user_specific: AtomicBool::new(false),
                 max_buffered_body: AtomicU64::new(u64::MAX),
                 buffer_limit_is_fixed: AtomicBool::new(false),
                 max_body: AtomicU64::new(u64::MAX),
@@ -493,14 +492,13 @@ impl Exchange {
     }
     /// Returns a watch channel whose value becomes `true` if the client disconnects before the
     /// response ends.
-    #[doc(alias = "client_disconnected")]
-    pub fn client_left(&self) -> watch::Receiver<bool> {
+    pub fn client_disconnected(&self) -> watch::Receiver<bool> {
         self.request()
             .client_disconnected
             .get_or_init(Default::default)
             .subscribe()
     }
-    /// Reports to [`Self::client_left`] that the client has closed its sending side. The request is
+    /// Reports to [`Self::client_disconnected`] that the client has closed its sending side. The request is
     /// not cancelled yet, because a half-closed client may still read the response, and the
     /// listener needs time to distinguish that from a disconnect.
     #[inline]
@@ -514,7 +512,7 @@ impl Exchange {
             self.set_client_left();
         }
     }
-    /// The current value of [`Self::client_left`].
+    /// The current value of [`Self::client_disconnected`].
     pub(crate) fn has_client_left(&self) -> bool {
         let sender = self.request().client_disconnected.get();
         sender.is_some_and(|sender| *sender.borrow())

@@ -37,8 +37,7 @@ impl Exchange {
     ///
     /// This is true if the request has an authenticated consumer, a client certificate or
     /// connection-based authentication, or if [`Self::set_personal`] was called.
-    #[doc(alias = "is_user_specific")]
-    pub fn is_personal(&self) -> bool {
+    pub fn is_user_specific(&self) -> bool {
         let client = self.client();
         // Check the root call too: once any of a handler's requests has authenticated, the handler
         // may include that user's data in its other requests.
@@ -49,7 +48,7 @@ impl Exchange {
                 .connection
                 .as_ref()
                 .is_some_and(Connection::had_connection_state)
-            || self.request().is_personal.load(Relaxed)
+            || self.request().is_user_specific.load(Relaxed)
     }
 
     /// Marks the response as potentially specific to one user. Call this when a plugin
@@ -58,7 +57,7 @@ impl Exchange {
     /// The `cache` plugin then treats the request as if it had an `Authorization` header. The
     /// equivalent for modules is `ctx.setPersonal()`.
     pub fn set_personal(&self) {
-        self.request().is_personal.store(true, Relaxed);
+        self.request().is_user_specific.store(true, Relaxed);
     }
 
     /// Returns a hashable key that covers the authenticated consumer's full identity. Returns
@@ -68,7 +67,7 @@ impl Exchange {
         self.verified_consumer()?;
         let connection = self.client().connection.as_ref();
         if connection.is_some_and(Connection::had_connection_state)
-            || self.request().is_personal.load(Relaxed)
+            || self.request().is_user_specific.load(Relaxed)
         {
             return None;
         }

@@ -1,10 +1,10 @@
 //! Keys that group requests for rate limits and concurrency limits.
 //!
 //! ```
-//! use dgate_core::{Exchange, Key, exchange::Client, key::Keys};
+//! use dgate_core::{Exchange, Key, exchange::Client, key::KeyHasher};
 //!
 //! let by: Key = "header:X-Api-Key".parse()?;
-//! let keys = Keys::new(by);
+//! let keys = KeyHasher::new(by);
 //! let ctx = Exchange::new(Client::default());
 //! let mut headers = http::HeaderMap::new();
 //! headers.insert("x-api-key", "a".parse()?);
@@ -170,15 +170,14 @@ impl JsonSchema for Key {
 /// The hash has a random seed that clients do not know. A collision is as unlikely as two equal
 /// random UUIDs.
 #[derive(Clone, Debug)]
-#[doc(alias = "KeyHasher")]
-pub struct Keys {
+pub struct KeyHasher {
     by: Key,
     /// `None` if `by` does not distinguish clients.
     client_key: Option<HashKey>,
     seed: RandomState,
 }
 
-impl Keys {
+impl KeyHasher {
     /// Creates a hasher with a new random seed that groups requests according to `by`.
     pub fn new(by: Key) -> Self {
         let client_key = match &by {
@@ -218,7 +217,7 @@ impl Keys {
     }
 
     /// Computes a request's key for the named limit. The result is stable across processes and
-    /// releases. Clients can therefore predict it, so a map of these keys must not use the [`Bits`]
+    /// releases. Clients can therefore predict it, so a map of these keys must not use the [`IdentityHasher`]
     /// hasher.
     pub fn shared(&self, limit: &str, ctx: &Exchange, headers: &HeaderMap) -> u128 {
         self.hash_with(ctx, headers, |kind, namespace, value| {
@@ -316,13 +315,12 @@ fn network(ctx: &Exchange) -> u64 {
     }
 }
 
-/// A pass-through hasher for the values produced by [`Keys`]. They are already hashed, so it uses
+/// A pass-through hasher for the values produced by [`KeyHasher`]. They are already hashed, so it uses
 /// 64 of their bits directly.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(alias = "IdentityHasher")]
-pub struct Bits(u64);
+pub struct IdentityHasher(u64);
 
-impl Hasher for Bits {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -376,7 +374,7 @@ mod tests {
 
     #[test]
     fn groups_ipv6_clients_by_network() {
-        let keys = Keys::new(Key::ClientIp);
+        let keys = KeyHasher::new(Key::ClientIp);
         let key_for = |ip| keys.of(&from(ip), &HeaderMap::new());
         assert_eq!(key_for("2001:db8::1"), key_for("2001:db8::2"));
         assert_ne!(key_for("2001:db8::1"), key_for("2001:db8:0:1::1"));
@@ -386,7 +384,7 @@ mod tests {
 
     #[test]
     fn groups_requests_without_a_consumer_by_address() {
-        let keys = Keys::new(Key::Consumer);
+        let keys = KeyHasher::new(Key::Consumer);
         let key_for = |ip, name: Option<&str>| {
             let ctx = from(ip);
             if let Some(name) = name {
@@ -410,7 +408,7 @@ mod tests {
 
     #[test]
     fn separates_consumers_of_different_namespaces() {
-        let keys = Keys::new(Key::Consumer);
+        let keys = KeyHasher::new(Key::Consumer);
         let key_for = |namespace: &str| {
             let ctx = from("10.0.0.1");
             let ann = Identity {

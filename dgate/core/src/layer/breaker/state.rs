@@ -199,8 +199,7 @@ impl Breaker {
     ///
     /// # Errors
     /// The circuit is open, or all probes are in flight.
-    #[doc(alias = "try_acquire")]
-    pub fn enter(self: &Arc<Self>) -> Result<Permit, Duration> {
+    pub fn try_acquire(self: &Arc<Self>) -> Result<Permit, Duration> {
         let mut phase = self.phase();
         if phase.state() != BreakerState::Closed {
             phase = self.probe()?;
@@ -214,12 +213,12 @@ impl Breaker {
         })
     }
 
-    /// Like [`Self::enter`], but a shadow request (a copy whose response the client never sees)
+    /// Like [`Self::try_acquire`], but a shadow request (a copy whose response the client never sees)
     /// gets no permit, so it is never counted or used as a probe. It is discarded unless the
     /// circuit is closed.
     pub(crate) fn enter_for(self: &Arc<Self>, ctx: &Exchange) -> Result<Option<Permit>, Duration> {
         if !ctx.is_shadow() {
-            return self.enter().map(Some);
+            return self.try_acquire().map(Some);
         }
         if self.state() == BreakerState::Closed {
             return Ok(None);
@@ -236,12 +235,11 @@ impl Breaker {
 
     /// Returns whether a result counts as a failure, or `None` if it does not reflect the service's
     /// health, as when the client disconnects.
-    #[doc(alias = "classify")]
-    pub fn judge(&self, result: Result<StatusCode, &Error>) -> Option<bool> {
+    pub fn classify(&self, result: Result<StatusCode, &Error>) -> Option<bool> {
         match result {
             Ok(status) if is_unsupported_request(status) => Some(self.lists_exact_status(status)),
             Ok(status) => Some(self.is_failure_status(status)),
-            Err(error) => error.blames_inside().then_some(true),
+            Err(error) => error.is_upstream_failure().then_some(true),
         }
     }
 
@@ -534,9 +532,9 @@ impl Permit {
         Some(breaker)
     }
 
-    /// Records the result of the call as [`Breaker::judge`] classifies it.
+    /// Records the result of the call as [`Breaker::classify`] classifies it.
     pub fn end_with(self, result: Result<StatusCode, &Error>) {
-        let failed = self.breaker.as_deref().and_then(|b| b.judge(result));
+        let failed = self.breaker.as_deref().and_then(|b| b.classify(result));
         self.end(failed);
     }
 }

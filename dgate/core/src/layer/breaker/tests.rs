@@ -15,7 +15,7 @@ fn breaker(change: serde_json::Value) -> Arc<Breaker> {
 
 /// Makes one call per entry in `failed`, and returns whether each call was admitted.
 fn calls(breaker: &Arc<Breaker>, failed: &[bool]) -> Vec<bool> {
-    let call = |failed: &bool| match breaker.enter() {
+    let call = |failed: &bool| match breaker.try_acquire() {
         Ok(permit) => {
             permit.end(Some(*failed));
             true
@@ -58,7 +58,7 @@ async fn opens_by_failures_in_a_row_and_by_slow_calls() {
 
     let slow = breaker(serde_json::json!({"slow_call": "50ms"}));
     for _ in 0..4 {
-        let permit = slow.enter().expect("closed");
+        let permit = slow.try_acquire().expect("closed");
         advance(Duration::from_millis(50)).await;
         permit.end(Some(false));
     }
@@ -69,20 +69,20 @@ async fn opens_by_failures_in_a_row_and_by_slow_calls() {
 async fn lets_a_few_probes_through_and_closes_when_all_succeed() {
     let circuit = breaker(serde_json::json!({"open_for": "5s"}));
     calls(&circuit, &[true; 4]);
-    assert_eq!(circuit.enter().err(), Some(Duration::from_secs(5)));
+    assert_eq!(circuit.try_acquire().err(), Some(Duration::from_secs(5)));
     advance(Duration::from_secs(5)).await;
     assert!(circuit.admits());
-    let first = circuit.enter().expect("a probe");
-    let second = circuit.enter().expect("a probe");
-    assert!(!circuit.admits() && circuit.enter().is_err());
+    let first = circuit.try_acquire().expect("a probe");
+    let second = circuit.try_acquire().expect("a probe");
+    assert!(!circuit.admits() && circuit.try_acquire().is_err());
     first.end(Some(false));
     assert!(
-        circuit.enter().is_err(),
+        circuit.try_acquire().is_err(),
         "a completed probe still counts toward its round"
     );
     // A client disconnect frees the probe slot.
     drop(second);
-    let third = circuit.enter().expect("a replacement probe");
+    let third = circuit.try_acquire().expect("a replacement probe");
     assert_eq!(circuit.state(), BreakerState::HalfOpen);
     third.end(Some(false));
     assert_eq!(circuit.state(), BreakerState::Closed);
@@ -95,9 +95,9 @@ async fn replaces_hanging_probes_with_exponential_backoff() {
     advance(Duration::from_secs(1)).await;
     let mut endless = Vec::new();
     for seconds in [1, 2, 4, 8, 16, 32, 60, 60] {
-        endless.extend([(); 2].map(|()| circuit.enter().expect("a probe")));
+        endless.extend([(); 2].map(|()| circuit.try_acquire().expect("a probe")));
         advance(Duration::from_millis(seconds * 1000 - 1)).await;
-        assert!(!circuit.admits() && circuit.enter().is_err());
+        assert!(!circuit.admits() && circuit.try_acquire().is_err());
         advance(Duration::from_millis(1)).await;
     }
     assert_eq!(calls(&circuit, &[false, false]), [true, true]);
@@ -132,11 +132,11 @@ async fn doubles_the_open_time_after_each_failed_probe() {
 #[tokio::test(start_paused = true)]
 async fn ignores_calls_of_an_earlier_state() {
     let circuit = breaker(serde_json::json!({"open_for": "1s", "half_open_requests": 1}));
-    let late = circuit.enter().expect("closed");
-    let later = circuit.enter().expect("closed");
+    let late = circuit.try_acquire().expect("closed");
+    let later = circuit.try_acquire().expect("closed");
     calls(&circuit, &[true; 4]);
     advance(Duration::from_secs(1)).await;
-    let probe = circuit.enter().expect("a probe");
+    let probe = circuit.try_acquire().expect("a probe");
     late.end(Some(false));
     assert_eq!(circuit.state(), BreakerState::HalfOpen);
     later.end(Some(true));
@@ -160,7 +160,7 @@ async fn limits_probes_across_threads() {
         let tasks: Vec<_> = (0..16)
             .map(|_| {
                 let circuit = circuit.clone();
-                tokio::spawn(async move { circuit.enter().ok() })
+                tokio::spawn(async move { circuit.try_acquire().ok() })
             })
             .collect();
         let mut permits = Vec::new();

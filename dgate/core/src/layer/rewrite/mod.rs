@@ -125,8 +125,7 @@ struct StrippedPrefix(String);
 struct OriginalUri(Uri);
 
 /// Returns the path that the client requested, before any prefix stripping or rewriting.
-#[doc(alias = "original_path")]
-pub fn path_of_client(head: &http::request::Parts) -> Cow<'_, str> {
+pub fn original_path(head: &http::request::Parts) -> Cow<'_, str> {
     let replaced = head.extensions.get::<OriginalUri>();
     let path = replaced.map_or(&head.uri, |replaced| &replaced.0).path();
     match head.extensions.get::<StrippedPrefix>() {
@@ -137,8 +136,7 @@ pub fn path_of_client(head: &http::request::Parts) -> Cow<'_, str> {
 
 /// Returns the path that the route's service would receive. The result is empty if `strip_path`
 /// removes the entire path.
-#[doc(alias = "upstream_path")]
-pub fn path_of_upstream<'p>(ctx: &Exchange, path: &'p str) -> &'p str {
+pub fn upstream_path<'p>(ctx: &Exchange, path: &'p str) -> &'p str {
     if let Some(NestPrefix(prefix)) = ctx.locals().get::<NestPrefix>() {
         return without_prefix(std::slice::from_ref(prefix), path);
     }

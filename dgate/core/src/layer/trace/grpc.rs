@@ -1,7 +1,7 @@
 //! Logs gRPC responses. The client receives status 200 and a `grpc-status`, so the access log
 //! records a failed call's gRPC code and the equivalent HTTP status.
 
-use super::{Record, Recorded};
+use super::{Record, RecordedBody};
 use crate::body::{Body, Response};
 use crate::error::ErrorKind;
 use crate::grpc::{self, Code};
@@ -64,7 +64,7 @@ impl Record {
         grpc_client: GrpcClient,
         mut response: Response,
         error: Option<ErrorKind>,
-    ) -> http::Response<Recorded> {
+    ) -> http::Response<RecordedBody> {
         if is_local_error(&response) {
             *response.body_mut() = Body::empty();
             self.grpc_code = Some(Code::from_http_status(response.status()));
@@ -77,9 +77,9 @@ impl Record {
         if response.body().is_end_stream() {
             return response;
         }
-        let mut response = response.map(Recorded::boxed);
+        let mut response = response.map(RecordedBody::boxed);
         grpc_client.end_with_status(&mut response);
-        response.map(|body| Recorded {
+        response.map(|body| RecordedBody {
             body,
             pending: None,
             bytes: 0,

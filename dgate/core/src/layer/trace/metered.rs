@@ -29,7 +29,7 @@ pub(super) fn defer_write(
         unwritten: Some((access, outcome)),
     });
     for meter in Usage::meters(ctx) {
-        meter.settle(record.clone());
+        meter.finish(record.clone());
     }
     record
 }

@@ -41,7 +41,9 @@ use crate::metrics::{HeadTiming, RequestAttributes, RouteMetrics, exports_durati
 use crate::pipeline::CompatibleService;
 use crate::pipeline::compat::dropped::UnexplainedDrops;
 use crate::reply::grpc::GrpcClient;
-use crate::reply::{CallOutcome, ResponseCause, is_early, problem, problem_exposed, take_error};
+use crate::reply::{
+    CallOutcome, ResponseCause, is_converted_error, problem, problem_exposed, take_error,
+};
 use crate::timeline::{self, IncomingTrace, Link, Tracer};
 use access::{AccessRecord, Outcome, Text};
 use axum_core::response::IntoResponse;
@@ -158,7 +160,7 @@ where
             .take()
             .expect("a future is not polled after it has ended");
         let response = record.finish(result.map(IntoResponse::into_response).map_err(Into::into));
-        Poll::Ready(Ok(response.map(Recorded::boxed)))
+        Poll::Ready(Ok(response.map(RecordedBody::boxed)))
     }
 }
 
@@ -417,7 +419,7 @@ impl Record {
 
     /// Builds the final response, converting an error to a problem document or a `grpc-status`. The
     /// access log record is written when the response body ends.
-    pub fn finish(mut self, result: Result<Response, BoxError>) -> http::Response<Recorded> {
+    pub fn finish(mut self, result: Result<Response, BoxError>) -> http::Response<RecordedBody> {
         let mut error = None;
         let has_no_extensions = result
             .as_ref()
@@ -458,7 +460,7 @@ impl Record {
     fn record_ending(&mut self, result: &Result<Response, BoxError>) -> Option<ErrorKind> {
         let ending = CallOutcome::from_result(&self.ctx, result);
         let response = result.as_ref().ok();
-        if response.is_some_and(|response| !is_early(response)) {
+        if response.is_some_and(|response| !is_converted_error(response)) {
             self.replaced_error = ending.error;
         }
         let log = CallLog::of_request(&self.ctx);
@@ -487,7 +489,7 @@ impl Record {
         mut self,
         response: Response,
         error: Option<ErrorKind>,
-    ) -> http::Response<Recorded> {
+    ) -> http::Response<RecordedBody> {
         let status = match error {
             // An aborted upload gets a 400, in case the client has closed only its sending side.
             Some(closed @ ErrorKind::ClientClosed) => closed.status(),
@@ -504,7 +506,7 @@ impl Record {
             self.record_grpc_status(response.headers());
             self.write(status, 0, error);
         }
-        response.map(|body| Recorded {
+        response.map(|body| RecordedBody {
             body,
             pending: (!self.is_written).then_some(PendingRecord {
                 record: self,
@@ -762,8 +764,7 @@ struct PendingRecord {
 }
 
 /// A response body that writes the access record when it ends, fails or is dropped.
-#[doc(alias = "RecordedBody")]
-pub struct Recorded {
+pub struct RecordedBody {
     body: Body,
     pending: Option<PendingRecord>,
     bytes: u64,
@@ -773,7 +774,7 @@ pub struct Recorded {
     expected_length: Option<u64>,
 }
 
-impl Recorded {
+impl RecordedBody {
     /// Converts this body into a [`Body`], allocating only if a log record remains to be written.
     pub fn boxed(mut self) -> Body {
         if self.pending.is_some() {
@@ -799,7 +800,7 @@ impl Recorded {
     }
 }
 
-impl http_body::Body for Recorded {
+impl http_body::Body for RecordedBody {
     type Data = bytes::Bytes;
     type Error = axum_core::Error;
 
@@ -859,7 +860,7 @@ impl http_body::Body for Recorded {
     }
 }
 
-impl Drop for Recorded {
+impl Drop for RecordedBody {
     fn drop(&mut self) {
         let Some(pending) = &self.pending else {
             return;

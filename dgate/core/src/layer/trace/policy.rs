@@ -108,10 +108,9 @@ pub(super) fn mask_ip_in_message(text: &str, client: Option<IpAddr>) -> Cow<'_, 
     (out + &text[copied..]).into()
 }
 
-/// Returns whether a log field must be masked with [`field`]. Cluster events are exempt because
+/// Returns whether a log field must be masked with [`mask_field`]. Cluster events are exempt because
 /// their peers are nodes rather than clients.
-#[doc(alias = "needs_masking")]
-pub fn restricts(target: &str, name: &str) -> bool {
+pub fn needs_masking(target: &str, name: &str) -> bool {
     matches!(name, "client" | "peer" | "ip")
         && !logs_full_addresses()
         && !target.starts_with("dgate::cluster")
@@ -119,8 +118,7 @@ pub fn restricts(target: &str, name: &str) -> bool {
 
 /// Masks a field that contains an IP address with an optional port or prefix length. Returns `None`
 /// if the field must be omitted.
-#[doc(alias = "mask_field")]
-pub fn field(value: &str) -> Option<String> {
+pub fn mask_field(value: &str) -> Option<String> {
     let bare = value.split('/').next().unwrap_or(value);
     let ip = bare
         .parse()

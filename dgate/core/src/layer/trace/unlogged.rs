@@ -3,7 +3,7 @@
 //! These hooks are normally started by the access log `Record` when the response body ends. Such
 //! stacks use a `Record` with logging and metrics disabled.
 
-use super::{Record, Recorded};
+use super::{Record, RecordedBody};
 use crate::body::{BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, chain};
 use crate::exchange::Exchange;
@@ -33,7 +33,9 @@ impl Record {
                     .extensions()
                     .get::<CallOutcome>()
                     .and_then(|ending| ending.error);
-                return Ok(self.attach_to_body(response, error).map(Recorded::boxed));
+                return Ok(self
+                    .attach_to_body(response, error)
+                    .map(RecordedBody::boxed));
             }
             Err(error) => error,
         };

@@ -132,18 +132,17 @@ impl<F: FnMut(&PolledFrame, &Body) + Unpin> http_body::Body for Observed<F> {
 /// stream to an upstream are already covered by the upstream's timeouts.
 ///
 /// ```
-/// use dgate_core::{Body, body::patient};
+/// use dgate_core::{Body, body::with_read_timeout};
 /// use std::time::Duration;
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() {
 /// let stalled = Body::from_stream(futures_util::stream::pending::<Result<bytes::Bytes, std::io::Error>>());
-/// let read = http_body_util::BodyExt::collect(patient(stalled, Some(Duration::from_secs(2)))).await;
+/// let read = http_body_util::BodyExt::collect(with_read_timeout(stalled, Some(Duration::from_secs(2)))).await;
 /// let error = dgate_core::Error::classify(read.unwrap_err().into());
 /// assert_eq!(error.status(), 408);
 /// # }
 /// ```
-#[doc(alias = "with_read_timeout")]
-pub fn patient(body: Body, limit: Option<Duration>) -> Body {
-    limit_pauses(body, limit, |limit| {
+pub fn with_read_timeout(body: Body, limit: Option<Duration>) -> Body {
+    with_idle_timeout(body, limit, |limit| {
         let cause = format!("no request body data received for {limit:?}");
         Error::from_setting(ErrorKind::RequestTimeout, "the client", cause.clone())
             .with_cause(cause)
@@ -152,8 +151,11 @@ pub fn patient(body: Body, limit: Option<Duration>) -> Body {
 
 /// Adds an idle timeout to a body. If the reader waits longer than `limit` for a frame, the body
 /// fails with the value returned by `error`.
-#[doc(alias = "with_idle_timeout")]
-pub fn limit_pauses(body: Body, limit: Option<Duration>, error: fn(Duration) -> Error) -> Body {
+pub fn with_idle_timeout(
+    body: Body,
+    limit: Option<Duration>,
+    error: fn(Duration) -> Error,
+) -> Body {
     match limit {
         Some(limit) if !body.is_end_stream() => Body::new(IdleTimeoutBody {
             body,

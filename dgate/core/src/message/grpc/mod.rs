@@ -40,8 +40,7 @@ impl Variant {
     /// Returns a request's gRPC variant, or `None` if it is not a gRPC call. Headers are inspected
     /// only for `POST` requests.
     #[inline]
-    #[doc(alias = "from_request")]
-    pub fn of_call<B>(req: &http::Request<B>) -> Option<Self> {
+    pub fn from_request<B>(req: &http::Request<B>) -> Option<Self> {
         match *req.method() {
             Method::POST => Self::from_headers(req.headers()),
             _ => None,
@@ -50,13 +49,12 @@ impl Variant {
 
     /// Detects the gRPC variant from the `Content-Type` header.
     pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
-        Self::of_type(headers.get(header::CONTENT_TYPE)?)
+        Self::from_content_type(headers.get(header::CONTENT_TYPE)?)
     }
 
     /// Detects the gRPC variant from a `Content-Type` value, or from the first entry of an `Accept`
     /// value.
-    #[doc(alias = "from_content_type")]
-    pub fn of_type(value: &HeaderValue) -> Option<Self> {
+    pub fn from_content_type(value: &HeaderValue) -> Option<Self> {
         Self::parse(value).map(|(variant, _)| variant)
     }
 

@@ -135,7 +135,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
             ending: OutcomeKind::BrokenResponse(self.head_status),
             responsible_party: match kind.origin() {
                 Origin::Upstream => ResponsibleParty::Upstream,
-                // As in `Error::blames_inside`, an unclassified error comes from the inner service.
+                // As in `Error::is_upstream_failure`, an unclassified error comes from the inner service.
                 Origin::Gateway if kind == ErrorKind::Internal => ResponsibleParty::Upstream,
                 Origin::Client => ResponsibleParty::Client,
                 Origin::Gateway | Origin::Module => ResponsibleParty::Gateway,

@@ -146,7 +146,7 @@ impl OutcomeClassifier {
         }
         if error.origin() == Origin::Client {
             outcome.responsible_party = ResponsibleParty::Client;
-        } else if !error.blames_inside() {
+        } else if !error.is_upstream_failure() {
             outcome.responsible_party = ResponsibleParty::Gateway;
         } else if error.is_rejection() {
             outcome.responsible_party = ResponsibleParty::Request;

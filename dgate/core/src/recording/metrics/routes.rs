@@ -136,8 +136,7 @@ impl RouteMetrics {
 
     /// Creates separate metrics for this route in a rollout's candidate configuration. The series
     /// have an additional `rollout` label.
-    #[doc(alias = "for_rollout")]
-    pub fn of_rollout(&self, id: u64) -> Self {
+    pub fn for_rollout(&self, id: u64) -> Self {
         let [namespace, route, _] = self.0.route.names.clone();
         let names = [namespace, route, id.to_string().into()];
         let service = self.0.service.clone();

@@ -31,7 +31,7 @@ impl Exception {
         }
         let classified = chain(Some(error)).find_map(|link| link.downcast_ref::<Error>());
         let message = match classified {
-            Some(error) => match error.cause_text() {
+            Some(error) => match error.error_chain() {
                 Some(cause) => format!("{}: {cause}", error.detail()),
                 None => error.detail().to_owned(),
             },

@@ -88,8 +88,7 @@ impl Meter {
 
     /// Whether the account exists or can be created. Check this before serving a consumer, whose
     /// account is never evicted.
-    #[doc(alias = "has_capacity_for")]
-    pub fn has_room_for(&self, key: u128) -> bool {
+    pub fn has_capacity_for(&self, key: u128) -> bool {
         self.accounts().pinned() < MAX_ACCOUNTS || self.used(key) > 0.0
     }
 

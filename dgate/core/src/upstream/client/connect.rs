@@ -10,7 +10,7 @@ use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use crate::target::Target;
 use crate::upstream::config::Protocol;
-use crate::wire::peer_liveness::Watch;
+use crate::wire::peer_liveness::DeadPeerDetector;
 use crate::wire::write_batching::{BatchedStream, as_tcp, coalesce_frames};
 use futures_util::FutureExt;
 use smallvec::SmallVec;
@@ -36,7 +36,7 @@ pub(crate) struct Stream {
     #[cfg(target_os = "linux")]
     has_ack_timeout: bool,
     /// Detects a dead peer on HTTP/2 connections and tunnels.
-    dead_peer_detector: Option<Watch>,
+    dead_peer_detector: Option<DeadPeerDetector>,
 }
 
 enum Io {
@@ -97,7 +97,7 @@ impl Stream {
         socket.set_tcp_keepalive(&probes)?;
         #[cfg(target_os = "linux")]
         socket.set_tcp_user_timeout(None)?;
-        self.dead_peer_detector = Some(Watch::new(ACK_TIMEOUT));
+        self.dead_peer_detector = Some(DeadPeerDetector::new(ACK_TIMEOUT));
         Ok(self)
     }
 
@@ -125,14 +125,14 @@ impl Stream {
 
     /// Resolves with an error when the peer of a shared connection is dead. Called after reads and
     /// before writes, because whichever comes last must start the timer.
-    fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+    fn poll_dead_peer(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         if self.sent_since_read == 0 {
             return Poll::Pending;
         }
         let Some(mut dead_peer_detector) = self.dead_peer_detector.take() else {
             return Poll::Pending;
         };
-        let peer_failure = dead_peer_detector.poll_gone(self.tcp(), cx);
+        let peer_failure = dead_peer_detector.poll_dead_peer(self.tcp(), cx);
         self.dead_peer_detector = Some(dead_peer_detector);
         peer_failure
     }
@@ -315,7 +315,7 @@ pub(super) async fn establish(
 /// Connects to a Unix socket, retrying while its backlog is full. Unlike with TCP, the kernel does
 /// not retry.
 async fn connect_unix(target: &Target) -> io::Result<TcpStream> {
-    if target.is_public_only() || target.is_elsewhere_only() {
+    if target.is_public_only() || target.excludes_local_addresses() {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     loop {
@@ -342,7 +342,7 @@ impl AsyncRead for Stream {
         };
         if read.is_ready() {
             this.sent_since_read = 0;
-        } else if let Poll::Ready(error) = this.poll_gone(cx) {
+        } else if let Poll::Ready(error) = this.poll_dead_peer(cx) {
             return Poll::Ready(Err(error));
         }
         read
@@ -357,7 +357,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.before_send(buf.len());
-        if let Poll::Ready(error) = this.poll_gone(cx) {
+        if let Poll::Ready(error) = this.poll_dead_peer(cx) {
             return Poll::Ready(Err(error));
         }
         match &mut this.io {
@@ -373,7 +373,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.before_send(bufs.iter().map(|buf| buf.len()).sum());
-        if let Poll::Ready(error) = this.poll_gone(cx) {
+        if let Poll::Ready(error) = this.poll_dead_peer(cx) {
             return Poll::Ready(Err(error));
         }
         match &mut this.io {

@@ -116,7 +116,7 @@ async fn with_lookup_timeout<T>(
 }
 
 fn lookup_error(error: &Error) -> DialError {
-    let text = error.cause_text().unwrap_or_default();
+    let text = error.error_chain().unwrap_or_default();
     let causes = chain(std::error::Error::source(error));
     let mut causes = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
     if causes.any(|cause| cause.kind() == io::ErrorKind::PermissionDenied) {

@@ -164,7 +164,7 @@ impl HttpsProxy {
         let server = server.ok_or_else(|| proxy_error(INVALID_VARIABLE.to_owned()))?;
         let destinations = destinations(target, resolver).await?;
         let addresses = connect::addresses(&server.address, resolver).await;
-        let addresses = addresses.map_err(|e| server.error(e.cause_text().unwrap_or_default()))?;
+        let addresses = addresses.map_err(|e| server.error(e.error_chain().unwrap_or_default()))?;
         Ok(ProxyRoute {
             server,
             addresses,
@@ -310,7 +310,7 @@ impl Display for ProxyServer {
 /// another one.
 async fn destinations(target: &Target, resolver: &dyn Resolve) -> Result<Vec<String>, Error> {
     let port = target.port();
-    let is_restricted = target.is_public_only() || target.is_elsewhere_only();
+    let is_restricted = target.is_public_only() || target.excludes_local_addresses();
     if !is_restricted && !target.is_address() && target.addresses().is_none() {
         return Ok(vec![format!("{}:{port}", target.host())]);
     }
@@ -320,7 +320,7 @@ async fn destinations(target: &Target, resolver: &dyn Resolve) -> Result<Vec<Str
             if !connect::is_endpoint_fault(&error) {
                 return error;
             }
-            let cause = error.cause_text().unwrap_or_default();
+            let cause = error.error_chain().unwrap_or_default();
             let detail =
                 format!("{cause}; the outbound proxy resolves only hosts with a permission");
             let denied = io::Error::new(io::ErrorKind::PermissionDenied, detail);

@@ -5,13 +5,13 @@ use crate::target::Target;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Returns whether the target's restrictions permit `ip`. A `public_only` target requires a
-/// globally reachable address, and an `elsewhere_only` target excludes loopback and link-local
+/// globally reachable address, and an `non_local_only` target excludes loopback and link-local
 /// addresses.
 pub(super) fn is_allowed_address(target: &Target, ip: IpAddr) -> bool {
     if target.is_public_only() {
         return is_public(ip);
     }
-    !(target.is_elsewhere_only() && is_local(ip))
+    !(target.excludes_local_addresses() && is_local(ip))
 }
 
 /// Whether an address reaches only this machine or its link: loopback, link-local (where cloud
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn elsewhere_only_rejects_loopback_and_link_local_addresses() {
         let any: Target = "http://a.test".parse().unwrap();
-        let elsewhere = any.clone().elsewhere_only();
+        let elsewhere = any.clone().non_local_only();
         for (ip, is_local_address) in [
             ("127.0.0.1", true),
             ("127.1.2.3", true),
@@ -115,7 +115,7 @@ mod tests {
             assert!(is_allowed_address(&any, ip), "{ip}");
         }
         assert!(elsewhere.clone().public_only().is_public_only());
-        assert!(any.public_only().elsewhere_only().is_public_only());
+        assert!(any.public_only().non_local_only().is_public_only());
     }
 
     #[test]

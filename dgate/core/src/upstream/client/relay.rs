@@ -226,7 +226,7 @@ impl<'a, T: AsyncRead + Unpin> Side<'a, T> {
         self.output.unflushed = true;
         let flushed = match self.output.stage {
             Stage::Open => self.output.poll_flush(other.io, cx),
-            _ => write_batching::strictly(|| self.output.poll_flush(other.io, cx)),
+            _ => write_batching::without_batching(|| self.output.poll_flush(other.io, cx)),
         };
         match flushed {
             Poll::Pending => return false,

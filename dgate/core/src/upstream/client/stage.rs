@@ -65,7 +65,7 @@ impl Stage {
 
     /// Converts a timeout that interrupted this stage to a connect timeout that names the stage.
     pub(crate) fn connect_timeout(self, timeout: &Error) -> Error {
-        let limit = timeout.cause_text().unwrap_or_default();
+        let limit = timeout.error_chain().unwrap_or_default();
         let cause = match self {
             Self::Proxy => {
                 return proxy_error(format!("connecting to the proxy timed out: {limit}"));

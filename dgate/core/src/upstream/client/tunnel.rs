@@ -121,7 +121,8 @@ pub(crate) fn tunnel(
         ));
         // Each side flushes its writes completely, because after the other direction has
         // ended, nothing else would send the rest.
-        let closure = poll_fn(|cx| write_batching::strictly(|| tunnel.as_mut().poll(cx))).await;
+        let closure =
+            poll_fn(|cx| write_batching::without_batching(|| tunnel.as_mut().poll(cx))).await;
         if let Some(log) = &websocket
             && let Some(closure) = closure
         {

@@ -100,7 +100,7 @@ impl Attempt {
         let Some(metrics) = metrics.filter(|_| self.needs_recording) else {
             return;
         };
-        let cause = || error.cause_text().unwrap_or_else(|| error.to_string());
+        let cause = || error.error_chain().unwrap_or_else(|| error.to_string());
         if error.kind() == ErrorKind::OutboundProxy {
             metrics.record_proxy_failure(cause());
         } else if outcome.is_failure() {

@@ -27,7 +27,7 @@ pub use balance::{Balancing, HashKey, LoadBalancerConfig, StickyCookieConfig, St
 pub use dns::Resolvers;
 pub use health::{ActiveConfig, GrpcCheckConfig, HealthConfig, PassiveConfig};
 pub use status::EndpointStatus;
-pub use sticky::HoldCookies;
+pub use sticky::SuppressStickyCookies;
 
 pub(super) use attempt::Attempt;
 #[cfg(dgate_fuzz)]

@@ -179,7 +179,7 @@ impl Reachability {
         if !self.has_connect_failure.swap(true, Relaxed)
             && let Some([namespace, upstream, endpoint]) = &self.names
         {
-            let reason = reason.cause_text();
+            let reason = reason.error_chain();
             tracing::warn!(%namespace, %upstream, endpoint = &**endpoint, reason, "endpoint accepts no connections");
         }
     }

@@ -38,14 +38,13 @@ struct ClientDigests(SmallVec<[(Arc<str>, Digests); 1]>);
 
 /// Withholds sticky session cookies from responses, so that the responses can be cached.
 #[derive(Clone, Copy)]
-#[doc(alias = "SuppressStickyCookies")]
-pub struct HoldCookies;
+pub struct SuppressStickyCookies;
 
-/// The cookies withheld until [`HoldCookies::release`], by name.
+/// The cookies withheld until [`SuppressStickyCookies::release`], by name.
 #[derive(Clone, Default)]
 struct WithheldCookies(Vec<(Arc<str>, HeaderValue)>);
 
-impl HoldCookies {
+impl SuppressStickyCookies {
     /// Starts withholding sticky session cookies from this call's responses, including
     /// responses to background requests.
     pub fn begin(ctx: &Exchange) {
@@ -145,7 +144,7 @@ impl StickySessions {
         let Ok(cookie) = HeaderValue::try_from(text) else {
             return;
         };
-        if ctx.locals().get::<HoldCookies>().is_none() {
+        if ctx.locals().get::<SuppressStickyCookies>().is_none() {
             add_cookie(headers, cookie);
             return;
         }

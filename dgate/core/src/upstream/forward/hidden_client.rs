@@ -90,7 +90,7 @@ impl ClientHeaders {
         let overrides: Self = ctx.request_locals().get().cloned().unwrap_or_default();
         // Remove credentials only if an authentication plugin accepted the request. Otherwise they
         // may be intended for the upstream.
-        if ctx.is_personal() {
+        if ctx.is_user_specific() {
             for (name, credential) in overrides
                 .credentials
                 .iter()

@@ -20,8 +20,7 @@ const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-pref
 /// Marks an exchange that sends an `Upgrade` header upstream although the client did not request an
 /// upgrade. A 101 response is then converted to 502.
 #[derive(Clone, Copy, Debug)]
-#[doc(alias = "UnsolicitedUpgrade")]
-pub struct UnaskedUpgrade;
+pub struct UnsolicitedUpgrade;
 
 /// Insert this marker into [`Exchange::vars`] to forward the `Proxy-Authorization` header, which is
 /// otherwise removed. It is intended for services that check the header on the gateway's behalf.
@@ -152,7 +151,7 @@ fn may_upgrade(ctx: &Exchange) -> bool {
     if ctx.wants_upgrade() {
         return true;
     }
-    has_marker::<SwitchedConnection>(ctx) || has_marker::<UnaskedUpgrade>(ctx)
+    has_marker::<SwitchedConnection>(ctx) || has_marker::<UnsolicitedUpgrade>(ctx)
 }
 
 /// Returns whether a plugin has set the marker `T` for this call or for the whole client request.

@@ -41,7 +41,7 @@ const MAX_BATCH_SIZE: usize = 32;
 
 thread_local! {
     static BATCH: RefCell<Option<Batch>> = const { RefCell::new(None) };
-    /// Whether flushing a stream sends its buffer immediately. Set by `strictly`.
+    /// Whether flushing a stream sends its buffer immediately. Set by `without_batching`.
     static FLUSH_IMMEDIATELY: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -101,8 +101,7 @@ pub fn flush() {
 
 /// Runs `flush` with batching bypassed, so that it completes only when all earlier writes have
 /// reached the kernel.
-#[doc(alias = "without_batching")]
-pub fn strictly<T>(flush: impl FnOnce() -> T) -> T {
+pub fn without_batching<T>(flush: impl FnOnce() -> T) -> T {
     FLUSH_IMMEDIATELY.set(true);
     let result = flush();
     FLUSH_IMMEDIATELY.set(false);

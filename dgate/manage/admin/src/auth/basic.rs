@@ -53,7 +53,7 @@ impl Basic {
 
     pub(super) async fn check(&self, headers: &HeaderMap) -> Result<Caller, Denied> {
         let text = credential(headers, "basic").ok_or(Denied::Unauthenticated("no credential"))?;
-        let Some((user, password)) = password::of_header(text.as_bytes()) else {
+        let Some((user, password)) = password::decode_basic_credentials(text.as_bytes()) else {
             return Err(Denied::Unauthenticated("malformed credential"));
         };
         if password.len() > MAX_PASSWORD_BYTES {

@@ -2,7 +2,7 @@
 //! `none`, and a public key is never used as a shared secret (RFC 8725 §3.1).
 
 use super::{Caller, Denied, credential};
-use dgate_core::jwt::{Algorithm, Issuer, Key, Refresh, Refused, Rules};
+use dgate_core::jwt::{Algorithm, Issuer, Key, RefreshPolicy, Rules, VerifyError};
 use dgate_core::units;
 use dgate_ledger::Grant;
 use dgate_model::config::{AdminGrant, Diagnostic, Jwt, JwtAlgorithm, Span};
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The tolerated clock skew between the issuer and the gateway.
 const LEEWAY: units::Duration = units::Duration::from_secs(30);
 /// A key that the issuer has removed is rejected after 10 minutes at most.
-const REFRESH: Refresh = Refresh {
+const REFRESH: RefreshPolicy = RefreshPolicy {
     age: Duration::from_secs(300),
     apart: Duration::from_secs(10),
 };
@@ -75,8 +75,8 @@ impl JwtAuth {
             credential(headers, "bearer").ok_or(Denied::Unauthenticated("no credential"))?;
         let claims = self.issuer.verify(token.as_bytes()).await;
         let claims = claims.map_err(|error| match error {
-            Refused::Rejected(reason) => Denied::Unauthenticated(reason.text()),
-            Refused::Unavailable => {
+            VerifyError::Rejected(reason) => Denied::Unauthenticated(reason.text()),
+            VerifyError::Unavailable => {
                 Denied::Unavailable("cannot fetch the keys from admin.auth.jwks_url")
             }
         })?;

@@ -70,7 +70,7 @@ fn error_response(plugin: &str, error: BoxError) -> ApiError {
         Err(other) => Error::classify(other),
     };
     if !error.status().is_client_error() {
-        let cause = error.cause_text().unwrap_or_else(|| error.to_string());
+        let cause = error.error_chain().unwrap_or_else(|| error.to_string());
         tracing::error!(
             target: LOG_TARGET,
             plugin,

@@ -4,7 +4,7 @@
 use crate::call::ApiResult;
 use crate::problem::ApiError;
 use dgate_api::messages::TrialConsumer;
-use dgate_core::authenticate::{Access, Proof};
+use dgate_core::authenticate::{Access, AuthenticationResult};
 use dgate_core::consumer::{Consumers, IdentitySource};
 use dgate_core::exchange::Identity;
 use dgate_core::{Exchange, Request};
@@ -47,7 +47,7 @@ pub(super) fn authenticate(
             identity.metadata = metadata;
         }
     }
-    let proof = Proof::Of {
+    let proof = AuthenticationResult::Of {
         identity: Arc::new(identity),
         credential: None,
     };

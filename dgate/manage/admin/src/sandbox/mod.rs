@@ -208,7 +208,7 @@ async fn send_and_record(
     let response: Response = match timeout_at(deadline, response_future).await {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => {
-            let cause = error.cause_text().map(|cause| format!(": {cause}"));
+            let cause = error.error_chain().map(|cause| format!(": {cause}"));
             report.error = Some(format!("{}{}", error.detail(), cause.unwrap_or_default()));
             problem_exposed(&error, ctx.id())
         }

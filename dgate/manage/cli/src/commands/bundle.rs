@@ -159,7 +159,7 @@ impl FileArgs {
                 hint,
             ));
         }
-        let environment = Environment::of_process();
+        let environment = Environment::from_env();
         let mut reader = BundleReader::new(&environment);
         for path in &overlays {
             match read_input(path) {
@@ -258,7 +258,7 @@ pub(super) fn with_variables(
     operation: &str,
 ) -> Result<(Node, Files), Failure> {
     let path = source(path);
-    let environment = Environment::of_process();
+    let environment = Environment::from_env();
     let (files, variables) = config::resolve(&path, &mut tree, &environment, references_files)
         .map_err(|error| read_failure(operation, &[error]))?;
     let schemas =
@@ -374,7 +374,7 @@ impl MergedBundle {
         operation: &str,
         hide_variables: bool,
     ) -> Result<Self, Failure> {
-        let environment = Environment::of_process();
+        let environment = Environment::from_env();
         let mut reader = BundleReader::new(&environment).hiding(hide_variables);
         let mut mask = Mask::default();
         let mut read = || {
@@ -416,7 +416,7 @@ impl MergedBundle {
         bundle: Json,
         main: Option<&Path>,
     ) -> Result<Self, Failure> {
-        let environment = Environment::of_process();
+        let environment = Environment::from_env();
         let mut reader = BundleReader::new(&environment);
         reader.backup(folder, bundle);
         let mut joined = gateway.finish(reader, OnUnsetVariable::Reject)?;

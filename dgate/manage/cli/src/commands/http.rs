@@ -214,7 +214,7 @@ pub(in crate::commands) fn option_or_variable(
     option: Option<&str>,
     variable: &str,
 ) -> Result<Option<String>, Failure> {
-    let env = Environment::of_process();
+    let env = Environment::from_env();
     // clap may have taken the option from the variable.
     let is_from_variable = option == env.get(variable);
     let value = match option {

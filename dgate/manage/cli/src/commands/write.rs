@@ -565,7 +565,7 @@ fn read_resource_file(
         &[kind.plural()],
         Node::new(config::Value::List(vec![resource])),
     );
-    let environment = Environment::of_process();
+    let environment = Environment::from_env();
     let source = bundle::source(path);
     let single_resource = |tree: &Node| {
         let single_resource = tree.at(&format!("/{}/0", kind.plural()));

@@ -121,8 +121,7 @@ impl Sealer {
 
     /// The path of the key file, if [`load`](Self::load) has just created it. If there are stored
     /// values already, this means that the old file was lost.
-    #[doc(alias = "created_key_file")]
-    pub fn made(&self) -> Option<&Path> {
+    pub fn created_key_file(&self) -> Option<&Path> {
         self.created_file.as_deref()
     }
 

@@ -108,10 +108,13 @@ fn creates_a_private_key_file_once() {
     let storage = dir.path().join("storage");
     let first = Sealer::load(None, None, &storage).unwrap();
     let path = storage.join(KEY_FILE);
-    assert_eq!(first.made(), Some(path.as_path()));
+    assert_eq!(first.created_key_file(), Some(path.as_path()));
     assert_eq!((mode(&path), mode(&storage)), (0o600, 0o700));
     let again = Sealer::load(None, None, &storage).unwrap();
-    assert_eq!((again.made(), again.key_id()), (None, first.key_id()));
+    assert_eq!(
+        (again.created_key_file(), again.key_id()),
+        (None, first.key_id())
+    );
     assert_eq!(fs::read_dir(&storage).unwrap().count(), 1);
 
     for open in [0o604, 0o602, 0o664] {

@@ -301,8 +301,8 @@ impl Store for DeferredStore {
         }
     }
 
-    fn is_wanted(&self) -> bool {
-        open::is_wanted(&self.path)
+    fn is_lock_requested(&self) -> bool {
+        open::is_lock_requested(&self.path)
     }
 
     fn close(&self) -> Result<(), StoreError> {

@@ -634,8 +634,8 @@ impl Store for SledStore {
         self.rejections.count(error);
     }
 
-    fn is_wanted(&self) -> bool {
-        open::is_wanted(&self.path)
+    fn is_lock_requested(&self) -> bool {
+        open::is_lock_requested(&self.path)
     }
 
     fn close(&self) -> Result<(), StoreError> {

@@ -105,7 +105,7 @@ impl Inner {
         let log = lock_log(&state, Duration::ZERO)?;
         // Write the page table, so that the next startup has nothing to replay. Skip this if
         // another process is waiting, because it would gain nothing and could time out.
-        if !is_wanted(path) {
+        if !is_lock_requested(path) {
             let inspection = begin_recovery(&state, &log)?;
             if !inspection.has_intact_segments(&live_segments) {
                 let reason = "a segment of the log or the page table is invalid";
@@ -485,7 +485,7 @@ pub(super) fn lock(path: &Path, timeout: Duration, space: &SpaceProbe) -> Result
 const WAITER_FILE: &str = "next";
 
 /// Whether a process waits for the lock.
-pub(super) fn is_wanted(path: &Path) -> bool {
+pub(super) fn is_lock_requested(path: &Path) -> bool {
     let waiter_file = File::open(path.join(WAITER_FILE));
     waiter_file
         .is_ok_and(|waiter_file| matches!(waiter_file.try_lock(), Err(TryLockError::WouldBlock)))

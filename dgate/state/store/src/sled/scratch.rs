@@ -186,7 +186,7 @@ mod tests {
             assert!(scratch.get(&key).unwrap() == model.get(&key).unwrap());
         }
         assert!(entries(&store, "a", "b", true) == stored);
-        assert!(!store.is_wanted());
+        assert!(!store.is_lock_requested());
 
         store.close().unwrap();
         assert!(open_scratch(dir.path()).unwrap().is_none());

@@ -50,7 +50,7 @@ impl Record {
         self.endpoint = error.upstream().map(str::to_owned);
         self.detail = Some(
             error
-                .cause_text()
+                .error_chain()
                 .unwrap_or_else(|| error.detail().to_owned()),
         );
     }

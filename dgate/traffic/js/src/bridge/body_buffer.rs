@@ -15,7 +15,7 @@ use crate::engine::body_owners::{BodyLease, LeasedBody, RequestBodies};
 use crate::engine::grpc_trailers::{BodyProgress, BodyTrailers};
 use crate::engine::module_info::ModuleInfo;
 use bytes::Bytes;
-use dgate_core::body::patient;
+use dgate_core::body::with_read_timeout;
 use dgate_core::layer::body_limit::check_buffered;
 use dgate_core::{Body, BoxError, Error, ErrorKind, Exchange};
 use http::HeaderMap;
@@ -795,7 +795,7 @@ impl BodyStart {
         if let Some(shared) = self.0.upgrade()
             && let Input::Open(body) = &mut shared.lock().input
         {
-            *body = patient(std::mem::take(body), limit);
+            *body = with_read_timeout(std::mem::take(body), limit);
         }
     }
 

@@ -3,7 +3,6 @@
 
 use crate::engine::call::Call;
 use crate::engine::vm::Vm;
-use dgate_core::body::limit_pauses;
 use dgate_core::internal::exchange::CallRecord;
 use dgate_core::{Body, Error, ErrorKind};
 use std::time::Duration;
@@ -29,7 +28,7 @@ pub(super) fn with_read_timeout(call: &Call, body: Body) -> Body {
 }
 
 fn with_timeout(body: Body, limit: Option<Duration>) -> Body {
-    limit_pauses(body, limit, |limit| {
+    dgate_core::body::with_idle_timeout(body, limit, |limit| {
         let reason = format!("a fetched body was idle for {limit:?}");
         let cause = format!("{reason} (timeouts.idle)");
         Error::from_setting(ErrorKind::UpstreamTimeout, "`timeouts.idle`", reason).with_cause(cause)

@@ -29,7 +29,7 @@ use dgate_core::internal::pipeline::{
 use dgate_core::internal::reply::{remove_error_marks, set_relayed};
 use dgate_core::internal::upstream::AssignedHeader;
 use dgate_core::layer::trace::TRACEPARENT;
-use dgate_core::reply::{problem, respond_early};
+use dgate_core::reply::{error_to_response, problem};
 use dgate_core::{Error, Exchange, Next, Response};
 use futures_util::FutureExt;
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap};
@@ -458,7 +458,7 @@ pub(crate) fn restore(call: &Call, response: &mut Response) {
             }
         }
         Err(error) if is_same_content => {
-            let (head, _) = respond_early(&call.exchange(), error.into(), false).into_parts();
+            let (head, _) = error_to_response(&call.exchange(), error.into(), false).into_parts();
             *response.extensions_mut() = head.extensions;
         }
         Err(error) => return CallRecord::pass_on(error.attachments(), response.extensions_mut()),

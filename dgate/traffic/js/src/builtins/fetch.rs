@@ -468,7 +468,7 @@ impl RunningFetch {
                 self.method,
                 self.origin(),
                 error
-                    .cause_text()
+                    .error_chain()
                     .unwrap_or_else(|| error.detail().to_owned()),
                 self.permission_hint(&error)
             ))

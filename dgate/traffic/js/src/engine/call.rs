@@ -289,7 +289,7 @@ impl Call {
         if let Some(error) = &thrown.gateway_error {
             return Some(error.duplicate());
         }
-        let is_disconnect = thrown.is_abort() && *self.exchange().client_left().borrow();
+        let is_disconnect = thrown.is_abort() && *self.exchange().client_disconnected().borrow();
         is_disconnect.then(|| ErrorKind::ClientClosed.into())
     }
 
@@ -499,7 +499,7 @@ impl Call {
             let name = &self.module.name;
             let reason = match &rejection.reason {
                 Some(reason) => {
-                    self.exchange().note_refusal(reason.clone());
+                    self.exchange().record_denial(reason.clone());
                     reason.clone()
                 }
                 None => format!("module `{name}` rejected the request"),

@@ -82,7 +82,7 @@ pub(crate) fn restrict(
     // A domain's owner can point subdomains at any IP address, so wildcards never allow the local
     // machine.
     if most_permissive.is_wildcard() {
-        return Some(target.elsewhere_only());
+        return Some(target.non_local_only());
     }
     Some(target)
 }

@@ -142,7 +142,7 @@ impl GatewayError {
             status: error.status().as_u16(),
             attempts: error.attempts(),
             upstream: error.upstream().map(str::to_owned),
-            cause: error.cause_text(),
+            cause: error.error_chain(),
             errors: (!errors.is_empty()).then(|| serde_json::Value::from(errors).to_string()),
             headers: error.headers().iter().cloned().collect(),
         }

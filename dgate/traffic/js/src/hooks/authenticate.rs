@@ -12,7 +12,7 @@ use crate::engine::code::Hook;
 use crate::engine::raw::{self, is_plain};
 use crate::engine::rejection::CHALLENGE;
 use crate::engine::text::text;
-use dgate_core::authenticate::{Access, Proof};
+use dgate_core::authenticate::{Access, AuthenticationResult};
 use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::Identity;
 use dgate_core::internal::ExchangeInternals;
@@ -129,11 +129,11 @@ impl JsModule {
             return Ok(());
         }
         let proof = match self.identity(ctx, auth_outcome) {
-            Some(identity) => Proof::Of {
+            Some(identity) => AuthenticationResult::Of {
                 identity,
                 credential: None,
             },
-            None => Proof::Missing,
+            None => AuthenticationResult::Missing,
         };
         let access = Access::new(HeaderValue::from_static(CHALLENGE));
         Ok(access.admit(ctx, req.headers_mut(), proof)?)

@@ -104,7 +104,7 @@ async fn run_handler(
 
 /// Formats an error without its stack trace, which has already been logged.
 fn describe(error: &Error) -> String {
-    let cause = error.cause_text().unwrap_or_default();
+    let cause = error.error_chain().unwrap_or_default();
     match cause.lines().next() {
         Some(thrown) => format!("{}: {thrown}", error.detail()),
         None => error.detail().to_owned(),

@@ -392,8 +392,11 @@ impl JsModule {
     /// # Errors
     /// Also fails on a non-boolean result, because a `Response` with status 403 must not count as
     /// `true`.
-    #[doc(alias = "call_predicate")]
-    pub async fn ask(&self, name: &'static str, argument: String) -> Result<bool, CallError> {
+    pub async fn call_predicate(
+        &self,
+        name: &'static str,
+        argument: String,
+    ) -> Result<bool, CallError> {
         let read = as_convert_fn(|_, _, value| Ok(value.as_bool()));
         let result = self.call_export(name, (argument,), read).await?;
         result.ok_or(CallError::NotBoolean { function: name })

@@ -11,7 +11,7 @@ use crate::report::Reason;
 use crate::unread_body::{LINGER, LINGER_BYTES, LINGER_READ_TIMEOUT};
 use crate::wire::{ConnectionIo, Transport};
 use bytes::{Buf, Bytes};
-use dgate_core::internal::peer_liveness::{Watch, has_undelivered_bytes};
+use dgate_core::internal::peer_liveness::{DeadPeerDetector, has_undelivered_bytes};
 use std::future::poll_fn;
 use std::mem::{MaybeUninit, take};
 use std::pin::Pin;
@@ -65,7 +65,7 @@ pub(super) struct LingeringClose<S> {
     discard_budget: usize,
     /// How long the client may leave the output unread.
     idle_timeout: Option<Duration>,
-    ack_watch: Watch,
+    ack_watch: DeadPeerDetector,
     /// Whether bytes were discarded since the last check.
     has_discarded: bool,
     started_at: Instant,
@@ -91,7 +91,7 @@ impl<S: Transport> LingeringClose<S> {
             is_write_closed: false,
             discard_budget: LINGER_BYTES,
             idle_timeout,
-            ack_watch: Watch::new(LINGER_READ_TIMEOUT),
+            ack_watch: DeadPeerDetector::new(LINGER_READ_TIMEOUT),
             has_discarded: false,
             started_at: now,
             active_at: now,
@@ -135,7 +135,7 @@ impl<S: Transport> LingeringClose<S> {
     /// dropped.
     pub(super) fn check(&mut self, now: Instant) -> Option<Instant> {
         let tcp = self.stream.tcp();
-        let acks = tcp.map_or(Ok(false), |tcp| self.ack_watch.look(tcp));
+        let acks = tcp.map_or(Ok(false), |tcp| self.ack_watch.check(tcp));
         let is_delivered = self.is_write_closed && !tcp.is_some_and(has_undelivered_bytes);
         let has_discarded = take(&mut self.has_discarded);
         if matches!(acks, Ok(true)) || (is_delivered && has_discarded) {

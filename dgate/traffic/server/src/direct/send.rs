@@ -100,7 +100,9 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
             } else if self.failed.is_some() {
                 // The connection is about to close, which would discard data not yet written to the
                 // kernel.
-                ready!(write_batching::strictly(|| wire.as_mut().poll_flush(cx)))?;
+                ready!(write_batching::without_batching(|| wire
+                    .as_mut()
+                    .poll_flush(cx)))?;
                 return Poll::Ready(self.failed.take().map_or(Ok(()), Err));
             } else {
                 // The flush also detects client disconnects.

@@ -29,7 +29,7 @@ use super::upload::discard::BodyDiscarder;
 use super::upload::window::{WINDOW_SIZES, WindowTuner};
 use bytes::Bytes;
 use dgate_core::body::pin_in_place;
-use dgate_core::exchange::Link;
+use dgate_core::exchange::ClientConnection;
 use dgate_core::grpc::is_grpc;
 use dgate_core::internal::buffer::with_read_limit;
 use dgate_core::internal::exchange::EarlyHints;

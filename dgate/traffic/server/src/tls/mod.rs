@@ -15,7 +15,7 @@ use dgate_core::BoxError;
 use dgate_core::exchange::{ClientCert, ClientTls};
 use dgate_core::internal::write_batching::BatchedStream;
 use dgate_model::config::KeyFileError;
-use dgate_model::tls::{ClientAuth, Handshake, Served, TlsError};
+use dgate_model::tls::{ClientAuth, Handshake, ServerCertificate, TlsError};
 use dgate_model::worker::pacing::{self, Lane};
 use rustls::ProtocolVersion;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -46,7 +46,7 @@ const OLD_VERSION: &str =
 
 /// A TLS certificate chain and its private key.
 #[derive(Clone)]
-pub struct TlsKeys(Served);
+pub struct TlsKeys(ServerCertificate);
 
 impl TlsKeys {
     /// Reads a certificate chain and its private key from PEM files.
@@ -61,7 +61,7 @@ impl TlsKeys {
             .map_err(|e| with_path(cert_file, &e))?;
         let key = dgate_model::config::text::read_bytes(key_file)
             .map_err(|e| KeyFileError(with_path(key_file, &e)))?;
-        let served = Served::from_pem(&cert, &key);
+        let served = ServerCertificate::from_pem(&cert, &key);
         served.map(Self).map_err(|error| match error {
             error @ TlsError::Key(_) => {
                 let detail = format!("{error} (certificate: {})", cert_file.display());
@@ -80,7 +80,10 @@ impl TlsKeys {
         let names = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
         let generated = rcgen::generate_simple_self_signed(names)?;
         let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der())?;
-        Ok(Self(Served::from_der(vec![generated.cert.into()], key)?))
+        Ok(Self(ServerCertificate::from_der(
+            vec![generated.cert.into()],
+            key,
+        )?))
     }
 
     /// Returns the rustls configuration. Used by `dgate-admin`.
@@ -111,7 +114,7 @@ impl DefaultCertificate {
         Self(Arc::new(ArcSwapOption::new(keys.map(Arc::new))))
     }
 
-    pub fn get(&self) -> Option<Served> {
+    pub fn get(&self) -> Option<ServerCertificate> {
         self.0.load().as_ref().map(|keys| keys.0.clone())
     }
 

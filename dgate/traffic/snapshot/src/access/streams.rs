@@ -22,7 +22,7 @@ impl Snapshot {
     pub(super) fn stream_access_level(&self, stream: &Stream) -> AccessLevel {
         if self.stream_requires_certificate(stream) {
             AccessLevel::Certificate
-        } else if stream.clients.is_empty() || stream.clients.covers_a_protocol() {
+        } else if stream.clients.is_empty() || stream.clients.covers_address_family() {
             AccessLevel::Everyone
         } else {
             AccessLevel::Address

@@ -7,7 +7,9 @@ use super::clients::RootsVerifier;
 use crate::Snapshot;
 use dgate_core::pem;
 use dgate_model::resource::Mtls;
-use dgate_model::tls::{ClientAuth, FixedCertificate, Handshake, PROVIDER, Served, server_config};
+use dgate_model::tls::{
+    ClientAuth, FixedCertificate, Handshake, PROVIDER, ServerCertificate, server_config,
+};
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -18,7 +20,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct DomainTls {
     /// The domain's own certificate and its server configuration.
-    pub(crate) served: Option<Served>,
+    pub(crate) served: Option<ServerCertificate>,
     pub(crate) mutual: Option<MutualTls>,
 }
 
@@ -43,7 +45,7 @@ impl MutualTls {
     pub(crate) fn new(
         auth: Arc<ClientAuth>,
         mtls: &Mtls,
-        served: Option<&Served>,
+        served: Option<&ServerCertificate>,
     ) -> Result<Self, String> {
         let mut roots = rustls::RootCertStore::empty();
         let authorities = pem::certificates(mtls.ca_cert.as_bytes()).map_err(|e| e.to_string())?;
@@ -79,7 +81,7 @@ impl MutualTls {
 impl Snapshot {
     /// Selects the TLS configuration for the requested server name (`name`), which may be empty.
     /// Returns `None` if no certificate is available. Domains that set `ports` are ignored.
-    pub fn handshake(&self, name: &str, default: Option<&Served>) -> Option<Handshake> {
+    pub fn handshake(&self, name: &str, default: Option<&ServerCertificate>) -> Option<Handshake> {
         self.handshake_with(name, 0, None, default)
     }
 
@@ -87,7 +89,7 @@ impl Snapshot {
     /// expired.
     // Public only for `dgate-acme`.
     #[doc(hidden)]
-    pub fn own_certificate(&self, name: &str) -> Option<&Served> {
+    pub fn own_certificate(&self, name: &str) -> Option<&ServerCertificate> {
         let mut ports = [0].into_iter().chain(self.domains.by_port.keys().copied());
         ports.find_map(|port| self.find_certificate(name, port, |served| served.is_for(name)))
     }
@@ -98,8 +100,8 @@ impl Snapshot {
         &self,
         name: &str,
         port: u16,
-        accepts: impl Fn(&Served) -> bool,
-    ) -> Option<&Served> {
+        accepts: impl Fn(&ServerCertificate) -> bool,
+    ) -> Option<&ServerCertificate> {
         let port_certificates = self
             .domains
             .by_port
@@ -166,10 +168,10 @@ impl Snapshot {
         &self,
         name: &str,
         port: u16,
-        automatic: Option<&Served>,
-        default: Option<&Served>,
+        automatic: Option<&ServerCertificate>,
+        default: Option<&ServerCertificate>,
     ) -> Option<Handshake> {
-        let is_valid = |served: &Served| served.is_current() && served.is_for(name);
+        let is_valid = |served: &ServerCertificate| served.is_current() && served.is_for(name);
         let served = self
             .find_certificate(name, port, is_valid)
             .or_else(|| automatic.filter(|served| served.is_current()))
@@ -191,7 +193,8 @@ impl Snapshot {
             });
         };
         let mut config = mutual.config.clone();
-        let is_selected = |configured: &Served| Arc::ptr_eq(&configured.cert, &served.cert);
+        let is_selected =
+            |configured: &ServerCertificate| Arc::ptr_eq(&configured.cert, &served.cert);
         if !domain_tls.served.as_ref().is_some_and(is_selected) {
             // Clones share the tickets and the session cache of the domain.
             Arc::make_mut(&mut config).cert_resolver =

@@ -28,7 +28,7 @@ use dgate_core::internal::exchange::{EntryId, SideCallOrigin};
 use dgate_core::internal::hook::enter_chosen_service;
 use dgate_core::internal::pipeline::{FoundService, ServiceFinder, with_stack_guard};
 use dgate_core::pipeline::Answer;
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response, Upstream,
 };
@@ -110,7 +110,7 @@ impl<'a> Callers<'a> {
         }
     }
 
-    fn includes(self, plugin: &Plugged) -> bool {
+    fn includes(self, plugin: &PluginInstance) -> bool {
         let Some(entry) = plugin.hooks.entry_id() else {
             return false;
         };
@@ -165,7 +165,7 @@ pub(crate) fn find(
     stack = on_request(|ctx, req| ctx.remove_credentials_of_other_calls(req.headers_mut()))
         .layer(stack);
     choice.skipped_entries = callers.handlers.to_vec();
-    let is_caller = |plugin: &Plugged| callers.includes(plugin);
+    let is_caller = |plugin: &PluginInstance| callers.includes(plugin);
     stack = service
         .outer
         .around(service.order.around_service(stack, is_caller));

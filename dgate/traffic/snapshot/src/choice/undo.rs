@@ -2,7 +2,7 @@
 //! key, when a module selects a different service.
 //!
 //! Those plugins run before the modules, when the service has not been selected yet. Each plugin is
-//! therefore wrapped in a pair of layers (`LoginWatch`) that copy the request head before and after
+//! therefore wrapped in a pair of layers (`AuthenticationObserver`) that copy the request head before and after
 //! it runs. `undo_changes` later reverts the differences in reverse order. Removals are not
 //! reverted, because a later plugin or module may rely on them.
 
@@ -10,7 +10,7 @@ use crate::on_request::on_request;
 use dgate_core::authenticate::{hide_again, retain_values};
 use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::plugin::LoginWatch;
+use dgate_core::plugin::AuthenticationObserver;
 use dgate_core::{
     Exchange, Flow, HookSet, Hooks, ModuleLayer, Next, PipelineLayer, Request, Response, query,
 };
@@ -50,7 +50,7 @@ impl From<&Request> for Head {
 }
 
 /// Returns layers that record the changes made by the plugin that they wrap.
-pub(crate) fn record_changes() -> LoginWatch {
+pub(crate) fn record_changes() -> AuthenticationObserver {
     let before = on_request(|ctx, req| {
         ctx.locals().insert(BeforePlugin(Head::from(&*req)));
     });
@@ -62,7 +62,7 @@ pub(crate) fn record_changes() -> LoginWatch {
             changes.push(Change { before, after });
         }
     });
-    LoginWatch::new(before, after)
+    AuthenticationObserver::new(before, after)
 }
 
 /// The request state before a module's handler ran. Stored as a request extension, which the
@@ -74,7 +74,7 @@ struct BeforeHandler {
 }
 
 /// Like [`record_changes`], for the request handler of a module.
-pub(crate) fn record_handler_changes() -> LoginWatch {
+pub(crate) fn record_handler_changes() -> AuthenticationObserver {
     let before = HandlerStep(|_, req| {
         let head = Head::from(&*req);
         let has_choice = req.extensions().get::<ServiceChoice>().is_some();
@@ -97,7 +97,7 @@ pub(crate) fn record_handler_changes() -> LoginWatch {
         });
     });
     let layer = |step: HandlerStep| PipelineLayer::new(ModuleLayer::shared(Arc::new(step)));
-    LoginWatch::new(layer(before), layer(after))
+    AuthenticationObserver::new(layer(before), layer(after))
 }
 
 /// A request handler that calls a function and passes the request on.
@@ -116,7 +116,7 @@ impl Hooks for HandlerStep {
         false
     }
 
-    fn admits_everybody(&self) -> bool {
+    fn never_authenticates(&self) -> bool {
         true
     }
 

@@ -22,7 +22,7 @@ use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::pipeline::Answer;
-use dgate_core::plugin::{Behavior, CacheRole, Plugged, Setup};
+use dgate_core::plugin::{Behavior, CacheRole, PluginInstance, Setup};
 use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Pipeline, Request, Response, Upstream};
 use dgate_model::config::PluginUse;
 use dgate_model::resource::{Key, Kind, Spec, Stored};
@@ -46,7 +46,7 @@ pub(super) struct AppRoute {
 #[derive(Clone, Default)]
 pub(super) struct AppRouteArtifacts {
     namespace: Option<Arc<Stored>>,
-    plugins: Vec<Plugged>,
+    plugins: Vec<PluginInstance>,
     referenced: ReferencedServices,
     routes: BTreeMap<Arc<str>, Arc<CompiledRoute>>,
     /// Warnings, each with a JSON pointer.
@@ -171,7 +171,10 @@ impl Artifacts {
 
 impl Compilation<'_> {
     /// Compiles the application routes for the `default` namespace's routing table.
-    pub(super) fn app_routes(&mut self, global: &[Plugged]) -> Vec<(Matching, Arc<CompiledRoute>)> {
+    pub(super) fn app_routes(
+        &mut self,
+        global: &[PluginInstance],
+    ) -> Vec<(Matching, Arc<CompiledRoute>)> {
         let compiler = self.compiler;
         if compiler.app_routes.is_empty() {
             return Vec::new();
@@ -227,7 +230,7 @@ impl Compilation<'_> {
         for plugin in &self.artifacts.app.plugins {
             let handler = DeferredHandler {
                 name: plugin.hooks.name(),
-                may_authenticate: !plugin.hooks.admits_everybody(),
+                may_authenticate: !plugin.hooks.never_authenticates(),
             };
             let entry = self.compiler.registry.get(handler.name);
             let is_cache = entry.is_some_and(|entry| entry.cache_role() == CacheRole::Stores);
@@ -239,7 +242,7 @@ impl Compilation<'_> {
         }
     }
 
-    fn referenced_consumers_exist(&self, plugins: &[Plugged]) -> bool {
+    fn referenced_consumers_exist(&self, plugins: &[PluginInstance]) -> bool {
         let mut names = plugins.iter().filter_map(|plugin| plugin.consumer.as_ref());
         names.all(|name| self.has_consumer(NAMESPACE, name))
     }

@@ -11,7 +11,7 @@ use super::lineage::is_equal_without;
 use super::{Artifacts, Compilation, secrets};
 use dgate_core::Hooks;
 use dgate_core::exchange::{CacheScope, RouteInfo};
-use dgate_core::plugin::{CacheRole, Plugged};
+use dgate_core::plugin::{CacheRole, PluginInstance};
 use dgate_core::upstream::Via;
 use dgate_model::resource::{Key, Kind, Route, Spec, Stored};
 use std::sync::Arc;
@@ -115,7 +115,7 @@ impl Compilation<'_> {
         info: &RouteInfo,
         namespace: &Stored,
         route: &Arc<Stored>,
-        plugins: &[Plugged],
+        plugins: &[PluginInstance],
         modules: &[Arc<dyn Hooks>],
     ) -> Option<Arc<CachedRoute>> {
         let mut has_cache = false;
@@ -182,7 +182,7 @@ impl Compilation<'_> {
             .then(|| candidate.scope.clone())
     }
 
-    fn cache_role(&self, plugin: &Plugged) -> CacheRole {
+    fn cache_role(&self, plugin: &PluginInstance) -> CacheRole {
         let entry = self.compiler.registry.get(plugin.hooks.name());
         entry.map_or(CacheRole::Unknown, |entry| entry.cache_role())
     }

@@ -95,7 +95,9 @@ impl super::Snapshot {
     /// Returns the domains that set `cert`, with their parsed certificates.
     // Public only for `dgate-admin`.
     #[doc(hidden)]
-    pub fn own_certificates(&self) -> impl Iterator<Item = (&Domain, &dgate_model::tls::Served)> {
+    pub fn own_certificates(
+        &self,
+    ) -> impl Iterator<Item = (&Domain, &dgate_model::tls::ServerCertificate)> {
         let all = self.domains.artifacts.values();
         all.filter_map(|artifact| {
             Some((
@@ -189,11 +191,11 @@ impl Compilation<'_> {
         security: &mut HostSecurity,
     ) {
         use crate::certificates::{DomainTls, MutualTls};
-        use dgate_model::tls::{Served, TlsError};
+        use dgate_model::tls::{ServerCertificate, TlsError};
 
         let served = match (&spec.cert, &spec.key) {
             (Some(cert), Some(secret)) => {
-                match Served::from_pem(cert.as_bytes(), secret.as_bytes()) {
+                match ServerCertificate::from_pem(cert.as_bytes(), secret.as_bytes()) {
                     Ok(served) => Ok(Some(served)),
                     Err(error @ TlsError::Key(_)) => Err(("/key", format!("`key` {error}"))),
                     Err(error) => Err(("/cert", format!("`cert` {error}"))),
@@ -248,7 +250,7 @@ impl Compilation<'_> {
 
 /// Returns a warning if clients will reject the certificate because of its dates.
 #[cfg(feature = "tls")]
-fn validity_warning(served: &dgate_model::tls::Served) -> Option<String> {
+fn validity_warning(served: &dgate_model::tls::ServerCertificate) -> Option<String> {
     use time::OffsetDateTime;
     use time::format_description::well_known::Rfc3339;
 

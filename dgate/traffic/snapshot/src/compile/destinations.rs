@@ -23,7 +23,7 @@ impl Compilation<'_> {
         // A route that rejects every request keeps its destination, because that is what it
         // protects.
         let responder = execution.responder().and_then(|at| plugins.get(at));
-        if let Some(responder) = responder.filter(|plugin| !plugin.role.always_refuses) {
+        if let Some(responder) = responder.filter(|plugin| !plugin.role.always_rejects) {
             // An earlier module whose handler runs serves its assets first.
             let running = plugins.iter().zip(execution.stages());
             let modules = running
@@ -107,7 +107,7 @@ impl Compilation<'_> {
                 .compiler
                 .registry
                 .get(hooks.name())
-                .is_some_and(|entry| entry.passes_on())
+                .is_some_and(|entry| entry.calls_next())
         };
         let hooks: Vec<_> = entries
             .filter(|(_, hooks)| may_respond(hooks))

@@ -75,7 +75,7 @@ impl Compilation<'_> {
     ) -> Option<PluginArtifact> {
         use crate::order::ConfigSummary;
         use dgate_core::internal::plugin::DeclaredCredential;
-        use dgate_core::plugin::{Fact, Login, Plugged, Setup};
+        use dgate_core::plugin::{Fact, Login, PluginInstance, Setup};
         use dgate_model::resource::masks::{is_mask, marked_fields};
 
         let modules = self.artifacts.modules.get(&owner.namespace)?;
@@ -158,7 +158,7 @@ impl Compilation<'_> {
         Some(PluginArtifact {
             usage: usage.clone(),
             settings,
-            plugged: Plugged {
+            plugged: PluginInstance {
                 hooks: Arc::new(module.with_config(&config)),
                 layer: None,
                 consumer: None,

@@ -284,7 +284,7 @@ impl Compilation<'_> {
         previous: Option<&ModuleArtifacts>,
     ) -> ModuleArtifacts {
         use dgate_js::{Fault, NamespaceContext, Source};
-        use dgate_model::config::{Span, Within};
+        use dgate_model::config::{NestedError, Span};
         use dgate_model::input::SourceMessage;
         use dgate_model::shipped::copies;
 
@@ -321,7 +321,7 @@ impl Compilation<'_> {
         };
         let key = |fault: &Fault| Key::new(Kind::Module, namespace, &*fault.module);
         let errors = compiled.faults().iter().map(|fault| Problem {
-            within: fault.position.map(|(line, column)| Within {
+            within: fault.position.map(|(line, column)| NestedError {
                 span: Span::new(line as usize, column as usize),
                 detail: fault.detail.clone(),
             }),

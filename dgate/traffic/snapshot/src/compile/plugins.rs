@@ -3,7 +3,7 @@
 //!
 //! A `PluginUse` is one list entry, and its *owner* is the namespace, service or route that lists
 //! it. Compiling the entry produces a `PluginArtifact`, which contains the runnable instance
-//! (`Plugged`) and the `Declarations` that the plugin made at setup, such as the services that it
+//! (`PluginInstance`) and the `Declarations` that the plugin made at setup, such as the services that it
 //! references.
 
 use super::super::order::{ChainMember, ConfigSummary, ListPosition};
@@ -14,7 +14,7 @@ use dgate_core::consumer::Consumers;
 use dgate_core::handover::Handover;
 use dgate_core::internal::plugin::{AdminHandler, Declarations};
 use dgate_core::internal::secrets::{self, Registration, Scope};
-use dgate_core::plugin::{BudgetView, Fact, FieldError, Plugged, Setup};
+use dgate_core::plugin::{BudgetView, Fact, FieldError, PluginInstance, Setup};
 use dgate_core::{Hooks, Registry};
 use dgate_model::config::nearest;
 use dgate_model::config::{Diagnostic, Node, PluginUse, join, openapi, validate_hiding};
@@ -150,7 +150,7 @@ impl PluginArtifacts {
 /// A plugin with the configuration from which it was created.
 pub(super) struct PluginArtifact {
     pub(super) usage: PluginUse,
-    pub(super) plugged: Plugged,
+    pub(super) plugged: PluginInstance,
     pub(super) settings: ConfigSummary,
     /// For a `module/NAME` entry, the version of the module that it runs.
     pub(super) module: Option<Arc<dyn Hooks>>,
@@ -298,7 +298,7 @@ pub(crate) struct ListedPlugin<'a> {
     pub(crate) owner: Option<Kind>,
     index: usize,
     pub(crate) settings: ConfigSummary,
-    pub(crate) plugged: &'a Plugged,
+    pub(crate) plugged: &'a PluginInstance,
     pub(crate) declared: &'a Arc<Declarations>,
 }
 
@@ -348,7 +348,7 @@ impl Compilation<'_> {
         owner: Option<&Key>,
         uses: &[PluginUse],
         setup: &Setup,
-    ) -> Vec<Plugged> {
+    ) -> Vec<PluginInstance> {
         if self.has_too_many_plugins(owner, uses.len()) {
             return Vec::new();
         }

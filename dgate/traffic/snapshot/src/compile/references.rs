@@ -10,7 +10,7 @@ use super::plugins::PluginArtifact;
 use super::services::ServiceArtifact;
 use super::{Compilation, Problem, ProblemKind};
 use dgate_core::Upstream;
-use dgate_core::plugin::{Behavior, Plugged, Setup};
+use dgate_core::plugin::{Behavior, PluginInstance, Setup};
 use dgate_model::resource::{Key, Kind, MissingResource, Service, Spec, Stored};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,13 +35,13 @@ pub(super) struct NamespaceServices {
 struct ServiceSources {
     service: ServiceArtifact,
     fallback: Option<ServiceArtifact>,
-    plugins: Vec<Plugged>,
+    plugins: Vec<PluginInstance>,
 }
 
 impl ServiceSources {
     fn is_same(&self, other: &Self) -> bool {
         let upstream = |service: &ServiceArtifact| Arc::as_ptr(&service.upstream);
-        let address = |plugin: &Plugged| Arc::as_ptr(&plugin.hooks).cast::<()>();
+        let address = |plugin: &PluginInstance| Arc::as_ptr(&plugin.hooks).cast::<()>();
         upstream(&self.service) == upstream(&other.service)
             && self.fallback.as_ref().map(upstream) == other.fallback.as_ref().map(upstream)
             && self

@@ -24,7 +24,7 @@ use super::{Compilation, secrets};
 use dgate_core::exchange::RouteInfo;
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::layer::BodyLimitLayer;
-use dgate_core::plugin::{Behavior, Plugged, Setup};
+use dgate_core::plugin::{Behavior, PluginInstance, Setup};
 use dgate_core::{Hooks, Upstream};
 use dgate_model::config::PluginUse;
 use dgate_model::input::DiagnosticKind::MissingHandler;
@@ -255,7 +255,7 @@ impl Compilation<'_> {
         key: &Key,
         stored: &Arc<Stored>,
         spec: &resource::Route,
-        global: &[Plugged],
+        global: &[PluginInstance],
     ) {
         if spec.trace_sample > Some(Percent::ALL) {
             self.invalid(key, "/trace_sample", "`trace_sample` must be at most 100%");
@@ -334,7 +334,7 @@ impl Compilation<'_> {
         key: &Key,
         stored: &Arc<Stored>,
         spec: &resource::Route,
-        global: &[Plugged],
+        global: &[PluginInstance],
     ) -> Option<RouteArtifact> {
         let Some(inputs) = self.route_inputs(key, stored, spec) else {
             // Validates the plugins anyway, so that all errors are reported together.
@@ -453,7 +453,7 @@ impl Compilation<'_> {
         key: &Key,
         spec: &resource::Route,
         inputs: &RouteInputs,
-        plugins: &[Plugged],
+        plugins: &[PluginInstance],
     ) -> Vec<NamedConsumer> {
         if plugins.iter().all(|plugged| plugged.consumer.is_none()) {
             return Vec::new();
@@ -509,7 +509,7 @@ impl Compilation<'_> {
         spec: &resource::Route,
         paths: &[Pattern],
         inputs: &RouteInputs,
-        global: &[Plugged],
+        global: &[PluginInstance],
     ) -> Option<BuiltRoute> {
         let Spec::Namespace(namespace) = &inputs.namespace.spec else {
             return None;
@@ -603,7 +603,7 @@ impl Compilation<'_> {
         info.internals.prefixes = prefixes;
         info.internals.normalizes_path = spec.normalize_path;
         info.internals.allows_dot_segments = spec.allow_dot_segments;
-        info.notes_dropped_parameters =
+        info.records_dropped_parameters =
             can_omit_from_cache_key(&self.compiler.registry, &active_plugins, &lists);
         info.internals.is_candidate = self.live.is_some();
         info.metrics = route_metrics(&info, service, &order);
@@ -687,8 +687,8 @@ impl Compilation<'_> {
         &mut self,
         key: &Key,
         specs: &RouteSpecs<'_>,
-        global: &[Plugged],
-    ) -> Vec<Plugged> {
+        global: &[PluginInstance],
+    ) -> Vec<PluginInstance> {
         let namespace = key.namespace.as_str();
         let mut plugins = global.to_vec();
         let owner = Key::namespace(namespace);
@@ -709,10 +709,10 @@ impl Compilation<'_> {
 
     /// Returns whether a plugin or module can respond without a service. Plugins that forward
     /// requests, such as `cache`, do not count.
-    fn has_handler(&self, plugins: &[Plugged], modules: &[Arc<dyn Hooks>]) -> bool {
-        let responds = |plugin: &Plugged| {
+    fn has_handler(&self, plugins: &[PluginInstance], modules: &[Arc<dyn Hooks>]) -> bool {
+        let responds = |plugin: &PluginInstance| {
             let entry = self.compiler.registry.get(plugin.hooks.name());
-            is_handler(&plugin.hooks) && !entry.is_some_and(|entry| entry.passes_on())
+            is_handler(&plugin.hooks) && !entry.is_some_and(|entry| entry.calls_next())
         };
         plugins.iter().any(responds) || modules.iter().any(is_handler)
     }

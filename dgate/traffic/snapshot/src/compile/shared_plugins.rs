@@ -3,7 +3,7 @@
 //! it identically.
 
 use super::Compilation;
-use dgate_core::plugin::{Plugged, Setup};
+use dgate_core::plugin::{PluginInstance, Setup};
 use dgate_model::config::PluginUse;
 use dgate_model::resource::Key;
 
@@ -28,7 +28,7 @@ impl Compilation<'_> {
         route: &Key,
         uses: &[PluginUse],
         setup: &Setup,
-    ) -> Vec<Plugged> {
+    ) -> Vec<PluginInstance> {
         // Store shared instances at the route's positions first, so that `plugins` reuses them.
         // Afterwards, register the newly created instances for later routes.
         let mut first_uses = Vec::new();

@@ -6,7 +6,7 @@ use super::super::router::HostRouter;
 use super::plugin_paths::PluginPaths;
 use super::routes::{RouteArtifact, Routes};
 use super::{Artifacts, Compilation};
-use dgate_core::plugin::{Plugged, Setup};
+use dgate_core::plugin::{PluginInstance, Setup};
 use dgate_model::resource::{Key, Kind, Spec};
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
@@ -27,8 +27,8 @@ impl Artifacts {
     }
 }
 
-pub(super) fn are_same_instances(old: &[Plugged], new: &[Plugged]) -> bool {
-    let address = |plugin: &Plugged| Arc::as_ptr(&plugin.hooks).cast::<()>();
+pub(super) fn are_same_instances(old: &[PluginInstance], new: &[PluginInstance]) -> bool {
+    let address = |plugin: &PluginInstance| Arc::as_ptr(&plugin.hooks).cast::<()>();
     old.iter().map(address).eq(new.iter().map(address))
 }
 
@@ -59,7 +59,7 @@ fn needs_new_table(changed: &[RouteChange<'_>], routes: &Routes) -> bool {
 
 impl Compilation<'_> {
     /// Builds the table of a namespace from its previous table and the changed routes.
-    pub(super) fn compile_table(&mut self, namespace: &str, global: &[Plugged]) {
+    pub(super) fn compile_table(&mut self, namespace: &str, global: &[PluginInstance]) {
         let exclusive_plugins = self.exclusive_plugins_of_namespace(namespace, global);
         let outer = self.outer_layers([Key::namespace(namespace)]);
         let app_routes = match namespace {
@@ -189,8 +189,8 @@ impl Compilation<'_> {
     fn exclusive_plugins_of_namespace(
         &mut self,
         namespace: &str,
-        global: &[Plugged],
-    ) -> Vec<Plugged> {
+        global: &[PluginInstance],
+    ) -> Vec<PluginInstance> {
         let key = Key::namespace(namespace);
         let stored = self.state.get(&key).cloned();
         let uses = match stored.as_ref().map(|stored| &stored.spec) {

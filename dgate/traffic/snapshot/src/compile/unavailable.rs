@@ -13,7 +13,7 @@ use super::{Compilation, Matching};
 use dgate_core::exchange::RouteInfo;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::pipeline::Answer;
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Pipeline, Request, Response};
 use dgate_model::problem::{Problem, ProblemKind};
 use dgate_model::resource::{Key, Kind, Spec};
@@ -112,7 +112,7 @@ impl Compilation<'_> {
     }
 
     /// Makes the routes that need a broken resource unavailable, and updates their tables.
-    pub(super) fn disable_broken_routes(&mut self, global: &[Plugged]) {
+    pub(super) fn disable_broken_routes(&mut self, global: &[PluginInstance]) {
         let broken: BTreeSet<_> = broken_keys(&self.problems).cloned().collect();
         let has_broken_globals = broken.contains(&Key::globals());
         let mut namespaces: BTreeSet<_> = broken.iter().map(|key| key.namespace.clone()).collect();

@@ -13,7 +13,7 @@ use dgate_api::explanation::{ExplainedHooks, Explanation, Outcome};
 use dgate_api::messages::{Checked, OrderedPlugin};
 use dgate_core::Registry;
 use dgate_core::hook::HookSet;
-use dgate_core::plugin::{Behavior, Fact, Plugged};
+use dgate_core::plugin::{Behavior, Fact, PluginInstance};
 use dgate_model::resource::{Key, Kind};
 use std::sync::Arc;
 
@@ -51,14 +51,14 @@ impl<'a> StackExplainer<'a> {
         }
     }
 
-    fn find(&self, plugged: &Plugged) -> Option<&ListedPlugin<'a>> {
+    fn find(&self, plugged: &PluginInstance) -> Option<&ListedPlugin<'a>> {
         let mut listed = self.listed.iter();
         listed.find(|instance| Arc::ptr_eq(&instance.plugged.hooks, &plugged.hooks))
     }
 
     /// Reports the plugins that run even if the route's stack does not: plugins with outer layers,
     /// and `exclusive` plugins.
-    pub(super) fn report_outer(&self, exclusive: &[Plugged], report: &mut Explanation) {
+    pub(super) fn report_outer(&self, exclusive: &[PluginInstance], report: &mut Explanation) {
         let outer = self.listed.iter().filter(|p| !p.declared.outer.is_empty());
         let exclusive = exclusive.iter().filter_map(|plugged| self.find(plugged));
         report.plugins = outer.chain(exclusive).map(describe).collect();
@@ -158,12 +158,12 @@ impl<'a> StackExplainer<'a> {
                 // The summary names the responder.
                 _ if responder == Some(entry.position) => {}
                 // An exclusive plugin such as `cors` responds only to preflights.
-                Some(plugin) if plugin.decides_alone() => {}
+                Some(plugin) if plugin.is_exclusive() => {}
                 // A plugin that looks up consumers authenticates requests.
                 Some(plugin) if plugin.consumers() => capabilities.authenticators.push(title),
                 // A handler that normally forwards requests, such as a cache, does not replace the
                 // service.
-                Some(plugin) if plugin.passes_on() && (!may_respond || responder.is_some()) => {
+                Some(plugin) if plugin.calls_next() && (!may_respond || responder.is_some()) => {
                     capabilities.request_modifiers.push(title)
                 }
                 None if is_authenticating_module(instance) => {

@@ -20,7 +20,7 @@ use dgate_api::explanation::{ExplainedDomain, Explanation, Outcome};
 use dgate_api::messages::Checked;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::layer::rewrite::trailing_slash_redirect;
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_core::units::Size;
 use dgate_core::{Body, Exchange, Registry, Request};
 use dgate_model::resource::{Key, Kind};
@@ -236,7 +236,11 @@ fn source_from_tags(tags: &[String]) -> Option<String> {
 
 /// Reports a preflight response and returns `true` if this is a CORS preflight and an `exclusive`
 /// plugin applies.
-fn responds_to_preflight(exclusive: &[Plugged], req: &Request, report: &mut Explanation) -> bool {
+fn responds_to_preflight(
+    exclusive: &[PluginInstance],
+    req: &Request,
+    report: &mut Explanation,
+) -> bool {
     let has = |name: header::HeaderName| req.headers().contains_key(name);
     if req.method() != Method::OPTIONS
         || !has(header::ORIGIN)

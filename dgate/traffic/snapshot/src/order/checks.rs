@@ -323,7 +323,7 @@ impl UnauthenticatedClient {
         earlier: &[ChainMember<'_>],
     ) -> Option<Restriction> {
         let role = member.role;
-        if role.always_refuses {
+        if role.always_rejects {
             return Some(Restriction::RejectsAll);
         }
         let mut restriction = None;

@@ -3,23 +3,23 @@
 //! setting `Authorization`.
 //!
 //! Such a value is meant either for the upstream (a provider's API key) or for the authentication
-//! plugin (a consumer's key). To tell them apart, an authentication plugin declares a `Recognizer`,
+//! plugin (a consumer's key). To tell them apart, an authentication plugin declares a `CredentialMatcher`,
 //! a callback that reports whether the plugin would accept, reject or ignore a value. The callback
 //! looks the value up among the consumers, which is the only reason why the plugin order depends on
 //! consumers.
 
 use super::member::ChainMember;
 use dgate_core::consumer::Consumers;
-use dgate_core::plugin::{Fact, Recognition, Recognizer};
+use dgate_core::plugin::{CredentialMatch, CredentialMatcher, Fact};
 
 /// A constant credential value, and whether one authentication plugin accepts it.
 pub(super) struct ConstantCredential {
     /// The header or query parameter that contains the value.
     location: Fact,
     value: String,
-    recognizer: Recognizer,
+    recognizer: CredentialMatcher,
     /// The result of `recognizer` when the route was compiled.
-    pub(super) recognition: Recognition,
+    pub(super) recognition: CredentialMatch,
 }
 
 impl ConstantCredential {
@@ -29,13 +29,13 @@ impl ConstantCredential {
     }
 
     pub(super) fn is_accepted(&self) -> bool {
-        matches!(self.recognition, Recognition::Accepted(_))
+        matches!(self.recognition, CredentialMatch::Accepted(_))
     }
 
     /// Returns the consumer that owns the credential.
     pub(super) fn consumer(&self) -> Option<&str> {
         match &self.recognition {
-            Recognition::Accepted(consumer) => consumer.as_deref(),
+            CredentialMatch::Accepted(consumer) => consumer.as_deref(),
             _ => None,
         }
     }

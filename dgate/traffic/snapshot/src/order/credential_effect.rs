@@ -4,12 +4,12 @@
 //! A *location* is a header, cookie or query parameter in which the authentication plugin looks for
 //! a credential. Other plugins declare an `Effect` on each location that they write: `SetsConstant`
 //! always writes a fixed value, `SetsDefault` writes one only if the location is empty, and
-//! `Overwrites` discards the client's value. `Recognition` describes how the authentication plugin
+//! `Overwrites` discards the client's value. `CredentialMatch` describes how the authentication plugin
 //! would treat a fixed value.
 
 use super::constants::{ConstantCredential, constants_for};
 use super::member::ChainMember;
-use dgate_core::plugin::{Effect, Fact, Recognition};
+use dgate_core::plugin::{CredentialMatch, Effect, Fact};
 
 /// A plugin's effect on the credential of a later authentication plugin.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,8 +71,8 @@ pub(super) fn credential_effect(
             .any(|constant| constant.recognition == recognition)
     };
     let is_accepted = constants.iter().any(ConstantCredential::is_accepted);
-    let is_rejected = has_constant(Recognition::Refused);
-    let is_ignored = has_constant(Recognition::Ignored) && !is_rejected;
+    let is_rejected = has_constant(CredentialMatch::Refused);
+    let is_ignored = has_constant(CredentialMatch::Ignored) && !is_rejected;
 
     if has_effect_anywhere(Effect::SetsConstant) {
         if is_accepted {

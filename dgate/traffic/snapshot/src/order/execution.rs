@@ -118,7 +118,7 @@ fn reach(members: &[ChainMember<'_>], position: usize, responder: usize) -> Reac
         };
     }
     let is_early = members[responder].has_request_hook;
-    let waits_for_member = member.is_check() && !members[responder].role.always_refuses;
+    let waits_for_member = member.is_check() && !members[responder].role.always_rejects;
     if position == responder || !has_handler || !is_early || waits_for_member {
         Reach::AllHooks
     } else if points == HookSet::REQUEST_HANDLER && member.plugged.layer.is_none() {
@@ -130,7 +130,7 @@ fn reach(members: &[ChainMember<'_>], position: usize, responder: usize) -> Reac
 
 /// Returns when a plugin can admit a request by responding in a request hook or a layer.
 fn early_response(member: &ChainMember<'_>, later: &[ChainMember<'_>]) -> Option<EarlyResponse> {
-    if !member.has_request_hook || member.role.always_refuses {
+    if !member.has_request_hook || member.role.always_rejects {
         return None;
     }
     if member.role.always_responds {

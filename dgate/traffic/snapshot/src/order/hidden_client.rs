@@ -3,18 +3,18 @@
 //!
 //! Headers that a plugin sets for the upstream, such as a provider's API key, must still be
 //! forwarded. The layers in this module therefore record the source of each header in
-//! `ClientHeaders`. A `LoginWatch` is a pair of layers that run directly before and after one
+//! `ClientHeaders`. A `AuthenticationObserver` is a pair of layers that run directly before and after one
 //! plugin.
 
 use super::ChainMember;
 use crate::on_request::on_request;
 use dgate_core::internal::upstream::ClientHeaders;
-use dgate_core::plugin::{Fact, LoginWatch};
+use dgate_core::plugin::{AuthenticationObserver, Fact};
 use http::HeaderName;
 
 /// Returns layers that record the client's credential headers, if `member` is an authentication
 /// plugin that leaves them in the request.
-pub(crate) fn track_client_credentials(member: &ChainMember<'_>) -> Option<LoginWatch> {
+pub(crate) fn track_client_credentials(member: &ChainMember<'_>) -> Option<AuthenticationObserver> {
     let auth = member.auth.filter(|auth| !auth.hides_credentials)?;
     let header_names: Vec<_> = auth.credentials.iter().filter_map(header_name).collect();
     let before = on_request(move |ctx, req| {
@@ -23,7 +23,7 @@ pub(crate) fn track_client_credentials(member: &ChainMember<'_>) -> Option<Login
         }
     });
     let after = on_request(|_, _| {});
-    Some(LoginWatch::new(before, after))
+    Some(AuthenticationObserver::new(before, after))
 }
 
 /// Returns layers that mark the headers set by `member` as intended for `service`. The client's
@@ -32,7 +32,7 @@ pub(crate) fn track_client_credentials(member: &ChainMember<'_>) -> Option<Login
 pub(crate) fn track_upstream_headers(
     member: &ChainMember<'_>,
     service: &str,
-) -> Option<LoginWatch> {
+) -> Option<AuthenticationObserver> {
     let outputs = member.role.outputs.iter();
     let header_names: Vec<_> = outputs
         .filter_map(|output| header_name(&output.fact))
@@ -61,7 +61,7 @@ pub(crate) fn track_upstream_headers(
             ClientHeaders::exempt_from_removal(ctx, &service, req.headers(), name);
         }
     });
-    Some(LoginWatch::new(before, after))
+    Some(AuthenticationObserver::new(before, after))
 }
 
 /// Returns the header name if `fact` refers to a single header rather than a wildcard.

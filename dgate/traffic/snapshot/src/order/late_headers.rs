@@ -141,7 +141,7 @@ impl Hooks for AfterModules {
         false
     }
 
-    fn admits_everybody(&self) -> bool {
+    fn never_authenticates(&self) -> bool {
         true
     }
 

@@ -9,7 +9,7 @@ use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::plugin::{Declarations, FactDependency, Input, Output, Role};
-use dgate_core::plugin::{Behavior, Effect, Fact, Login, Plugged};
+use dgate_core::plugin::{Behavior, Effect, Fact, Login, PluginInstance};
 use dgate_model::config::PluginUse;
 use dgate_model::resource::Kind;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -93,7 +93,7 @@ impl ConfigSummary {
 #[derive(Clone, Copy)]
 pub(crate) struct ChainMember<'a> {
     /// The plugin's hooks and layer.
-    pub(crate) plugged: &'a Plugged,
+    pub(crate) plugged: &'a PluginInstance,
     pub(crate) listing: ListPosition,
     /// Everything that the plugin declared at setup.
     pub(crate) declared: &'a Arc<Declarations>,
@@ -120,7 +120,7 @@ pub(crate) struct ChainMember<'a> {
 impl<'a> ChainMember<'a> {
     pub(crate) fn new(
         registry: &Registry,
-        plugged: &'a Plugged,
+        plugged: &'a PluginInstance,
         declared: &'a Arc<Declarations>,
         settings: ConfigSummary,
         listing: ListPosition,
@@ -150,7 +150,7 @@ impl<'a> ChainMember<'a> {
         let is_built_in = entry.is_some_and(|entry| entry.is_default());
         let declares_response = role.always_responds || role.folder.is_some();
         let can_reject = (sees_requests || hooks.contains(HookSet::REQUEST_HANDLER))
-            && !plugged.hooks.admits_everybody();
+            && !plugged.hooks.never_authenticates();
         Self {
             may_reject: can_reject && declares_nothing && !declares_response && !is_built_in,
             plugged,
@@ -167,7 +167,7 @@ impl<'a> ChainMember<'a> {
             is_built_in,
             has_request_hook: sees_requests,
             is_opaque: declares_nothing && sees_requests && !is_built_in && !sets_consumer,
-            is_exclusive: entry.is_some_and(|entry| entry.decides_alone()),
+            is_exclusive: entry.is_some_and(|entry| entry.is_exclusive()),
         }
     }
 

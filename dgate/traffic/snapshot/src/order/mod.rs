@@ -5,7 +5,7 @@
 //!    as `cors` move to the front, and only their most specific instance is kept.
 //! 2. `repair` moves plugins that cannot work in their listed position, such as `acl` before
 //!    `key-auth`. It then plans the `Execution`, which says which hooks run.
-//! 3. `wrap_plugins` surrounds individual plugins with a *wrapper* (`LoginWatch`), a pair of layers
+//! 3. `wrap_plugins` surrounds individual plugins with a *wrapper* (`AuthenticationObserver`), a pair of layers
 //!    that run directly before and after the plugin.
 //!
 //! The route stores the result for its layer stack, rollouts, request explanations and the Admin
@@ -36,7 +36,7 @@ use dgate_core::hook::HookSet;
 use dgate_core::internal::hook::{EarlyResponse, plugin_with_whole_responses};
 use dgate_core::internal::pipeline::nest_layers;
 use dgate_core::internal::plugin::Declarations;
-use dgate_core::plugin::{LoginWatch, Plugged};
+use dgate_core::plugin::{AuthenticationObserver, PluginInstance};
 use dgate_core::{Pipeline, Registry};
 use dgate_model::config::PluginUse;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ use tower_layer::Layer;
 /// The plugins and modules of a route, outermost first. All plugins are outside the modules.
 #[derive(Default)]
 pub struct PluginOrder {
-    plugins: Vec<Plugged>,
+    plugins: Vec<PluginInstance>,
     /// What each of the plugins has declared.
     declarations: Box<[Arc<Declarations>]>,
     exclusive_count: usize,
@@ -61,7 +61,7 @@ pub struct PluginOrder {
     constants: Box<[ConstantCredential]>,
     moves: Box<[Move]>,
     /// Extra layers placed directly around plugins, with each plugin's position.
-    wrappers: Vec<(usize, LoginWatch)>,
+    wrappers: Vec<(usize, AuthenticationObserver)>,
 }
 
 /// A plugin that does not run where it is listed.
@@ -70,18 +70,18 @@ struct Move {
     explanation: String,
     /// Lets the moved plugin observe the authentication that now precedes it, so that a rate limit
     /// still counts failed attempts.
-    wrapper: Option<LoginWatch>,
+    wrapper: Option<AuthenticationObserver>,
     /// The positions of the authentication plugins that this plugin was moved past.
     passed_auth_positions: Vec<usize>,
 }
 
 /// A plugin and the layers around it, combined into one tower layer.
 pub(crate) struct PluginLayer<'a> {
-    plugin: &'a Plugged,
+    plugin: &'a PluginInstance,
     is_module: bool,
     /// Innermost first. An authentication plugin also gets the wrappers of plugins that were moved
     /// after it.
-    wrappers: Vec<&'a LoginWatch>,
+    wrappers: Vec<&'a AuthenticationObserver>,
     early_response: Option<EarlyResponse>,
 }
 
@@ -122,7 +122,7 @@ struct Exclusive<'a> {
     name: &'a str,
     /// The index of the plugin list that contains this instance. Higher is more specific.
     specificity: usize,
-    plugged: Plugged,
+    plugged: PluginInstance,
 }
 
 impl PluginOrder {
@@ -134,7 +134,7 @@ impl PluginOrder {
     pub(crate) fn new(
         registry: &Registry,
         lists: &[&[PluginUse]],
-        instances: Vec<Plugged>,
+        instances: Vec<PluginInstance>,
         modules: &[String],
     ) -> Self {
         let mut plugins = Vec::with_capacity(instances.len());
@@ -144,10 +144,7 @@ impl PluginOrder {
         for (specificity, list) in lists.iter().enumerate() {
             for (usage, plugged) in list.iter().zip(&mut instances) {
                 let name = usage.name.as_str();
-                if !registry
-                    .get(name)
-                    .is_some_and(|entry| entry.decides_alone())
-                {
+                if !registry.get(name).is_some_and(|entry| entry.is_exclusive()) {
                     others.push(plugged);
                     continue;
                 }
@@ -228,7 +225,7 @@ impl PluginOrder {
 
     /// Returns the plugins that actually run, in execution order.
     pub(crate) fn arrange<'a>(&self, all: &[ChainMember<'a>]) -> Vec<ChainMember<'a>> {
-        let find = |plugin: &Plugged| {
+        let find = |plugin: &PluginInstance| {
             all.iter()
                 .find(|member| Arc::ptr_eq(&member.plugged.hooks, &plugin.hooks))
         };
@@ -264,7 +261,7 @@ impl PluginOrder {
     pub(crate) fn wrap_plugins(
         &mut self,
         all: &[ChainMember<'_>],
-        wrapper_for: impl Fn(&ChainMember<'_>) -> Option<LoginWatch>,
+        wrapper_for: impl Fn(&ChainMember<'_>) -> Option<AuthenticationObserver>,
     ) {
         for (position, member) in self.arrange(all).iter().enumerate() {
             self.wrappers
@@ -276,7 +273,7 @@ impl PluginOrder {
     pub(crate) fn around_service(
         &self,
         service: Pipeline,
-        is_skipped: impl Fn(&Plugged) -> bool,
+        is_skipped: impl Fn(&PluginInstance) -> bool,
     ) -> Pipeline {
         let steps = self.steps();
         let included = steps.iter().filter(|step| !is_skipped(step.plugin));
@@ -341,7 +338,7 @@ impl PluginOrder {
     }
 
     /// The plugins in execution order, without overridden ones.
-    pub(crate) fn plugins(&self) -> &[Plugged] {
+    pub(crate) fn plugins(&self) -> &[PluginInstance] {
         &self.plugins
     }
 
@@ -352,12 +349,12 @@ impl PluginOrder {
 
     /// Returns the exclusive plugins, such as `cors`. For each, only the first instance in the most
     /// specific list runs.
-    pub(crate) fn exclusive_plugins(&self) -> &[Plugged] {
+    pub(crate) fn exclusive_plugins(&self) -> &[PluginInstance] {
         &self.plugins[..self.exclusive_count]
     }
 
     /// The plugins up to and including the last one that authenticates consumers.
-    pub(crate) fn plugins_through_authentication(&self) -> &[Plugged] {
+    pub(crate) fn plugins_through_authentication(&self) -> &[PluginInstance] {
         &self.plugins[..self.authentication_end]
     }
 

@@ -304,7 +304,7 @@ fn check_skipped_access_control(
     responder: &ChainMember<'_>,
     skipped: &[ChainMember<'_>],
 ) -> Option<PluginProblem> {
-    if responder.role.always_refuses {
+    if responder.role.always_rejects {
         return None;
     }
     let check = skipped.iter().find(|member| member.controls_access())?;
@@ -329,7 +329,7 @@ fn check_skipped_transform(
     // it.
     if !skipped.declares(&Behavior::TransformsResponses)
         || skipped.listing.owner != responder.listing.owner
-        || responder.role.always_refuses
+        || responder.role.always_rejects
     {
         return None;
     }

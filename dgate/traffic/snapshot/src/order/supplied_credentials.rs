@@ -3,7 +3,7 @@
 //!
 //! `require_auth` admits only requests that were marked as verified. Without this check, a
 //! transform that adds a default key would make every request pass. Authentication plugins are
-//! therefore wrapped in two layers (`LoginWatch`) that suspend the marking if the credential is
+//! therefore wrapped in two layers (`AuthenticationObserver`) that suspend the marking if the credential is
 //! *supplied*, meaning that the client did not send that value in any header, cookie or parameter.
 //! A transform may still move a token from a cookie to `Authorization`.
 //!
@@ -13,11 +13,11 @@
 use super::plugin_problems::PluginProblem;
 use super::{ChainMember, PluginOrder};
 use crate::on_request::on_request;
-use dgate_core::authenticate::{claims_identity, shown, shown_target};
+use dgate_core::authenticate::{claims_identity, original_uri, shown};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::SuppliedCredential;
 use dgate_core::internal::placeholder::read_original_head;
-use dgate_core::plugin::{Behavior, Effect, Fact, LoginWatch, Recognition};
+use dgate_core::plugin::{AuthenticationObserver, Behavior, CredentialMatch, Effect, Fact};
 use dgate_core::{Exchange, Request, cookie, query};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use std::collections::HashSet;
@@ -181,7 +181,7 @@ fn may_supply(writer: &ChainMember<'_>, location: &Fact, reader: &ChainMember<'_
     let is_ignored = |fact: &Fact, value: &str| {
         let recognizer = reader.role.recognizer.as_ref();
         recognizer.is_some_and(|recognize| {
-            recognize(fact, value, reader.consumers) == Recognition::Ignored
+            recognize(fact, value, reader.consumers) == CredentialMatch::Ignored
         })
     };
     let is_transform = writer.declares(&Behavior::WritesForUpstream) || !writer.is_built_in;
@@ -197,7 +197,7 @@ fn may_supply(writer: &ChainMember<'_>, location: &Fact, reader: &ChainMember<'_
 
 /// Returns layers that stop `member` from marking a request as verified if one of `locations`
 /// contains a supplied value.
-fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> LoginWatch {
+fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> AuthenticationObserver {
     let plugin = member.name().to_owned();
     let reads_all_headers = member
         .auth
@@ -246,7 +246,7 @@ fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> Login
             ctx.resume_verification();
         }
     });
-    LoginWatch::new(before, after)
+    AuthenticationObserver::new(before, after)
 }
 
 /// Collects the client-sent values that a transform can move. Only whole values count, because a
@@ -309,7 +309,7 @@ fn values_at(location: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> 
             .collect();
     }
     let Fact::Header(pattern) = location else {
-        let target = shown_target(ctx).unwrap_or_else(|| req.uri().clone());
+        let target = original_uri(ctx).unwrap_or_else(|| req.uri().clone());
         let parameters = query::parameters(target.query().unwrap_or_default());
         return parameters
             .filter(|parameter| location.includes(&Fact::query(parameter.name())))

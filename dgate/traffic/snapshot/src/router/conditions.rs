@@ -99,12 +99,13 @@ impl Audience {
     /// Returns whether a `clients` list restricts access: it is not empty and does not cover all of
     /// IPv4 or IPv6.
     pub(crate) fn is_allowlist(clients: &[String]) -> bool {
-        !clients.is_empty() && Networks::parse(clients).is_ok_and(|all| !all.covers_a_protocol())
+        !clients.is_empty()
+            && Networks::parse(clients).is_ok_and(|all| !all.covers_address_family())
     }
 
     /// Returns whether `clients` is empty or covers all of IPv4 or IPv6.
     pub(crate) fn allows_any_client(&self) -> bool {
-        !self.has_clients() || self.networks.covers_a_protocol()
+        !self.has_clients() || self.networks.covers_address_family()
     }
 
     /// Returns whether `clients` allows an IP address. An unknown address matches only an empty

@@ -17,7 +17,7 @@ pub(super) struct CandidateMetrics {
 impl CandidateMetrics {
     pub(super) fn new(rollout: u64, table: &Table) -> Self {
         let mut by_route_id = SharedMap::default();
-        let unrouted = RouteMetrics::default().of_rollout(rollout);
+        let unrouted = RouteMetrics::default().for_rollout(rollout);
         by_route_id.insert(route_id(None), Arc::new(unrouted));
         let mut metrics = Self {
             rollout,
@@ -50,7 +50,7 @@ impl CandidateMetrics {
     }
 
     fn add(&mut self, route: &Arc<CompiledRoute>) {
-        let metrics = Arc::new(route.info.metrics.of_rollout(self.rollout));
+        let metrics = Arc::new(route.info.metrics.for_rollout(self.rollout));
         for route in route.redirect.iter().chain([route]) {
             self.by_route_id
                 .insert(route_id(Some(route)), metrics.clone());

@@ -19,7 +19,7 @@ mod uses;
 use self::metrics::CandidateMetrics;
 use super::{CompiledRoute, Resolved, Site, Table};
 use counters::Counters;
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::PluginInstance;
 use dgate_core::upstream::HashKey;
 use dgate_core::{Error, Exchange, Request};
 use dgate_model::resource::rollout::Rollout;
@@ -59,7 +59,7 @@ fn route_id(route: Option<&Arc<CompiledRoute>>) -> usize {
     route.map_or(0, |route| Arc::as_ptr(route).addr())
 }
 
-fn same_plugins(a: &[Plugged], b: &[Plugged]) -> bool {
+fn same_plugins(a: &[PluginInstance], b: &[PluginInstance]) -> bool {
     a.len() == b.len()
         && a.iter()
             .zip(b)

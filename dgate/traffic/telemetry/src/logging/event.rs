@@ -74,8 +74,8 @@ impl Record<'_> {
 
     /// Masks or omits client IP addresses according to `log.client`.
     fn redact(&self, field: &Field, text: String) -> Option<String> {
-        if policy::restricts(self.target, field.name()) {
-            policy::field(&text)
+        if policy::needs_masking(self.target, field.name()) {
+            policy::mask_field(&text)
         } else {
             Some(text)
         }

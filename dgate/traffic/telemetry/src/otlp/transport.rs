@@ -127,7 +127,7 @@ impl Collector {
     /// Describes a transport error. The upstream client's advice refers to service settings, so it
     /// is replaced.
     fn describe_failure(&self, error: &Error) -> String {
-        let text = error.cause_text().unwrap_or_else(|| error.to_string());
+        let text = error.error_chain().unwrap_or_else(|| error.to_string());
         match self.protocol {
             OtlpProtocol::Http if error.kind() == ErrorKind::UpstreamProtocol => {
                 "the collector does not respond with HTTP/1.1: set `telemetry.otlp.protocol: grpc`, or use its port for HTTP".into()

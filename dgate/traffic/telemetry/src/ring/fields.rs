@@ -117,9 +117,9 @@ fn filter_index(field: &str) -> Option<usize> {
 impl Visit for Fields {
     fn record_str(&mut self, field: &Field, value: &str) {
         // Fields with client IP addresses may be masked or omitted, depending on `log.client`.
-        if !policy::restricts(self.target, field.name()) {
+        if !policy::needs_masking(self.target, field.name()) {
             self.write_string(field.name(), value);
-        } else if let Some(address) = policy::field(value) {
+        } else if let Some(address) = policy::mask_field(value) {
             self.write_string(field.name(), &address);
         }
     }
@@ -150,7 +150,7 @@ impl Visit for Fields {
         let needs_whole_text = self.redactor.is_some()
             || matches!(field.name(), "client" | "path")
             || filter_index(field.name()).is_some()
-            || policy::restricts(self.target, field.name());
+            || policy::needs_masking(self.target, field.name());
         if needs_whole_text {
             return self.record_str(field, &format!("{value:?}"));
         }

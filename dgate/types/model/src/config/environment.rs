@@ -36,8 +36,7 @@ impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Environment {
 
 impl Environment {
     /// The environment of this process, without variables that are not valid UTF-8.
-    #[doc(alias = "from_env")]
-    pub fn of_process() -> Self {
+    pub fn from_env() -> Self {
         std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect()

@@ -91,13 +91,12 @@ pub struct Diagnostic {
     /// A message that describes the error and what was expected.
     pub detail: String,
     /// The error's position within a string value, such as a module's source code.
-    pub within: Option<Within>,
+    pub within: Option<NestedError>,
 }
 
 /// An error located within a string value, such as a module's source code.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(alias = "NestedError")]
-pub struct Within {
+pub struct NestedError {
     /// The error's position relative to the start of the string.
     pub span: Span,
     /// The error message, without the position.
@@ -121,7 +120,7 @@ impl Diagnostic {
             pointer: shortened(&self.pointer),
             detail: shortened(&self.detail),
             span: self.span,
-            within: self.within.as_ref().map(|within| Within {
+            within: self.within.as_ref().map(|within| NestedError {
                 span: within.span,
                 detail: shortened(&within.detail),
             }),

@@ -17,7 +17,7 @@ pub(crate) mod tree;
 pub mod validate;
 mod yaml;
 
-pub use diagnostic::{Diagnostic, Span, Within, join, steps};
+pub use diagnostic::{Diagnostic, NestedError, Span, join, steps};
 pub use diagnostic_kind::DiagnosticKind;
 pub(crate) use format::parse_all;
 pub(crate) use format::parse_json_into;

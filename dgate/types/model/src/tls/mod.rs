@@ -13,7 +13,9 @@ pub use check::{CertificateUse, certificate_problem};
 #[cfg(feature = "tls")]
 pub use metadata::CertificateInfo;
 #[cfg(feature = "tls")]
-pub use served::{FixedCertificate, Handshake, PROVIDER, Served, TlsError, server_config};
+pub use served::{
+    FixedCertificate, Handshake, PROVIDER, ServerCertificate, TlsError, server_config,
+};
 
 /// A domain's mutual TLS settings. Instances are compared by pointer: changing the certificate
 /// authorities creates a new instance, so connections accepted under the old one are no longer

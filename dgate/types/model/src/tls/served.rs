@@ -33,9 +33,8 @@ pub enum TlsError {
 }
 
 /// A server certificate, with a TLS configuration that does not request client certificates.
-#[doc(alias = "ServerCertificate")]
 #[derive(Clone, Debug)]
-pub struct Served {
+pub struct ServerCertificate {
     // Internal API, used by `dgate-snapshot` and other DGate crates.
     #[doc(hidden)]
     pub cert: Arc<CertifiedKey>,
@@ -47,7 +46,7 @@ pub struct Served {
     pub facts: Option<Arc<CertificateInfo>>,
 }
 
-impl Served {
+impl ServerCertificate {
     /// Reads a certificate chain and its private key in PEM format.
     ///
     /// # Errors
@@ -61,7 +60,7 @@ impl Served {
 
 // Internal API, used by `dgate-acme` and other DGate crates.
 #[doc(hidden)]
-impl Served {
+impl ServerCertificate {
     pub fn from_der(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,

@@ -14,7 +14,7 @@ pub(in crate::cli) fn audit(
     files: &[PathBuf],
     overlays: &[PathBuf],
 ) -> Result<Vec<Value>, Vec<String>> {
-    let environment = Environment::of_process();
+    let environment = Environment::from_env();
     let mut report = Report {
         is_silent: true,
         ..Report::default()

@@ -127,7 +127,7 @@ impl Report {
 
 impl Check {
     pub(super) fn run(mut self, builder: &Builder) -> ExitCode {
-        let environment = Environment::of_process();
+        let environment = Environment::from_env();
         let mut report = Report::default();
         #[cfg(feature = "js")]
         if self.overlays.is_empty() {
@@ -243,7 +243,7 @@ pub(super) fn in_memory(
     file: &Path,
     bytes: &[u8],
 ) -> Result<Warnings, Vec<StartError>> {
-    let environment = Environment::of_process();
+    let environment = Environment::from_env();
     let checked = if has_bundle(file, bytes) {
         let mut reader = BundleReader::new(&environment);
         reader.file(file, bytes);

@@ -1,7 +1,7 @@
 //! The `--consumer` option of `dgate module run`, which stands in for an authentication plugin.
 
 use async_trait::async_trait;
-use dgate_core::authenticate::{Access, Proof};
+use dgate_core::authenticate::{Access, AuthenticationResult};
 use dgate_core::exchange::Identity;
 use dgate_core::hook::{Flow, HookSet, Hooks};
 use dgate_core::{Exchange, Request};
@@ -63,7 +63,7 @@ impl Hooks for AuthenticateAs {
     }
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
-        let proof = Proof::Of {
+        let proof = AuthenticationResult::Of {
             identity: self.0.clone(),
             credential: None,
         };

@@ -70,7 +70,7 @@ pub(super) fn load(
 }
 
 fn join(paths: &[PathBuf], overlays: &[PathBuf]) -> Result<JoinedBundle, ConfigError> {
-    let environment = Environment::of_process();
+    let environment = Environment::from_env();
     let mut reader = BundleReader::new(&environment);
     for path in overlays {
         reader.overlay(path, &config::read_file(path)?);

@@ -110,7 +110,7 @@ impl Project {
 
     fn read_configuration(&self, file: &Path) -> Result<Loaded, ConfigError> {
         let Some(url) = &self.options.upstream else {
-            return config::load_file(file, &Environment::of_process());
+            return config::load_file(file, &Environment::from_env());
         };
         let detail = format!(
             "this file defines the services: add one with `urls: [{url}]`, or remove --upstream"
@@ -162,7 +162,7 @@ impl LoadedProject {
 /// Returns the default configuration with environment overrides, for a folder without a
 /// configuration file.
 pub(super) fn default_config(dir: &Path) -> Result<Loaded, ConfigError> {
-    config::load_environment(dir, &Environment::of_process())
+    config::load_environment(dir, &Environment::from_env())
 }
 
 /// Formats the message about a file that is not served.

@@ -47,8 +47,7 @@ pub struct Miss {
 /// The outcome of fetching a response after a cache miss.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(alias = "CacheMissOutcome")]
-pub enum MissEnd {
+pub enum CacheMissOutcome {
     /// The response is reusable, so a warm cache would have served it.
     Shared,
     /// The response cannot be reused for other requests.
@@ -111,8 +110,7 @@ impl Exchange {
     /// with the live configuration, for example by deleting another route. Such a request must not
     /// share cached responses with the route's other requests.
     #[inline]
-    #[doc(alias = "rerouting_rollout_id")]
-    pub fn diverting_rollout(&self) -> Option<u64> {
+    pub fn rerouting_rollout_id(&self) -> Option<u64> {
         let rollout = self.candidate_id()?;
         if self.route()?.internals.is_candidate {
             return None;
@@ -129,17 +127,17 @@ impl Exchange {
 
     /// Records the outcome of a cache miss. Call this at most once for each
     /// [`Self::begin_cache_miss`].
-    pub fn end_cache_miss(&self, end: MissEnd) {
-        if end != MissEnd::Shared
+    pub fn end_cache_miss(&self, end: CacheMissOutcome) {
+        if end != CacheMissOutcome::Shared
             && let Some(misses) = CacheScope::rollout_miss_counter(self)
         {
             misses.fetch_sub(1, Relaxed);
         }
-        if end == MissEnd::Unshared || self.diverting_rollout().is_some() {
+        if end == CacheMissOutcome::Unshared || self.rerouting_rollout_id().is_some() {
             return;
         }
         if let Some(scope) = self.cache_scope() {
-            scope.record(self.started(), end == MissEnd::Failed);
+            scope.record(self.started(), end == CacheMissOutcome::Failed);
         }
     }
 }

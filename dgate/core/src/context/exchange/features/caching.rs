@@ -81,11 +81,10 @@ impl Exchange {
     ///
     /// The plugin must [declare](crate::Setup::overwrites) that it removes the parameter, and must
     /// set a [`CACHE_ROLE`](crate::Plugin::CACHE_ROLE).
-    #[doc(alias = "record_dropped_parameter")]
-    pub fn note_dropped_parameter(&self, name: &str) {
+    pub fn record_dropped_parameter(&self, name: &str) {
         if !self
             .route()
-            .is_some_and(|route| route.notes_dropped_parameters)
+            .is_some_and(|route| route.records_dropped_parameters)
         {
             return;
         }

@@ -15,8 +15,7 @@ impl Denial {
 impl Exchange {
     /// Sets `error.detail` in the access log to explain a denial that does not fail the request.
     /// Only the first call has an effect.
-    #[doc(alias = "record_denial")]
-    pub fn note_refusal(&self, detail: String) {
+    pub fn record_denial(&self, detail: String) {
         self.trace_note(|| &detail);
         self.slots().get_or_init(|| Denial(detail.clone()));
     }

@@ -132,7 +132,7 @@ impl Shadow {
         to.max_buffered_body = from.max_buffered_body.load(Relaxed).into();
         to.buffer_limit_is_fixed = from.buffer_limit_is_fixed.load(Relaxed).into();
         to.max_body = from.max_body.load(Relaxed).into();
-        to.is_personal = from.is_personal.load(Relaxed).into();
+        to.is_user_specific = from.is_user_specific.load(Relaxed).into();
         to.vars = from.vars.lock().clone().into();
         to.locals = from.locals.lock().clone().into();
         to.state = from.state.lock().clone().into();

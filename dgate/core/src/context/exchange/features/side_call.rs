@@ -73,7 +73,9 @@ impl SideCallOrigin {
         if caller.is_path_checked() {
             ctx.set_path_checked();
         }
-        if from.is_personal.load(Relaxed) || caller.is_personal() && !ctx.is_personal() {
+        if from.is_user_specific.load(Relaxed)
+            || caller.is_user_specific() && !ctx.is_user_specific()
+        {
             ctx.set_personal();
         }
         ctx.mark_passed_through_module();
@@ -94,8 +96,8 @@ impl SideCallOrigin {
     pub(crate) fn report(ctx: &Exchange, caller: &Exchange) {
         let has_new_consumer = ctx.is_authenticated() && !caller.is_authenticated()
             || ctx.verified_consumers().count() > caller.verified_consumers().count();
-        let is_marked = ctx.request().is_personal.load(Relaxed);
-        if has_new_consumer || is_marked || ctx.is_personal() && !caller.is_personal() {
+        let is_marked = ctx.request().is_user_specific.load(Relaxed);
+        if has_new_consumer || is_marked || ctx.is_user_specific() && !caller.is_user_specific() {
             caller.set_personal();
         }
         if Shadow::is_discarded(ctx) {

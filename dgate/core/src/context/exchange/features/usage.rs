@@ -36,8 +36,7 @@ pub trait UsageMeter: Send + Sync {
     ///
     /// The access log entry is written when the last clone of `record` is dropped, so a meter that
     /// is still waiting for usage data can hold `record` until the data arrives.
-    #[doc(alias = "finish")]
-    fn settle(self: Arc<Self>, record: Arc<dyn Send + Sync>);
+    fn finish(self: Arc<Self>, record: Arc<dyn Send + Sync>);
 }
 
 /// A budget that is charged for an exchange's LLM token usage. Implementations must not hold a
@@ -47,8 +46,7 @@ pub trait UsagePayer: Send + Sync {
     /// Returns an account ID that distinguishes this budget from the exchange's other budgets.
     fn account(&self) -> u128;
     /// Charges additional token usage to the budget. Called before the response to the client ends.
-    #[doc(alias = "charge")]
-    fn pay(&self, usage: TokenUsage, service: Option<&str>);
+    fn charge(&self, usage: TokenUsage, service: Option<&str>);
     /// Returns the error with which to reject a token-consuming request, if the budget is
     /// exhausted.
     fn refusal(&self, service: Option<&str>) -> Option<Error>;
@@ -110,8 +108,7 @@ impl Exchange {
 
     /// Returns an error if any registered token budget is exhausted. Check this before a module
     /// calls an LLM on behalf of a request that would otherwise consume no tokens.
-    #[doc(alias = "budget_error")]
-    pub fn usage_refusal(&self, service: Option<&str>) -> Option<Error> {
+    pub fn budget_error(&self, service: Option<&str>) -> Option<Error> {
         let usage = self.slots().get::<Mutex<Usage>>()?.lock();
         usage.payers.iter().find_map(|payer| payer.refusal(service))
     }
@@ -142,7 +139,7 @@ impl Exchange {
         payers.sort_by_key(|payer| payer.account());
         payers.dedup_by_key(|payer| payer.account());
         for payer in payers {
-            payer.pay(usage, service);
+            payer.charge(usage, service);
         }
     }
 
@@ -168,8 +165,7 @@ impl Exchange {
 
     /// Returns and resets the number of upstream attempts that were retried without receiving a
     /// response.
-    #[doc(alias = "take_retried_attempts")]
-    pub fn take_lost_attempts(&self) -> u64 {
+    pub fn take_retried_attempts(&self) -> u64 {
         std::mem::take(&mut Usage::of(self).lost_attempts)
     }
 }

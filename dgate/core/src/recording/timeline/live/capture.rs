@@ -95,7 +95,7 @@ fn describe(error: &(dyn std::error::Error + 'static)) -> String {
         let causes: Vec<_> = chain(Some(error)).map(ToString::to_string).collect();
         return truncate_line(&causes.join(": "));
     };
-    match error.cause_text() {
+    match error.error_chain() {
         Some(cause) if error.detail() == error.kind().title() => truncate_line(&cause),
         Some(cause) => truncate_line(&format!("{}: {cause}", error.detail())),
         None => truncate_line(error.detail()),

@@ -21,7 +21,7 @@ use crate::body::Body;
 use crate::buffer::{self, ReadSize};
 use crate::error::{Error, ErrorKind};
 use crate::upstream::config::HeaderCase;
-use crate::wire::peer_liveness::Watch;
+use crate::wire::peer_liveness::DeadPeerDetector;
 use bytes::Bytes;
 use head::HeadReader;
 use http::StatusCode;
@@ -51,7 +51,7 @@ pub(super) struct Http1Connection {
     pub(super) owner: Owner,
     idle_since: Instant,
     /// Tracks TCP acknowledgements while an accepted upload is blocked on the upstream.
-    ack_watch: Option<Box<Watch>>,
+    ack_watch: Option<Box<DeadPeerDetector>>,
 }
 
 impl Http1Connection {
@@ -192,8 +192,8 @@ impl PendingUpload for Http1Connection {
         }
         let watch = self
             .ack_watch
-            .get_or_insert_with(|| Box::new(Watch::new(Duration::MAX)));
-        watch.look(self.stream.tcp()).unwrap_or(false)
+            .get_or_insert_with(|| Box::new(DeadPeerDetector::new(Duration::MAX)));
+        watch.check(self.stream.tcp()).unwrap_or(false)
     }
 
     fn is_blocked(&self) -> bool {

@@ -5,7 +5,7 @@
 //! score wins. No hash ring is needed, all requests with the same key have the same second choice,
 //! and separate gateways choose the same endpoint.
 
-use crate::authenticate::{shown, shown_target};
+use crate::authenticate::{original_uri, shown};
 use crate::exchange::Exchange;
 use crate::key::request_key::{HashKey, KeyValue};
 use crate::key::{hash_client, stable_digest};
@@ -100,7 +100,7 @@ impl HashKey {
             Self::Header(name) => shown(ctx, headers, name),
             Self::Cookie(_) => shown(ctx, headers, &COOKIE),
             Self::Query(_) => {
-                let original = shown_target(ctx);
+                let original = original_uri(ctx);
                 return read(self.value(ctx, headers, original.as_ref().or(Some(uri))));
             }
             Self::ClientIp | Self::Path | Self::Consumer => {

@@ -403,6 +403,6 @@ impl Health {
 /// Returns the error's cause for the log, because its own message is written for clients.
 fn describe_cause(error: &Error) -> String {
     error
-        .cause_text()
+        .error_chain()
         .unwrap_or_else(|| error.detail().to_owned())
 }

@@ -1,7 +1,7 @@
 //! Tests of batched writes, with real sockets.
 
 use super::*;
-use crate::wire::write_batching::{MAX_BATCH_SIZE, start, strictly};
+use crate::wire::write_batching::{MAX_BATCH_SIZE, start, without_batching};
 use std::future::poll_fn;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -42,7 +42,7 @@ async fn strict_flush_shutdown_and_full_batch_send_immediately() {
     start_batching().await;
     let (mut client, server) = pair().await;
     client.write_all(b"one").await.expect("write is buffered");
-    let flushed = poll_fn(|cx| strictly(|| Pin::new(&mut client).poll_flush(cx)));
+    let flushed = poll_fn(|cx| without_batching(|| Pin::new(&mut client).poll_flush(cx)));
     flushed.await.expect("socket is writable");
     assert_eq!(readable_bytes(&server), 3);
     client.write_all(b"two").await.expect("write is buffered");

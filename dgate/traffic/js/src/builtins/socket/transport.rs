@@ -254,7 +254,7 @@ impl Write for SyncAdapter<'_, '_> {
 
     fn flush(&mut self) -> io::Result<()> {
         // Wait for batched writes to complete, because nothing else would send the remainder.
-        from_poll(write_batching::strictly(|| {
+        from_poll(write_batching::without_batching(|| {
             Pin::new(&mut self.wire.io).poll_flush(self.cx)
         }))
     }

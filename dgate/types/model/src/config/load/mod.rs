@@ -6,7 +6,7 @@
 //! use std::path::Path;
 //! use dgate::config::{Environment, load};
 //!
-//! match load(None, &Environment::of_process(), Path::new("")) {
+//! match load(None, &Environment::from_env(), Path::new("")) {
 //!     Ok(loaded) => println!("serving on {:?}", loaded.config.proxy.listen),
 //!     // One line per error, as `file:line:col: message`.
 //!     Err(error) => eprintln!("{error}"),
