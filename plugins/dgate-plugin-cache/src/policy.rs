@@ -213,7 +213,7 @@ impl Policy {
         if !self.covers_upstream(ctx) {
             return bypass("a hook selects the upstream, and `vary_headers` is empty");
         }
-        let was_sent = |name: &HeaderName| !shown(ctx, headers, name).is_empty();
+        let was_sent = |name: &HeaderName| !original_header_values(ctx, headers, name).is_empty();
         if ctx.is_shadow() || self.bypass_headers.iter().any(was_sent) {
             return bypass("a header matches `bypass.headers`");
         }

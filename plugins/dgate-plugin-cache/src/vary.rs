@@ -39,7 +39,7 @@ impl Seed {
     ) -> CacheKey {
         names.iter().fold(origin, |key, name| {
             // Credentials count even if a plugin has removed them.
-            let original_values = shown(ctx, headers, name);
+            let original_values = original_header_values(ctx, headers, name);
             self.key((
                 key,
                 name,

@@ -2,7 +2,9 @@
 
 use crate::Style;
 use crate::names::HeaderPatterns;
-use dgate_core::authenticate::{drop_all, is_of_family, is_same_name, original_path, shown};
+use dgate_core::authenticate::{
+    drop_all, is_of_family, is_same_name, original_header_values, original_path,
+};
 use dgate_core::transform::is_framing;
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, FieldError, Request};
 use http::uri::Authority;
@@ -64,7 +66,7 @@ pub(crate) fn headers(
     {
         if name == header::COOKIE || !headers.contains_key(name) {
             headers.remove(name);
-            for value in shown(ctx, req.headers(), name) {
+            for value in original_header_values(ctx, req.headers(), name) {
                 headers.append(name, value);
             }
         }

@@ -2,7 +2,7 @@
 //! signature's coverage and age.
 
 use dgate_core::Exchange;
-use dgate_core::authenticate::{original_path, original_uri, shown};
+use dgate_core::authenticate::{original_header_values, original_path, original_uri};
 use http::request::Parts;
 use http::{HeaderName, Uri, header};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -57,7 +57,7 @@ impl<'a> Message<'a> {
 
     /// All values of a header, separated by commas.
     pub(crate) fn header(&self, name: &HeaderName) -> Option<Vec<u8>> {
-        let values = shown(self.ctx, &self.head.headers, name);
+        let values = original_header_values(self.ctx, &self.head.headers, name);
         if values.is_empty() {
             if name != header::HOST {
                 return None;

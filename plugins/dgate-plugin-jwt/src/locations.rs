@@ -1,7 +1,9 @@
 //! Finds and removes tokens in `Authorization`, query parameters and cookies.
 
 use crate::JwtConfig;
-use dgate_core::authenticate::{hide, hide_cookies, hide_parameters, original_uri, shown};
+use dgate_core::authenticate::{
+    hide, hide_cookies, hide_parameters, original_header_values, original_uri,
+};
 use dgate_core::jwt::{InvalidToken, bearer};
 use dgate_core::plugin::Fact;
 use dgate_core::{Error, Exchange, FieldError, Request, cookie, query};
@@ -84,7 +86,7 @@ impl TokenLocations {
             }
         }
         if !self.cookies.is_empty() {
-            let lines = shown(ctx, req.headers(), &COOKIE);
+            let lines = original_header_values(ctx, req.headers(), &COOKIE);
             for token in self.tokens_in_cookies(&lines) {
                 consider(token)?;
             }

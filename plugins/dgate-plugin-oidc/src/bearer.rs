@@ -3,7 +3,7 @@
 
 use crate::client::Client;
 use crate::user::User;
-use dgate_core::authenticate::{refusal, shown};
+use dgate_core::authenticate::{original_header_values, unauthorized};
 use dgate_core::jwt::InvalidToken;
 use dgate_core::jwt::bearer::{find, refused};
 use dgate_core::{Error, ErrorKind, Exchange};
@@ -24,7 +24,7 @@ pub(crate) async fn user(
     if client.config.bearer_audiences.is_empty() {
         return Ok(None);
     }
-    let authorization = shown(ctx, headers, &header::AUTHORIZATION);
+    let authorization = original_header_values(ctx, headers, &header::AUTHORIZATION);
     let Some(token) = find(&authorization).map_err(refused)? else {
         return Ok(None);
     };
@@ -48,7 +48,7 @@ pub(crate) async fn user(
         return Err(refused(InvalidToken::Expired));
     }
     if let Err(reason) = client.assurance.check_bearer(&claims) {
-        return Err(refusal(&STEP_UP_CHALLENGE).with_detail(reason));
+        return Err(unauthorized(&STEP_UP_CHALLENGE).with_detail(reason));
     }
     let user = User::from_claims(claims, &client.config, provider.document.has_userinfo());
     user.map(Some)

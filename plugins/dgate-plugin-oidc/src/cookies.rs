@@ -3,7 +3,7 @@
 
 use crate::site::Site;
 use dgate_core::Exchange;
-use dgate_core::authenticate::{hide as hide_header, shown};
+use dgate_core::authenticate::{hide as hide_header, original_header_values};
 use dgate_core::cookie::{self, Cookie};
 use http::{HeaderMap, HeaderValue, header};
 use std::borrow::Cow;
@@ -51,7 +51,7 @@ fn short_name(name: &[u8]) -> Option<&str> {
 
 impl CookieJar {
     pub(crate) fn from_headers(ctx: &Exchange, headers: &HeaderMap) -> Self {
-        Self(shown(ctx, headers, &header::COOKIE).into_vec())
+        Self(original_header_values(ctx, headers, &header::COOKIE).into_vec())
     }
 
     /// Returns the plugin's cookies, with their name prefixes removed.

@@ -46,7 +46,7 @@ use admission::EmailAllowlist;
 use browser::BrowserRequest;
 use client::{Client, Clients, Endpoint};
 use cookies::CookieJar;
-use dgate_core::authenticate::{Access, refusal};
+use dgate_core::authenticate::{Access, unauthorized};
 use dgate_core::plugin::{CacheRole, Fact, Login};
 use dgate_core::reply::ResponseCause;
 use dgate_core::{
@@ -226,7 +226,7 @@ impl Oidc {
     }
 
     fn login_required_error(&self) -> Error {
-        let error = refusal(&CHALLENGE);
+        let error = unauthorized(&CHALLENGE);
         if self.client.config.bearer_audiences.is_empty() {
             return error.with_detail("log in by opening a page of this site");
         }

@@ -2,11 +2,13 @@
 //!
 //! To *hide* a credential is to remove it from the request and save it in the exchange, so that the
 //! upstream does not receive it. A native plugin does that with [`hide`], and reads saved values
-//! with [`shown`]. A module can see only its request, so the gateway *reveals* hidden credentials
+//! with [`original_header_values`]. A module can see only its request, so the gateway *reveals* hidden credentials
 //! by putting them back for the duration of the hook.
 
 use super::role::{Fact, Login};
-use crate::authenticate::{hide, hide_in_target, original_uri, record_hidden_cookies, shown};
+use crate::authenticate::{
+    hide, hide_in_target, original_header_values, original_uri, record_hidden_cookies,
+};
 use crate::body::Request;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
@@ -147,11 +149,13 @@ impl CredentialLocation {
 
     fn read_including_hidden(&self, ctx: &Exchange, req: &Request) -> RawValues {
         match self {
-            Self::Header(name) => shown(ctx, req.headers(), name),
+            Self::Header(name) => original_header_values(ctx, req.headers(), name),
             Self::Query(name) => {
                 parameters_named(original_uri(ctx).as_ref().unwrap_or(req.uri()), name)
             }
-            Self::Cookie(name) => cookies_named(&shown(ctx, req.headers(), &COOKIE), name),
+            Self::Cookie(name) => {
+                cookies_named(&original_header_values(ctx, req.headers(), &COOKIE), name)
+            }
         }
     }
 

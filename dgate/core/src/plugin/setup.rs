@@ -724,7 +724,7 @@ impl Setup {
         declared.role.login = Some(login);
     }
 
-    /// Like [`Self::reads`], for a plugin that uses [`shown`](crate::authenticate::original_header_values) to read
+    /// Like [`Self::reads`], for a plugin that uses [`original_header_values`](crate::authenticate::original_header_values) to read
     /// credentials even after an authentication plugin has removed them.
     pub fn reads_even_if_hidden(&self, pointer: impl Into<String>, fact: Fact) {
         self.input(pointer.into(), fact, FactDependency::ReadsEvenIfHidden);

@@ -11,7 +11,7 @@ use crate::document::{Document, entries};
 use crate::media::is_json;
 use crate::schema::{SchemaCompiler, SchemaId, Schemas};
 use crate::violation::{MAX_VIOLATIONS, Violation};
-use dgate_core::authenticate::{original_uri, shown};
+use dgate_core::authenticate::{original_header_values, original_uri};
 use dgate_core::{Exchange, cookie, query};
 use field::{Escaping, Field, Syntax, check_interpretations, parse_json};
 use http::{HeaderMap, HeaderName, header};
@@ -315,7 +315,7 @@ impl Parameters {
     ) -> Vec<Violation> {
         self.violations(|parameter| match &parameter.location {
             Location::Header(name) => {
-                let lines = shown(ctx, headers, name);
+                let lines = original_header_values(ctx, headers, name);
                 let lines = Vec::from_iter(
                     lines
                         .iter()
@@ -331,7 +331,7 @@ impl Parameters {
                 )
             }
             Location::Cookie => {
-                let lines = shown(ctx, headers, &header::COOKIE);
+                let lines = original_header_values(ctx, headers, &header::COOKIE);
                 let mut pairs = Vec::new();
                 for cookie in lines.iter().flat_map(cookie::in_line) {
                     let raw =

@@ -120,7 +120,7 @@ fn identify_holder(by: &Key, key: u128, ctx: &Exchange, headers: &HeaderMap) -> 
     }
     match by {
         // Show the top 48 bits of the hashed key, because the header value is often a credential.
-        Key::Header(name) if !shown(ctx, headers, name).is_empty() => {
+        Key::Header(name) if !original_header_values(ctx, headers, name).is_empty() => {
             BudgetHolder::new(by.word(), None, Some(format!("#{:012x}", key >> 80)))
         }
         _ => BudgetHolder::new(Key::ClientIp.word(), None, Some(client_network(ctx))),

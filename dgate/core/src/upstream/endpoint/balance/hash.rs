@@ -5,7 +5,7 @@
 //! score wins. No hash ring is needed, all requests with the same key have the same second choice,
 //! and separate gateways choose the same endpoint.
 
-use crate::authenticate::{original_uri, shown};
+use crate::authenticate::{original_header_values, original_uri};
 use crate::exchange::Exchange;
 use crate::key::request_key::{HashKey, KeyValue};
 use crate::key::{hash_client, stable_digest};
@@ -97,8 +97,8 @@ impl HashKey {
         read: impl FnOnce(Option<KeyValue<'_>>) -> T,
     ) -> T {
         let lines = match self {
-            Self::Header(name) => shown(ctx, headers, name),
-            Self::Cookie(_) => shown(ctx, headers, &COOKIE),
+            Self::Header(name) => original_header_values(ctx, headers, name),
+            Self::Cookie(_) => original_header_values(ctx, headers, &COOKIE),
             Self::Query(_) => {
                 let original = original_uri(ctx);
                 return read(self.value(ctx, headers, original.as_ref().or(Some(uri))));
