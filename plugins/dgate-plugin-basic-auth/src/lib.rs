@@ -264,9 +264,9 @@ fn read_credentials(ctx: &Exchange, headers: &HeaderMap) -> PresentedCredentials
 static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Verifier::new(Limits {
-        at_once: (cores / 2).max(1),
+        max_concurrent: (cores / 2).max(1),
         waiting: 128,
-        of_one: 16,
+        max_queued_per_client: 16,
     })
 });
 

@@ -29,7 +29,7 @@ pub use config::{CompressConfig, Encoding, Levels};
 use dgate_core::content::{Encodings, is_signed, is_stream};
 use dgate_core::pipeline::{Answer, CompatibleService};
 use dgate_core::plugin::CacheRole;
-use dgate_core::reply::{PROBLEM_JSON, is_early, is_relayed_error};
+use dgate_core::reply::{PROBLEM_JSON, is_converted_error, is_relayed_error};
 use dgate_core::{
     BoxError, BoxFuture, Exchange, FieldError, Flow, Guard, Pipeline, PipelineLayer, Plugin,
     Request, Response, Setup, plugin,
@@ -124,7 +124,8 @@ fn is_innermost(ctx: &Exchange, rules: &Arc<CompressionRules>) -> bool {
 /// replaced by an error page.
 fn is_gateway_error(response: &Response) -> bool {
     is_relayed_error(response)
-        || is_early(response) && response.headers().get(CONTENT_TYPE) == Some(&PROBLEM_JSON)
+        || is_converted_error(response)
+            && response.headers().get(CONTENT_TYPE) == Some(&PROBLEM_JSON)
 }
 
 impl Answer for Compress {

@@ -23,7 +23,7 @@ pub use page::Page;
 
 use dgate_core::grpc::is_grpc;
 use dgate_core::plugin::CacheRole;
-use dgate_core::reply::{OnResponseLayer, is_early, is_for_error};
+use dgate_core::reply::{OnResponseLayer, is_converted_error, is_for_error};
 use dgate_core::{
     BoxError, Exchange, FieldError, HookSet, Pipeline, PipelineLayer, Plugin, Request, Response,
     Setup,
@@ -171,7 +171,7 @@ impl Pages {
             return Ok(());
         };
         // A response from a module's error handler is already a custom page.
-        let is_covered = is_early(response) || self.upstream && !is_for_error(response);
+        let is_covered = is_converted_error(response) || self.upstream && !is_for_error(response);
         if !is_covered || response.extensions().get::<PageChosen>().is_some() {
             return Ok(());
         }

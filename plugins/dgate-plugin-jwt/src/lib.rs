@@ -495,7 +495,7 @@ impl Keys {
         };
         let refresh = RefreshPolicy {
             age: config.refresh.get(),
-            apart: MIN_FETCH_INTERVAL,
+            min_interval: MIN_FETCH_INTERVAL,
         };
         let issuer = Issuer::with_key_set(rules, url, algorithms, refresh)
             .map_err(|detail| FieldError::new("/jwks_uri", detail))?;

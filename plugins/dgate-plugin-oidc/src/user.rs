@@ -3,7 +3,7 @@
 use crate::claims::{has_verification, normalize_groups, verified_email};
 use crate::config::{GOOGLE, OidcConfig};
 use dgate_core::authenticate::{AuthenticationResult, omits_claim};
-use dgate_core::jwt::{Claims, proof_of};
+use dgate_core::jwt::{Claims, identity_from_claims};
 use serde_json::json;
 
 pub(crate) struct User {
@@ -43,7 +43,7 @@ impl User {
         Some(Self {
             email: Email::from_claims(&claims, config),
             has_unknown_groups,
-            proof: proof_of(claims).ok()?,
+            proof: identity_from_claims(claims).ok()?,
         })
     }
 }

@@ -57,13 +57,13 @@ impl Verifier {
     pub(crate) fn new(source: &KeySource<'_>, config: &OidcConfig) -> Result<Self, String> {
         let rules = Rules::new(LEEWAY).issuer(source.issuer);
         let client_rules = rules.clone().audiences([config.client_id.clone()]);
-        let with_key_set = |rules: Rules, apart: Duration| {
+        let with_key_set = |rules: Rules, min_interval: Duration| {
             let algorithms = Algorithm::ALL
                 .into_iter()
                 .filter(|algorithm| !algorithm.is_symmetric());
             let refresh = RefreshPolicy {
                 age: KEYS_TTL,
-                apart,
+                min_interval,
             };
             Issuer::with_key_set_and_headers(
                 rules,

@@ -2,7 +2,7 @@
 //! display that member.
 
 use dgate_core::content::is_encoded;
-use dgate_core::reply::{OnResponseLayer, PROBLEM_JSON, is_early};
+use dgate_core::reply::{OnResponseLayer, PROBLEM_JSON, is_converted_error};
 use dgate_core::{Body, BoxError, Exchange, PipelineLayer, Request, Response};
 use http::StatusCode;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -43,7 +43,7 @@ async fn add_error(_: Exchange, response: Response) -> Result<Response, BoxError
 fn is_own_problem(response: &Response) -> bool {
     let headers = response.headers();
     let size = response.body().size_hint().exact();
-    is_early(response)
+    is_converted_error(response)
         && headers.get(CONTENT_TYPE) == Some(&PROBLEM_JSON)
         && !is_encoded(headers)
         && size.is_some_and(|size| size <= MAX_DOCUMENT_BYTES)

@@ -6,7 +6,7 @@ use dgate_core::error::catch_panic;
 use dgate_core::internal::exchange::RoutedCall;
 use dgate_core::internal::reply::set_relayed;
 use dgate_core::pipeline::Answer;
-use dgate_core::reply::{CallOutcome, error_to_response, is_early};
+use dgate_core::reply::{CallOutcome, error_to_response, is_converted_error};
 use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, PipelineLayer, Request, Response};
 use std::future::{poll_fn, ready};
 use std::sync::Arc;
@@ -74,7 +74,7 @@ impl Answer for Router {
         Box::pin(async move {
             let ctx = call.exchange();
             let result = work.await;
-            let is_error = result.as_ref().map_or(true, is_early);
+            let is_error = result.as_ref().map_or(true, is_converted_error);
             let error = CallOutcome::from_result(ctx, &result)
                 .error
                 .filter(|_| is_error);

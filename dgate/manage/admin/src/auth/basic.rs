@@ -10,9 +10,9 @@ use std::collections::HashMap;
 /// Concurrency limits for password verification. There is no per-client limit, because all clients
 /// may be behind the same load balancer.
 const LIMITS: Limits = Limits {
-    at_once: 2,
+    max_concurrent: 2,
     waiting: 64,
-    of_one: usize::MAX,
+    max_queued_per_client: usize::MAX,
 };
 /// Longer passwords are rejected without hashing them.
 const MAX_PASSWORD_BYTES: usize = 1024;

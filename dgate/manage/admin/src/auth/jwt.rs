@@ -15,7 +15,7 @@ const LEEWAY: units::Duration = units::Duration::from_secs(30);
 /// A key that the issuer has removed is rejected after 10 minutes at most.
 const REFRESH: RefreshPolicy = RefreshPolicy {
     age: Duration::from_secs(300),
-    apart: Duration::from_secs(10),
+    min_interval: Duration::from_secs(10),
 };
 /// Maximum length of a caller's name, which every revision stores as its author.
 const MAX_NAME_BYTES: usize = 256;

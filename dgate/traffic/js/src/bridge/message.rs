@@ -8,7 +8,7 @@ use super::body_buffer::BodySource;
 use super::coding::{Coding, has_original_encoding, set_original_encoding_flag};
 use super::framing::{is_framing, remove_framing, set_header, upgrade};
 use super::headers::replace_map;
-use super::validators::{Validators, lists};
+use super::validators::{Validators, if_none_match_contains};
 use crate::engine::call::Call;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::vm::Vm;
@@ -112,7 +112,10 @@ impl Negotiation {
         let Some(client_tags) = &self.if_none_match else {
             return false;
         };
-        has_new_etag && headers.get(ETAG).is_some_and(|tag| lists(client_tags, tag))
+        has_new_etag
+            && headers
+                .get(ETAG)
+                .is_some_and(|tag| if_none_match_contains(client_tags, tag))
     }
 }
 

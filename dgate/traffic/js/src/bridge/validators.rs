@@ -8,7 +8,7 @@ use dgate_core::content::tag_suffix;
 use http::header::{ACCEPT_RANGES, ETAG, HeaderMap, HeaderValue, LAST_MODIFIED};
 use std::hash::{DefaultHasher, Hasher};
 
-pub(crate) use tag_suffix::{lists, restore_if_match};
+pub(crate) use tag_suffix::{if_none_match_contains, restore_if_match};
 
 /// `ETag` and `Last-Modified` of a response that a module has received.
 #[derive(Clone, Default)]
