@@ -59,7 +59,9 @@ impl LocalUsers {
 
 /// Parses an `htpasswd` file. Warnings do not quote invalid lines, which may contain a password.
 fn parse(bytes: Vec<u8>, warnings: &mut Vec<String>) -> Consumers {
-    let text = decode(&bytes);
+    // A byte order mark selects UTF-16, which Windows PowerShell writes.
+    let (text, _, _) = encoding_rs::UTF_8.decode(&bytes);
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut names = HashSet::new();
     let mut users = Vec::new();
     for (index, line) in text.lines().enumerate() {
@@ -100,18 +102,4 @@ fn parse(bytes: Vec<u8>, warnings: &mut Vec<String>) -> Consumers {
     }
     // The names are unique, so there are no duplicates.
     Consumers::new(users).unwrap_or_default()
-}
-
-/// Decodes UTF-8, or the UTF-16 that Windows PowerShell writes. All line ends become LF.
-fn decode(bytes: &[u8]) -> String {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
-        String::from_utf16_lossy(&units.collect::<Vec<_>>())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    text.replace("\r\n", "\n").replace('\r', "\n")
 }

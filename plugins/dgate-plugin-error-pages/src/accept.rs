@@ -1,14 +1,16 @@
 //! Content negotiation between a JSON error and a custom error page, based on `Accept` (RFC 9110
 //! §12.5.1).
 
+use dgate_core::content::{essence, weighted_items};
+use http::HeaderValue;
+
 /// Whether the client prefers JSON to the page's media type, by quality value and then by
 /// specificity.
-pub(crate) fn prefers_json(accept: &[u8], page: &[u8]) -> bool {
-    let accept = String::from_utf8_lossy(accept).to_ascii_lowercase();
+pub(crate) fn prefers_json(accept: &HeaderValue, page: &[u8]) -> bool {
     let page = &*media_type(page);
-    let json = preference(&accept, "application/*", is_json);
+    let json = preference(accept, "application/*", is_json);
     let group = format!("{}/*", page.split('/').next().unwrap_or_default());
-    !is_json(page) && json.quality > 0 && json > preference(&accept, &group, |name| name == page)
+    !is_json(page) && json.quality > 0 && json > preference(accept, &group, |name| name == page)
 }
 
 /// Whether serving a page of this type depends on `Accept`. JSON pages are served to all clients.
@@ -18,9 +20,7 @@ pub(crate) fn is_negotiable(page: &[u8]) -> bool {
 
 /// A `Content-Type` in lower case and without its parameters.
 fn media_type(content_type: &[u8]) -> String {
-    let text = String::from_utf8_lossy(content_type);
-    let name = text.split(';').next().unwrap_or_default();
-    name.trim().to_ascii_lowercase()
+    essence(&String::from_utf8_lossy(content_type)).to_ascii_lowercase()
 }
 
 fn is_json(name: &str) -> bool {
@@ -37,10 +37,9 @@ struct Preference {
 }
 
 /// The preference from the most specific range that matches a type.
-fn preference(accept: &str, group: &str, is_type: impl Fn(&str) -> bool) -> Preference {
-    let ranges = accept.split(',').filter_map(|range| {
-        let mut parts = range.split(';').map(str::trim);
-        let name = parts.next()?;
+fn preference(accept: &HeaderValue, group: &str, is_type: impl Fn(&str) -> bool) -> Preference {
+    let ranges = weighted_items(accept).filter_map(|(name, weight)| {
+        let name = &*String::from_utf8_lossy(name).to_ascii_lowercase();
         let specificity = if is_type(name) {
             2
         } else if name == group {
@@ -50,9 +49,8 @@ fn preference(accept: &str, group: &str, is_type: impl Fn(&str) -> bool) -> Pref
         } else {
             return None;
         };
-        let quality = parts.find_map(|part| part.strip_prefix("q=")?.parse::<f32>().ok());
         Some(Preference {
-            quality: (quality.unwrap_or(1.0) * 1000.0) as u16,
+            quality: (weight * 1000.0) as u16,
             specificity,
         })
     });
@@ -84,11 +82,15 @@ mod tests {
             ("text/html;q=0, */*", true),
         ] {
             assert_eq!(
-                prefers_json(accept.as_bytes(), b"text/html; charset=utf-8"),
+                prefers_json(
+                    &HeaderValue::from_static(accept),
+                    b"text/html; charset=utf-8"
+                ),
                 json,
                 "{accept}"
             );
         }
-        assert!(!prefers_json(b"application/json", b"application/json"));
+        let json = HeaderValue::from_static("application/json");
+        assert!(!prefers_json(&json, b"application/json"));
     }
 }

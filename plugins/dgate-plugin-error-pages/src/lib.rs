@@ -181,7 +181,7 @@ impl Pages {
             response.headers_mut().append(header::VARY, name);
         }
         if let Some(accept) = &accept
-            && accept::prefers_json(accept.as_bytes(), page.content_type())
+            && accept::prefers_json(accept, page.content_type())
         {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 
 use crate::remote::RemotePage;
 use bytes::Bytes;
+use dgate_core::content::file_media_type;
 use dgate_core::placeholder::{Escape, Template};
 use dgate_core::plugin::WatchedFile;
 use dgate_core::transform::{HeaderOperations, Operations};
@@ -118,8 +119,7 @@ impl PreparedPage {
         let has_configured_type = page.content_type.is_some();
         let content_type = page.content_type.unwrap_or_else(|| match &page.file {
             // Omit the charset, because it would override an encoding declared inside the file.
-            Some(file) => mime_guess::from_path(file)
-                .first_raw()
+            Some(file) => file_media_type(&file.to_string_lossy())
                 .unwrap_or("text/html")
                 .to_owned(),
             None => "text/html; charset=utf-8".to_owned(),

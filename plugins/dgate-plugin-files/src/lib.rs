@@ -30,7 +30,7 @@ mod root;
 mod tags;
 mod variants;
 
-use dgate_core::content::FromFiles;
+use dgate_core::content::{FromFiles, file_media_type};
 use dgate_core::layer::rewrite::{original_path, trailing_slash_redirect, upstream_path};
 use dgate_core::plugin::{Behavior, CacheRole};
 use dgate_core::transform::{HeaderOperations, Operations};
@@ -41,7 +41,7 @@ use dgate_core::{
 use downloads::Prefix;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use media_types::{MediaTypes, media_type};
+use media_types::MediaTypes;
 use names::{Candidate, candidates, decode_name, has_hidden_name, sanitize_path};
 use origin::RedirectOrigin;
 use respond::Responder;
@@ -668,5 +668,5 @@ fn is_asset(name: &str, headers: &HeaderMap) -> bool {
     let is_page = |text: &str| text.contains("text/html");
     let wants_json = accept.is_some_and(|accept| accept.contains("json"));
     !accept.is_some_and(is_page)
-        && (wants_json || media_type(name).is_some_and(|known| !is_page(known)))
+        && (wants_json || file_media_type(name).is_some_and(|known| !is_page(known)))
 }

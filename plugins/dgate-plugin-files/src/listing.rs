@@ -2,6 +2,7 @@
 
 use crate::names::sanitize_path;
 use crate::root::Root;
+use dgate_core::placeholder::escape_html;
 use dgate_core::{Body, Response};
 use http::{HeaderValue, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -77,11 +78,4 @@ fn line(item: &Item) -> String {
     let link = utf8_percent_encode(&item.name, ESCAPED_IN_LINKS);
     let text = escape_html(&item.name);
     format!("<li><a href=\"{link}{slash}\">{text}{slash}</a>\n")
-}
-
-/// The result is safe between tags, but not in an attribute.
-fn escape_html(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
 }

@@ -1,19 +1,9 @@
 //! Chooses a file's `Content-Type` by its extension.
 
 use dgate_core::FieldError;
+use dgate_core::content::file_media_type;
 use http::HeaderValue;
 use std::collections::BTreeMap;
-
-/// IANA media types that override outdated entries in `mime_guess`. Video players depend on them.
-const MEDIA_TYPE_OVERRIDES: [(&str, &str); 7] = [
-    ("m3u8", "application/vnd.apple.mpegurl"),
-    ("m4s", "video/iso.segment"),
-    ("map", "application/json"),
-    ("otf", "font/otf"),
-    ("ts", "video/mp2t"),
-    ("woff", "font/woff"),
-    ("yaml", "application/yaml"),
-];
 
 /// The key of `types` that stands for all unlisted files.
 const OTHERS: &str = "*";
@@ -74,20 +64,10 @@ impl MediaTypes {
     }
 }
 
-/// The built-in media type for the extension of a file.
-pub(crate) fn media_type(name: &str) -> Option<&'static str> {
-    let (_, extension) = name.rsplit_once('.')?;
-    let mut registered = MEDIA_TYPE_OVERRIDES.iter();
-    match registered.find(|(value, _)| extension.eq_ignore_ascii_case(value)) {
-        Some((_, media_type)) => Some(media_type),
-        None => mime_guess::from_ext(extension).first_raw(),
-    }
-}
-
 /// Returns the media type, adding a charset for text that browsers would otherwise read as Latin-1.
 /// HTML, XML and CSS can declare their own encoding.
 fn built_in_content_type(name: &str) -> Option<HeaderValue> {
-    Some(HeaderValue::from_static(match media_type(name)? {
+    Some(HeaderValue::from_static(match file_media_type(name)? {
         "text/plain" => "text/plain; charset=utf-8",
         "text/markdown" => "text/markdown; charset=utf-8",
         "text/javascript" | "application/javascript" => "text/javascript; charset=utf-8",

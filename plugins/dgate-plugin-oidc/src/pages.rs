@@ -1,5 +1,6 @@
 //! Builds the plugin's redirects and HTML pages, and detects browser navigations.
 
+use dgate_core::placeholder::escape_html;
 use dgate_core::{Body, Error, ErrorKind, Exchange, Request, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 
@@ -116,19 +117,12 @@ pub(crate) fn redirect(
     Ok(response)
 }
 
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('"', "&quot;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-}
-
 /// Renders a page. `Referer` is disabled because the callback URL contains the authorization code.
 fn html(sentence: &str, link: &Link, footer: &str) -> String {
-    let sentence = escape(sentence);
-    let url = escape(&link.url);
+    let sentence = escape_html(sentence);
+    let url = escape_html(&link.url);
     let label = link.label;
-    let footer = escape(footer);
+    let footer = escape_html(footer);
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta name=\"viewport\" content=\"width=device-width\">\n\
          <meta name=\"color-scheme\" content=\"light dark\">\n<meta name=\"referrer\" content=\"no-referrer\">\n\

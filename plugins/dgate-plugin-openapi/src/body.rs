@@ -4,13 +4,13 @@
 //! waits for the complete body and `check` validates it against the schema.
 
 use crate::document::{Document, entries};
-use crate::media::{essence, has_form_charset, has_parameters_of, includes, is_json, parameters};
+use crate::media::{has_form_charset, has_parameters_of, includes, is_json, parameters};
 use crate::parameters::{Form, ShapeCache};
 use crate::recording::Recording;
 use crate::schema::{SchemaCompiler, SchemaId, Schemas};
 use crate::violation::{Violation, rejection, with_body_violation};
 use bytes::Bytes;
-use dgate_core::content::{JsonBody, is_encoded, media_type};
+use dgate_core::content::{JsonBody, essence, is_encoded, media_type};
 use dgate_core::json_schema::Instance;
 use dgate_core::{Error, ErrorKind, Exchange, Request, query};
 use http::{HeaderMap, Version, header};

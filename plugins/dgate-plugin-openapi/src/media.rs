@@ -1,14 +1,10 @@
 //! Matches request media types and charsets against the types that an OpenAPI document declares.
 
+use dgate_core::content::essence;
 use http::{HeaderMap, header};
 
 /// Java's HTTP clients declare Latin-1 for forms by default.
 const FORM_CHARSETS: [&str; 5] = ["utf-8", "utf8", "us-ascii", "iso-8859-1", "windows-1252"];
-
-/// A media type without its parameters.
-pub(crate) fn essence(media_type: &str) -> &str {
-    media_type.split(';').next().unwrap_or_default().trim()
-}
 
 /// The names and values of a media type's parameters, except `charset`, which selects no schema.
 pub(crate) fn parameters(media_type: &str) -> impl Iterator<Item = (&str, &str)> {

@@ -1,11 +1,11 @@
 //! Mock responses, which are prepared when the document is compiled.
 
 use crate::document::{Document, NodeId, entries, node_id};
-use crate::media::{essence, is_json};
+use crate::media::is_json;
 use crate::sample::{self, PatternSamples};
 use crate::violation::{Violation, rejection};
 use bytes::Bytes;
-use dgate_core::content::list_items;
+use dgate_core::content::{essence, list_items};
 use dgate_core::{Error, ErrorKind};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use serde_json::Value;

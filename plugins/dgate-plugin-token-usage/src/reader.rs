@@ -6,6 +6,7 @@ use crate::events::EventReader;
 use crate::frames::FrameReader;
 use crate::tracker::UsageTracker;
 use bytes::Bytes;
+use dgate_core::content::essence;
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 
@@ -32,7 +33,7 @@ impl ResponseReader {
             .get(CONTENT_TYPE)
             .and_then(|value| value.to_str().ok());
         let value = value.unwrap_or("text/plain").to_ascii_lowercase();
-        match value.split(';').next().unwrap_or_default().trim() {
+        match essence(&value) {
             "text/event-stream" => Self::Events(EventReader::new(strips_usage_event)),
             "application/vnd.amazon.eventstream" => Self::Frames(FrameReader::default()),
             "application/x-ndjson" | "application/jsonl" | "application/stream+json" => {

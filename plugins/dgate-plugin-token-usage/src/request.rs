@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use dgate_core::body::with_read_timeout;
-use dgate_core::content::{invalidate_body_headers, is_encoded, list_items};
+use dgate_core::content::{accepted_encodings, invalidate_body_headers, is_encoded};
 use dgate_core::{Body, BoxError, Error, Exchange, Request};
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue};
@@ -21,20 +21,14 @@ pub(crate) fn accept_readable_codings(headers: &mut HeaderMap, will_change_strea
     if !headers.contains_key(ACCEPT_ENCODING) {
         return;
     }
-    let accepts_gzip = list_items(headers, ACCEPT_ENCODING).any(is_accepted_gzip);
+    let accepts_gzip = accepted_encodings(headers)
+        .any(|(name, weight)| name.eq_ignore_ascii_case(b"gzip") && weight > 0.0);
     let coding = if accepts_gzip && !will_change_stream {
         "gzip"
     } else {
         "identity"
     };
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(coding));
-}
-
-fn is_accepted_gzip(item: &[u8]) -> bool {
-    let item = String::from_utf8_lossy(item).to_ascii_lowercase();
-    let (name, weight) = item.split_once(';').unwrap_or((&item, ""));
-    let weight = weight.trim().trim_start_matches("q=");
-    name.trim() == "gzip" && weight.parse() != Ok(0.0)
 }
 
 /// Sets or removes `stream_options.include_usage` in a streaming request. Returns whether the body

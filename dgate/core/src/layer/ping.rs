@@ -21,7 +21,7 @@
 //! ```
 
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
-use crate::content::is_signed;
+use crate::content::{ContentType, is_signed};
 use crate::exchange::CallRecord;
 use crate::exchange::Exchange;
 use crate::pipeline::{Answer, CompatibleService, Pipeline};
@@ -175,11 +175,8 @@ fn is_gemini_stream(path: &str) -> bool {
 }
 
 fn is_event_stream_type(media_type: &[u8]) -> bool {
-    let name = media_type
-        .split(|byte| *byte == b';')
-        .next()
-        .unwrap_or_default();
-    name.trim_ascii().eq_ignore_ascii_case(b"text/event-stream")
+    let name = ContentType(media_type).name();
+    name.eq_ignore_ascii_case(b"text/event-stream")
 }
 
 fn is_plain_event_stream(response: &Response) -> bool {

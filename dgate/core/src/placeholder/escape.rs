@@ -1,5 +1,6 @@
 //! Escapes placeholder values for their output context, to prevent injection by clients.
 
+use crate::content::essence;
 use http::{HeaderName, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode_byte};
 
@@ -48,8 +49,7 @@ impl Escape {
 
     /// Returns the escaping mode for a body with the given `Content-Type`.
     pub fn from_content_type(content_type: &str) -> Self {
-        let media_type = content_type.split(';').next().unwrap_or_default();
-        let media_type = media_type.trim().to_ascii_lowercase();
+        let media_type = essence(content_type).to_ascii_lowercase();
         match &*media_type {
             script if script.ends_with("json") || script.ends_with("script") => Self::Json,
             markup if markup.ends_with("html") || markup.ends_with("xml") => Self::Html,
@@ -102,6 +102,13 @@ impl Quoting {
             Self::InsideQuotes => Self::OutsideQuotes,
         }
     }
+}
+
+/// Escapes text for HTML or XML. The result is safe between tags and in a quoted attribute.
+pub fn escape_html(text: &str) -> String {
+    let mut escaped = Vec::with_capacity(text.len());
+    push_to_html(&mut escaped, text.as_bytes());
+    String::from_utf8_lossy(&escaped).into_owned()
 }
 
 fn push_to_html(out: &mut Vec<u8>, value: &[u8]) {

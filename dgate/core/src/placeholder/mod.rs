@@ -22,7 +22,7 @@ mod tls;
 mod url;
 pub(crate) mod values;
 
-pub use escape::Escape;
+pub use escape::{Escape, escape_html};
 pub(crate) use foreign::foreign_variable;
 pub(crate) use foreign::{GROUP_HINT, unknown_parameter};
 pub use name::PlaceholderError;

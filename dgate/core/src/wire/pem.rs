@@ -148,7 +148,8 @@ impl Block {
 
 fn blocks(text: &[u8]) -> Result<Vec<Block>, PemError> {
     const DASHES: &str = "-----";
-    let text = decoded(text);
+    // A byte order mark selects UTF-16, which Windows PowerShell writes.
+    let (text, _, _) = encoding_rs::UTF_8.decode(text);
     let mut rest = &*text;
     let mut blocks = Vec::new();
     while let Some((_, after_begin)) = rest.split_once("-----BEGIN ") {
@@ -174,17 +175,6 @@ fn blocks(text: &[u8]) -> Result<Vec<Block>, PemError> {
         rest = after;
     }
     Ok(blocks)
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
-fn decoded(text: &[u8]) -> String {
-    let unit: fn([u8; 2]) -> u16 = match text {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8_lossy(text).into_owned(),
-    };
-    let units = text.chunks_exact(2).map(|two| unit([two[0], two[1]]));
-    String::from_utf16_lossy(&units.collect::<Vec<_>>())
 }
 
 /// The first element of a DER value (X.690 §8.1), or the whole value if it has no such structure.

@@ -8,6 +8,7 @@ use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, lchown};
 use std::path::Path;
+use walkdir::WalkDir;
 
 /// The permission bits for users that are neither the owner nor in the group.
 pub(super) const OTHERS_MASK: u32 = 0o007;
@@ -103,13 +104,11 @@ pub(super) fn set_owner_and_gitignore(path: &Path) {
     for name in [".gitignore", "lock", "next", "state", CREATED_MARK] {
         chown_to_directory_owner(&path.join(name));
     }
-    let mut folders = vec![path.join("state")];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-            chown_to_directory_owner(&entry.path());
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                folders.push(entry.path());
-            }
-        }
+    for entry in WalkDir::new(path.join("state"))
+        .min_depth(1)
+        .into_iter()
+        .flatten()
+    {
+        chown_to_directory_owner(entry.path());
     }
 }

@@ -6,7 +6,8 @@
 
 use super::tree::{Fields, Node};
 use crate::document::join;
-use crate::media::{essence, is_json};
+use crate::media::is_json;
+use dgate_core::content::essence;
 use http::StatusCode;
 use serde_json::json;
 use std::collections::{BTreeSet, HashSet};

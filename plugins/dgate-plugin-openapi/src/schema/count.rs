@@ -5,7 +5,8 @@
 //! `translate` has the exact count, which also includes the variants of a schema.
 
 use super::keywords::{holds_list, holds_map, holds_schema};
-use crate::media::{essence, is_json};
+use crate::media::is_json;
+use dgate_core::content::essence;
 use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, HashMap, HashSet};

@@ -2,7 +2,9 @@
 //! applications still send Latin-1.
 
 use super::content_type::ContentType;
+use encoding_rs::WINDOWS_1252;
 use http::HeaderMap;
+use std::borrow::Cow;
 
 const UTF_8_LABELS: [&str; 3] = ["utf-8", "utf8", "us-ascii"];
 const LATIN_1_LABELS: [&str; 7] = [
@@ -13,14 +15,6 @@ const LATIN_1_LABELS: [&str; 7] = [
     "latin-1",
     "windows-1252",
     "cp1252",
-];
-
-/// The characters of Windows-1252 from 0x80 to 0x9F. Browsers use them for Latin-1 too.
-const WINDOWS_1252: [char; 32] = [
-    '\u{20ac}', '\u{81}', '\u{201a}', '\u{192}', '\u{201e}', '\u{2026}', '\u{2020}', '\u{2021}',
-    '\u{2c6}', '\u{2030}', '\u{160}', '\u{2039}', '\u{152}', '\u{8d}', '\u{17d}', '\u{8f}',
-    '\u{90}', '\u{2018}', '\u{2019}', '\u{201c}', '\u{201d}', '\u{2022}', '\u{2013}', '\u{2014}',
-    '\u{2dc}', '\u{2122}', '\u{161}', '\u{203a}', '\u{153}', '\u{9d}', '\u{17e}', '\u{178}',
 ];
 
 /// A declared charset, ordered from the most to the least supported.
@@ -63,12 +57,9 @@ fn is_utf_7(label: &[u8]) -> bool {
     name == b"u7" || name.windows(4).any(|part| part == b"utf7")
 }
 
-pub(super) fn decode_latin_1(bytes: &[u8]) -> String {
-    let characters = bytes.iter().map(|&byte| match byte {
-        0x80..=0x9f => WINDOWS_1252[usize::from(byte - 0x80)],
-        _ => char::from(byte),
-    });
-    characters.collect()
+/// Decodes Latin-1 as Windows-1252, as browsers do.
+pub(super) fn decode_latin_1(bytes: &[u8]) -> Cow<'_, str> {
+    WINDOWS_1252.decode_without_bom_handling(bytes).0
 }
 
 /// Replaces the non-ASCII characters of a JSON document with `\u` escapes.

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue};
 
 /// One media type with its parameters.
 #[derive(Clone, Copy)]
-pub(crate) struct ContentType<'a>(&'a [u8]);
+pub(crate) struct ContentType<'a>(pub(crate) &'a [u8]);
 
 impl<'a> ContentType<'a> {
     pub(crate) fn in_headers(headers: &'a HeaderMap) -> impl Iterator<Item = Self> {
@@ -34,7 +34,7 @@ impl<'a> ContentType<'a> {
     }
 
     /// The type and subtype, without parameters.
-    pub(super) fn name(self) -> &'a [u8] {
+    pub(crate) fn name(self) -> &'a [u8] {
         let name = self.0.split(|byte| *byte == b';').next();
         name.unwrap_or_default().trim_ascii()
     }
@@ -62,6 +62,12 @@ impl<'a> ContentType<'a> {
             }
         })
     }
+}
+
+/// Returns a media type without its parameters: `text/html` for `text/html; charset=utf-8`. The
+/// case is unchanged.
+pub fn essence(media_type: &str) -> &str {
+    media_type.split(';').next().unwrap_or_default().trim()
 }
 
 /// Returns a message's media type, with its parameters. A repeated type counts once. Returns `None`

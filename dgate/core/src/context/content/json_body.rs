@@ -147,7 +147,7 @@ impl JsonBody {
         let bytes = self.without_byte_order_mark();
         match std::str::from_utf8(bytes) {
             Ok(text) => Some(Cow::Borrowed(text)),
-            Err(_) if self.charset == Charset::Latin1 => Some(Cow::Owned(decode_latin_1(bytes))),
+            Err(_) if self.charset == Charset::Latin1 => Some(decode_latin_1(bytes)),
             Err(_) => None,
         }
     }

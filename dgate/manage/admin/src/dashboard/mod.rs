@@ -11,11 +11,12 @@ use super::call::ApiResult;
 use super::problem::ApiError;
 use axum::response::IntoResponse;
 use bytes::Bytes;
+use dgate_core::content::accepted_encodings;
 use dgate_model::config::AdminConfig;
 use dgate_typescript::{Language, transpile};
 use files::{FILES, PAGE};
 use flate2::{Compression, write::GzEncoder};
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, header};
 use sha2::{Digest, Sha256};
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -147,11 +148,6 @@ fn media_type(name: &str) -> &'static str {
 
 /// Whether `Accept-Encoding` names gzip with a weight above 0.
 fn accepts_gzip(headers: &HeaderMap) -> bool {
-    let lines = headers.get_all(header::ACCEPT_ENCODING).iter();
-    let lines = lines.map(HeaderValue::to_str).filter_map(Result::ok);
-    lines.flat_map(|line| line.split(',')).any(|item| {
-        let (coding, weight) = item.split_once(';').unwrap_or((item, "q=1"));
-        let weight = weight.split_once('=').map(|(_, q)| q.trim().parse::<f32>());
-        coding.trim().eq_ignore_ascii_case("gzip") && matches!(weight, Some(Ok(q)) if q > 0.0)
-    })
+    accepted_encodings(headers)
+        .any(|(name, weight)| name.eq_ignore_ascii_case(b"gzip") && weight > 0.0)
 }

@@ -9,7 +9,7 @@ use super::call::{ApiResult, Call};
 use super::problem::ApiError;
 use axum::response::IntoResponse;
 use dgate_api::messages::AnyQuery;
-use dgate_core::content::list_items;
+use dgate_core::content::weighted_items;
 use dgate_gateway::Gateway;
 use dgate_store::{DiskStatus, StoreError};
 use dgate_telemetry::metrics::Format;
@@ -72,18 +72,9 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
 
 /// Returns the highest `q` value that a header assigns to `name`.
 fn quality(headers: &HeaderMap, header: HeaderName, name: &str) -> Option<f32> {
-    let qualities = list_items(headers, header).filter_map(|item| {
-        let mut parts = item.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
-        if !parts.next()?.eq_ignore_ascii_case(name.as_bytes()) {
-            return None;
-        }
-        Some(
-            parts
-                .find_map(|part| str::from_utf8(part.strip_prefix(b"q=")?).ok()?.parse().ok())
-                .unwrap_or(1.0),
-        )
-    });
-    qualities.reduce(f32::max)
+    let items = headers.get_all(header).into_iter().flat_map(weighted_items);
+    let matching = items.filter(|(listed, _)| listed.eq_ignore_ascii_case(name.as_bytes()));
+    matching.map(|(_, weight)| weight).reduce(f32::max)
 }
 
 /// Updates the metrics that are sampled on export rather than recorded per request.

@@ -1,59 +1,32 @@
 //! Converts JSONC to JSON. Comments and trailing commas are replaced with spaces, so that parse
 //! errors keep their original positions.
 
-/// Blanks out comments and trailing commas.
+use jsonc_parser::tokens::Token;
+use jsonc_parser::{Scanner, ScannerOptions};
+
+/// Blanks out comments and trailing commas. From the first invalid token on, the text is left for
+/// the JSON parser to reject.
 pub(crate) fn to_json(text: &str) -> String {
-    let mut json: Vec<char> = Vec::with_capacity(text.len());
-    // The index of the last comma, if only whitespace has followed it.
+    let mut json = String::with_capacity(text.len());
+    let mut copied = 0;
+    // The index of the last token, if it is a comma.
     let mut open_comma = None;
-    let mut rest = text;
-    while let Some(first) = rest.chars().next() {
-        if let Some(length) = comment_length(rest) {
-            json.extend(
-                rest[..length]
-                    .chars()
-                    .map(|c| if matches!(c, '\r' | '\n') { c } else { ' ' }),
-            );
-            rest = &rest[length..];
+    let mut scanner = Scanner::new(text, &ScannerOptions::default());
+    while let Ok(Some(token)) = scanner.scan() {
+        // The token with the whitespace before it.
+        let source = &text[copied..scanner.token_end()];
+        copied = scanner.token_end();
+        if matches!(token, Token::CommentLine(_) | Token::CommentBlock(_)) {
+            json += &source.replace(|c| c != '\r' && c != '\n', " ");
             continue;
         }
-        if let (']' | '}', Some(at)) = (first, open_comma) {
-            json[at] = ' ';
+        if let (Token::CloseBrace | Token::CloseBracket, Some(at)) = (&token, open_comma) {
+            json.replace_range(at..=at, " ");
         }
-        if !first.is_whitespace() {
-            open_comma = (first == ',').then_some(json.len());
-        }
-        let length = if first == '"' {
-            string_length(rest)
-        } else {
-            first.len_utf8()
-        };
-        json.extend(rest[..length].chars());
-        rest = &rest[length..];
+        json += source;
+        open_comma = (token == Token::Comma).then_some(json.len() - 1);
     }
-    json.into_iter().collect()
-}
-
-/// Returns the length of a leading comment. An unterminated comment is left for the JSON parser to
-/// reject.
-fn comment_length(text: &str) -> Option<usize> {
-    if text.starts_with("//") {
-        return Some(text.find(['\r', '\n']).unwrap_or(text.len()));
-    }
-    let end = text.strip_prefix("/*")?.find("*/")?;
-    Some(end + "/**/".len())
-}
-
-/// Returns the length of a leading string literal, including its quotes.
-fn string_length(text: &str) -> usize {
-    let mut is_escaped = false;
-    for (at, c) in text.char_indices().skip(1) {
-        if c == '"' && !is_escaped {
-            return at + 1;
-        }
-        is_escaped = c == '\\' && !is_escaped;
-    }
-    text.len()
+    json + &text[copied..]
 }
 
 #[cfg(test)]

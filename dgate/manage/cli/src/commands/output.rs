@@ -1,7 +1,8 @@
 //! Command output: human-readable text, JSON and YAML, terminal colours, and escaping of untrusted
 //! strings.
 
-use std::io::{self, IsTerminal, Write};
+use anstream::{AutoStream, ColorChoice};
+use std::io::{self, Write};
 
 use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
@@ -149,8 +150,7 @@ pub(super) struct Colors(bool);
 
 impl Colors {
     pub(super) fn for_stdout() -> Self {
-        let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty());
-        Self(!is_disabled && io::stdout().is_terminal())
+        Self(AutoStream::choice(&io::stdout()) != ColorChoice::Never)
     }
 
     #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::bundler::{Content, Embedded};
 use dgate_js::ModuleFile;
 use dgate_model::config::Problem;
 use std::path::{Path, PathBuf};
+use walkdir::{DirEntry, WalkDir};
 
 /// Each embedded file adds an esbuild argument, and the OS limits the command line's length.
 const MAX_EMBEDDED: usize = 2000;
@@ -58,10 +59,7 @@ pub(super) fn embedded(file: &WranglerFile, main: &Path) -> Result<Embedded, Vec
         .canonicalize()
         .map_err(unreadable)?;
     let main = main.canonicalize().map_err(unreadable)?;
-    for path in project_files(&root)
-        .into_iter()
-        .filter(|path| *path != main)
-    {
+    for path in project_files(&root).filter(|path| *path != main) {
         let name = format!("/{}", path.strip_prefix(&root).unwrap_or(&path).display());
         if let Some((_, content)) = path_globs.iter().find(|(glob, _)| matches(glob, &name)) {
             embedded.0.insert(path, *content);
@@ -77,21 +75,19 @@ pub(super) fn embedded(file: &WranglerFile, main: &Path) -> Result<Embedded, Vec
 }
 
 /// Lists files recursively, skipping `node_modules`, hidden folders and symlinks.
-fn project_files(root: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    let mut folders = vec![root.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-            let name = entry.file_name();
-            let is_skipped = name == "node_modules" || name.as_encoded_bytes().starts_with(b".");
-            match entry.file_type() {
-                Ok(kind) if kind.is_file() => files.push(entry.path()),
-                Ok(kind) if kind.is_dir() && !is_skipped => folders.push(entry.path()),
-                _ => {}
-            }
-        }
-    }
-    files
+fn project_files(root: &Path) -> impl Iterator<Item = PathBuf> {
+    let is_skipped = |entry: &DirEntry| {
+        let name = entry.file_name();
+        entry.file_type().is_dir()
+            && (name == "node_modules" || name.as_encoded_bytes().starts_with(b"."))
+    };
+    let entries = WalkDir::new(root).min_depth(1).into_iter();
+    let entries = entries
+        .filter_entry(move |entry| !is_skipped(entry))
+        .flatten();
+    entries
+        .filter(|entry| entry.file_type().is_file())
+        .map(DirEntry::into_path)
 }
 
 /// Whether a glob matches the end of a path that starts with `/`. As in wrangler, `*` also matches

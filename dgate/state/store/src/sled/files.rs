@@ -5,6 +5,7 @@ use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
+use walkdir::WalkDir;
 
 /// The name of the temporary file in `state` that is used for atomic writes. Every startup deletes
 /// it.
@@ -61,10 +62,9 @@ pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
 
 /// Returns the total size of a directory tree. Files with unreadable metadata count as empty.
 pub(super) fn size_of_folder(path: &Path) -> u64 {
-    let entries = fs::read_dir(path).into_iter().flatten().flatten();
-    let size = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => size_of_folder(&entry.path()),
-        found => found.map_or(0, |file| file.len()),
-    };
-    entries.map(size).sum()
+    let entries = WalkDir::new(path).min_depth(1).into_iter().flatten();
+    let files = entries.filter(|entry| !entry.file_type().is_dir());
+    files
+        .map(|file| file.metadata().map_or(0, |found| found.len()))
+        .sum()
 }

@@ -2,7 +2,7 @@
 
 use super::{AssetRequest, empty};
 use bytes::Bytes;
-use dgate_core::content::{cut_to_range, list_items};
+use dgate_core::content::{cut_to_range, file_media_type, list_items};
 use dgate_core::{Body, Response};
 use http::header::{self, HeaderValue};
 use http::{Method, StatusCode};
@@ -10,21 +10,6 @@ use std::sync::Arc;
 
 /// Makes browsers revalidate on every use. They receive 304 if the file is unchanged.
 const REVALIDATE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
-
-/// The extensions for which `mime_guess` has no type, or an outdated one.
-const MEDIA_TYPE_OVERRIDES: [(&str, &str); 11] = [
-    ("cjs", "text/javascript"),
-    ("ico", "image/vnd.microsoft.icon"),
-    ("m3u8", "application/vnd.apple.mpegurl"),
-    ("map", "application/json"),
-    ("mjs", "text/javascript"),
-    ("otf", "font/otf"),
-    ("ts", "video/mp2t"),
-    ("woff", "font/woff"),
-    ("xml", "application/xml"),
-    ("yaml", "text/yaml"),
-    ("yml", "text/yaml"),
-];
 
 pub(super) struct File {
     content: Bytes,
@@ -89,14 +74,7 @@ impl File {
 }
 
 fn media_type(path: &str) -> Option<HeaderValue> {
-    let (_, extension) = path.rsplit_once('.')?;
-    let type_override = MEDIA_TYPE_OVERRIDES
-        .iter()
-        .find(|(known, _)| extension.eq_ignore_ascii_case(known));
-    let name = match type_override {
-        Some(&(_, name)) => name,
-        None => mime_guess::from_ext(extension).first_raw()?,
-    };
+    let name = file_media_type(path)?;
     let charset = if name.starts_with("text/") {
         "; charset=utf-8"
     } else {

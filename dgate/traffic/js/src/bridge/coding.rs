@@ -13,6 +13,7 @@ use async_compression::tokio::bufread::{
 };
 use async_compression::zstd::DParameter;
 use bytes::BytesMut;
+use dgate_core::content::weighted_items;
 use dgate_core::{Body, Error, ErrorKind};
 use futures_util::{TryStreamExt, stream};
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderValue};
@@ -248,27 +249,15 @@ fn formats(accept_encoding: &HeaderValue) -> impl Iterator<Item = Format> {
 }
 
 fn allowed_names(accept_encoding: &HeaderValue) -> impl Iterator<Item = &str> {
-    accept_encoding
-        .to_str()
-        .unwrap_or("")
-        .split(',')
-        .filter_map(|entry| {
-            let (name, weight) = entry.split_once(';').unwrap_or((entry, ""));
-            let is_rejected = weight
-                .split_once('=')
-                .is_some_and(|(_, q)| q.trim().parse() == Ok(0.0_f32));
-            if is_rejected {
-                return None;
-            }
-            Some(name.trim())
-        })
+    let allowed = weighted_items(accept_encoding).filter(|(_, weight)| *weight > 0.0);
+    allowed.filter_map(|(name, _)| str::from_utf8(name).ok())
 }
 
 /// Whether `Accept-Encoding` allows a coding that a module could not decode, such as one with a
 /// shared dictionary.
 pub(super) fn offers_unsupported(headers: &HeaderMap) -> bool {
     // Some clients still offer `compress`, but servers no longer use it.
-    const HARMLESS: [&str; 4] = ["", "*", "compress", "identity"];
+    const HARMLESS: [&str; 3] = ["*", "compress", "identity"];
     let mut names = headers
         .get_all(ACCEPT_ENCODING)
         .iter()

@@ -19,6 +19,7 @@ mod queue;
 mod record;
 
 use crate::ring::{LogLayer, LogRing};
+use anstream::{AutoStream, ColorChoice};
 pub use brief::{SourceExcerpt, SourceLines};
 use dgate_core::layer::trace::access::divert;
 use dgate_core::layer::trace::policy;
@@ -95,7 +96,7 @@ fn start(
         format: config.format,
         terminal: terminal || is_compact,
         is_compact,
-        color: terminal && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty()),
+        color: AutoStream::choice(&std::io::stderr()) != ColorChoice::Never,
     };
     let ring = LogRing::default();
     let queue =

@@ -73,15 +73,12 @@ fn check(input: &[u8]) {
 }
 
 fn check_text(text: &str) {
-    // Skip a leading NUL, because a UTF-16 byte order mark followed by NUL is detected as UTF-32.
-    if !text.starts_with('\0') {
-        let with_bom = format!("\u{feff}{text}");
-        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-            let encoded: Vec<u8> = with_bom.encode_utf16().flat_map(bytes).collect();
-            assert_eq!(decode(&encoded).as_deref(), Ok(text));
-        }
-        assert_eq!(decode(with_bom.as_bytes()).as_deref(), Ok(text));
+    let with_bom = format!("\u{feff}{text}");
+    for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+        let encoded: Vec<u8> = with_bom.encode_utf16().flat_map(bytes).collect();
+        assert_eq!(decode(&encoded).as_deref(), Ok(text));
     }
+    assert_eq!(decode(with_bom.as_bytes()).as_deref(), Ok(text));
     for keeps_crlf in [false, true] {
         let normalized = normalize_newlines(text, keeps_crlf);
         assert_eq!(normalize_newlines(&normalized, keeps_crlf), normalized);

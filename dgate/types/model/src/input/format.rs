@@ -1,7 +1,9 @@
 //! Parses YAML, JSON or TOML to a tree of values.
 
-use super::diagnostic::Diagnostic;
+use super::diagnostic::{Diagnostic, Lines};
+use super::text::normalize_newlines;
 use super::tree::Node;
+use std::borrow::Cow;
 use std::path::Path;
 
 /// A supported configuration file format.
@@ -33,8 +35,7 @@ impl Format {
 /// Returns the first syntax error, or all duplicate keys and values that JSON cannot represent.
 /// Empty YAML input parses as null.
 pub fn parse(text: &str, format: Format) -> Result<Node, Vec<Diagnostic>> {
-    // TOML keeps CRLF in multi-line strings, which may be secrets.
-    let text = &*super::text::normalize_newlines(text, matches!(format, Format::Toml));
+    let text = &*normalize(text, format)?;
     let parsed = match format {
         Format::Yaml => super::yaml::parse(text),
         Format::Json => super::json::parse(text),
@@ -48,7 +49,7 @@ pub(crate) fn parse_json_into(
     text: &str,
     sink: super::tree::Sink<'_>,
 ) -> Result<Node, Vec<Diagnostic>> {
-    super::json::parse_into(&super::text::normalize_newlines(text, false), Some(sink))
+    super::json::parse_into(&normalize(text, Format::Json)?, Some(sink))
 }
 
 /// Like [`parse`], but accepts multiple YAML documents. Items of `documents` may be streamed to
@@ -58,7 +59,7 @@ pub(crate) fn parse_all(
     format: Format,
     sink: super::tree::Sink<'_>,
 ) -> Result<Vec<Node>, Vec<Diagnostic>> {
-    let text = &*super::text::normalize_newlines(text, matches!(format, Format::Toml));
+    let text = &*normalize(text, format)?;
     // JSON from a pipe has no extension, and the YAML parser would keep all its tokens in memory.
     let is_json = || text.trim_start().starts_with('{') && super::json::check(text).is_ok();
     let parsed = match format {
@@ -69,6 +70,20 @@ pub(crate) fn parse_all(
         Format::Toml => super::toml::parse(text).map(|document| vec![document]),
     };
     parsed.map_err(|errors| with_likely_cause(errors, text, format))
+}
+
+/// Normalizes the line endings. A byte order mark at the start of a later line is an error, because
+/// it would become an invisible part of a key.
+fn normalize(text: &str, format: Format) -> Result<Cow<'_, str>, Vec<Diagnostic>> {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    // TOML keeps CRLF in multi-line strings, which may be secrets.
+    let text = normalize_newlines(text, format == Format::Toml);
+    if let Some(line_end) = text.find("\n\u{feff}") {
+        let span = Lines::new(&text).span(line_end + 1);
+        let detail = "the line starts with a byte order mark (U+FEFF), perhaps from joining files: remove it";
+        return Err(vec![Diagnostic::new("", span, detail)]);
+    }
+    Ok(text)
 }
 
 fn with_likely_cause(mut errors: Vec<Diagnostic>, text: &str, format: Format) -> Vec<Diagnostic> {

@@ -5,7 +5,8 @@
 //! ignored, and time and memory use are linear in the map's size.
 
 use data_encoding::BASE64_NOPAD;
-use serde::Deserialize;
+use swc_sourcemap::vlq::{generate_vlq_segment, parse_vlq_segment};
+use swc_sourcemap::{RawToken, SourceMap};
 
 /// The prefix of an inline source map comment.
 pub const COMMENT: &str = "//# sourceMappingURL=data:";
@@ -14,15 +15,11 @@ pub const COMMENT: &str = "//# sourceMappingURL=data:";
 const MAX_NAME: usize = 300;
 
 /// Maximum number of files. A map with more is invalid.
-const MAX_FILES: usize = 50_000;
+const MAX_FILES: u32 = 50_000;
 
 /// The number of entries per delta-encoded block. A lookup finds its block by binary search and
 /// decodes from there.
 const ENTRIES_PER_BLOCK: usize = 32;
-
-/// The digits of base 64.
-const BASE64_DIGITS: &[u8; 64] =
-    b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /// Maps positions in a bundle to the files that it was made from.
 #[derive(Debug)]
@@ -31,11 +28,18 @@ pub struct InlineMap {
     files: Vec<Box<str>>,
     /// Indices into `files`, sorted by name.
     sorted: Vec<usize>,
-    /// For each block of [`ENTRIES_PER_BLOCK`] entries, its first position in the bundle and its
-    /// offset in `data`.
-    blocks: Vec<((u32, u32), usize)>,
-    /// The entries in bundle order, delta-encoded within each block at about six bytes per entry.
-    data: Box<[u8]>,
+    /// The entries in bundle order, at about six bytes each. [`SourceMap`] needs 28, and every
+    /// active module keeps its map.
+    blocks: Vec<Block>,
+}
+
+/// Up to [`ENTRIES_PER_BLOCK`] entries.
+#[derive(Debug)]
+struct Block {
+    /// The position of the first entry in the bundle.
+    start: (u32, u32),
+    /// The five numbers of each entry as VLQ, relative to the previous entry.
+    differences: Box<str>,
 }
 
 /// A mapping from a generated position to an original one. Lines and columns start at 0.
@@ -46,10 +50,48 @@ struct Entry {
     original: (u32, u32),
 }
 
-#[derive(Deserialize)]
-struct SourceMapJson {
-    sources: Vec<Option<String>>,
-    mappings: String,
+impl Block {
+    fn new(tokens: &[RawToken]) -> Option<Self> {
+        let mut differences = Vec::with_capacity(5 * tokens.len());
+        let mut last = [0; 5];
+        for token in tokens {
+            let values = [
+                token.dst_line,
+                token.dst_col,
+                token.src_id,
+                token.src_line,
+                token.src_col,
+            ];
+            for (before, value) in last.iter_mut().zip(values) {
+                // The library wraps a negative position around.
+                let value = i64::from(i32::try_from(value).ok()?);
+                differences.push(value - std::mem::replace(before, value));
+            }
+        }
+        let first = tokens.first()?;
+        Some(Self {
+            start: (first.dst_line, first.dst_col),
+            differences: generate_vlq_segment(&differences).ok()?.into(),
+        })
+    }
+
+    fn entries(&self) -> Vec<Entry> {
+        let differences = parse_vlq_segment(&self.differences).unwrap_or_default();
+        let mut values = [0; 5];
+        let entries = differences.chunks_exact(5).map(|differences| {
+            for (value, difference) in values.iter_mut().zip(differences) {
+                *value += difference;
+            }
+            let [line, column, file, original_line, original_column] =
+                values.map(|value| value as u32);
+            Entry {
+                generated: (line, column),
+                file,
+                original: (original_line, original_column),
+            }
+        });
+        entries.collect()
+    }
 }
 
 impl InlineMap {
@@ -58,69 +100,38 @@ impl InlineMap {
         let line = source.trim_end().rsplit('\n').next()?;
         let (_, encoded) = line.strip_prefix(COMMENT)?.split_once(";base64,")?;
         let json = BASE64_NOPAD.decode(encoded.trim_end_matches('=').as_bytes());
-        let fields: SourceMapJson = serde_json::from_slice(&json.ok()?).ok()?;
-        let count = fields.sources.len();
-        if count > MAX_FILES {
+        let mut map = SourceMap::from_slice(&json.ok()?).ok()?;
+        if map.get_source_count() > MAX_FILES {
             return None;
         }
-        let entries = decode_mappings(&fields.mappings, count)?;
-        let names = fields.sources.into_iter().map(Option::unwrap_or_default);
-        let files: Vec<_> = names.map(|name| file_name(&name)).collect();
+        // File names are relative to the bundle.
+        map.set_source_root(None::<String>);
+        let files: Vec<_> = map.sources().map(|name| file_name(name)).collect();
         let mut sorted: Vec<_> = (0..files.len()).collect();
         sorted.sort_unstable_by_key(|at| &files[*at]);
-        let mut blocks = Vec::new();
-        let mut data = Vec::new();
-        let mut last = [0; 5];
-        for (at, entry) in entries.iter().enumerate() {
-            if at.is_multiple_of(ENTRIES_PER_BLOCK) {
-                blocks.push((entry.generated, data.len()));
-                last = [0; 5];
-            }
-            let from = entry.generated;
-            let to = entry.original;
-            write_differences(
-                &mut data,
-                &mut last,
-                [from.0, from.1, entry.file, to.0, to.1],
-            );
-        }
-        if blocks.is_empty() {
+        let mapped = map.tokens().filter(|token| token.has_source());
+        let tokens: Vec<_> = mapped.map(|token| token.get_raw_token()).collect();
+        if tokens.is_empty() {
             return None;
         }
+        let blocks = tokens.chunks(ENTRIES_PER_BLOCK).map(Block::new);
         Some(Self {
             files,
             sorted,
-            blocks,
-            data: data.into(),
+            blocks: blocks.collect::<Option<_>>()?,
         })
     }
 
     /// The entries from the start of a block to the end of the bundle.
     fn entries_from(&self, block: usize) -> impl Iterator<Item = Entry> {
-        self.blocks.iter().skip(block).flat_map(|(_, offset)| {
-            let mut rest = &self.data[*offset..];
-            let mut values = [0_i64; 5];
-            let next = move || {
-                for value in &mut values {
-                    *value += read_vlq(&mut rest)?;
-                }
-                let [line, column, file, original_line, original_column] =
-                    values.map(|value| value as u32);
-                Some(Entry {
-                    generated: (line, column),
-                    file,
-                    original: (original_line, original_column),
-                })
-            };
-            std::iter::from_fn(next).take(ENTRIES_PER_BLOCK)
-        })
+        self.blocks.iter().skip(block).flat_map(Block::entries)
     }
 
     /// Maps a position in the bundle to its original file and position. Lines and columns start
     /// at 1.
     pub fn original(&self, line: u32, column: u32) -> Option<(&str, (u32, u32))> {
         let target = (line.checked_sub(1)?, column.saturating_sub(1));
-        let after = self.blocks.partition_point(|(first, _)| *first <= target);
+        let after = self.blocks.partition_point(|block| block.start <= target);
         let mut entries = self.entries_from(after.saturating_sub(1)).peekable();
         let before = std::iter::from_fn(|| entries.next_if(|e| e.generated <= target)).last();
         // A column before the first entry of its line is indentation.
@@ -162,30 +173,24 @@ impl InlineMap {
 /// Builds the source map comment for code generated from one file. `lines` contains each generated
 /// line's mappings as zero-based `[column, original line, original column]`.
 pub fn comment(file: &str, lines: impl IntoIterator<Item = Vec<[u32; 3]>>) -> String {
-    let mut mappings = Vec::new();
-    let mut last = [0; 4];
-    for entries in lines {
-        last[0] = 0;
-        for (at, [column, original_line, original_column]) in entries.into_iter().enumerate() {
-            if at > 0 {
-                mappings.push(b',');
-            }
-            write_differences(
-                &mut mappings,
-                &mut last,
-                [column, 0, original_line, original_column],
-            );
+    let mut tokens = Vec::new();
+    for (dst_line, entries) in (0..).zip(lines) {
+        for [dst_col, src_line, src_col] in entries {
+            tokens.push(RawToken {
+                dst_line,
+                dst_col,
+                src_line,
+                src_col,
+                src_id: 0,
+                name_id: u32::MAX,
+                is_range: false,
+            });
         }
-        mappings.push(b';');
     }
-    let json = serde_json::json!({
-        "version": 3,
-        "sources": [file.replace('%', "%25")],
-        "names": [],
-        "mappings": String::from_utf8_lossy(&mappings),
-    });
-    let encoded = data_encoding::BASE64.encode(json.to_string().as_bytes());
-    format!("{COMMENT}application/json;base64,{encoded}\n")
+    let sources = vec![file.replace('%', "%25").into()];
+    let map = SourceMap::new(None, tokens, Vec::new(), sources, None);
+    let url = map.to_data_url().expect("writing to memory cannot fail");
+    format!("//# sourceMappingURL={url}\n")
 }
 
 /// Sanitizes a source URL so that it fits in a stack frame and cannot be confused with the engine's
@@ -198,73 +203,6 @@ fn file_name(url: &str) -> Box<str> {
     let name = name.replace(char::is_control, "?").replace(" (", "_(");
     let start = name.ceil_char_boundary(name.len().saturating_sub(MAX_NAME));
     name[start..].trim().trim_start_matches("./").into()
-}
-
-fn decode_mappings(mappings: &str, files: usize) -> Option<Vec<Entry>> {
-    let mut entries = Vec::new();
-    // Each number is the difference from the previous one: column, file, original line, original
-    // column, name.
-    let mut values = [0_i64; 5];
-    for (line, segments) in mappings.split(';').enumerate() {
-        values[0] = 0;
-        for segment in segments.split(',') {
-            let mut rest = segment.as_bytes();
-            let mut count = 0;
-            while !rest.is_empty() {
-                let value = values.get_mut(count)?;
-                *value = value.checked_add(read_vlq(&mut rest)?)?;
-                count += 1;
-            }
-            // A segment with fewer than four fields has no original position.
-            if count < 4 {
-                continue;
-            }
-            let value = |at: usize| u32::try_from(values[at]).ok();
-            entries.push(Entry {
-                generated: (u32::try_from(line).ok()?, value(0)?),
-                file: value(1).filter(|file| (*file as usize) < files)?,
-                original: (value(2)?, value(3)?),
-            });
-        }
-    }
-    entries.sort_by_key(|entry| entry.generated);
-    Some(entries)
-}
-
-/// Appends the deltas between `values` and `last`, encoded for [`read_vlq`].
-fn write_differences<const N: usize>(text: &mut Vec<u8>, last: &mut [u32; N], values: [u32; N]) {
-    for (value, before) in values.into_iter().zip(std::mem::replace(last, values)) {
-        let mut bits = (u64::from(value.abs_diff(before)) << 1) | u64::from(value < before);
-        while bits >= 32 {
-            text.push(BASE64_DIGITS[((bits & 31) | 32) as usize]);
-            bits >>= 5;
-        }
-        text.push(BASE64_DIGITS[bits as usize]);
-    }
-}
-
-/// Reads a Base64 VLQ number, which has five bits per digit and its sign in the lowest bit.
-fn read_vlq(text: &mut &[u8]) -> Option<i64> {
-    let mut bits = 0_i64;
-    // Seven digits (35 bits) are enough for a 32-bit value and its sign. The bit with value 32
-    // marks a continuation.
-    for shift in (0..35).step_by(5) {
-        let (&digit, rest) = text.split_first()?;
-        *text = rest;
-        let digit = match digit {
-            b'A'..=b'Z' => digit - b'A',
-            b'a'..=b'z' => digit - b'a' + 26,
-            b'0'..=b'9' => digit - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        bits |= i64::from(digit & 31) << shift;
-        if digit < 32 {
-            return Some((bits >> 1) * (1 - 2 * (bits & 1)));
-        }
-    }
-    None
 }
 
 #[cfg(test)]
@@ -291,6 +229,16 @@ mod tests {
         assert_eq!(map.original(4, 90), Some(("a.ts", (2, 1))));
         assert_eq!(map.original(0, 0), None);
         assert!(map.has("lib/b c.ts") && !map.has("b.ts"));
+    }
+
+    #[test]
+    fn reads_its_own_comment_across_blocks() {
+        let lines = (0..100).map(|line| vec![[0, 200 - line, 0], [8, line, 3]]);
+        let map = InlineMap::from_source(&comment("50%20.ts", lines)).unwrap();
+        for line in 1..=100 {
+            assert_eq!(map.original(line, 8), Some(("50%20.ts", (202 - line, 1))));
+            assert_eq!(map.original(line, 9), Some(("50%20.ts", (line, 4))));
+        }
     }
 
     #[test]

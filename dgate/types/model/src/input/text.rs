@@ -1,7 +1,8 @@
 //! Decodes text from files, stdin and Admin API request bodies, using the same rules for all:
 //!
 //! - A byte order mark (BOM) is removed.
-//! - UTF-16, which Windows PowerShell writes, is converted to UTF-8. Other encodings are rejected.
+//! - UTF-16 with a BOM, which Windows PowerShell writes, is converted to UTF-8. Other encodings are
+//!   rejected.
 //! - Line endings are preserved, because a secret or module may depend on them. Only YAML, JSON and
 //!   TOML are normalized with `normalize_newlines`, and line-based files are read with
 //!   [`numbered_lines`].
@@ -10,6 +11,8 @@ use std::borrow::Cow;
 use std::fmt;
 use std::io::{self, Read};
 use std::path::Path;
+
+use encoding_rs::{Encoding, UTF_8};
 
 use super::der::conversion_advice;
 use super::diagnostic::{Lines, Span};
@@ -35,16 +38,31 @@ impl fmt::Display for DecodeError {
 }
 
 impl DecodeError {
-    /// The error for a certificate or key in a binary format, if the bytes are one.
-    fn from_der(bytes: &[u8]) -> Option<Self> {
-        Some(Self {
-            span: Span::NONE,
-            cause: conversion_advice(bytes)?,
-        })
+    /// Explains why [`to_text`] rejected the bytes.
+    fn new(bytes: &[u8]) -> Self {
+        if let Some(cause) = conversion_advice(bytes) {
+            let span = Span::NONE;
+            return Self { span, cause };
+        }
+        let (text, encoding, _) = UTF_8.decode(bytes);
+        if starts_with_nul(&text) {
+            let cause =
+                "the text is UTF-32, or UTF-16 without a byte order mark: save the file as UTF-8";
+            return Self::after("", cause);
+        }
+        if text.starts_with(BYTE_ORDER_MARK) {
+            return Self::after("", "the text has two byte order marks: remove one");
+        }
+        let valid = text.split(char::REPLACEMENT_CHARACTER).next();
+        let cause = if encoding == UTF_8 {
+            "the text is not UTF-8: save the file as UTF-8"
+        } else {
+            "the text starts as UTF-16, but is damaged or continues in another encoding: save the file as UTF-8"
+        };
+        Self::after(valid.unwrap_or_default(), cause)
     }
 
     fn after(valid: &str, cause: &'static str) -> Self {
-        let valid = valid.trim_start_matches(BYTE_ORDER_MARK);
         let span = Lines::new(valid).span(valid.len());
         Self { span, cause }
     }
@@ -58,95 +76,46 @@ impl From<DecodeError> for io::Error {
 
 /// Decodes bytes as text. UTF-8 input is not copied.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
-    match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(DecodeError::after(
-            "",
-            "the text is UTF-32: save the file as UTF-8",
-        )),
-        [0xff, 0xfe, ..] => utf16(bytes, u16::from_le_bytes).map(Cow::Owned),
-        [0xfe, 0xff, ..] => utf16(bytes, u16::from_be_bytes).map(Cow::Owned),
-        _ => match unmarked_utf16(bytes) {
-            Some(text) => Ok(Cow::Owned(text)),
-            None => utf8(bytes).map(Cow::Borrowed),
-        },
-    }
+    to_text(bytes).ok_or_else(|| DecodeError::new(bytes))
 }
 
-fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        if let Some(binary) = DecodeError::from_der(bytes) {
-            return binary;
-        }
-        let valid = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
-        DecodeError::after(&valid, "the text is not UTF-8: save the file as UTF-8")
-    })?;
-    // Remove repeated BOMs, which a BOM-unaware tool may have added.
-    Ok(text.trim_start_matches(BYTE_ORDER_MARK))
+fn to_text(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    let (encoding, mark_length) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark_length..]);
+    // Both would otherwise become part of a secret without an error.
+    text.filter(|text| !starts_with_nul(text) && !text.starts_with(BYTE_ORDER_MARK))
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
-    const INVALID_UTF16: &str = "the text starts as UTF-16, but is damaged or continues in another encoding: save the file as UTF-8";
-    let mut text = String::with_capacity(bytes.len() / 2);
-    let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
-    for c in char::decode_utf16(units) {
-        match c {
-            Ok(BYTE_ORDER_MARK) if text.is_empty() => {}
-            Ok(c) => text.push(c),
-            Err(_) => return Err(DecodeError::after(&text, INVALID_UTF16)),
-        }
-    }
-    match bytes.len() % 2 {
-        0 => Ok(text),
-        _ => Err(DecodeError::after(&text, INVALID_UTF16)),
-    }
-}
-
-/// Detects UTF-16 without a BOM by two leading ASCII characters. Input with control characters is
-/// assumed to be binary.
-fn unmarked_utf16(bytes: &[u8]) -> Option<String> {
-    let text = match bytes {
-        [1..=0x7f, 0, 1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0, 1..=0x7f, 0, 1..=0x7f, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => return None,
-    };
-    let is_binary = |c: char| c.is_control() && !c.is_whitespace();
-    text.ok().filter(|text| !text.contains(is_binary))
+/// ASCII in a wider encoding is also valid UTF-8, with NUL between the characters.
+fn starts_with_nul(text: &str) -> bool {
+    text.chars().take(2).any(|c| c == '\0')
 }
 
 /// Converts text to UTF-8 without a BOM. Undecodable input is returned unchanged, so that its
 /// parser can report the error.
 pub fn clean(mut bytes: Vec<u8>) -> Vec<u8> {
-    let mark_bytes = match decode(&bytes) {
-        Ok(Cow::Owned(text)) => return text.into_bytes(),
-        Ok(Cow::Borrowed(text)) => bytes.len() - text.len(),
-        Err(_) => 0,
+    let mark_bytes = match to_text(&bytes) {
+        Some(Cow::Owned(text)) => return text.into_bytes(),
+        Some(Cow::Borrowed(text)) => bytes.len() - text.len(),
+        None => 0,
     };
     bytes.drain(..mark_bytes);
     bytes
 }
 
-/// Converts CR to LF, and CRLF too unless `keeps_crlf` is set. Also removes the BOMs that
-/// concatenating files leaves at the start of lines.
+/// Converts CR to LF, and CRLF too unless `keeps_crlf` is set.
 pub(crate) fn normalize_newlines(text: &str, keeps_crlf: bool) -> Cow<'_, str> {
-    let text = text.trim_start_matches(BYTE_ORDER_MARK);
-    if !text.contains('\r') && !text.contains("\n\u{feff}") {
+    if !text.contains('\r') {
         return Cow::Borrowed(text);
     }
-    let lines: Vec<_> = text
-        .split("\r\n")
-        .map(|part| part.replace('\r', "\n"))
-        .collect();
-    let text = lines.join(if keeps_crlf { "\r\n" } else { "\n" });
-    let lines = text.split_inclusive('\n');
-    Cow::Owned(
-        lines
-            .map(|line| line.trim_start_matches(BYTE_ORDER_MARK))
-            .collect(),
-    )
+    let parts = text.split("\r\n").map(|part| part.replace('\r', "\n"));
+    let parts: Vec<_> = parts.collect();
+    Cow::Owned(parts.join(if keeps_crlf { "\r\n" } else { "\n" }))
 }
 
 /// Iterates over lines, numbered from 1 and terminated by LF, CRLF or CR. A BOM marks where two
-/// files were concatenated, so it also splits a line, without changing its number.
+/// files were concatenated, so it also splits a line, without changing its number. It cannot be an
+/// error here, because stored modules contain such `_headers` and `_redirects`.
 pub fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = text.split("\r\n").flat_map(|part| part.split(['\r', '\n']));
     let numbered = (1..).zip(lines);
@@ -174,13 +143,14 @@ pub fn read_argument(file: &str) -> io::Result<String> {
     }
 }
 
-/// Reads a file with [`clean`]. A certificate or key in a binary format is an error.
+/// Reads a file with [`clean`]. Invalid UTF-8 passes, because the text around a PEM block may be in
+/// any encoding, but a binary certificate or key and a wider encoding are errors.
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let bytes = std::fs::read(path)?;
-    if std::str::from_utf8(&bytes).is_err()
-        && let Some(binary) = DecodeError::from_der(&bytes)
-    {
-        return Err(binary.into());
+    let is_unusable =
+        || conversion_advice(&bytes).is_some() || starts_with_nul(&UTF_8.decode(&bytes).0);
+    if to_text(&bytes).is_none() && is_unusable() {
+        return Err(DecodeError::new(&bytes).into());
     }
     Ok(clean(bytes))
 }

@@ -3,13 +3,14 @@
 use super::surroundings::ASSUMED;
 use crate::kubernetes::objects::{ApiObject, DGATE_GROUP, ObjectKey, ObjectKind};
 use crate::kubernetes::store::Store;
-use dgate_model::config::{Format, parse};
+use dgate_model::config::{Format, parse, text};
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use walkdir::WalkDir;
 
 const MAX_FILE_BYTES: u64 = 256 << 20;
 const STANDARD_INPUT: &str = "-";
@@ -37,14 +38,33 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<Manifests, String> {
 }
 
 impl Manifests {
+    /// Adds a file, or the YAML and JSON files below a directory, except for hidden ones. Links to
+    /// directories are left out, because they can form a cycle.
     fn add_path(&mut self, path: &Path) -> Result<(), String> {
-        let describe = |error: io::Error| format!("cannot read {}: {error}", path.display());
-        if path.is_dir() {
-            for entry in list_directory(path).map_err(describe)? {
-                self.add_path(&entry)?;
-            }
-            return Ok(());
+        if !path.is_dir() {
+            return self.add_file(path);
         }
+        let entries = WalkDir::new(path)
+            .min_depth(1)
+            .sort_by_file_name()
+            .into_iter();
+        for entry in
+            entries.filter_entry(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
+        {
+            let entry =
+                entry.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+            let file = entry.path();
+            if matches!(Format::from_path(file), Some(Format::Yaml | Format::Json))
+                && file.is_file()
+            {
+                self.add_file(file)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_file(&mut self, path: &Path) -> Result<(), String> {
+        let describe = |error: io::Error| format!("cannot read {}: {error}", path.display());
         let text = read_text(path).map_err(describe)?;
         for (first_line, document) in documents(&text) {
             match parse(&document, Format::Yaml) {
@@ -146,34 +166,18 @@ fn encode_string_data(secret: &mut Value) {
     secret["data"] = data.into();
 }
 
-/// Returns the subdirectories and the YAML and JSON files, except for hidden ones. Links to
-/// directories are left out, because they can form a cycle.
-fn list_directory(path: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = Vec::new();
-    for entry in std::fs::read_dir(path)? {
-        let entry = entry?;
-        let path = entry.path();
-        let is_manifest = matches!(Format::from_path(&path), Some(Format::Yaml | Format::Json));
-        let is_hidden = entry.file_name().to_string_lossy().starts_with('.');
-        if !is_hidden && (entry.file_type()?.is_dir() || (is_manifest && path.is_file())) {
-            paths.push(path);
-        }
-    }
-    paths.sort();
-    Ok(paths)
-}
-
 fn read_text(path: &Path) -> io::Result<String> {
     let source: Box<dyn Read> = if path == Path::new(STANDARD_INPUT) {
         Box::new(io::stdin())
     } else {
         Box::new(File::open(path)?)
     };
-    let text = io::read_to_string(source.take(MAX_FILE_BYTES + 1))?;
-    if text.len() as u64 > MAX_FILE_BYTES {
+    let mut bytes = Vec::new();
+    source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(io::Error::other("it exceeds 256 MiB: split it"));
     }
-    Ok(text)
+    Ok(text::decode(&bytes)?.into_owned())
 }
 
 /// Splits a YAML stream, as kubectl does. Returns each document with the number of its first line.
@@ -181,7 +185,7 @@ fn documents(text: &str) -> Vec<(usize, String)> {
     let mut documents = Vec::new();
     let mut first_line = 1;
     let mut document = String::new();
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').split_inclusive('\n')) {
+    for (number, line) in (1..).zip(text.split_inclusive('\n')) {
         let rest = line.strip_prefix("---").map(str::trim);
         if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('#')) {
             documents.push((first_line, std::mem::take(&mut document)));

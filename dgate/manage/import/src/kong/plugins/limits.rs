@@ -1,6 +1,7 @@
 //! Translates Kong's rate limiting and request size limiting plugins.
 
 use super::PluginTranslator;
+use dgate_core::units::Duration;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -64,11 +65,7 @@ impl Limit {
 }
 
 pub(crate) fn duration(seconds: i64) -> String {
-    let units = [("d", DAY), ("h", 3600), ("m", 60)];
-    match units.iter().find(|(_, length)| seconds % length == 0) {
-        Some((unit, length)) => format!("{}{unit}", seconds / length),
-        None => format!("{seconds}s"),
-    }
+    Duration::from_secs(seconds.unsigned_abs()).to_string()
 }
 
 pub(super) fn rate(translator: &mut PluginTranslator) -> Result<(), String> {

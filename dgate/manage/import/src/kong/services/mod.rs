@@ -10,6 +10,7 @@ use super::set_list;
 use super::variables::has_variable;
 use crate::draft::{Draft, ImportWarning, Kind};
 use address::{Address, split_port};
+use dgate_core::units::Duration;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -186,9 +187,9 @@ impl Service {
         match read {
             _ if attempts < 2 => {}
             Some(read) => {
-                self.settings["timeouts"]["attempt"] = json!(duration(read));
+                self.settings["timeouts"]["attempt"] = json!(Duration::from_millis(read));
                 self.settings["timeouts"]["request"] =
-                    json!(duration(read.saturating_mul(attempts)));
+                    json!(Duration::from_millis(read.saturating_mul(attempts)));
             }
             None => {
                 let text = "`read_timeout` now limits all attempts together: to try the next target when one hangs, set a shorter `timeouts.attempt`";
@@ -285,14 +286,6 @@ fn may_have_public_certificate(origin: &str) -> bool {
     };
     last_label.parse::<u8>().is_err()
         && !has_word("local localhost internal svc lan test consul", last_label)
-}
-
-fn duration(milliseconds: u64) -> String {
-    if milliseconds.is_multiple_of(1000) {
-        format!("{}s", milliseconds / 1000)
-    } else {
-        format!("{milliseconds}ms")
-    }
 }
 
 fn timeout(entity: &Entity, field: &str) -> Result<Option<String>, String> {

@@ -2,6 +2,7 @@
 //! file, and one case per test.
 
 use super::results::{CaseResult, FileResult, Outcome, Totals};
+use dgate_core::placeholder::escape_html;
 use time::format_description::well_known::Rfc3339;
 
 pub(super) fn report(files: &[FileResult]) -> String {
@@ -78,12 +79,8 @@ fn attribute(text: &str) -> String {
 
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
+    for character in escape_html(text).chars() {
         match character {
-            '&' => escaped += "&amp;",
-            '<' => escaped += "&lt;",
-            '>' => escaped += "&gt;",
-            '"' => escaped += "&quot;",
             '\t' | '\n' => escaped.push(character),
             // XML 1.0 cannot contain most of these, even as references.
             '\0'..' ' | '\u{fffe}' | '\u{ffff}' => escaped.extend(character.escape_default()),
