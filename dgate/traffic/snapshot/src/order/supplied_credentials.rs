@@ -13,7 +13,7 @@
 use super::plugin_problems::PluginProblem;
 use super::{ChainMember, PluginOrder};
 use crate::on_request::on_request;
-use dgate_core::authenticate::{claims_identity, original_uri, shown};
+use dgate_core::authenticate::{claims_identity, original_header_values, original_uri};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::SuppliedCredential;
 use dgate_core::internal::placeholder::read_original_head;
@@ -297,7 +297,7 @@ struct FieldValue {
 /// earlier plugin has hidden.
 fn values_at(location: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> {
     if let Fact::Cookie(name) = location {
-        let lines = shown(ctx, req.headers(), &header::COOKIE);
+        let lines = original_header_values(ctx, req.headers(), &header::COOKIE);
         return lines
             .iter()
             .flat_map(cookie::in_line)
@@ -333,7 +333,7 @@ fn values_at(location: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> 
     };
     let mut values = Vec::new();
     for name in &names {
-        for value in shown(ctx, req.headers(), name) {
+        for value in original_header_values(ctx, req.headers(), name) {
             let parts = extract_credential_values(name, &value).into_iter();
             values.extend(parts.map(|part| FieldValue {
                 field: name.to_string(),
