@@ -8,12 +8,12 @@
 pub use dgate_core::upstream::{Balancing, LoadBalancerConfig as LoadBalancer};
 pub use dgate_model::resource::{
     AssetContents, Assets, Bundle, Collection, Consumer, DigestKey, Document, Domain, Endpoint,
-    EnvValue, HtmlHandling, Increment, Isolation, Key, Kind, Language, MAX_ASSET_FILES, MAX_ASSETS,
-    MAX_ID, MAX_SECRET, MAX_SOURCE, Module, ModuleApi, ModuleLimits, Mtls, Namespace,
-    NetPermission, NetPermissionError, NotFoundHandling, OnError, OnRestore, Overlap, Permissions,
-    READ_ONLY, RequireAuth, Route, RunWorkerFirst, Secret, Service, Spec, State, Stored, Stream,
-    StreamTls, TrailingSlash, Visibility, WeightedEndpoint, bundle_schema, read_bundle,
-    write_bundle,
+    EnvValue, HandlerOrder, HtmlHandling, Increment, Isolation, Key, Kind, Language,
+    MAX_ASSET_FILES, MAX_ASSETS, MAX_ID, MAX_SECRET, MAX_SOURCE, Module, ModuleApi, ModuleLimits,
+    Mtls, Namespace, NetPermission, NetPermissionError, NotFoundHandling, OnError, OnRestore,
+    Overlap, Permissions, READ_ONLY, RequireAuth, Route, RunWorkerFirst, Secret, Service, Spec,
+    State, Stored, Stream, StreamTls, TrailingSlash, Visibility, WeightedEndpoint, bundle_schema,
+    read_bundle, write_bundle,
 };
 
 /// Path, host and condition patterns for routes and domains.

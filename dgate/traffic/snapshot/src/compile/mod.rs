@@ -26,6 +26,7 @@ mod dropped_parameters;
 mod env;
 mod error_counters;
 mod errors;
+mod handler_order;
 mod ineffective_plugins;
 #[cfg(feature = "js")]
 mod jobs;

@@ -1,6 +1,7 @@
 //! A namespace: contains resources that can only refer to each other.
 
 use super::declared::Declared;
+use super::handler_order::HandlerOrder;
 use super::is_default;
 use crate::input::{NAME, PluginUse};
 use schemars::JsonSchema;
@@ -21,6 +22,10 @@ pub struct Namespace {
     /// Plugins that run on every route in the namespace, before service and route plugins.
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
+    /// The default for `request_handlers` of the namespace's services and routes. A write that
+    /// omits this field keeps the stored value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_handlers: Option<HandlerOrder>,
     /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,

@@ -2,6 +2,7 @@
 
 use super::access_log::AccessLog;
 use super::declared::Declared;
+use super::handler_order::HandlerOrder;
 use super::rollout::Percent;
 use super::{EnvValue, default_namespace, is_default};
 use crate::input::{NAME, PluginUse, address};
@@ -82,6 +83,11 @@ pub struct Route {
     /// The route's plugins, which run after namespace and service plugins.
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
+    /// Where request handlers run: `listed`, at their position, or `last`, after all other hooks.
+    /// A write that omits this field keeps the stored value. Default: as in the service or the
+    /// namespace, or else `listed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_handlers: Option<HandlerOrder>,
     /// Strips the fixed path prefix, up to the first parameter or wildcard, before forwarding. The
     /// upstream receives the prefix in `X-Forwarded-Prefix`.
     #[serde(default, skip_serializing_if = "is_default")]

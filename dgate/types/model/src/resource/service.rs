@@ -1,6 +1,7 @@
 //! A service: an upstream with its endpoints and settings.
 
 use super::declared::Declared;
+use super::handler_order::HandlerOrder;
 use super::outbound_proxy::OutboundProxy;
 use super::{default_namespace, is_default};
 use crate::input::{NAME, PluginUse};
@@ -135,6 +136,11 @@ pub struct Service {
     /// Plugins that run on every route that uses this service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
+    /// The default for `request_handlers` of the service's routes. It also applies to the service's
+    /// plugins when a module chooses the service. A write that omits this field keeps the stored
+    /// value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_handlers: Option<HandlerOrder>,
     /// Labels for filtering lists. Modules can also read them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,

@@ -104,6 +104,7 @@ impl Stored {
             name: name.to_owned(),
             tags: Vec::new(),
             plugins: Vec::new(),
+            request_handlers: None,
             declared: Default::default(),
         };
         let epoch = OffsetDateTime::UNIX_EPOCH;
