@@ -16,6 +16,8 @@ const IPV4_RANGE = `${OCTET}(\\.${OCTET}){3}(/(3[0-2]|[12]?[0-9]))?`;
 const IPV6_RANGE = `(${GROUP}(:${GROUP}){7}|${GROUPS}::${GROUPS})(/(12[0-8]|1[01][0-9]|[1-9]?[0-9]))?`;
 const RANGE = `^(${IPV4_RANGE}|${IPV6_RANGE})$`;
 
+export const position = "before-auth";
+
 export const configSchema = {
   description: "Rejects the IP addresses that CrowdSec has banned.",
   type: "object",

@@ -7,6 +7,8 @@ import { type Completion, type ConfigSchema, type Context, sleep } from "dgate";
 import { recordFailure, recordSuccess } from "dgate/conditions";
 import { count } from "dgate/metrics";
 
+export const position = "before-auth";
+
 export const configSchema = {
   description: "Sends access records to an HTTP collector.",
   type: "object",

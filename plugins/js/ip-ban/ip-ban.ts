@@ -12,6 +12,8 @@ const GROUPS = `(${GROUP}(:${GROUP}){0,6})?`;
 const IPV4_RANGE = `${OCTET}(\\.${OCTET}){3}(/(3[0-2]|[12]?[0-9]))?`;
 const IPV6_RANGE = `(${GROUP}(:${GROUP}){7}|${GROUPS}::${GROUPS})(/(12[0-8]|1[01][0-9]|[1-9]?[0-9]))?`;
 
+export const position = "before-auth";
+
 export const configSchema = {
   description: "Temporarily bans IP addresses after repeated 401 responses.",
   type: "object",

@@ -124,7 +124,10 @@ function cacheKey({ url, client_id, client_secret, auth_method, scopes, paramete
 
 const sources = new WeakMap<object, TokenSource>();
 
-// Request handlers run after all authentication, so an unauthenticated client never causes a token request.
+// The handler runs directly before the service, so no other plugin sees the token, and a rejected client never causes
+// a token request.
+export const position = "last";
+
 export async function requestHandler(ctx: Context<Config>) {
   const source = sources.get(ctx.config) ?? new TokenSource();
   sources.set(ctx.config, source);

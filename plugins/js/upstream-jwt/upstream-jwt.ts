@@ -97,7 +97,9 @@ export function requestModifier({ config, request }: RequestContext<Config>) {
   return dailyState(config).keys.then((keys) => Response.json({ keys: keys.map(({ jwk }) => jwk) }, { headers }));
 }
 
-// A request handler runs after all authentication, wherever the plugin is listed.
+// The handler runs directly before the service, so other plugins see the client's own header.
+export const position = "last";
+
 export async function requestHandler(ctx: HandlerContext<Config>) {
   const { header } = ctx.config;
   const headers = new Headers(ctx.request.headers);

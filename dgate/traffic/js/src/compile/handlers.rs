@@ -3,6 +3,8 @@
 
 use super::Fault;
 use crate::engine::code::{Exports, Hook};
+use crate::engine::position::{Position, PositionExport};
+use crate::hooks::JsModule;
 use dgate_core::hook::HookSet;
 use dgate_model::resource::{Module, ModuleApi};
 
@@ -29,8 +31,40 @@ pub(super) fn choose(module: &Module, exports: Exports) -> Result<(HookSet, Hook
     Ok((exports.hooks, Hook::RequestHandler))
 }
 
-/// Returns the warning for an exported `fetch` that is never called.
-pub(super) fn unused_fetch(module: &str) -> Fault {
-    let detail = "`fetch` is not called, because the module exports a hook: set `api: workers` if it is the request handler";
-    Fault::new(module, None, detail)
+/// Returns the error for an exported `fetch` that is never called.
+pub(super) fn unused_fetch(module: &JsModule) -> Option<Fault> {
+    let exports = module.0.group.exports().get(module.0.meta.index)?;
+    if !exports.fetch || module.0.handler == Hook::Fetch {
+        return None;
+    }
+    let detail = "`fetch` is not called, because the module exports a hook: set `api: workers` if it is the request handler, or else rename it";
+    Some(Fault::new(&module.0.meta.name, None, detail))
+}
+
+/// Returns the error for a `position` that is meant for the gateway, but has no effect.
+pub(super) fn invalid_position(module: &JsModule) -> Option<Fault> {
+    let hooks = module.exports();
+    let detail = match module.position_export() {
+        PositionExport::NearMiss(position) => format!(
+            "the module's position is misspelled, so it has no effect: write `export const position = \"{}\"`, or rename an unrelated export",
+            position.name()
+        ),
+        // A module without hooks may be a library, whose exports another module passes on.
+        PositionExport::Valid(Position::Last)
+            if hooks != HookSet::NONE && !hooks.contains(HookSet::REQUEST_HANDLER) =>
+        {
+            "`position = \"last\"` moves only a request handler, and the module has none: export a `requestHandler` that calls `ctx.next`, or remove `position`".to_owned()
+        }
+        _ => return None,
+    };
+    Some(Fault::new(&module.0.meta.name, None, detail))
+}
+
+/// Returns the warning for a `position` that may be unrelated to the gateway.
+pub(super) fn unknown_position(module: &JsModule) -> Option<Fault> {
+    if module.position_export() != PositionExport::Unknown || module.plugin_hooks().is_empty() {
+        return None;
+    }
+    let detail = "the export `position` is ignored: expected \"last\" or \"before-auth\". Rename it if it is unrelated";
+    Some(Fault::new(&module.0.meta.name, None, detail))
 }

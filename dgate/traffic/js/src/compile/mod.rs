@@ -25,7 +25,7 @@ mod usage;
 
 use crate::engine::application_store;
 use crate::engine::cache::CacheOwner;
-use crate::engine::code::{Code, HOOKS, Hook, sibling};
+use crate::engine::code::{Code, HOOKS, sibling};
 use crate::engine::env::{Env, Secrets};
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::inspector;
@@ -371,6 +371,7 @@ impl Engine {
             memory: memory.unwrap_or(usize::MAX),
             config_schemas: OnceLock::new(),
             credentials: OnceLock::new(),
+            positions: OnceLock::new(),
             test: None,
             natives: None,
             isolated: self
@@ -535,12 +536,11 @@ impl Engine {
             legacy::warn_about_legacy_api(member, &mut warnings);
             warnings.extend(member.asset_warnings());
         }
-        for (name, module) in &modules {
-            let exports = module.0.group.exports().get(module.0.meta.index);
-            if exports.is_some_and(|exports| exports.fetch) && module.0.handler != Hook::Fetch {
-                warnings.push(handlers::unused_fetch(name));
-            }
-        }
+        warnings.extend(
+            modules
+                .values()
+                .filter_map(|m| handlers::unknown_position(m)),
+        );
         let leases = modules.values().map(|module| module.0.meta.sockets.lease());
         Modules(Arc::new(Compiled {
             _socket_leases: leases.collect(),
@@ -599,6 +599,22 @@ impl Modules {
                 HOOKS.map(|names| names[0]).join("`, `")
             ),
         }
+    }
+
+    /// Returns the exports that can never take effect, which are errors in new input. Used by
+    /// `dgate-snapshot` and `dgate-program`.
+    #[doc(hidden)]
+    pub fn ineffective_exports(&self) -> Vec<Fault> {
+        let modules = self.0.modules.values();
+        modules
+            .flat_map(|module| {
+                [
+                    handlers::unused_fetch(module),
+                    handlers::invalid_position(module),
+                ]
+            })
+            .flatten()
+            .collect()
     }
 
     /// Warnings, for example about an export that looks like a misspelt hook.
@@ -700,6 +716,7 @@ pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>
         memory,
         config_schemas: OnceLock::new(),
         credentials: OnceLock::new(),
+        positions: OnceLock::new(),
         test: test.map(engine_name),
         natives: None,
         isolated: None,

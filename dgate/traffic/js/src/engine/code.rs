@@ -5,6 +5,7 @@ use super::env::Env;
 pub(crate) use super::hook::{HOOKS, Hook};
 use super::host_environment::HostEnvironment;
 use super::inspector::debuggee::Debuggee;
+use super::position::PositionExport;
 use super::raw::{Bytecode, Script};
 use super::resources::{BackgroundIdentities, SocketLifetime};
 use super::source_maps::SourceMaps;
@@ -41,6 +42,8 @@ pub(crate) struct Code {
     pub(crate) config_schemas: OnceLock<Vec<Option<ExportedSchema>>>,
     /// The `credentials` of each module that exports `authenticate`, by index.
     pub(crate) credentials: OnceLock<Vec<Option<serde_json::Value>>>,
+    /// The `position` of each module, by index.
+    pub(crate) positions: OnceLock<Vec<PositionExport>>,
     /// The largest memory limit in the group, in bytes.
     pub(crate) memory: usize,
     /// The CPU time limit for loading all modules.

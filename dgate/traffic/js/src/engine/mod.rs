@@ -66,6 +66,7 @@ pub(super) mod operation;
 mod outages;
 pub(super) mod pausable;
 pub(super) mod plugin_entry;
+pub(super) mod position;
 pub(super) mod profiler;
 pub(super) mod queue;
 pub(super) mod raw;

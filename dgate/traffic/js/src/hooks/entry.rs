@@ -8,6 +8,7 @@ use crate::engine::config_schema::ConfigSchema;
 use crate::engine::credentials;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::plugin_entry::PluginEntry;
+use crate::engine::position::{Position, PositionExport};
 use dgate_core::internal::plugin::DeclaredCredential;
 use dgate_core::{FieldError, HookSet};
 use dgate_model::config::PluginUse;
@@ -47,6 +48,16 @@ impl JsModule {
     pub(super) fn authenticates(&self) -> bool {
         matches!(&self.0.meta.plugin, Some(entry) if entry.authenticates)
     }
+
+    pub(crate) fn position_export(&self) -> PositionExport {
+        self.0.group.position(self.0.meta.index)
+    }
+
+    /// Whether the module exports `position = "last"`.
+    #[allow(dead_code)]
+    pub(super) fn declares_last(&self) -> bool {
+        self.position_export() == PositionExport::Valid(Position::Last)
+    }
 }
 
 // Needed by `dgate-snapshot`, `dgate-admin` and `dgate-program`.
@@ -56,6 +67,11 @@ impl JsModule {
     pub fn exports_authenticate(&self) -> bool {
         let exports = self.0.group.exports().get(self.0.meta.index);
         exports.is_some_and(|exports| exports.authenticate)
+    }
+
+    /// Whether the module exports `position = "before-auth"`.
+    pub fn must_see_rejections(&self) -> bool {
+        self.position_export() == PositionExport::Valid(Position::BeforeAuth)
     }
 
     /// Whether a test run treats the module as a plugin when no mode is specified.

@@ -7,6 +7,7 @@ use crate::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::engine::config_schema::ExportedSchema;
 use crate::engine::glue::Glue;
 use crate::engine::imports;
+use crate::engine::position::PositionExport;
 use crate::engine::raw::{self, Memory};
 use crate::engine::resources::EngineResources;
 use crate::engine::vm::{HookFunctions, Vm, vm};
@@ -89,6 +90,7 @@ pub(super) fn load<'js>(
     let mut hooks: Vec<HookFunctions> = Vec::with_capacity(code.names.len());
     let mut config_schemas = Vec::new();
     let mut credentials = Vec::new();
+    let mut positions = Vec::new();
     for (name, top_level) in code.names.iter().zip(&*code.top_level) {
         let mut exports = evaluate_exports(ctx, code, name)?;
         // The adapters below do not preserve these exports.
@@ -105,6 +107,9 @@ pub(super) fn load<'js>(
                     .as_ref()
                     .and_then(|_| exported_json(ctx, &exports, "credentials")),
             );
+        }
+        if code.positions.get().is_none() {
+            positions.push(PositionExport::read(ctx, &exports));
         }
         if let Some(legacy) = top_level.legacy {
             exports = builtins::v1::adapt(ctx, exports, legacy)?;
@@ -124,6 +129,7 @@ pub(super) fn load<'js>(
     }
     code.config_schemas.get_or_init(|| config_schemas);
     code.credentials.get_or_init(|| credentials);
+    code.positions.get_or_init(|| positions);
     vm.hooks.replace(hooks);
     vm.set_frame(None);
     vm.forget_settled_promises();

@@ -343,6 +343,16 @@ declare module "dgate" {
    */
   export type Credentials = readonly CredentialLocation[];
 
+  /**
+   * Where the module belongs in a route's chain, exported as `position`.
+   *
+   * - `"last"`: the request handler prepares the upstream's request, for example by signing it. It runs directly
+   *   before the service, wherever the module is listed.
+   * - `"before-auth"`: the module must see the requests that other plugins reject. `dgate plugin add` and the dashboard
+   *   list a new entry before those plugins.
+   */
+  export type Position = "last" | "before-auth";
+
   /** A JSON Schema for `ctx.config`, exported as `configSchema`. The `default` of each top-level property is applied. */
   export interface ConfigSchema {
     /** Shown by `dgate get plugin` and in the dashboard. */
@@ -448,6 +458,7 @@ declare module "dgate" {
   export interface Module<Config = any> extends ExportedHandler {
     configSchema?: ConfigSchema;
     credentials?: Credentials;
+    position?: Position;
     authenticate?: Authenticate<Config>;
     requestModifier?: RequestModifier<Config>;
     fetchUpstream?: FetchUpstream<Config>;

@@ -19,6 +19,7 @@ use crate::engine::code::{Code, Exports, HOOKS, Hook};
 use crate::engine::config_schema::ExportedSchema;
 use crate::engine::failure::Failure;
 use crate::engine::module_info::ModuleInfo;
+use crate::engine::position::PositionExport;
 use crate::engine::queue::{EnginePermit, on_worker};
 use crate::engine::resources::SocketLifetime;
 use crate::engine::services::Services;
@@ -361,6 +362,12 @@ impl Group {
     /// The `credentials` export of the module with this index.
     pub(crate) fn credentials(&self, index: usize) -> Option<&serde_json::Value> {
         self.code.credentials.get()?.get(index)?.as_ref()
+    }
+
+    /// The `position` export of the module with this index.
+    pub(crate) fn position(&self, index: usize) -> PositionExport {
+        let position = self.code.positions.get().and_then(|all| all.get(index));
+        position.copied().unwrap_or_default()
     }
 
     /// The `configSchema` of the module with this index.
