@@ -11,18 +11,14 @@ fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     text.encode_utf16().flat_map(to_bytes).collect()
 }
 
-/// Returns `text` in UTF-8 with zero, one and two byte order marks (BOM), and in UTF-16 with and
-/// without one.
+/// Returns `text` in UTF-8 with and without a byte order mark (BOM), and in UTF-16 with one.
 fn encodings(text: &str) -> Vec<Vec<u8>> {
     let with_bom = format!("\u{feff}{text}");
     vec![
         text.into(),
         with_bom.clone().into(),
-        format!("\u{feff}{with_bom}").into(),
         utf16(&with_bom, u16::to_le_bytes),
         utf16(&with_bom, u16::to_be_bytes),
-        utf16(text, u16::to_le_bytes),
-        utf16(text, u16::to_be_bytes),
     ]
 }
 
@@ -82,11 +78,13 @@ fn names_unsupported_encodings() {
     let gateway = gateway();
     let dir = client(&gateway);
 
-    // Latin-1, UTF-32, and UTF-16 with an odd number of bytes.
+    // Latin-1, UTF-32, UTF-16 with an odd number of bytes, and UTF-16 without a mark.
     for (bytes, cause) in [
         (&b"a: 1\nb: gr\xfc\xdf\n"[..], "not UTF-8"),
         (&b"\xff\xfe\0\0a\0\0\0"[..], "is UTF-32"),
         (&b"\xff\xfea\0:\0 "[..], "starts as UTF-16"),
+        (&b"a\0:\0 \0b\0"[..], "UTF-16 without a byte order mark"),
+        (&b"\0a\0:\0 \0b"[..], "UTF-16 without a byte order mark"),
     ] {
         write_bytes(&dir, "a.yaml", bytes);
         let expected = ["a.yaml", cause, "save the file as UTF-8"];
@@ -95,6 +93,25 @@ fn names_unsupported_encodings() {
         assert_fails(&dir, &["apply", "-f", "a.yaml"], 78, &expected);
         assert_fails(&dir, &["put", "secret", "s", "data=@a.yaml"], 1, &expected);
     }
+}
+
+#[test]
+fn rejects_byte_order_mark_inside_file() {
+    let dir = TestDir::new()
+        .file("a.yaml", "version: 1\r\n\u{feff}log: {}\r\n")
+        .file("b.yaml", "\u{feff}\u{feff}version: 1\n");
+    assert_fails(
+        &dir,
+        &["check", "a.yaml"],
+        78,
+        &["a.yaml:2:1", "byte order mark"],
+    );
+    assert_fails(
+        &dir,
+        &["check", "b.yaml"],
+        78,
+        &["b.yaml:1:1", "two byte order marks"],
+    );
 }
 
 #[test]

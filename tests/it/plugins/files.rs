@@ -93,8 +93,9 @@ async fn redirects_folder_to_trailing_slash() {
 
 #[tokio::test]
 async fn derives_content_type_from_extension() {
-    let site = site_dir();
+    let site = site_dir().file(".site/lib.cjs", "");
     let rows = json!([
+        ["GET /lib.cjs", 200, {"content-type": "text/javascript; charset=utf-8"}],
         ["GET /app.js?v=2", 200, {"body": "app.js", "content-type": "text/javascript; charset=utf-8"}],
         ["HEAD /style.css", 200, {"body": "", "content-type": "text/css", "content-length": "9"}],
         ["GET /%C3%BC.svg", 200, {"content-type": "image/svg+xml"}],
@@ -706,7 +707,7 @@ async fn listing_escapes_names_and_omits_hidden_or_outside_files() {
     let expected = [
         r#"<a href="../">../</a>"#,
         r#"<a href="sub/">sub/</a>"#,
-        r#"<a href="%3Cb%3E%22a%3Ab%23.txt">&lt;b&gt;"a:b#.txt</a>"#,
+        r#"<a href="%3Cb%3E%22a%3Ab%23.txt">&lt;b&gt;&quot;a:b#.txt</a>"#,
         r#"<a href="x.txt">x.txt</a>"#,
     ];
     assert_eq!(links, expected);

@@ -245,7 +245,7 @@ fn junit_report_lists_every_result() {
             r#"skipped="1" tests="3" failures="1""#,
             r#"<testcase classname="a.test.ts" name="&lt;group&gt; &gt; passes""#,
             r"<system-out>info  a.test: a &amp; b\",
-            r#"<failure message="expected '&quot;' toBe 1" type="AssertionError">"#,
+            r#"<failure message="expected &#39;&quot;&#39; toBe 1" type="AssertionError">"#,
             "<skipped/>",
             r#"<testcase classname="broken.test.ts" name="broken.test.ts""#,
         ],

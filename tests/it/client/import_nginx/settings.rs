@@ -224,7 +224,7 @@ plugins: [{name: rate-limiting, config: {minute: 5, fault_tolerant: true, error_
     let imported = Imported::from_file(&TestDir::new().file("kong.yaml", kong), "kong.yaml");
     assert_eq!(
         imported.resource("services", "app")["timeouts"],
-        json!({"attempt": "1500ms", "request": "3s", "idle": "1500ms"})
+        json!({"attempt": "1.5s", "request": "3s", "idle": "1.5s"})
     );
     for (field, is_named) in [
         ("write_timeout", true),

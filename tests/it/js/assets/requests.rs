@@ -13,12 +13,21 @@ async fn serves_file_with_media_type() {
     let gateway = serve(
         PATH_ECHO_WORKER,
         json!({}),
-        &["/robots.txt", "/a.js", "/a.png", "/a.unknown"],
+        &[
+            "/robots.txt",
+            "/a.js",
+            "/a.cjs",
+            "/a.yml",
+            "/a.png",
+            "/a.unknown",
+        ],
     );
     let addr = gateway.addr();
     for (path, media_type) in [
         ("/robots.txt", Some("text/plain; charset=utf-8")),
         ("/a.js?v=1", Some("text/javascript; charset=utf-8")),
+        ("/a.cjs", Some("text/javascript; charset=utf-8")),
+        ("/a.yml", Some("application/yaml")),
         ("/a.png", Some("image/png")),
         ("/a.unknown", None),
     ] {

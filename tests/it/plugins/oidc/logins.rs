@@ -103,7 +103,7 @@ async fn links_to_page_instead_of_restarting_login_for_callback_without_cookie()
     let text = page.text();
     assert_eq!(page.status, 400, "{text}");
     assert!(
-        text.contains("href=\"http://shop.test/a?b='c'&amp;d\""),
+        text.contains("href=\"http://shop.test/a?b=&#39;c&#39;&amp;d\""),
         "{text}"
     );
     assert!(other_browser.cookies.is_empty());
