@@ -107,7 +107,10 @@ fn plugins(c: &mut Criterion) {
     let rt = runtime();
     let registry = rt.block_on(async {
         let gateway = DGate::builder().build().await.expect("an empty gateway");
-        gateway.control().registry().clone()
+        dgate_program::inner_gateway(&gateway)
+            .control()
+            .registry()
+            .clone()
     });
     let wrap = |stack: Pipeline, name: &str, config: Value| {
         let entry = registry.get(name).expect("a built-in plugin");
@@ -258,7 +261,10 @@ fn openapi(c: &mut Criterion) {
     let gateway = rt
         .block_on(DGate::builder().build())
         .expect("an empty gateway");
-    let registry = gateway.control().registry().clone();
+    let registry = dgate_program::inner_gateway(&gateway)
+        .control()
+        .registry()
+        .clone();
     let entry = registry.get("openapi").expect("a built-in plugin");
     let body =
         Value::from_iter((0..20).map(|at| (format!("field{at}"), "x".repeat(39)))).to_string();

@@ -5,7 +5,7 @@
 //! measure.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use dgate::store::{Batch, SledStore, Store};
+use dgate_store::{Batch, SledStore, Store};
 use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -17,13 +17,15 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dgate::config::{Environment, Loaded, Node, check};
-use dgate::server::Server;
-use dgate::{Admin, Builder, DGate};
+use dgate::config::Node;
+use dgate::{Admin, Builder, DGate, Server};
+use dgate_control::Control;
+use dgate_model::config::{Environment, Loaded, check};
+use dgate_program::inner_gateway;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
@@ -91,7 +93,7 @@ impl TestGateway {
                     Ok(gateway) => gateway,
                     Err(error) => panic!("the gateway of the test cannot be built:\n{error}"),
                 };
-                let workers = gateway.settings().workers;
+                let workers = inner_gateway(&gateway).settings().workers;
                 let server =
                     Server::start(&gateway, &["127.0.0.1:0"], workers).expect("a free port");
                 let admin = Admin::on("127.0.0.1:0").start(&gateway).await;
@@ -133,6 +135,11 @@ impl TestGateway {
     /// The gateway itself.
     pub fn gateway(&self) -> &DGate {
         &self.gateway
+    }
+
+    /// The gateway's internal control plane, with its state, snapshot and ledger.
+    pub fn control(&self) -> &Arc<Control> {
+        inner_gateway(&self.gateway).control()
     }
 
     /// Sends a request to the Admin API.

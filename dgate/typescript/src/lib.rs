@@ -26,6 +26,8 @@
 //! map), and `extents` (where functions begin and end). `probes` prepares the result for the
 //! debugger.
 
+#![allow(missing_docs, reason = "an inner crate")]
+
 mod accessor;
 mod argument;
 mod collect;

@@ -322,7 +322,7 @@ async fn rollback_does_not_restore_removed_credential() {
     let upstream = TestUpstream::echo();
     let gateway = gateway_with_consumers(&upstream);
     let leaked = add_credential(&gateway, json!({"generate": "key"})).await;
-    let revision_with_key = gateway.gateway().control().state().revision();
+    let revision_with_key = gateway.control().state().revision();
     assert_eq!(
         remove_credential(&gateway, leaked["id"].as_str().unwrap())
             .await

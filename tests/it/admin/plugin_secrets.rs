@@ -127,7 +127,7 @@ async fn get_without_leak(gateway: &TestGateway, path: &str) -> Value {
 /// The route's plugins with their unmasked values, read from the gateway's state.
 fn stored_plugins(gateway: &TestGateway) -> Value {
     let key = dgate::resource::Key::new(dgate::resource::Kind::Route, "default", "all");
-    let state = gateway.gateway().control().state();
+    let state = gateway.control().state();
     state.get(&key).unwrap().spec.to_json()["plugins"].take()
 }
 
@@ -385,10 +385,7 @@ fn cli_preserves_client_secret_without_showing_it() {
     run("plugin add route all request-id --before oidc");
     run("plugin set route all oidc client_id=other");
     run("plugin set route all oidc client_secret=hush-mistake");
-    run(&format!(
-        "undo {}",
-        gateway.gateway().control().state().revision()
-    ));
+    run(&format!("undo {}", gateway.control().state().revision()));
 
     // An export can be checked, compared and applied without losing the secret.
     dir.write("export.yaml", &run("export").stdout);

@@ -1,8 +1,8 @@
 //! Tests of revisions, which record the author, the message and the changes of each commit.
 
 use super::{SERVICE_PATH, assert_problem, gateway};
-use dgate::control::{ChangeSet, Options};
 use dgate::resource::Key;
+use dgate_ledger::{ChangeSet, Options};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
@@ -102,7 +102,7 @@ async fn records_author_given_through_rust_api() {
         author: "operator".to_owned(),
         ..ChangeSet::delete(Key::namespace("other"))
     };
-    let control = gateway.gateway().control();
+    let control = gateway.control();
     control.apply(change, &Options::default()).unwrap();
     assert_eq!(get_revisions(&gateway, "/3").await["author"], "operator");
     assert_eq!(
@@ -170,9 +170,9 @@ async fn revisions_cannot_be_deleted() {
 #[tokio::test]
 async fn keeps_a_thousand_revisions() {
     let gateway = gateway();
-    let control = gateway.gateway().control().clone();
+    let control = gateway.control().clone();
     let put_namespace = |name: &str| {
-        let spec = dgate::resource::Spec::read(
+        let spec = dgate_model::resource::Spec::read(
             dgate::resource::Kind::Namespace,
             &dgate::config::Node::from_json(&json!({"name": name})),
             "",

@@ -1,7 +1,7 @@
 //! Tests that a cluster replicates the assets (static files) of a module.
 
 use super::*;
-use dgate::resource::AssetContents;
+use dgate_model::resource::AssetContents;
 
 /// A module whose only asset, `/a.txt`, contains `text`.
 fn module_with_asset(text: &str) -> Value {

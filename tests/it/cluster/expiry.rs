@@ -1,7 +1,7 @@
 //! Tests that the leader deletes expired documents on all nodes.
 
 use super::*;
-use dgate::store::{SledStore, Store};
+use dgate_store::{SledStore, Store};
 
 /// Kills a node, and counts the documents of `prices` in its storage.
 fn count_stored_prices(node: Process) -> usize {

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use dgate::control::{Codec, Control, Ledger, Options};
-use dgate::snapshot::{Compiler, Globals};
-use dgate::store::MemoryStore;
 use dgate::{BoxError, Exchange, Flow, Plugin, Registry, Request, Setup, plugin};
+use dgate_control::Control;
+use dgate_ledger::{Codec, Ledger, Options};
+use dgate_snapshot::{Compiler, Globals};
+use dgate_store::MemoryStore;
 use dgate_tests::client::{DEADLINE, get, poll_until, send_raw};
 use dgate_tests::fixtures::{bundle, mock_route, mock_route_at, route, route_bundle, with_fields};
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -413,7 +414,7 @@ async fn broken_stream_keeps_its_server_name() {
         "streams": [stream("gone", json!(["db.test"])), stream("other", json!(["*.test"]))],
     })));
     let gateway = storage.serve();
-    let snapshot = gateway.gateway().control().snapshot().load();
+    let snapshot = gateway.control().snapshot().load();
     for (host, name) in [("db.test", "gone"), ("a.test", "other")] {
         let found = snapshot.find_stream(7000, false, Some(host)).unwrap();
         assert_eq!(&*found.name, name);

@@ -335,9 +335,9 @@ async fn changed_tls_key_recompiles_route() {
         .apply(json!({"routes": [{"name": "r", "paths": ["/"], "service": "s"}]}))
         .await;
     let compiled_route = || {
-        let snapshot = gateway.gateway().control().snapshot().load_full();
+        let snapshot = gateway.control().snapshot().load_full();
         match snapshot.route("h", &mut dgate::Request::default()) {
-            dgate::snapshot::Routed::Route(route, _) => route,
+            dgate_snapshot::Routed::Route(route, _) => route,
             _ => panic!("no route"),
         }
     };

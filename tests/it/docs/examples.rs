@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dgate::DGate;
-use dgate::config::{Environment, Format, Node, check, parse};
+use dgate::config::{Format, Node, parse};
+use dgate_model::config::{Environment, check};
 use dgate_tests::process::TestDir;
 use futures_util::FutureExt as _;
 use serde_json::{Value, json};

@@ -11,8 +11,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dgate::DGate;
-use dgate::config::{Config, schema_of};
 use dgate::resource::Kind;
+use dgate_model::config::{Config, schema_of};
 use serde_json::{Map, Value};
 
 /// The sections of the configuration file that have their own table. A nested section comes before
@@ -59,7 +59,7 @@ fn field_tables_match_the_schemas() {
 #[tokio::test]
 async fn plugin_pages_match_the_schemas() {
     let gateway = DGate::builder().build().await.unwrap();
-    let registry = gateway.control().registry();
+    let registry = dgate_program::inner_gateway(&gateway).control().registry();
     for plugin in registry.names().filter_map(|name| registry.get(name)) {
         let name = plugin.name();
         let hooks: Vec<_> = plugin
@@ -87,7 +87,7 @@ async fn plugin_pages_match_the_schemas() {
 #[tokio::test]
 async fn plugin_index_lists_every_plugin() {
     let gateway = DGate::builder().build().await.unwrap();
-    let registry = gateway.control().registry();
+    let registry = dgate_program::inner_gateway(&gateway).control().registry();
     let mut index = "| Plugin | Purpose |\n| --- | --- |\n".to_owned();
     for plugin in registry.names().filter_map(|name| registry.get(name)) {
         let name = plugin.name();
@@ -103,7 +103,7 @@ async fn plugin_index_lists_every_plugin() {
 #[tokio::test]
 async fn table_of_contents_lists_every_plugin() {
     let gateway = DGate::builder().build().await.unwrap();
-    let registry = gateway.control().registry();
+    let registry = dgate_program::inner_gateway(&gateway).control().registry();
     let contents = fs::read_to_string(docs().join("SUMMARY.md")).unwrap();
     for plugin in registry.names().filter_map(|name| registry.get(name)) {
         let name = plugin.name();

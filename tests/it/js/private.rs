@@ -117,7 +117,7 @@ async fn does_not_suggest_private_module_for_misspelt_import() {
 
 #[test]
 fn rust_api_rejects_binding_private_module() {
-    let module = |fields| serde_json::from_value::<dgate::resource::Module>(fields).unwrap();
+    let module = |fields| serde_json::from_value::<dgate_model::resource::Module>(fields).unwrap();
     let modules = [
         module(json!({"name": "lib", "source": LIBRARY, "private": true})),
         module(json!({"name": "a", "source": "", "env": {"LIB": {"module": "lib"}}})),
@@ -125,8 +125,8 @@ fn rust_api_rejects_binding_private_module() {
     let revision = 1;
     let sources = modules
         .each_ref()
-        .map(|module| dgate::js::Source { module, revision });
-    let compiled = dgate::js::Engine::new().compile("default", &sources, None);
+        .map(|module| dgate_js::Source { module, revision });
+    let compiled = dgate_js::Engine::new().compile("default", &sources, None);
     let errors = compiled.err().unwrap();
     assert_eq!(errors[0].module, "a");
     assert!(errors[0].detail.contains("cannot be bound"));

@@ -3,7 +3,8 @@
 
 use data_encoding::BASE64;
 use dgate::consumer::Credential;
-use dgate::resource::{Key, Kind, Spec};
+use dgate::resource::{Key, Kind};
+use dgate_model::resource::Spec;
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until, send_raw};
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
 use dgate_tests::process::Process;
@@ -449,7 +450,7 @@ async fn put_credentials(gateway: &TestGateway, credentials: Value) -> Reply {
 
 /// The stored hash of `ann`. Panics if the password itself is stored.
 fn stored_password_hash(gateway: &TestGateway) -> String {
-    let state = gateway.gateway().control().state();
+    let state = gateway.control().state();
     let key = Key::new(Kind::Consumer, "default", "ann");
     let Spec::Consumer(consumer) = &state.get(&key).unwrap().spec else {
         panic!("no consumer");

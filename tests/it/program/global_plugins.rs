@@ -29,7 +29,7 @@ async fn get_with_key(gateway: &TestGateway, path: &str, key: &str) -> Reply {
 
 /// The warnings of the active snapshot.
 fn warnings(gateway: &TestGateway) -> Vec<String> {
-    let snapshot = gateway.gateway().control().snapshot().load();
+    let snapshot = gateway.control().snapshot().load();
     let details = snapshot.warnings().map(|warning| warning.detail.clone());
     details.collect()
 }

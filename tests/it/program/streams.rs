@@ -13,7 +13,8 @@ async fn builder_adds_one_stream_per_port_to_any_configuration() {
         let builder = builder
             .stream("127.0.0.1:5432", "tcp://127.0.0.1:9")
             .stream("[::1]:5432", "tcp://127.0.0.1:9");
-        let state = builder.build().await.unwrap().control().state();
+        let gateway = builder.build().await.unwrap();
+        let state = dgate_program::inner_gateway(&gateway).control().state();
         let stream = state.get(&Key::new(Kind::Stream, "default", "port-5432"));
         assert_eq!(stream.unwrap().spec.to_json()["ports"], json!([5432]));
         assert_eq!(state.of_kind(Kind::Service).count(), expected_services);

@@ -3,7 +3,7 @@
 
 use super::faults::fill;
 use super::open;
-use dgate::store::{Batch, Store};
+use dgate_store::{Batch, Store};
 use dgate_tests::disk::Disk;
 use dgate_tests::process::TestDir;
 use std::fs::{self, Permissions};

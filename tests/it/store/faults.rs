@@ -6,7 +6,7 @@
 //! calls and a sample of the later ones. With `DGATE_ALL_FAULTS=1`, they try every call.
 
 use super::{DIRECTORY, WAIT_LIMIT, open, parse_report, report_number, stored_number};
-use dgate::store::{Batch, MemoryStore, SledStore, Store, StoreError};
+use dgate_store::{Batch, MemoryStore, SledStore, Store, StoreError};
 use dgate_tests::process::TestDir;
 use std::fs;
 use std::path::{Path, PathBuf};

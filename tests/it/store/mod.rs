@@ -16,7 +16,7 @@ pub(crate) mod power_loss;
 mod restart;
 mod unwritable_disk;
 
-use dgate::store::{Batch, SledStore, Store, StoreError};
+use dgate_store::{Batch, SledStore, Store, StoreError};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::disk::Disk;
 use std::fs;

@@ -6,7 +6,7 @@
 //! data, unless the log has been modified since.
 
 use super::{WAIT_LIMIT, open};
-use dgate::store::{Batch, SledStore, Store, StoreError};
+use dgate_store::{Batch, SledStore, Store, StoreError};
 use dgate_tests::process::{Process, TestDir};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

@@ -48,6 +48,12 @@ impl DGate {
     }
 }
 
+/// Returns the implementation behind a gateway, for DGate's own tests. `dgate` does not export
+/// this function.
+pub fn inner_gateway(gateway: &DGate) -> &Gateway {
+    &gateway.0
+}
+
 impl<B> Service<http::Request<B>> for DGate
 where
     B: http_body::Body<Data = Bytes> + Send + 'static,

@@ -23,7 +23,7 @@ mod start;
 
 #[cfg(feature = "admin")]
 pub use admin::{Admin, openapi};
-pub use gateway::DGate;
+pub use gateway::{DGate, inner_gateway};
 pub use server::Server;
 pub use start::{Builder, RouteMatch, RunningGateway};
 

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use dgate::config::{ConfigError, Environment, Node, check};
+use dgate::config::{ConfigError, Node};
+use dgate_model::config::{Environment, check};
 use dgate_tests::gateway::call;
 use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
@@ -119,7 +120,7 @@ fn rejects_invalid_public_key_in_config() {
 #[test]
 fn serialized_config_hides_secrets() {
     let config = json!({"version": 1, "admin": {"auth": {"type": "key", "keys": [{"name": "a", "key": KEY}]}}});
-    let config = dgate::config::Config::from_node(&Node::from_json(&config)).unwrap();
+    let config = dgate_model::config::Config::from_node(&Node::from_json(&config)).unwrap();
     let printed = format!("{config:?}{}", serde_json::to_string(&config).unwrap());
     assert!(
         !printed.contains(KEY) && printed.contains("[redacted]"),

@@ -3,7 +3,7 @@
 //! changes of its own) keeps its key, and warns that it "keeps its own".
 
 use super::*;
-use dgate::store::seal::{open_with_passphrase, seal_with_passphrase};
+use dgate_store::seal::{open_with_passphrase, seal_with_passphrase};
 use dgate_tests::upstream::TestUpstream;
 
 const OLD_KEY: &str = "the-first-key-of-ann";

@@ -237,7 +237,7 @@ async fn applies_large_files_like_single_change() {
 #[test]
 fn retries_batch_only_after_transient_failure() {
     let bundle = json!({"collections": [{"name": "big"}], "documents": documents(1500, 1)});
-    let backup = dgate::store::seal::seal_with_passphrase(
+    let backup = dgate_store::seal::seal_with_passphrase(
         PASSPHRASE.as_bytes(),
         bundle.to_string().as_bytes(),
     );

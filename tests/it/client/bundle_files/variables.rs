@@ -1,8 +1,9 @@
 //! Tests of the `${…}` syntax of variables, and of their conversion to numbers and booleans.
 
 use super::*;
-use dgate::config::{Environment, Node, check};
+use dgate::config::Node;
 use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Request, Setup, plugin};
+use dgate_model::config::{Environment, check};
 use dgate_tests::gateway::TestGateway;
 
 /// Expands variables with `A`, `B`, `EMPTY` and `i` set. `NO` is not set.

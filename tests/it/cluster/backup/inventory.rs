@@ -2,8 +2,8 @@
 //! tests compare that list with real storage before and after a restore, and with the source code.
 
 use super::*;
-use dgate::store::{SledStore, Store};
 use dgate_ledger::inventory::{BackupPolicy, INVENTORY, Item};
+use dgate_store::{SledStore, Store};
 use std::collections::BTreeMap;
 
 /// The internal namespace in which plugins store their records.

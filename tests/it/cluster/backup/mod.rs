@@ -201,7 +201,7 @@ async fn restore_through_follower_replicates_resources_encryption_keys_and_owner
 /// The new member can decrypt a record from before the restore.
 async fn assert_backup_contains_sealed_record(third: &Process) {
     let backup = back_up(third).await;
-    let plain = dgate::store::seal::open_with_passphrase(PASSPHRASE.as_bytes(), &backup).unwrap();
+    let plain = dgate_store::seal::open_with_passphrase(PASSPHRASE.as_bytes(), &backup).unwrap();
     assert!(String::from_utf8_lossy(&plain).contains(r#""data":"private""#));
 }
 

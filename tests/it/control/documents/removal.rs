@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::UNIX_EPOCH;
 
 use dgate::config::Node;
-use dgate::control::{Applied, ChangeSet, Codec, Control, Ledger, Options, Rejection};
-use dgate::resource::{Key, Kind, read_bundle};
-use dgate::snapshot::{Compiler, Globals};
-use dgate::store::{Batch, MemoryStore, Store, StoreError, Visit};
-use dgate_ledger::Entry;
+use dgate::control::Rejection;
+use dgate::resource::{Key, Kind};
+use dgate_control::Control;
+use dgate_ledger::{Applied, ChangeSet, Codec, Entry, Ledger, Options};
+use dgate_model::resource::read_bundle;
+use dgate_snapshot::{Compiler, Globals};
+use dgate_store::{Batch, MemoryStore, Store, StoreError, Visit};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::process::{Process, TestDir};
 

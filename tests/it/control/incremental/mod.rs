@@ -6,11 +6,14 @@ mod candidates;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use dgate::config::{Node, PluginUse};
-use dgate::control::{ChangeSet, Ledger, Options};
-use dgate::resource::{Key, Kind, Spec, State};
-use dgate::snapshot::{Compiler, Globals, Problem, Route, Routed, Snapshot};
+use dgate::config::Node;
+use dgate::resource::{Key, Kind};
 use dgate::{Body, DGate};
+use dgate_ledger::{ChangeSet, Ledger, Options};
+use dgate_model::config::PluginUse;
+use dgate_model::problem::Problem;
+use dgate_model::resource::{Spec, State};
+use dgate_snapshot::{Compiler, Globals, Route, Routed, Snapshot};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
@@ -44,7 +47,10 @@ impl IncrementalBuild {
     /// Starts with the namespaces `default` and `shop`, and the service `s0`. `plugins` are global.
     async fn new(plugins: Vec<PluginUse>) -> Self {
         let gateway = DGate::builder().build().await.unwrap();
-        let registry = gateway.control().registry().clone();
+        let registry = dgate_program::inner_gateway(&gateway)
+            .control()
+            .registry()
+            .clone();
         let ledger = Ledger::in_memory().unwrap();
         let mut build = Self {
             compiler: Compiler::new(registry, Globals { plugins, via: None }),
@@ -462,7 +468,7 @@ async fn recompiles_only_dependent_routes() {
         assert!(build.compile_and_compare(change), "step {step}");
         let after = compiled_routes(&build);
         // Each compilation of a route allocates its name.
-        let name = |route: &Arc<dgate::snapshot::Route>| route.info.name.as_ptr();
+        let name = |route: &Arc<dgate_snapshot::Route>| route.info.name.as_ptr();
         let is_recompiled =
             |n: &usize| before[*n].as_ref().map(name) != after[*n].as_ref().map(name);
         assert_eq!(

@@ -6,9 +6,9 @@ mod schedule;
 mod top_level;
 
 use dgate::hook::RequestModifierLayer;
-use dgate::snapshot::Routed;
 use dgate::{BoxError, DGate, Exchange, Interrupt, Pipeline, Request};
 use dgate_core::Body;
+use dgate_snapshot::Routed;
 use dgate_tests::client::Reply;
 use dgate_tests::fixtures::bundle;
 use dgate_tests::gateway::{TestGateway, loaded};
@@ -377,7 +377,7 @@ async fn recompiles_route_only_if_its_modules_change() {
     let route = || {
         let mut req = Request::new(Body::empty());
         *req.uri_mut() = "/fn".parse().unwrap();
-        let snapshot = gateway.gateway().control().snapshot().load_full();
+        let snapshot = gateway.control().snapshot().load_full();
         match snapshot.route("h", &mut req) {
             Routed::Route(route, _) => route,
             _ => panic!("/fn has a route"),

@@ -3,8 +3,9 @@
 
 use super::{HANDLER, apply, handler_bundle, validation_errors};
 use crate::control::change_set;
-use dgate::control::{Control, Ledger, Options};
-use dgate::snapshot::{Compiler, Globals};
+use dgate_control::Control;
+use dgate_ledger::{Ledger, Options};
+use dgate_snapshot::{Compiler, Globals};
 use dgate_tests::client::{Conn, get};
 use dgate_tests::gateway::{TestGateway, call};
 use dgate_tests::process::Process;

@@ -64,9 +64,9 @@ async fn accepts_repeated_deletion_of_record() {
 #[tokio::test]
 async fn writes_record_without_new_revision() {
     let gateway = with_plugin::<Blocklist>(blocklist_routes(&["a"]));
-    let revision = gateway.gateway().control().state().revision();
+    let revision = gateway.control().state().revision();
     gateway.admin("PUT", OWN_ADDRESS, None).await;
-    assert_eq!(gateway.gateway().control().state().revision(), revision);
+    assert_eq!(gateway.control().state().revision(), revision);
 }
 
 #[tokio::test]

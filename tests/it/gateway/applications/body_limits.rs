@@ -78,6 +78,6 @@ async fn rejects_body_above_the_limit_that_applies() {
 #[test]
 fn route_with_max_body_none_round_trips_through_json() {
     let written = json!({"namespace": "n", "name": "r", "paths": ["/"], "max_body": "none"});
-    let route: dgate::resource::Route = serde_json::from_value(written.clone()).unwrap();
+    let route: dgate_model::resource::Route = serde_json::from_value(written.clone()).unwrap();
     assert_eq!(serde_json::to_value(route).unwrap(), written);
 }

@@ -214,7 +214,7 @@ fn warns_on_deploy_about_each_link_outside_folder() {
 
 #[tokio::test]
 async fn withholds_hidden_files_of_stored_module_with_warning() {
-    let mut contents = dgate::resource::AssetContents::default();
+    let mut contents = dgate_model::resource::AssetContents::default();
     let hash = contents.insert(b"abc".to_vec());
     let files = json!({"/a.txt": hash, "/.htpasswd": hash, "/.ssh/key": hash});
 

@@ -5,7 +5,7 @@ mod folders;
 mod requests;
 mod rules;
 
-use dgate::resource::AssetContents;
+use dgate_model::resource::AssetContents;
 use dgate_tests::client::get;
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};

@@ -177,7 +177,7 @@ async fn warns_near_account_limit_and_rejects_new_consumers_at_it() {
     // A single gateway does not store minutes, and a future one cannot end during the test.
     let minute = CalendarPeriod::containing(Period::Minute, 10_000_000_000);
     let gateway = TestGateway::start(paid_api(monthly(2)));
-    let metering = gateway.gateway().control().quota().metering().clone();
+    let metering = gateway.control().quota().metering().clone();
     expect_statuses(gateway.addr(), &[200]).await;
 
     // Fill the table to three quarters of the limit, and then completely. `pinned` is the number of

@@ -381,7 +381,7 @@ async fn accepts_header_on_unix_socket_when_loopback_is_listed() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("proxy.sock");
     let listen = [format!("unix:{}", path.display())];
-    let _server = dgate::server::Server::start(gateway.gateway(), &listen, 1).unwrap();
+    let _server = dgate::Server::start(gateway.gateway(), &listen, 1).unwrap();
     let mut stream = UnixStream::connect(&path).await.unwrap();
     for piece in [v1_header("192.0.2.1").as_bytes(), GET].concat().chunks(4) {
         stream.write_all(piece).await.unwrap();

@@ -465,7 +465,7 @@ async fn omits_bypass_of_namespace_that_reader_cannot_see() {
     fixture
         .set(stream_bundle(&fixture, json!({}), &[admin()]))
         .await;
-    let snapshot = fixture.gateway.gateway().control().snapshot().load_full();
+    let snapshot = fixture.gateway.control().snapshot().load_full();
     let team_summary =
         snapshot.access_summary(&Key::new(Kind::Stream, "db", "db"), &|name| name == "db");
 

@@ -13,8 +13,9 @@ mod levels;
 mod random;
 mod require_auth;
 
-use dgate::resource::{AssetContents, Key, Kind};
+use dgate::resource::{Key, Kind};
 use dgate::{Builder, DGate};
+use dgate_model::resource::AssetContents;
 use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::fixtures::plugin;
 use dgate_tests::gateway::{TestGateway, loaded};
@@ -84,14 +85,14 @@ impl AccessFixture {
 
     /// Returns the rows of the access report.
     fn report_rows(&self) -> Vec<Value> {
-        let snapshot = self.gateway.gateway().control().snapshot().load_full();
+        let snapshot = self.gateway.control().snapshot().load_full();
         let item = |key: &Key| json!(snapshot.access_summary(key, &|_| true).unwrap());
         snapshot.access_keys().iter().map(item).collect()
     }
 
     /// The row of a route or stream in the access report.
     fn report_row(&self, name: &str) -> Value {
-        let snapshot = self.gateway.gateway().control().snapshot().load_full();
+        let snapshot = self.gateway.control().snapshot().load_full();
         let mut keys = snapshot.access_keys().into_iter();
         let key = keys.find(|key| key.name == name).unwrap();
         assert!(matches!(key.kind, Kind::Route | Kind::Stream));

@@ -6,7 +6,7 @@ pub(crate) mod disk;
 
 use super::faults::content;
 use super::{DIRECTORY, WAIT_LIMIT, open, parse_report, report_number, stored_number};
-use dgate::store::{Batch, MemoryStore, SledStore, Store};
+use dgate_store::{Batch, MemoryStore, SledStore, Store};
 use disk::{Disk, Loss, Operation, Recorder, cut_times};
 use std::path::Path;
 use std::process::Command;

@@ -48,7 +48,7 @@ impl TracedGateway {
             parent_based,
         };
         let tracer = Tracer::new(sampling, move |trace| traces.lock().unwrap().push(trace));
-        self.gateway.gateway().set_tracer(Some(tracer));
+        dgate_program::inner_gateway(self.gateway.gateway()).set_tracer(Some(tracer));
     }
 
     async fn get(&self, target: &str, headers: &str) -> Reply {
@@ -445,7 +445,7 @@ async fn keeps_context_of_unsampled_request() {
     traced.set_sampling(0.0, false);
     assert_context_passes("01", true).await;
     // Without a tracer, the upstream still gets the context, but `fetch` does not.
-    traced.gateway.gateway().set_tracer(None);
+    dgate_program::inner_gateway(traced.gateway.gateway()).set_tracer(None);
     assert_context_passes("01", false).await;
 
     assert_exported_nothing_before_debug_token(&traced).await;

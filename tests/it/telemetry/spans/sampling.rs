@@ -217,7 +217,7 @@ async fn removes_context_of_untrusted_client_without_export() {
     let upstream = TestUpstream::echo();
     let config = context_from("trusted_proxies", &["10.0.0.0/8"]);
     let traced = TracedGateway::configured(proxy_to(upstream.url()), config, 0.0);
-    traced.gateway.gateway().set_tracer(None);
+    dgate_program::inner_gateway(traced.gateway.gateway()).set_tracer(None);
     let headers = traceparent_line("01")
         + "tracestate: a=1\r\nbaggage: b=2\r\nx-b3-sampled: 1\r\nuberctx-a: 1\r\n";
     // Each header is sent twice, and both copies must be removed.

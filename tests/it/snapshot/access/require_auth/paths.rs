@@ -4,8 +4,8 @@
 use super::super::random::pick;
 use super::*;
 use dgate::layer::RequireAuthLayer;
-use dgate::resource::pattern::path::decode;
 use dgate::{Body, Exchange, Pipeline};
+use dgate_pattern::path::decode;
 use fastrand::Rng;
 
 const PREFIXES: [&str; 3] = ["/admin", "/api/private/**", "/login.php"];
