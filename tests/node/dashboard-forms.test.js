@@ -154,7 +154,52 @@ test("every plugin has a form that fits a phone, and adding one writes only its 
   }
   await page.locator("details").evaluateAll((all) => all.map((one) => (one.open = true)));
   assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360);
-  assert.ok((await yaml(page)).endsWith(`plugins:\n${items.map(({ name }) => `  - name: ${name}\n`).join("")}`));
+  const entries = (await yaml(page)).split("plugins:\n")[1].trimEnd().split("\n");
+  assert.deepEqual(entries.sort(), items.map(({ name }) => `  - name: ${name}`).sort());
+});
+
+test("a new plugin goes where it works, and the user can move it", async (t) => {
+  const modules = [{ name: "hello", source: 'export const requestHandler = () => "hello";' }];
+  const consumers = [{ name: "ann", credentials: [{ key: "key-of-ann-in-the-test" }] }];
+  const plugins = ["key-auth", "module/hello"];
+  const { gateway, page } = await editRoute(t, { plugins }, { resources: { modules, consumers } });
+  const toasts = page.locator("#toasts");
+
+  const limit = await addPlugin(page, "rate-limit");
+  await see(toasts, "rate-limit is listed before module/hello");
+  assert.equal(await limit.locator(":focus").count(), 1);
+  await input(limit, "limit").fill("1");
+  await input(limit, "window").fill("1h");
+
+  await addPlugin(page, "dgate/ip-ban");
+  await press(page.getByRole("dialog"), "Create the module");
+  await see(toasts, "module/ip-ban is listed before key-auth");
+  await group(page, "module/ip-ban").getByLabel("max_failures").fill("1");
+  await assertOrder(page, "module/ip-ban route key-auth route rate-limit route module/hello route");
+  await accessible(page);
+
+  await press(page, "Move module/ip-ban down");
+  await see(page.locator(".verdict"), "1 warning");
+  await see(page, "never sees the requests that key-auth rejects");
+  await press(page, "Move module/ip-ban up");
+  await page.locator(".verdict").getByText("1 warning").waitFor({ state: "detached" });
+  await save(page);
+
+  const status = async (apikey) => (await fetch(gateway.proxy, { headers: { apikey } })).status;
+  assert.equal(await status("key-of-ann-in-the-test"), 200);
+  assert.equal(await status("key-of-ann-in-the-test"), 429);
+  assert.equal(await status("wrong"), 401);
+  // The ban is recorded after the response.
+  while ((await status("wrong")) === 401);
+  assert.equal(await status("wrong"), 429);
+});
+
+test("a form warns that `ip-ban` cannot see the rejections of inherited authentication", async (t) => {
+  const { page } = await editRoute(t, {}, { resources: { services: [{ ...SERVICE, plugins: ["key-auth"] }] } });
+  await addPlugin(page, "dgate/ip-ban");
+  await press(page.getByRole("dialog"), "Create the module");
+  await see(page.locator(".verdict"), "1 warning");
+  await see(page, "list it before key-auth in the service's plugins");
 });
 
 test("the fields that people need are ready for typing, and write nothing while they are empty", async (t) => {

@@ -97,21 +97,18 @@ test("the dashboard shows a form for the schema of the unsaved source", async (t
 });
 
 test("`module run` recognizes a plugin", (t) => {
-  const { run, dgate } = project(t, { "m.ts": OPTIONAL + AUTHENTICATE + REPORT });
-  assert.equal(run("m.ts"), "ann standard");
+  const { run, dgate } = project(t, { "m.ts": OPTIONAL + REPORT });
+  assert.equal(run("m.ts"), "undefined standard");
   assert.match(dgate("module", "run", "m.ts", "--no-plugin").stdout, /undefined undefined$/);
 });
 
-test("`module run` and `dev` do not call a helper named `authenticate` as a hook", async (t) => {
+test("`module run` and `dev` never skip an exported `authenticate`", async (t) => {
   const { run, dgate, dev } = project(t, {
-    "helper.ts": `export const authenticate = (name) => name.toUpperCase();
-      export const requestHandler = () => authenticate("ann");`,
-    "declared.ts": `export const credentials = []; ${AUTHENTICATE}${REPORT}`,
+    "guarded.ts": `${AUTHENTICATE} export const requestHandler = (ctx) => String(ctx.consumer?.name);`,
   });
-  assert.equal(run("helper.ts"), "ANN");
-  assert.match(dgate("module", "run", "helper.ts").stderr, /hint: add --plugin/);
-  assert.equal(run("declared.ts"), "ann undefined");
-  await (await dev()).says("/helper", "ANN");
+  assert.equal(run("guarded.ts"), "ann");
+  assert.match(dgate("module", "run", "guarded.ts", "--no-plugin").stderr, /exports `authenticate`, which is not/);
+  await (await dev()).says("/guarded", "ann");
 });
 
 test("`dev` runs plugins, but not the `authenticate` function of a library", async (t) => {

@@ -16,7 +16,7 @@
 
 use bytes::Bytes;
 use dgate_core::placeholder::{Escape, Template};
-use dgate_core::plugin::{Behavior, CacheRole};
+use dgate_core::plugin::{Behavior, CacheRole, Placement};
 use dgate_core::transform::is_framing;
 use dgate_core::units::Duration;
 use dgate_core::{
@@ -92,6 +92,7 @@ pub struct Mock {
 impl Plugin for Mock {
     const NAME: &'static str = "mock";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    const PLACEMENT: Placement = Placement::Responder;
     type Config = MockConfig;
 
     fn new(config: MockConfig, setup: &Setup) -> Result<Self, BoxError> {
@@ -181,11 +182,6 @@ impl Plugin for Mock {
     /// Responds at its position in the list, before plugins that are listed later.
     async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
         Err(Interrupt::reply(self.respond(ctx, req).await?))
-    }
-
-    /// Returns the same response. With this hook, a route needs no service.
-    async fn request_handler(&self, ctx: &Exchange, req: Request) -> Flow<Response> {
-        self.respond(ctx, req).await
     }
 }
 

@@ -16,7 +16,7 @@
 //! ```
 
 use dgate_core::placeholder::{Escape, Template};
-use dgate_core::plugin::CacheRole;
+use dgate_core::plugin::{CacheRole, Placement};
 use dgate_core::{
     Body, BoxError, Exchange, FieldError, Flow, Interrupt, Plugin, Request, Response, Setup, plugin,
 };
@@ -70,6 +70,7 @@ pub struct Redirect {
 impl Plugin for Redirect {
     const NAME: &'static str = "redirect";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    const PLACEMENT: Placement = Placement::Responder;
     type Config = RedirectConfig;
 
     fn new(config: RedirectConfig, setup: &Setup) -> Result<Self, BoxError> {
@@ -108,11 +109,6 @@ impl Plugin for Redirect {
     /// Responds at its position in the list, before plugins that are listed later.
     async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
         Err(Interrupt::reply(self.respond(ctx, &req)?))
-    }
-
-    /// Returns the same response. With this hook, a route needs no service.
-    async fn request_handler(&self, ctx: &Exchange, req: Request) -> Flow<Response> {
-        self.respond(ctx, &req)
     }
 }
 

@@ -11,7 +11,7 @@
 
 use dgate_core::authenticate::{drop_all, is_same_name};
 use dgate_core::layer::trace::X_REQUEST_ID;
-use dgate_core::plugin::{CacheRole, Fact};
+use dgate_core::plugin::{CacheRole, Fact, Placement};
 use dgate_core::{BoxError, Exchange, Flow, Guard, Plugin, Request, Response, Setup, plugin};
 use http::{HeaderName, HeaderValue};
 use schemars::JsonSchema;
@@ -63,6 +63,7 @@ impl Ids {
 impl Plugin for RequestId {
     const NAME: &'static str = "request-id";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    const PLACEMENT: Placement = Placement::BeforeAuth;
     type Config = RequestIdConfig;
 
     fn new(config: RequestIdConfig, setup: &Setup) -> Result<Self, BoxError> {

@@ -24,6 +24,7 @@ mod incident_logs;
 mod logs;
 mod other_servers;
 mod pipelines;
+mod placement;
 mod plugin;
 mod printed_resources;
 mod resources;

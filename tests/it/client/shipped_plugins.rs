@@ -19,6 +19,13 @@ fn module_names(dir: &TestDir) -> Vec<Value> {
     modules.map(|module| module["name"].clone()).collect()
 }
 
+fn interface(plugin: &Value) -> Value {
+    let fields = ["hooks", "position", "schema"].into_iter();
+    fields
+        .filter_map(|field| Some((field, plugin.get(field)?.clone())))
+        .collect()
+}
+
 /// `UPDATE_DOCS=1` rewrites the file.
 #[test]
 fn the_catalogue_matches_the_running_plugins() {
@@ -37,7 +44,7 @@ fn the_catalogue_matches_the_running_plugins() {
         let applied = assert_exit_code(dir.run(&["apply", "-f", "plugin.json"]), 0);
         assert!(!applied.stderr.contains("warning: module"), "{applied:?}");
         let found = json_output(&dir, &["get", "plugin", &format!("module/{name}")]);
-        running[name] = json!({"hooks": found["hooks"], "schema": found["schema"]});
+        running[name] = interface(&found);
     }
     if std::env::var_os("UPDATE_DOCS").is_some() {
         let path = "../dgate/types/model/shipped/interfaces.json";
@@ -47,7 +54,7 @@ fn the_catalogue_matches_the_running_plugins() {
     for plugin in &plugins {
         let name = plugin["module"]["name"].as_str().unwrap();
         assert_eq!(
-            json!({"hooks": plugin["hooks"], "schema": plugin["schema"]}),
+            interface(plugin),
             running[name],
             "interfaces.json is outdated: UPDATE_DOCS=1 just it client::shipped_plugins"
         );
@@ -66,7 +73,7 @@ async fn one_command_enables_a_plugin_in_one_revision() {
     assert_succeeds(&dir, &add_with(&["--dry-run"]));
     assert!(module_names(&dir).is_empty());
 
-    let command = add_with(&["max_failures=1", "--before", "key-auth"]);
+    let command = add_with(&["max_failures=1"]);
     let added = assert_exit_code(dir.run(&command), 0);
     assert!(added.stdout.ends_with("revision 3\n"), "{added:?}");
     assert!(added.stderr.contains("network: none"), "{added:?}");

@@ -12,7 +12,11 @@ fn socket_auth() -> Value {
 }
 
 /// Bundles with an outdated value, each with a part of its message.
-fn cases() -> [(&'static str, Value); 4] {
+fn cases() -> [(&'static str, Value); 7] {
+    let with_module = |source: &str| {
+        let listing = route("r", json!({"modules": ["m"], "plugins": ["mock"]}));
+        bundle(json!({"modules": [{"name": "m", "source": source}], "routes": [listing]}))
+    };
     let library = json!({"name": "m", "source": "export const a = 1;"});
     let with_library = route("r", json!({"modules": ["m"], "plugins": ["mock"]}));
     let with_socket = route("r", json!({"plugins": [socket_auth(), "mock"]}));
@@ -28,6 +32,18 @@ fn cases() -> [(&'static str, Value); 4] {
         (
             "exports no hook",
             bundle(json!({"modules": [library], "routes": [with_library]})),
+        ),
+        (
+            "exports `authenticate`",
+            with_module("export default { authenticate() {}, responseModifier() {} };"),
+        ),
+        (
+            "`fetch` is not called",
+            with_module("export default { fetch() {}, responseModifier() {} };"),
+        ),
+        (
+            "position is misspelled",
+            with_module("export default { position: 'Last', requestHandler: () => '' };"),
         ),
         (
             "names a Unix socket",

@@ -37,6 +37,7 @@ pub(crate) mod cost_hook;
 pub(crate) mod credentials;
 mod file;
 pub(crate) mod layer_host;
+mod placement;
 pub(crate) mod records;
 pub(crate) mod role;
 mod route_lookup;
@@ -47,11 +48,13 @@ mod standalone;
 mod timed;
 mod url;
 
+pub use crate::hook::Position;
 pub use behavior::Behavior;
 pub use budget::{BudgetAccount, BudgetBalance, BudgetHolder, BudgetTerms, BudgetView};
 pub use cache_role::CacheRole;
 pub use cost_hook::CostHook;
 pub use file::WatchedFile;
+pub use placement::Placement;
 pub use records::{Record, RecordEvent, Records, Subscription};
 pub use role::{AuthenticationObserver, CredentialMatch, CredentialMatcher, Effect};
 pub use role::{Fact, GroupRule, Login};
@@ -59,15 +62,16 @@ pub use route_lookup::{RouteContract, RouteLookup};
 pub use secret_key::SecretKey;
 pub use sensitive::Sensitive;
 pub use setup::{ServiceRef, Setup};
-#[allow(deprecated)]
-pub use standalone::layer;
 pub use standalone::new;
 pub use url::{HttpUrl, HttpUrlError};
 
 use crate::body::{BoxError, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
-use crate::hook::{Completion, Flow, Guard, HookSet, Hooks, ModuleLayer};
+use crate::hook::module_layer::ModuleLayer;
+use crate::hook::request_handler::HandlerLayer;
+use crate::hook::{Completion, Flow, Guard, HookSet, Hooks};
+use crate::pipeline::next::Neighbors;
 use crate::pipeline::{Next, Pipeline, PipelineLayer};
 use crate::target::Target;
 use async_trait::async_trait;
@@ -96,6 +100,8 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     /// If several instances apply, the most specific one wins (route, then service, namespace and
     /// global). It runs before all other plugins, regardless of the configured order.
     const EXCLUSIVE: bool = false;
+    /// Where `dgate plugin add` and the dashboard list a new entry of this plugin.
+    const PLACEMENT: Placement = Placement::Ordinary;
     /// Whether the plugin's `request_handler` relies on [`Next`] to produce the response. A route
     /// that has only such handlers fails validation.
     const PASSES_ON: bool = false;
@@ -106,10 +112,14 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     /// Set to `true` if the plugin's `request_handler` never performs authentication, so that a
     /// cache can respond without calling it.
     const NEVER_AUTHENTICATES: bool = false;
-    /// Whether the plugin's `request_handler` may reject requests, so that it also runs if a later
-    /// plugin responds early, as `mock` does. Set it together with [`Self::NEVER_AUTHENTICATES`] if
-    /// the handler validates requests.
-    const CHECKS_REQUESTS: bool = !Self::NEVER_AUTHENTICATES;
+    /// Where the `request_handler` runs on a configured route. By default, a cache, and a handler
+    /// that [never authenticates](Self::NEVER_AUTHENTICATES), run last.
+    const POSITION: Position =
+        if Self::NEVER_AUTHENTICATES || matches!(Self::CACHE_ROLE, CacheRole::Stores) {
+            Position::Last
+        } else {
+            Position::Listed
+        };
     /// The plugin's configuration type, or `()` if it has no settings. Add
     /// `#[serde(deny_unknown_fields)]` to the type. Its field documentation appears in the manual.
     /// Derive `Clone`, so that each gateway can create its own instance for a [layer](new).
@@ -239,19 +249,6 @@ impl FieldError {
     }
 }
 
-impl ModuleLayer {
-    /// Creates the layer for a native plugin, without the plugin's own layer ([`Plugin::layer`]).
-    /// Use [`HookLayer::plugin`](crate::HookLayer::plugin) in new code.
-    #[deprecated(
-        note = "can bypass authentication: use `HookLayer::plugin`, and put authentication first"
-    )]
-    pub fn plugin<P: Plugin>(plugin: P) -> Self {
-        let mut layer = Self::from_plugin(Arc::new(PluginHooks(plugin)));
-        layer.authentication = P::CONSUMERS.then_some(P::NAME);
-        layer
-    }
-}
-
 /// Implements [`Hooks`] for a plugin.
 struct PluginHooks<P>(P);
 
@@ -266,8 +263,8 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
     fn never_authenticates(&self) -> bool {
         P::NEVER_AUTHENTICATES
     }
-    fn checks_requests(&self) -> bool {
-        P::CHECKS_REQUESTS
+    fn position(&self) -> Position {
+        P::POSITION
     }
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         self.0.guard(ctx, req)
@@ -358,17 +355,27 @@ impl PluginInstance {
 impl Layer<Pipeline> for PluginInstance {
     type Service = Pipeline;
     fn layer(&self, inner: Pipeline) -> Pipeline {
-        self.around(ModuleLayer::from_plugin(self.hooks.clone()), inner)
+        self.with_own_layer(self.hooks_layer().with_handler(inner))
+    }
+}
+
+// Used by `dgate-snapshot`, which places the request handler separately.
+#[doc(hidden)]
+impl PluginInstance {
+    /// Applies the plugin's own layer, and its hooks except the request handler.
+    pub fn without_handler(&self, inner: Pipeline) -> Pipeline {
+        self.with_own_layer(self.hooks_layer().layer(inner))
+    }
+
+    /// Returns the layer that runs the request handler.
+    pub fn handler_layer(&self, neighbors: Neighbors) -> HandlerLayer {
+        self.hooks_layer().handler_layer(neighbors)
     }
 }
 
 impl PluginInstance {
-    fn around(&self, hooks: ModuleLayer, inner: Pipeline) -> Pipeline {
-        let inner = match self.hooks.points() {
-            HookSet::NONE => inner,
-            _ => hooks.around(inner),
-        };
-        self.with_own_layer(inner)
+    fn hooks_layer(&self) -> ModuleLayer {
+        ModuleLayer::from_plugin(self.hooks.clone())
     }
 
     fn with_own_layer(&self, inner: Pipeline) -> Pipeline {

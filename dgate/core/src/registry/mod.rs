@@ -6,7 +6,7 @@ pub use factory::{Awaited, Factory, Immediate, Mode};
 
 use crate::body::BoxError;
 use crate::hook::HookSet;
-use crate::plugin::{CacheRole, Plugin, PluginInstance, Setup};
+use crate::plugin::{CacheRole, Placement, Plugin, PluginInstance, Position, Setup};
 use serde_json::Value;
 use std::any::TypeId;
 use std::collections::BTreeMap;
@@ -38,6 +38,8 @@ pub struct Entry {
     consumers: bool,
     calls_next: bool,
     cache_role: CacheRole,
+    placement: Placement,
+    position: Position,
     is_exclusive: bool,
     is_default: bool,
     is_stateless: bool,
@@ -112,6 +114,8 @@ impl Registry {
                 consumers: P::CONSUMERS,
                 calls_next: P::PASSES_ON,
                 cache_role: P::CACHE_ROLE,
+                placement: P::PLACEMENT,
+                position: P::POSITION,
                 is_exclusive: P::EXCLUSIVE,
                 is_default: false,
                 is_stateless: false,
@@ -178,9 +182,19 @@ impl Entry {
     }
 }
 
-// Used by `dgate-snapshot`.
+// Used by `dgate-snapshot` and `dgate-admin`.
 #[doc(hidden)]
 impl Entry {
+    /// Returns where the plugin's request handler runs.
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    /// Returns where a new entry of the plugin is listed.
+    pub fn placement(&self) -> Placement {
+        self.placement
+    }
+
     /// Returns how the plugin affects response caching.
     pub fn cache_role(&self) -> CacheRole {
         self.cache_role

@@ -148,6 +148,8 @@ endpoints! {
     GET_SCHEMA = GET "/api/v1/schema/{kind}", NoQuery;
     /// List plugins with their schemas
     LIST_PLUGINS = GET "/api/v1/plugin", PluginsQuery;
+    /// Find the position for a new entry in a list of plugins
+    PLACE_PLUGIN = GET "/api/v1/placement", PlacementQuery;
     PLUGIN_ENDPOINTS = GET "/api/v1/plugin/{name}/{*path}", AnyQuery;
     /// Read the state of this node, with its problems
     STATUS = GET "/api/v1/status", NoQuery;

@@ -42,6 +42,7 @@ fn case(id: &str, path: &str) -> (Expected, &'static str, Value) {
         "start_rollout" | "apply_with_rollouts" => (Forbidden, "", rollout("blog")),
         "check" => (Forbidden, "", module("blog", "two")),
         "in_flight" | "stats_history" => (Forbidden, "?namespace=blog&service=app", Value::Null),
+        "place_plugin" => (Forbidden, "?namespace=blog&plugin=cors", Value::Null),
         "references" => (Forbidden, "?key=blog/app", Value::Null),
         "trace" => (Forbidden, "", json!({"route": "blog/app"})),
         "profile" => (Forbidden, "", json!({"module": "blog/app"})),

@@ -124,15 +124,17 @@ async fn fetch_with_hook_requires_api_field() {
     bundle["routes"][0]["modules"] = json!(["fn"]);
     let gateway = TestGateway::start(json!({}));
 
-    // Without the field, the response suggests it, and `fetch` does not handle the request.
-    let response = apply(&gateway, bundle).await.text();
-    assert!(response.contains("api: workers"), "{response}");
-    assert_ne!(get(gateway.addr(), "/").await.text(), "own");
-
-    // With the field, `fetch` handles the request.
-    gateway
-        .admin("PATCH", MODULE, Some(json!({"api": "workers"})))
+    let reply = gateway
+        .admin("POST", "/api/v1/apply", Some(bundle.clone()))
         .await;
+    let reported = validation_errors(&reply);
+    assert!(reported[0].detail.contains("api: workers"), "{reported:?}");
+
+    // With the field, `fetch` handles the request, and the field cannot be removed.
+    bundle["modules"][0]["api"] = json!("workers");
+    apply(&gateway, bundle).await;
+    let without_field = gateway.admin("PATCH", MODULE, Some(json!({"api": null})));
+    assert_eq!(without_field.await.status, 422);
     assert_eq!(get(gateway.addr(), "/").await.text(), "own");
 }
 

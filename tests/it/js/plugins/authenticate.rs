@@ -206,21 +206,16 @@ async fn rejects_authenticate_as_only_hook_in_modules_list() {
 
 /// Unlike in the previous test, the module also has a handler, which does run in `modules`.
 #[tokio::test]
-async fn warns_that_modules_list_ignores_authenticate() {
+async fn rejects_authenticate_beside_other_hooks_in_modules_list() {
     let upstream = TestUpstream::echo();
-    let gateway = start(json!({}));
-    let mut resources = module_plugin_bundle(&upstream, AUTHENTICATE, json!([]));
+    let handler = "export const requestHandler = () => 'own';";
+    let mut resources = module_plugin_bundle(&upstream, handler, json!([]));
     resources["routes"][0]["modules"] = json!(["m"]);
-    resources["modules"][0]["source"] =
-        format!("{AUTHENTICATE} export const requestHandler = (ctx) => ctx.config ??= 'own';")
-            .into();
-    assert_contains(
-        &gateway.apply(resources).await.to_string(),
-        "list `module/m`",
-    );
+    let gateway = start(resources);
 
-    // The request needs no authentication, and `ctx.config` is unset outside `plugins`.
-    assert_responses(&gateway, json!([["GET /", 200, {"body": "own"}]])).await;
+    // The change leaves the route as it is.
+    let module = json!({"name": "m", "source": format!("{AUTHENTICATE}{handler}")});
+    assert_rejected(&gateway, json!({"modules": [module]}), "list `module/m`").await;
 }
 
 #[tokio::test]

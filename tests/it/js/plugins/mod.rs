@@ -5,6 +5,7 @@ mod changes;
 mod checked_paths;
 mod completion;
 mod credentials;
+mod position;
 mod redaction;
 mod rejections;
 mod tooling;

@@ -63,6 +63,7 @@ fn shipped_plugins() -> Vec<Plugin> {
         name: plugin.package(),
         hooks: plugin.hooks(),
         schema: plugin.schema().clone(),
+        position: plugin.position().map(str::to_owned),
         module: Some(plugin.module()),
         collections: plugin.collections(),
     });
@@ -80,6 +81,7 @@ fn module_plugins(snapshot: &Snapshot, namespace: &str) -> Vec<Plugin> {
             name: format!("module/{}", key.name),
             hooks: module.plugin_hooks(),
             schema,
+            position: module.declared_position().map(str::to_owned),
             ..Plugin::default()
         })
     });

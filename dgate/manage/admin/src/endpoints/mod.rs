@@ -38,6 +38,7 @@ mod list_consumers;
 mod list_state;
 mod lists;
 mod newer_documents;
+mod placement;
 mod plugins;
 #[cfg(feature = "js")]
 mod profile;
@@ -199,6 +200,7 @@ operations! {
 
     GET_SCHEMA = Read(Anyone), catalog::schema() { .with_response(200, Json(Object)).without_state() };
     LIST_PLUGINS = Read(Anyone), catalog::plugins() -> Plugins { .without_state() };
+    PLACE_PLUGIN = Read(Filtered), placement::get() -> PluginPlacement;
     PLUGIN_ENDPOINTS = Read(AllNamespaces), plugins::call() { .with_any_method().with_preconditions().without_state() };
     STATUS = Read(Filtered), status::get() -> GatewayStatus { .without_state() };
     REPORT_PROBLEMS = Write(AllNamespaces), status::report(OwnerProblems) {

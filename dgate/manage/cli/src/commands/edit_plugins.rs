@@ -17,8 +17,8 @@ use super::table::{array_items, optional};
 use super::target::Target;
 use super::write_response::{metadata, query, show_dry_run, warn};
 use super::{Client, WriteOptions, fields, next_steps, plugins, shipped};
-use dgate_api::endpoints::{APPLY, PATCH_RESOURCE};
-use dgate_api::messages::ApplyQuery;
+use dgate_api::endpoints::{APPLY, PATCH_RESOURCE, PLACE_PLUGIN};
+use dgate_api::messages::{ApplyQuery, PlacementQuery, PluginPlacement};
 use dgate_model::config::{Diagnostic, PluginUse};
 use dgate_model::resource::{Kind, masks};
 use dgate_model::shipped::PREFIX;
@@ -36,6 +36,9 @@ pub enum Plugin {
     /// `dgate list plugins` lists all plugins, and `dgate get plugin rate-limit` shows a plugin's
     /// fields. For authentication, add key-auth, basic-auth or oidc. With by=consumer, rate-limit
     /// counts each consumer's requests separately.
+    ///
+    /// The new entry goes to the end of the list, but before the request handlers there. A plugin
+    /// that must see rejected requests, such as ip-ban, goes before authentication.
     Add(Add),
     /// Change fields of a plugin's configuration, and keep the others
     ///
@@ -54,9 +57,12 @@ pub struct Add {
     /// Plugin configuration fields, in `dgate put` syntax
     #[arg(value_name = "FIELD=VALUE")]
     fields: Vec<String>,
-    /// Insert the new plugin before this one, instead of at the end
+    /// Insert the new plugin before this one
     #[arg(long, value_name = "PLUGIN")]
     before: Option<String>,
+    /// Insert the new plugin after this one
+    #[arg(long, value_name = "PLUGIN", conflicts_with = "before")]
+    after: Option<String>,
     #[command(flatten)]
     writer: PluginWriter,
 }
@@ -113,6 +119,7 @@ impl Add {
             shipped::missing_resources(&api, &plugin, &target.namespace(), &operation)?;
         let name = &shipped::entry_name(&plugin);
         let schema = plugin.schema;
+        let mut explanation = None;
         let mut config = json!({});
         fields::set(&mut config, &self.fields, &schema)?;
         require_route(&api, &target, name, &operation)?;
@@ -142,11 +149,17 @@ impl Add {
                     "use `dgate plugin set` to change it",
                 ));
             }
-            let at = match &self.before {
-                None => list.len(),
-                Some(other) => {
-                    let listed = listed_name(list, other);
-                    find(list, &listed).ok_or_else(|| not_listed(&operation, other, &target))?
+            let position_of = |other: &str| {
+                let listed = listed_name(list, other);
+                find(list, &listed).ok_or_else(|| not_listed(&operation, other, &target))
+            };
+            let at = match (&self.before, &self.after) {
+                (Some(other), _) => position_of(other)?,
+                (None, Some(other)) => position_of(other)? + 1,
+                (None, None) => {
+                    let placement = ask_placement(&api, &target, &plugin.name, list, &operation)?;
+                    explanation = placement.explanation;
+                    placement.index.min(list.len())
                 }
             };
             list.insert(at, new.clone());
@@ -161,7 +174,13 @@ impl Add {
             new_resources.as_ref(),
             edit,
         )?;
-        if self.writer.client.output.is_human_readable() && !self.writer.options.dry_run {
+        let is_human_readable = self.writer.client.output.is_human_readable();
+        if let Some(explanation) = explanation.filter(|_| is_human_readable) {
+            note(&sanitize(&format!(
+                "it is listed {explanation}; --before and --after choose another position"
+            )));
+        }
+        if is_human_readable && !self.writer.options.dry_run {
             if let Some(bundle) = &new_resources {
                 let permissions = plugins::describe_permissions(&bundle["modules"][0]);
                 note(&sanitize(&format!("it runs as `{name}` ({permissions})")));
@@ -249,6 +268,34 @@ fn require_route(api: &Api, target: &Target, plugin: &str, operation: &str) -> R
     Ok(())
 }
 
+/// Asks the gateway where a new entry belongs. A gateway before 4.0 does not know, so the entry goes
+/// to the end.
+fn ask_placement(
+    api: &Api,
+    target: &Target,
+    plugin: &str,
+    list: &[Value],
+    operation: &str,
+) -> Result<PluginPlacement, Failure> {
+    let names: Vec<_> = list
+        .iter()
+        .map(|entry| entry["name"].as_str().unwrap_or_default())
+        .collect();
+    let line = PLACE_PLUGIN.line_with_query(&PlacementQuery {
+        namespace: target.namespace(),
+        plugin: plugin.to_owned(),
+        listed: Some(names.join(",")),
+    });
+    let response = api.call(&line, None)?;
+    if response.status == StatusCode::NOT_FOUND {
+        return Ok(PluginPlacement {
+            index: list.len(),
+            explanation: None,
+        });
+    }
+    Ok(response.read(operation, "nothing was changed")?.message)
+}
+
 fn find(list: &[Value], name: &str) -> Option<usize> {
     list.iter().position(|plugin| plugin["name"] == name)
 }
@@ -315,7 +362,7 @@ impl PluginWriter {
         operation: &str,
         success_message: &str,
         new_resources: Option<&Value>,
-        edit: impl Fn(&mut Vec<Value>) -> Result<(), Failure>,
+        mut edit: impl FnMut(&mut Vec<Value>) -> Result<(), Failure>,
     ) -> Result<ExitCode, Failure> {
         let options = &self.options;
         let output = &self.client.output;

@@ -64,6 +64,10 @@ impl JsModule {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         dgate_core::upstream::set_workers(cores);
         let compiled = compile_alone(modules).map_err(LoadError::Invalid)?;
+        let ineffective = compiled.ineffective_exports();
+        if !ineffective.is_empty() {
+            return Err(LoadError::Invalid(ineffective));
+        }
         let missing = || vec![Fault::new(name, None, "the module does not exist")];
         let module = compiled.get(name).map(Arc::unwrap_or_clone);
         module.ok_or_else(|| LoadError::Invalid(missing()))

@@ -63,7 +63,7 @@ impl Modules {
     }
 
     /// Returns whether `predicate` is true for the module or any of its transitive imports.
-    fn any_reachable_module(
+    pub(super) fn any_reachable_module(
         &self,
         module: &str,
         predicate: impl Fn(&PreparedModule) -> bool,

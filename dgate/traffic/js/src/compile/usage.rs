@@ -6,6 +6,7 @@
 
 use super::{Modules, PreparedModule};
 use crate::builtins;
+use crate::engine::code::Hook;
 use dgate_model::resource::ModuleApi;
 use dgate_typescript::usage::{Action, Owner, Query, Use};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ pub(super) const QUERY: Query = Query {
     names: &[
         // For this file.
         "addEventListener", "cf", "Promise", "then", "waitUntil", "WebAssembly", "webSocket",
-        "next", "passThroughOnException", "setPersonal",
+        "fetch", "next", "passThroughOnException", "setPersonal",
         // For `plugin_warnings`.
         "append", "consumer", "Request", "set",
         // For `legacy`.
@@ -144,6 +145,29 @@ impl PreparedModule {
 }
 
 impl Modules {
+    /// Returns whether a module's request handler may pass a request on to later entries. Used by
+    /// `dgate-snapshot`.
+    #[doc(hidden)]
+    pub fn handler_may_forward(&self, name: &str) -> bool {
+        let Some(module) = self.0.modules.get(name) else {
+            return true;
+        };
+        // A Worker forwards with the global `fetch`, or by not responding to an event.
+        let forwards_as_worker = |code: &PreparedModule| {
+            code.adds_listeners()
+                || code.accesses("passThroughOnException")
+                || code
+                    .uses("fetch")
+                    .any(|occurrence| occurrence.action != Action::Define)
+        };
+        let is_worker = module.0.handler == Hook::Fetch;
+        module.0.is_v1
+            || module.0.assets.is_some()
+            || self.any_reachable_module(name, |code| {
+                code.accesses("next") || is_worker && forwards_as_worker(code)
+            })
+    }
+
     /// Returns whether any module may call `ctx.next` with the `service` option. Used by
     /// `dgate-snapshot`.
     #[doc(hidden)]

@@ -54,7 +54,6 @@ impl JsModule {
     }
 
     /// Whether the module exports `position = "last"`.
-    #[allow(dead_code)]
     pub(super) fn declares_last(&self) -> bool {
         self.position_export() == PositionExport::Valid(Position::Last)
     }
@@ -67,6 +66,14 @@ impl JsModule {
     pub fn exports_authenticate(&self) -> bool {
         let exports = self.0.group.exports().get(self.0.meta.index);
         exports.is_some_and(|exports| exports.authenticate)
+    }
+
+    /// The value of the module's `position` export, if it is valid.
+    pub fn declared_position(&self) -> Option<&'static str> {
+        match self.position_export() {
+            PositionExport::Valid(position) => Some(position.name()),
+            _ => None,
+        }
     }
 
     /// Whether the module exports `position = "before-auth"`.
@@ -83,15 +90,12 @@ impl JsModule {
     }
 
     /// Returns whether `dgate dev` and `dgate module run` should run the module as a plugin. If the
-    /// module exports other hooks, `authenticate` or `requestComplete` could be a helper function,
-    /// so a `configSchema` or `credentials` export is also required.
+    /// module exports other hooks, `requestComplete` could be a helper function, so a
+    /// `configSchema` export is also required.
     pub fn is_unambiguous_plugin(&self) -> bool {
-        let group = &self.0.group;
-        let index = self.0.meta.index;
-        self.is_plugin_by_default()
-            && (self.exports() == HookSet::NONE
-                || group.config_schema(index).is_some()
-                || matches!(self.declared_credentials(&Json::Null), Ok(Some(_))))
+        let has_schema = self.0.group.config_schema(self.0.meta.index).is_some();
+        self.exports_authenticate()
+            || self.is_plugin_by_default() && (self.exports() == HookSet::NONE || has_schema)
     }
 
     /// The names of the hooks that the module runs as a plugin.

@@ -148,6 +148,8 @@ impl Compilation<'_> {
             !secret_fields.is_empty(),
             module.javascript_hooks(),
         );
+        settings.declares_position = module.declared_position().is_some();
+        settings.must_see_rejections = module.must_see_rejections();
         if module
             .javascript_hooks()
             .contains(dgate_core::HookSet::REQUEST_MODIFIER)

@@ -11,7 +11,7 @@ use dgate_model::shipped;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A module in a route's `modules` list that exports a hook that never runs, or that is only a
+/// A module in a route's `modules` list whose `requestComplete` never runs, or that is only a
 /// library of another listed module.
 #[derive(Clone)]
 pub struct ModuleWithoutHooks {
@@ -44,6 +44,8 @@ pub(super) struct ModuleArtifacts {
     invalid: BTreeSet<String>,
     /// The errors in the modules' code.
     errors: Vec<Problem>,
+    /// The exports that can never take effect, which are errors only in new input.
+    outdated: Vec<Problem>,
     /// Whether any module may pass a service to `ctx.next`. Only then can a route depend on all
     /// services.
     pub(super) may_choose_services: bool,
@@ -160,7 +162,7 @@ impl ModuleArtifacts {
     fn no_hook_warning(&self, module: &str, route: &Key) -> Warning {
         if let Some(hook) = self.plugin_only_hook(module) {
             let detail = format!(
-                "module `{module}` exports `{hook}`, which is not called for the `modules` of route `{}`: list `module/{module}` in `plugins` instead",
+                "module `{module}` exports `{hook}`, which is not called for the `modules` of route `{}`: list `module/{module}` in `plugins` instead, or rename the function if it is not a hook",
                 route.name
             );
             return Warning {
@@ -191,6 +193,12 @@ impl super::Snapshot {
             .modules
             .values()
             .flat_map(|modules| &*modules.schedule)
+    }
+
+    /// Returns whether a live module's request handler may pass a request on to later entries.
+    pub fn handler_may_forward(&self, key: &Key) -> bool {
+        let modules = self.artifacts.modules.get(&key.namespace);
+        modules.is_none_or(|modules| modules.compiled.handler_may_forward(&key.name))
     }
 
     /// Returns the live version of a module.
@@ -259,6 +267,9 @@ impl Compilation<'_> {
                 }
             };
             self.problems.extend_from_slice(&artifact.errors);
+            for problem in &artifact.outdated {
+                self.report_outdated(problem.clone());
+            }
             self.artifacts
                 .modules
                 .insert(namespace.to_owned(), artifact);
@@ -328,6 +339,11 @@ impl Compilation<'_> {
             ..Problem::invalid(&key(fault), "/source", describe_fault(fault))
         });
         let errors = errors.collect();
+        let outdated = compiled.ineffective_exports();
+        let outdated = outdated
+            .iter()
+            .map(|fault| Problem::invalid(&key(fault), "/source", describe_fault(fault)))
+            .collect();
         let hooks = sources.iter().filter_map(|source| {
             let name = &source.module.name;
             let module: Arc<dyn Hooks> = compiled.get(name)?;
@@ -364,6 +380,7 @@ impl Compilation<'_> {
         ModuleArtifacts {
             invalid,
             errors,
+            outdated,
             may_choose_services: compiled.may_choose_services(),
             secrets,
             schedule: schedule.into(),
@@ -391,6 +408,7 @@ impl Compilation<'_> {
             secrets,
             hooks: BTreeMap::new(),
             invalid,
+            outdated: Vec::new(),
             may_choose_services: false,
             warnings: Vec::new(),
         }
@@ -444,7 +462,9 @@ impl Compilation<'_> {
                 if !has_hooks || modules.plugin_only_hook(name).is_some() {
                     let warning = modules.no_hook_warning(name, key);
                     let module = module.clone();
-                    if has_hooks || modules.is_library_of(name, &spec.modules) {
+                    let is_usable = has_hooks || modules.is_library_of(name, &spec.modules);
+                    // The route would look protected, and accept every request.
+                    if is_usable && !modules.exports_authenticate(name) {
                         let usage = ModuleWithoutHooks { warning, module };
                         self.artifacts.modules_without_hooks.push(usage);
                     } else {

@@ -7,7 +7,7 @@
 
 use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
-use dgate_core::hook::HookSet;
+use dgate_core::hook::{HookSet, Position};
 use dgate_core::internal::plugin::{Declarations, FactDependency, Input, Output, Role};
 use dgate_core::plugin::{Behavior, Effect, Fact, Login, PluginInstance};
 use dgate_model::config::PluginUse;
@@ -54,6 +54,10 @@ pub(crate) struct ConfigSummary {
     /// Whether a module's `requestModifier` appears to set a header or parameter. Only for
     /// warnings.
     pub(crate) modifier_sets_fields: bool,
+    /// Whether a module exports a `position`. Only for warnings.
+    pub(crate) declares_position: bool,
+    /// Whether that position is `before-auth`.
+    pub(crate) must_see_rejections: bool,
 }
 
 impl ConfigSummary {
@@ -115,6 +119,8 @@ pub(crate) struct ChainMember<'a> {
     pub(super) may_reject: bool,
     /// Whether only the most specific instance runs, before all other plugins, as with `cors`.
     pub(super) is_exclusive: bool,
+    /// Whether the plugin's request handler relies on `Next` for its response.
+    pub(super) calls_next: bool,
 }
 
 impl<'a> ChainMember<'a> {
@@ -167,6 +173,7 @@ impl<'a> ChainMember<'a> {
             is_built_in,
             has_request_hook: sees_requests,
             is_opaque: declares_nothing && sees_requests && !is_built_in && !sets_consumer,
+            calls_next: entry.is_some_and(|entry| entry.calls_next()),
             is_exclusive: entry.is_some_and(|entry| entry.is_exclusive()),
         }
     }
@@ -186,10 +193,19 @@ impl<'a> ChainMember<'a> {
             .filter(|_| self.is_module())
     }
 
-    /// Returns whether the plugin has a request handler that may reject requests.
-    pub(super) fn is_check(&self) -> bool {
+    /// Returns whether the plugin has a request handler that may guard the later plugins.
+    pub(super) fn is_guard(&self) -> bool {
         let hooks = &self.plugged.hooks;
-        hooks.points().contains(HookSet::REQUEST_HANDLER) && hooks.checks_requests()
+        hooks.points().contains(HookSet::REQUEST_HANDLER) && hooks.position() == Position::Listed
+    }
+
+    /// Returns whether the plugin authenticates requests, even optionally, or has a rule for
+    /// consumers or IP addresses.
+    pub(super) fn declares_access_control(&self) -> bool {
+        self.auth.is_some()
+            || self.controls_access()
+            || self.role.group_rule.is_some()
+            || self.role.address_rule.is_some()
     }
 
     /// Returns whether the plugin rejects requests without a credential.

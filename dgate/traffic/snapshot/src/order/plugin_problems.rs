@@ -6,8 +6,8 @@
 //! one such value, for example a header or the authenticated consumer. The *responder* is the first
 //! plugin that responds to every request, so the plugins after it never run.
 
-use super::execution::Execution;
 use super::member::{ChainMember, ListPosition};
+use super::plan::Plan;
 use super::repair::misplacement;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::plugin::{FactDependency, Input};
@@ -61,10 +61,10 @@ impl PluginProblem {
 /// any missing input other than usage.
 pub(crate) fn find_plugin_problems(
     members: &[ChainMember<'_>],
-    execution: &Execution,
+    plan: &Plan,
     has_app_layers: bool,
 ) -> Vec<PluginProblem> {
-    let responder = execution.responder().filter(|at| *at < members.len());
+    let responder = plan.responder().filter(|at| *at < members.len());
     let (active_plugins, skipped) = members.split_at(responder.map_or(members.len(), |at| at + 1));
     let may_be_provided = |input: &Input| {
         // A module sets the consumer only through `authenticate`.
@@ -84,6 +84,7 @@ pub(crate) fn find_plugin_problems(
             problems.push(PluginProblem::new(member, "", &detail));
         }
         let earlier = &active_plugins[..position];
+        problems.extend(check_unseen_rejections(earlier, member));
         problems.extend(
             member
                 .inputs()
@@ -93,8 +94,6 @@ pub(crate) fn find_plugin_problems(
             check_module_before_auth(active_plugins, member)
                 .or_else(|| check_early_consumer_read(active_plugins, position)),
         );
-        let later = &active_plugins[position + 1..];
-        problems.extend(check_replaced_authorization(member, later));
         problems.extend(check_forgeable_placeholder(active_plugins, member));
         let mut inputs = member
             .role
@@ -156,13 +155,36 @@ fn check_forgeable_placeholder(
     })
 }
 
+/// Detects a module that must see rejections, such as `ip-ban`, but runs after authentication.
+fn check_unseen_rejections(
+    earlier: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
+) -> Option<PluginProblem> {
+    if !member.settings.must_see_rejections {
+        return None;
+    }
+    let authentication = earlier.iter().find(|other| other.requires_credential())?;
+    let name = authentication.name();
+    let advice = match authentication.listing.owner {
+        owner if owner == member.listing.owner => format!("list it before `{name}`"),
+        Some(kind) => format!("list it before `{name}` in the {kind}'s `plugins`"),
+        None => format!("move `{name}` from `proxy.plugins` to the namespace, after this plugin"),
+    };
+    let detail = format!("it never sees the requests that `{name}` rejects: {advice}");
+    Some(PluginProblem::new(member, "", &detail))
+}
+
 /// Detects a service's module that sees unauthenticated requests. Native plugins are reordered in
-/// this case, but modules never are.
+/// this case, but request modifiers never are. A module that declares a position has chosen which
+/// of its hooks precede authentication.
 fn check_module_before_auth(
     active_plugins: &[ChainMember<'_>],
     member: &ChainMember<'_>,
 ) -> Option<PluginProblem> {
     let hooks = member.settings.module_hooks?;
+    if member.settings.declares_position {
+        return None;
+    }
     if member.listing.owner != Some(Kind::Service) || !hooks.contains(HookSet::REQUEST_MODIFIER) {
         return None;
     }
@@ -175,29 +197,6 @@ fn check_module_before_auth(
     let detail = format!(
         "its `requestModifier` runs before the route's `{}` authenticates the request: use `requestHandler`, or put both plugins in one list",
         authentication.name()
-    );
-    Some(PluginProblem::new(member, "", &detail))
-}
-
-/// Detects a request handler that would take the upstream's credential for the client's, because a
-/// later plugin in the same list sets it before the handlers run.
-fn check_replaced_authorization(
-    member: &ChainMember<'_>,
-    later: &[ChainMember<'_>],
-) -> Option<PluginProblem> {
-    if !member.is_check() || member.is_built_in || member.has_request_hook || member.auth.is_some()
-    {
-        return None;
-    }
-    let header = Fact::header(http::header::AUTHORIZATION);
-    let setter = later.iter().find(|other| {
-        let effect = other.effect_on(&header);
-        other.listing.owner == member.listing.owner
-            && matches!(effect, Some(Effect::SetsConstant | Effect::SetsDefault))
-    })?;
-    let name = setter.name();
-    let detail = format!(
-        "its request handler runs after `{name}`, and sees the `Authorization` header from that plugin instead of the client's: check the client's header in a request modifier, or list this plugin after `{name}`"
     );
     Some(PluginProblem::new(member, "", &detail))
 }

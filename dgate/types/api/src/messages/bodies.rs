@@ -99,6 +99,9 @@ pub struct Plugin {
     pub hooks: Vec<String>,
     #[schemars(extend("type" = "object"))]
     pub schema: Value,
+    /// A module's `position` export: `last` or `before-auth`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
     /// The module that runs a shipped plugin, with its permissions and without a namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("type" = "object"))]

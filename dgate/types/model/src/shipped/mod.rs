@@ -120,6 +120,11 @@ impl ShippedPlugin {
         names.map(str::to_owned).collect()
     }
 
+    /// The value of the plugin's `position` export.
+    pub fn position(&self) -> Option<&'static str> {
+        INTERFACES[self.name]["position"].as_str()
+    }
+
     /// The module that runs the plugin, without a namespace.
     pub fn module(&self) -> Json {
         let mut module = self.manifest()["module"].take();

@@ -70,6 +70,8 @@ pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
             Ok(import_warnings
                 .chain(copy_warnings)
                 .chain(compiled.warnings().iter().map(format_warning))
+                // These are only warnings here, because a file has no `api` setting.
+                .chain(compiled.ineffective_exports().iter().map(format_warning))
                 .collect())
         }
         Err(compile_errors) => {

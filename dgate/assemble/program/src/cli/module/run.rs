@@ -52,7 +52,7 @@ pub(in crate::cli) struct Run {
     #[arg(short, long, value_name = "PATTERN", default_value = "/**")]
     path: String,
     /// Run the module as the plugin module/NAME, which calls `authenticate` and sets `ctx.config`.
-    /// This is the default if it exports `configSchema` or `credentials`, or has only plugin hooks
+    /// This is the default if it exports `authenticate` or `configSchema`, or only plugin hooks
     #[arg(long, conflicts_with = "scheduled")]
     plugin: bool,
     /// Run the module as an entry of a route's `modules`, regardless of its exports
@@ -262,7 +262,7 @@ impl Run {
             if let Some(module) = module.filter(|_| !has_mode && !is_worker) {
                 self.plugin = module.is_unambiguous_plugin();
                 if !self.plugin && module.is_plugin_by_default() {
-                    eprintln!("hint: add --plugin to run `authenticate` and `requestComplete`");
+                    eprintln!("hint: add --plugin to run `requestComplete`");
                 }
             }
             bundle["routes"] = json!([self.route(name)]);

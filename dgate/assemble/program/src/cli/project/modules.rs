@@ -426,8 +426,12 @@ fn generate_routes(
         let paths = [format!("/{name}/**")];
         let entry = format!("module/{name}");
         // A module that other modules import is a library. Do not treat it as a plugin, even if it
-        // exports a function named `authenticate`.
-        if !module.is_unambiguous_plugin() || is_imported(module_files, name) {
+        // exports a function named `authenticate`, unless it has other hooks too.
+        let is_library = is_imported(module_files, name);
+        if is_library && module.exports() == HookSet::NONE {
+            continue;
+        }
+        if !module.is_unambiguous_plugin() || is_library && !module.exports_authenticate() {
             if is_handler {
                 routes.push(json!({"name": name, "paths": paths, "modules": [name]}));
             } else {

@@ -226,11 +226,11 @@ export class Draft {
     subject.showChecked?.(data);
     const { length } = data.errors;
     const resultBadge = length ? badge(length === 1 ? "1 error" : `${length} errors`, "bad") : badge("Valid", "good");
-    const allowsPublicAccess = data.warnings.some(({ code }) => code);
+    const warningCount = data.warnings.length;
+    let warningText = warningCount === 1 ? "1 warning" : `${warningCount} warnings`;
+    if (data.warnings.some(({ code }) => code)) warningText = "Allows unauthenticated access";
     this.#renderStatus(
-      allowsPublicAccess
-        ? h("span", { class: "row" }, resultBadge, badge("Allows unauthenticated access", "warn"))
-        : resultBadge,
+      warningCount ? h("span", { class: "row" }, resultBadge, badge(warningText, "warn")) : resultBadge,
     );
     return data;
   }

@@ -5,10 +5,10 @@ import { type Child, h, setChildren } from "../dom.ts";
 import type { Resource } from "../editor/stored.ts";
 import { moduleOf } from "../format.ts";
 import { href } from "../router.ts";
-import { errorNotice, field as labelled, select } from "../ui.ts";
+import { errorNotice, field as labelled, select, toast, withInlineCode } from "../ui.ts";
 import { readOnlyValue, renderControl, renderObject } from "./fields.ts";
 import { PRIMARY_FIELDS_BY_PLUGIN, type PrimaryFields } from "./primary.ts";
-import { renderRows } from "./rows.ts";
+import { type NewRow, renderRows } from "./rows.ts";
 import { type Fields, getField, isEmpty, isObject, listShapes, type Schema } from "./schema.ts";
 import { ensureModule, type ShippedModule } from "./shipped.ts";
 import { actionButton, type Binding, helpText, wrapControl } from "./slot.ts";
@@ -112,7 +112,23 @@ async function prepareEntry(name: string, plugins: Plugin[], namespace: string):
   return entry;
 }
 
-function renderPluginPicker(plugins: Plugin[], namespace: () => string, add: (entry: unknown) => void): HTMLElement {
+interface Placement {
+  index: number;
+  explanation?: string;
+}
+
+/** Moves a new entry to where the gateway says that it works, unless the user has reordered the list meanwhile. */
+async function placeEntry(row: NewRow, plugin: string, namespace: string): Promise<void> {
+  const earlierNames = () => row.earlier()?.map(pluginName).join(",");
+  const listed = earlierNames();
+  if (!listed) return;
+  const { index, explanation } = await get<Placement>("placement", { namespace, plugin, listed });
+  if (earlierNames() !== listed) return;
+  row.moveUpTo(index);
+  if (explanation) toast(withInlineCode(`\`${plugin}\` is listed ${explanation}.`), 8000);
+}
+
+function renderPluginPicker(plugins: Plugin[], namespace: () => string, add: (entry: unknown) => NewRow): HTMLElement {
   const help = h("div", { class: "help", role: "status" });
   const describe = (name: string) =>
     setChildren(help, helpText(plugins.find((entry) => entry.name === name)?.schema ?? {}));
@@ -122,13 +138,12 @@ function renderPluginPicker(plugins: Plugin[], namespace: () => string, add: (en
   // Adding requires a button click, because arrow keys fire `change` for every option that they pass.
   const onclick = async () => {
     if (!chooser.value) return chooser.focus();
-    const name = await prepareEntry(chooser.value, plugins, namespace()).catch((error) =>
-      setChildren(help, errorNotice(error)),
-    );
+    const showError = (error: unknown) => setChildren(help, errorNotice(error));
+    const name = await prepareEntry(chooser.value, plugins, namespace()).catch(showError);
     if (!name) return;
     chooser.value = "";
     describe("");
-    add({ name });
+    await placeEntry(add({ name }), name, namespace()).catch(showError);
   };
   const button = actionButton("Add", () => "Add the plugin", onclick);
   return h("div", { class: "rows" }, h("div", { class: "toolbar" }, labelled("Add a plugin", chooser), button), help);

@@ -25,11 +25,18 @@ interface Row {
   element: HTMLElement;
 }
 
+/** A row that was just added to the end of a list. */
+export interface NewRow {
+  /** The values of the rows before it, or `undefined` once the row is removed. */
+  earlier(): unknown[] | undefined;
+  moveUpTo(index: number): void;
+}
+
 export interface RowRenderer {
   /** The control of one entry. */
   control(binding: Binding): HTMLElement;
   /** The control that adds entries. */
-  adder(add: (value: unknown) => void): HTMLElement;
+  adder(add: (value: unknown) => NewRow): HTMLElement;
   /** The heading of an entry that is shown as a card. */
   title?(value: unknown): string;
 }
@@ -50,9 +57,17 @@ export function renderRows(binding: Binding, schema: Schema, isMap: boolean, ren
   const defaultHint = Array.isArray(schema.default) && hasDefault && `Default: ${schema.default.join(", ")}`;
   const emptyState = h("span", { class: "row muted" }, showsEmptyCheckbox && emptyLabel, defaultHint);
   const adder = renderer.adder((value) => {
-    const { element } = appendRow(undefined, value);
+    const row = appendRow(undefined, value);
     writeValue();
-    focusFirstControl(element);
+    focusFirstControl(row.element);
+    return {
+      earlier: () => (rows.includes(row) ? rows.slice(0, rows.indexOf(row)).map(({ value }) => value) : undefined),
+      moveUpTo(index) {
+        if (rows.indexOf(row) <= index) return;
+        while (rows.indexOf(row) > index) move(row, -1);
+        row.element.scrollIntoView({ block: "nearest" });
+      },
+    };
   });
 
   const populatedRows = () => rows.filter((row) => row.value !== undefined);
