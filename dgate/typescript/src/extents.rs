@@ -15,7 +15,6 @@ use crate::parse::range;
 
 /// The source ranges of functions and classes, used by `dgate-js`. Constructors have no entry,
 /// because they use their class's source text.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Extents {
     /// Ranges of bytes, sorted by their start.

@@ -45,26 +45,20 @@ mod outline;
 mod parse;
 mod pipeline;
 mod position;
-#[doc(hidden)]
 pub mod probes;
 mod scope;
 mod script;
 mod source_map;
-// The hidden items are used by `dgate-js` and the command line.
-#[doc(hidden)]
 pub mod usage;
 
-#[doc(hidden)]
 pub use declarations::Declarations;
 use diagnostic::SpannedError;
 pub use diagnostic::{Diagnostic, frame};
-#[doc(hidden)]
 pub use extents::Extents;
 pub use module::{
     DefaultExport, DynamicImport, Export, ExportFrom, Import, ImportKind, Imported, ImportedName,
     Property, Transpiled,
 };
-#[doc(hidden)]
 pub use outline::Outline;
 use pipeline::Input;
 pub use position::Position;
@@ -112,7 +106,6 @@ pub fn transpile(
 
 /// Like [`transpile`], but also accepts scripts, records function source ranges and runs a usage
 /// analysis. Used by `dgate-js`.
-#[doc(hidden)]
 pub fn transpile_for_engine(
     name: &str,
     source: &str,
@@ -124,7 +117,6 @@ pub fn transpile_for_engine(
 
 /// Estimates the memory needed to compile a source, in bytes. The estimate is the same on every
 /// machine. Used by `dgate-js`.
-#[doc(hidden)]
 pub fn memory_to_compile(source: &str) -> u64 {
     let literals = nesting::long_literals(source);
     nesting::estimate_memory(&literals::blank(source, &literals))
@@ -132,7 +124,6 @@ pub fn memory_to_compile(source: &str) -> u64 {
 
 /// Lists a file's imports and types for the command line. The result is empty if the file is too
 /// large or too deeply nested to parse.
-#[doc(hidden)]
 pub fn declarations(source: &str) -> Declarations {
     let Some(stack) = nesting::measure(source)
         .ok()

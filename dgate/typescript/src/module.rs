@@ -20,16 +20,12 @@ pub struct Transpiled {
     /// Every `import(…)` expression.
     pub dynamic_imports: Vec<DynamicImport>,
     /// The top-level functions, or an empty list for a bundle. Used by `dgate-js`.
-    #[doc(hidden)]
     pub functions: Vec<crate::Outline>,
     /// Whether the source is a non-strict script that uses `addEventListener`. Used by `dgate-js`.
-    #[doc(hidden)]
     pub is_script: bool,
     /// The ranges of the functions and classes in `code`. Used by `dgate-js`.
-    #[doc(hidden)]
     pub extents: crate::Extents,
     /// The result of the usage analysis. Used by `dgate-js`.
-    #[doc(hidden)]
     pub usage: crate::usage::Usage,
 }
 

@@ -12,7 +12,6 @@ use crate::parse::range;
 use crate::position::{LineIndex, Position};
 
 /// A summary of a top-level function. Used by `dgate-js`.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Outline {
     pub name: String,

@@ -42,7 +42,6 @@ impl DGate {
 
     /// Enables, reconfigures or disables trace export for new requests. Public only for the
     /// integration tests.
-    #[doc(hidden)]
     pub fn set_tracer(&self, tracer: Option<dgate_core::internal::timeline::Tracer>) {
         self.0.set_tracer(tracer);
     }

@@ -44,8 +44,6 @@ struct FileContent {
     is_empty: bool,
 }
 
-// Internal API for `dgate-admin`, `dgate-gateway` and `dgate-program`.
-#[doc(hidden)]
 impl Control {
     /// Whether a configuration file has declared resources before.
     pub fn knows_a_file(&self) -> bool {

@@ -16,8 +16,6 @@ pub(super) struct MissingValues(Vec<(Key, Diagnostic)>);
 
 impl Control {
     /// Returns the schemas that determine which plugin fields are masked.
-    // Internal API for `dgate-admin`.
-    #[doc(hidden)]
     pub fn plugin_schemas(&self) -> PluginSchemas {
         PluginSchemas::new(self.registry.clone(), &self.snapshot.load_full())
     }

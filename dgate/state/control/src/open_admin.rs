@@ -12,8 +12,6 @@ use dgate_model::resource::{Spec, State};
 use dgate_snapshot::{AdminRoute, Snapshot};
 use std::net::SocketAddr;
 
-// Internal API for `dgate-admin` and `dgate-program`.
-#[doc(hidden)]
 impl Control {
     /// Sets the Admin API's address if it is unauthenticated, and logs the routes that proxy to it.
     pub fn set_open_admin(&self, address: Option<SocketAddr>) {

@@ -6,8 +6,6 @@ use super::{Applied, ChangeSet, Control, Globals, Options, Rejection, exposure, 
 use dgate_ledger::{Command, Entry, Log, PlannedChange, pieces};
 use std::sync::Arc;
 
-// Internal API for `dgate-cluster` and `dgate-program`.
-#[doc(hidden)]
 impl Control {
     /// Proposes a change to the cluster, then replaces the global settings, which are local to this
     /// node.

@@ -126,8 +126,6 @@ impl Drop for Run {
     }
 }
 
-// Internal API for `dgate-admin` and `dgate-program`.
-#[doc(hidden)]
 impl Control {
     /// Enables the scheduler. A cluster node must attach its log first.
     pub fn run_schedules(self: &Arc<Self>) {

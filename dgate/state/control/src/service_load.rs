@@ -22,8 +22,6 @@ pub struct ServiceLoad {
     pub endpoints: Vec<EndpointStatus>,
 }
 
-// Internal API for `dgate-admin` and `dgate-cluster`.
-#[doc(hidden)]
 impl Control {
     /// Returns the service's requests in flight, including requests of earlier revisions.
     pub fn service_load(&self, namespace: &str, service: &str) -> ServiceLoad {

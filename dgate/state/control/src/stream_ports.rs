@@ -63,8 +63,6 @@ fn list<'a>(ports: impl IntoIterator<Item = &'a u16>) -> String {
     texts.join(", ")
 }
 
-// Internal API for `dgate-admin` and `dgate-program`.
-#[doc(hidden)]
 impl Control {
     /// Sets the listener ports, and logs unreachable streams. Later calls are ignored, because
     /// listeners change only on restart.

@@ -10,8 +10,6 @@ use std::sync::atomic::Ordering::Relaxed;
 const NO_EXPORT: &str = "`trace_sample` has no effect, because this gateway exports no traces: \
                          add `telemetry` with the signal `traces` to its configuration";
 
-// Internal API for `dgate-program`.
-#[doc(hidden)]
 impl Control {
     /// Sets whether this node exports traces, and logs the affected routes when exporting becomes
     /// disabled.

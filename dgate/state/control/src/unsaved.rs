@@ -18,8 +18,6 @@ const LOG_TARGET: &str = "dgate::control::unsaved";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-// Internal API, used by `dgate-admin` and `dgate-program`.
-#[doc(hidden)]
 impl Control {
     /// Starts to submit what earlier processes could not save. In a cluster, call it after the node
     /// has started.

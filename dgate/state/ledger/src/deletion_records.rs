@@ -107,8 +107,6 @@ impl Ledger {
     }
 
     /// Returns the last measurement, which the expiry thread renews in the background.
-    // Internal API, used by `dgate-admin`.
-    #[doc(hidden)]
     pub fn deletion_record_sizes(&self) -> Arc<DeletionRecordSizes> {
         self.deletion_record_sizes.load_full()
     }

@@ -25,8 +25,6 @@ pub struct StoredDocument {
     pub version: u64,
     /// The sequence number of the changeset that last wrote the document. This is not a
     /// configuration revision number.
-    // Internal API, used by `dgate-control`.
-    #[doc(hidden)]
     pub revision: u64,
     pub(crate) created_at: OffsetDateTime,
     pub(crate) updated_at: OffsetDateTime,
@@ -104,8 +102,6 @@ impl StoredDocument {
     }
 }
 
-// Internal API, used by `dgate-control` and other DGate crates.
-#[doc(hidden)]
 impl Ledger {
     /// Reads a document, unless it has expired.
     ///

@@ -53,8 +53,6 @@ pub struct FormerFile {
     pub namespaces: Vec<String>,
 }
 
-// Internal API, used by `dgate-control` and `dgate-cluster`.
-#[doc(hidden)]
 impl Ledger {
     /// The digests of the configuration file that was last applied on this node.
     pub fn file(&self) -> Arc<BTreeMap<Key, FileDigest>> {

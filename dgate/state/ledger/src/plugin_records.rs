@@ -25,8 +25,6 @@ pub(super) struct Watchers {
     unsent: Mutex<Vec<(String, RecordEvent)>>,
 }
 
-// Internal API, used by `dgate-control` and `dgate-acme`.
-#[doc(hidden)]
 impl Ledger {
     pub fn plugin_record(&self, plugin: &str, id: &str) -> Result<Option<Record>, LedgerError> {
         let stored = self.document(&Key::document(PLUGIN_RECORDS, plugin, id))?;

@@ -86,8 +86,6 @@ pub enum Rejection {
     /// The change includes resources of other owners. Contains a summary, and a diagnostic that
     /// locates each resource in the input.
     #[error("{0}")]
-    // Internal API, used by `dgate-admin`.
-    #[doc(hidden)]
     OwnedByOthers(String, Vec<Diagnostic>),
     /// The author's role does not permit the change.
     #[error("{0}")]
@@ -119,8 +117,6 @@ pub enum Rejection {
     },
     /// A new rollout would not change any route.
     #[error("the changes affect no route of the namespace: apply them without a rollout")]
-    // Internal API, used by `dgate-admin` and `dgate-control`.
-    #[doc(hidden)]
     NoAffectedRoute,
 }
 
@@ -184,8 +180,6 @@ pub(super) fn names(keys: &[Key]) -> String {
 impl Rejection {
     /// Whether the change may have taken effect despite the error, for example before a failed
     /// sync.
-    // Internal API, used by `dgate-control` and `dgate-js`.
-    #[doc(hidden)]
     pub fn is_outcome_unknown(&self) -> bool {
         if let Self::Storage(error) = self {
             return !matches!(error, StoreError::Full { .. } | StoreError::Quota { .. });

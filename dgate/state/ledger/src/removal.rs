@@ -330,8 +330,6 @@ impl Ledger {
 
     /// Blocks for up to `within` to remove tombstoned documents, while allowing concurrent writes.
     /// The background thread removes the rest and reports any errors.
-    // Internal API, used by `dgate-admin`.
-    #[doc(hidden)]
     pub fn remove_deleted(&self, within: Duration) {
         let shared = &self.removal.shared;
         let started = std::time::Instant::now();

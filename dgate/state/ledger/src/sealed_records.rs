@@ -66,7 +66,6 @@ pub(super) fn reveal(state: &State, stored: &mut StoredDocument) {
 
 impl Ledger {
     /// Decrypts a document if it is an encrypted record.
-    #[doc(hidden)]
     pub fn reveal(&self, stored: &mut StoredDocument) {
         reveal(&self.committed(), stored);
     }

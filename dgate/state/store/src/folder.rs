@@ -26,8 +26,6 @@ pub(super) fn parent(path: &Path) -> &Path {
 /// Changes a file's owner to its directory's owner if permitted, which is necessary when running as
 /// root. Files in a root-owned directory, such as a volume, keep their owner because the gateway's
 /// user is unknown.
-// Internal API, used by `dgate-ledger`.
-#[doc(hidden)]
 pub fn chown_to_directory_owner(path: &Path) {
     if let Ok(folder) = fs::metadata(parent(path))
         && let Ok(file) = fs::symlink_metadata(path)

@@ -103,8 +103,6 @@ pub trait Store: Send + Sync + 'static {
     fn sync(&self) -> Result<(), StoreError>;
 
     /// Returns the disk status, or `None` for an in-memory store.
-    // Internal API for `dgate-admin`, `dgate-control` and `dgate-ledger`.
-    #[doc(hidden)]
     fn disk(&self) -> Option<DiskStatus> {
         None
     }
@@ -113,23 +111,17 @@ pub trait Store: Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns [`StoreError::Full`], [`StoreError::Quota`], or the error of an unwritable disk.
-    // Internal API for `dgate-cluster` and `dgate-ledger`.
-    #[doc(hidden)]
     fn check_free_space(&self, _bytes: u64, _priority: Priority) -> Result<(), StoreError> {
         Ok(())
     }
 
     /// Reclaims space from deleted data, and returns whether any was freed.
-    // Internal API for `dgate-ledger`.
-    #[doc(hidden)]
     fn reclaim(&self) -> bool {
         false
     }
 
     /// Logs and counts a write that the caller rejected because
     /// [`check_free_space`](Store::check_free_space) failed.
-    // Internal API for `dgate-ledger`.
-    #[doc(hidden)]
     fn report_rejected_write(&self, _error: &StoreError) {}
 
     /// Returns whether another process is waiting for the storage lock.
@@ -146,8 +138,6 @@ pub trait Store: Send + Sync + 'static {
 }
 
 /// The disk usage of a store, for the gateway's metrics.
-// Internal API for `dgate-admin`, `dgate-control` and `dgate-ledger`.
-#[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DiskStatus {
@@ -164,8 +154,6 @@ pub struct DiskStatus {
 }
 
 /// How much of the disk a write may use.
-// Internal API for `dgate-cluster` and `dgate-ledger`.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
     /// New documents, which are subject to the quota and must leave space for other changes.
@@ -202,8 +190,6 @@ impl Batch {
 
     /// Allows the batch to use a full disk's reserved space. A batch that contains only deletions
     /// may always use it.
-    // Internal API for `dgate-cluster` and `dgate-ledger`.
-    #[doc(hidden)]
     pub fn set_urgent(&mut self) -> &mut Self {
         self.is_urgent = true;
         self
@@ -351,8 +337,6 @@ pub enum StoreError {
     #[error("the storage has been closed")]
     Closed,
     /// The storage has reached `storage.quota`. Nothing has changed.
-    // Internal API for `dgate-ledger`.
-    #[doc(hidden)]
     #[error(
         "storage {path} uses {used} bytes, and has no room for new documents below its quota of {quota}: delete \
          documents, or raise storage.quota{}",

@@ -63,8 +63,6 @@ pub struct Settings {
     pub(super) requires_tls13: bool,
     /// The reason why `dgate dev` cannot serve requests yet. While set, every request receives 503
     /// with this message.
-    // Public only for `dgate-program`.
-    #[doc(hidden)]
     pub not_ready: Option<Arc<str>>,
     /// The global response headers that contain placeholders, which are not in `response_headers`.
     header_templates: Vec<(HeaderName, Template)>,
@@ -170,8 +168,6 @@ impl Settings {
 
     /// Like [`Self::new`], but also loads the GeoIP databases. `source` is the configuration file,
     /// for error messages.
-    // Public only for `dgate-program`.
-    #[doc(hidden)]
     pub fn read(config: &Config, base: &Path, source: Option<&Path>) -> Result<Self, ConfigError> {
         let geoip = Geoip::read(config, base, source)?.map(Arc::new);
         Ok(Self {

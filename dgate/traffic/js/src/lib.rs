@@ -91,8 +91,6 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-// Needed by `dgate-snapshot`.
-#[doc(hidden)]
 pub use assets::AssetAlias;
 pub use bridge::coding::decoded;
 #[cfg(dgate_fuzz)]
@@ -110,7 +108,6 @@ pub use compile::{Engine, Fault, Modules, NamespaceContext, Preloaded, Source};
 pub use engine::config_schema::ConfigSchema;
 pub use engine::custom_metrics::{CustomSeries, Measurement};
 pub use engine::database::{DatabaseUrl, DatabaseUrlError};
-// Needed by `dgate-admin`.
 pub use engine::failure::Limit;
 pub use engine::host_environment::{HostEnvironment, LogRecord, SocketRule, quietly};
 pub use engine::inspector::Inspector;
@@ -118,18 +115,12 @@ pub use engine::links::JobServices;
 pub use engine::memory_state::MemoryState;
 pub use engine::memory_usage::module_memory;
 pub use engine::metrics::ModuleMetrics;
-#[doc(hidden)]
-pub use engine::{exception_log::ExceptionGroup, source_maps::SourceLocation};
-// Needed by `dgate-admin`.
-#[doc(hidden)]
 pub use engine::metrics::module_conditions;
 pub use engine::metrics::publish_metrics;
-#[doc(hidden)]
 pub use engine::profiler::{
     CallNode, CallTree, ProfileError, ProfileFilter, ProfiledFunction, Profiler, SAMPLE_INTERVAL,
     SourcePosition,
 };
-// Needed by `dgate-control`.
 pub use engine::queue::enter_worker;
 pub use engine::raw::regexp::RegexpCall;
 pub use engine::store::check_id;
@@ -137,9 +128,8 @@ pub use engine::store::{
     Document, DocumentPath, DocumentStore, MemorySecrets, Page, Precondition, Query, QuotaUsage,
     RecordPage, SecretStore, StateFailure, StateRecord, StateStore, StoreError,
 };
-#[doc(hidden)]
 pub use engine::vm::stuck::detect_stuck_hooks;
-#[doc(hidden)]
+pub use engine::{exception_log::ExceptionGroup, source_maps::SourceLocation};
 pub use engine::{metrics::settle_candidate_reports, revertible::RolloutResult};
 pub use hooks::{CallError, JsModule, NotAPlugin};
 #[cfg(feature = "testing")]

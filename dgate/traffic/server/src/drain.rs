@@ -112,13 +112,11 @@ impl Drain {
 
     /// Returns whether modules still have background work for completed requests.
     /// [`Drain::wait_idle`] does not wait for that work. Used by `dgate-program`.
-    #[doc(hidden)]
     pub fn has_background_work(&self) -> bool {
         Arc::strong_count(&self.inner.background_tasks) > 1
     }
 
     /// Makes HTTP/1 connections close after their next response. Used by `dgate-program`.
-    #[doc(hidden)]
     pub fn announce(&self) {
         self.inner.raise(Level::Leaving);
     }

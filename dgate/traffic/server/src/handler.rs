@@ -19,7 +19,6 @@ pub trait Handler: Clone + Send + Sync + 'static {
 
     /// Reports that a response was cut off while the server still held some of its data, which the
     /// body cannot tell if that was its last frame. Implemented by `dgate-gateway`.
-    #[doc(hidden)]
     fn abort_body(_body: &mut Self::Body) {}
 
     /// Returns the problem document for a request that never reaches the handler, because hyper
@@ -28,7 +27,6 @@ pub trait Handler: Clone + Send + Sync + 'static {
 
     /// Like [`Self::refusal`], but also receives the connection and the partial head for the access
     /// log. `detail` explains why the head is malformed. Implemented by `dgate-gateway`.
-    #[doc(hidden)]
     fn refuse_head(
         &self,
         _conn: &ConnInfo,
@@ -41,7 +39,6 @@ pub trait Handler: Clone + Send + Sync + 'static {
 
     /// Returns the response headers to add when a request never reaches the handler. Implemented by
     /// `dgate-gateway`.
-    #[doc(hidden)]
     fn refusal_headers(&self) -> HeaderMap {
         HeaderMap::new()
     }
@@ -53,7 +50,6 @@ pub trait Handler: Clone + Send + Sync + 'static {
 
     /// Returns the maximum number of concurrent requests on a new HTTP/2 connection. Implemented by
     /// `dgate-gateway`.
-    #[doc(hidden)]
     fn max_http2_streams(&self) -> u32 {
         dgate_model::config::LimitsConfig::MAX_HTTP2_STREAMS
     }

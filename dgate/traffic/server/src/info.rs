@@ -24,13 +24,11 @@ pub struct ConnInfo {
     pub local: SocketAddr,
     /// The listener's port, regardless of any PROXY header. 0 for a Unix socket. Used by
     /// `dgate-gateway`.
-    #[doc(hidden)]
     pub listener_port: u16,
     /// The TLS session, if there is one.
     pub tls: Option<TlsInfo>,
     /// Set if the PROXY header indicates that a load balancer terminated TLS. Used by
     /// `dgate-gateway`.
-    #[doc(hidden)]
     pub balancer_tls: Option<TlsVersion>,
     /// Allocated separately, because wakers reference it and may outlive the connection.
     pub(super) state: Arc<ConnState>,
@@ -56,7 +54,6 @@ pub struct TlsInfo {
     /// The domain settings that requested a client certificate in the handshake.
     pub client_auth: Option<Arc<ClientAuth>>,
     /// Whether the connection's port also serves HTTP/3. Used by `dgate-gateway`.
-    #[doc(hidden)]
     pub http3: bool,
 }
 

@@ -192,8 +192,6 @@ impl Streams {
     }
 }
 
-// Public only for `dgate-gateway`.
-#[doc(hidden)]
 impl Snapshot {
     /// Returns whether any stream is configured.
     #[inline]

@@ -24,8 +24,6 @@ pub struct Problem {
 
 impl Problem {
     /// An invalid value at a JSON pointer of a resource.
-    // Internal API, used by `dgate-snapshot` and other DGate crates.
-    #[doc(hidden)]
     pub fn invalid(key: &Key, pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         Self {
             key: key.clone(),

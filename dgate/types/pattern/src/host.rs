@@ -11,10 +11,8 @@ use super::matcher::{self, PatternError};
 #[derive(Debug, Clone)]
 pub struct DomainPattern {
     /// The pattern, lowercased unless it is a regex. Used by DGate's inner crates.
-    #[doc(hidden)]
     pub text: String,
     /// The parsed pattern. Used by DGate's inner crates.
-    #[doc(hidden)]
     pub kind: Kind,
 }
 
@@ -95,8 +93,6 @@ impl DomainPattern {
     }
 }
 
-// Internal API, used by other DGate crates.
-#[doc(hidden)]
 impl DomainPattern {
     /// Returns whether the pattern is a valid certificate name: `example.com`, `*.example.com` or
     /// an IP address.

@@ -56,8 +56,6 @@ impl RolloutStatsMap {
     }
 }
 
-// Internal API for `dgate-admin` and `dgate-cluster`.
-#[doc(hidden)]
 impl Control {
     /// Starts a rollout of a changeset. The new rollout is the last one in the resulting state.
     pub fn start_rollout(

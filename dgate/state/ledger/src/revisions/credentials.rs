@@ -35,8 +35,6 @@ struct ChangePosition {
 impl Ledger {
     /// Fills in each credential's `removal`. Reads at most about `max_bytes` of revisions, plus the
     /// same amount of change records.
-    // Internal API, used by `dgate-control`.
-    #[doc(hidden)]
     pub fn find_credential_removals(
         &self,
         added: &mut AddedCredentials,

@@ -13,8 +13,6 @@ const MAX_SEARCHED_BYTES: usize = 2 << 20;
 
 impl Ledger {
     /// Adds each manually deleted resource that `applied` recreates to its `reverted` map.
-    // Internal API, used by `dgate-control`.
-    #[doc(hidden)]
     pub fn find_manual_deletions(&self, applied: &mut Applied) -> Result<(), LedgerError> {
         let created = applied
             .changes

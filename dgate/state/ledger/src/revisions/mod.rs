@@ -61,8 +61,6 @@ pub struct Changed {
     /// The resource in this revision.
     pub after: Option<Spec>,
     /// The resource's ownership before and after the change.
-    // Internal API, used by `dgate-control`.
-    #[doc(hidden)]
     pub holders: (Ownership, Ownership),
 }
 
@@ -130,8 +128,6 @@ pub(super) struct NewRevision<'a> {
     pub(super) is_manual: bool,
 }
 
-// Internal API, used by `dgate-control`.
-#[doc(hidden)]
 impl Ledger {
     /// Maps each resource modified after `since` to its latest revision, including revisions that
     /// are not yet durable. Does not take the ledger lock.

@@ -119,8 +119,6 @@ impl Ledger {
     }
 }
 
-// Internal API, used by `dgate-admin` and `dgate-control`.
-#[doc(hidden)]
 impl Ledger {
     /// Like [`Self::revisions`], but returns JSON without parsing the changes, because a revision
     /// can contain thousands.

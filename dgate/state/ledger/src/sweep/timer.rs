@@ -28,8 +28,6 @@ const DOCUMENTS_PER_PAUSE: usize = 100;
 impl Ledger {
     /// Starts to delete expired documents, until the ledger is dropped or closed. A cluster node
     /// must attach its log first. Further calls have no effect.
-    // Internal API, used by `dgate-control`.
-    #[doc(hidden)]
     pub fn start_sweeping(self: &Arc<Self>) {
         let mut sweeper = self.sweeper.lock();
         if sweeper.is_some() {
@@ -49,8 +47,6 @@ impl Ledger {
     /// before it applies the change. They end when the sweep has caught up. Without them, the
     /// thread gets only a few turns between two large changes, and a steady import fills the disk
     /// with expired documents.
-    // Internal API, used by `dgate-control`.
-    #[doc(hidden)]
     pub fn pauses_for_sweep<'a>(
         &'a self,
         change: &ChangeSet,

@@ -65,8 +65,6 @@ pub(super) fn index_keys(key: &[u8], record: &[u8]) -> Result<Vec<Vec<u8>>, Ledg
 impl Ledger {
     /// Returns a function that validates each snapshot line after the log position, and returns
     /// `true` for the last one. [`Self::replace`] accepts any snapshot that passes.
-    // Internal API, used by `dgate-cluster`.
-    #[doc(hidden)]
     pub fn snapshot_validator() -> impl FnMut(&str) -> Result<bool, LedgerError> + Send + 'static {
         let mut parser = LineParser::default();
         move |text: &str| {

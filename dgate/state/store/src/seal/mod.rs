@@ -163,8 +163,6 @@ impl Sealer {
     }
 
     /// Returns whether any decryption-only keys remain from a rotation.
-    // Internal API for `dgate-ledger`.
-    #[doc(hidden)]
     pub fn has_old_keys(&self) -> bool {
         self.keys.len() > 1
     }

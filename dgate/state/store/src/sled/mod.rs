@@ -174,15 +174,11 @@ impl SledStore {
     /// # Errors
     /// Fails like [`open`](Self::open), or with [`StoreError::Full`] if a copy of the live data
     /// does not fit on the disk.
-    // Internal API for `dgate-program`.
-    #[doc(hidden)]
     pub fn compact(path: &Path, lock_timeout: Duration) -> Result<compact::Compacted, StoreError> {
         compact::compact(path, lock_timeout, &SpaceProbe::from_file_system())
     }
 
     /// Returns whether a directory contains a store, or a marker left by a lost or damaged store.
-    // Internal API for `dgate-program`.
-    #[doc(hidden)]
     pub fn is_in(path: &Path) -> bool {
         // On an error, assume that the store exists, so that opening it reports the cause.
         let exists = |name| path.join(name).try_exists().unwrap_or(true);

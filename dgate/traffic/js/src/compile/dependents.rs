@@ -6,8 +6,6 @@ use super::imports::{find_module, specifiers};
 use dgate_core::hook::HookSet;
 use std::collections::BTreeSet;
 
-// Used by `dgate-snapshot`.
-#[doc(hidden)]
 impl Modules {
     /// Returns a module and the modules that import it, directly or indirectly.
     pub fn with_importers<'a>(&'a self, name: &'a str) -> BTreeSet<&'a str> {

@@ -131,7 +131,6 @@ fn imports_transitively(from: &PreparedModule, to: &str, all: &PreparedModules) 
 impl Modules {
     /// Returns whether a legacy module should run only through another legacy module in `listed`
     /// that imports it. Modules in an import cycle all run directly. Used by `dgate-snapshot`.
-    #[doc(hidden)]
     pub fn runs_through_import(&self, name: &str, listed: &[String]) -> bool {
         let all = &self.0.prepared;
         let find_legacy = |name: &str| all.get(name).filter(|prepared| prepared.is_v1());

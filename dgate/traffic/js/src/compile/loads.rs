@@ -139,8 +139,6 @@ impl Preloaded {
     }
 }
 
-// Used by `dgate-snapshot` and `dgate-program`.
-#[doc(hidden)]
 impl Engine {
     /// Returns a clone that retains the groups it compiles in `preloaded`.
     pub fn preloading(&self, preloaded: &Preloaded) -> Self {

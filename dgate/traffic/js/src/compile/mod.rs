@@ -193,7 +193,6 @@ impl Engine {
     }
 
     /// Like [`Self::with_stores`], but with the gateway's built-in store. Used by `dgate-program`.
-    #[doc(hidden)]
     pub fn with_document_store(
         state: Option<Arc<dyn DocumentStore>>,
         secrets: Option<Arc<dyn SecretStore>>,
@@ -478,8 +477,6 @@ impl Engine {
     }
 }
 
-// Used by `dgate-snapshot`, `dgate-control`, `dgate-acme`, `dgate-admin` and `dgate-program`.
-#[doc(hidden)]
 impl Engine {
     /// Creates an engine whose network and time are simulated.
     pub fn with_host_environment(
@@ -575,7 +572,6 @@ impl Modules {
 
     /// Returns whether one of `users` imports this module, and none of its exports looks like a
     /// misspelt hook. Used by `dgate-snapshot`.
-    #[doc(hidden)]
     pub fn is_library_of(&self, name: &str, users: &[String]) -> bool {
         let engine_name = engine_name(name);
         let users = users.iter().filter_map(|user| self.0.prepared.get(user));
@@ -585,7 +581,6 @@ impl Modules {
     }
 
     /// Returns a hint for fixing a module that exports no hook. Used by `dgate-snapshot`.
-    #[doc(hidden)]
     pub fn hook_hint(&self, name: &str) -> String {
         let mut suggestions = Vec::new();
         if let Some(member) = self.0.prepared.get(name) {
@@ -603,7 +598,6 @@ impl Modules {
 
     /// Returns the exports that can never take effect, which are errors in new input. Used by
     /// `dgate-snapshot` and `dgate-program`.
-    #[doc(hidden)]
     pub fn ineffective_exports(&self) -> Vec<Fault> {
         let modules = self.0.modules.values();
         modules

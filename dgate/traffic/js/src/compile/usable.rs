@@ -103,8 +103,6 @@ impl Fault {
     }
 }
 
-// Used by `dgate-snapshot`.
-#[doc(hidden)]
 impl Modules {
     /// The errors of the modules that are left out.
     pub fn faults(&self) -> &[Fault] {

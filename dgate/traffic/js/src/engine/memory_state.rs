@@ -117,8 +117,6 @@ impl MemoryState {
     }
 }
 
-// Hidden because only inner crates, such as `dgate-admin`, use `DocumentStore`.
-#[doc(hidden)]
 #[async_trait]
 impl DocumentStore for MemoryState {
     fn has_documents_in_memory(&self, namespace: &str, collection: &str) -> bool {
@@ -262,8 +260,6 @@ impl StateStore for MemoryState {
         false
     }
 
-    // Used only inside `dgate-js`.
-    #[doc(hidden)]
     fn into_document_store(self: Arc<Self>) -> Option<Arc<dyn DocumentStore>> {
         Some(self)
     }

@@ -69,7 +69,6 @@ impl StoreError {
     }
 
     /// Creates an `invalid` error from diagnostics. Needed by `dgate-admin`.
-    #[doc(hidden)]
     pub fn invalid(errors: &[Diagnostic]) -> Self {
         let lines: Vec<_> = errors.iter().map(ToString::to_string).collect();
         Self::new("invalid", lines.join("\n"))
@@ -163,7 +162,6 @@ pub trait StateStore: Send + Sync + 'static {
         Ok(())
     }
     /// Returns the full interface of a built-in store. Used only inside `dgate-js`.
-    #[doc(hidden)]
     fn into_document_store(self: Arc<Self>) -> Option<Arc<dyn DocumentStore>> {
         None
     }
@@ -203,8 +201,6 @@ pub struct StateRecord {
     pub revision: Option<u64>,
 }
 
-// Used only inside `dgate-js`.
-#[doc(hidden)]
 impl From<Document> for StateRecord {
     fn from(Document { id, data, version }: Document) -> Self {
         Self {

@@ -87,19 +87,16 @@ impl TlsKeys {
     }
 
     /// Returns the rustls configuration. Used by `dgate-admin`.
-    #[doc(hidden)]
     pub fn config(self) -> Arc<rustls::ServerConfig> {
         self.0.config
     }
 
     /// Returns the certificate's dates. Used by `dgate-admin`.
-    #[doc(hidden)]
     pub fn info(&self) -> Option<&dgate_model::tls::CertificateInfo> {
         self.0.facts.as_deref()
     }
 
     /// Returns the certificate chain. Used by `dgate-admin`.
-    #[doc(hidden)]
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         &self.0.cert.cert
     }

@@ -44,8 +44,6 @@ impl Snapshot {
     /// Returns what unauthenticated clients can reach in this snapshot but could not reach in
     /// `old`. A rollout's candidate counts as soon as the rollout starts, so completing it exposes
     /// nothing new.
-    // Public only for `dgate-admin` and `dgate-control`.
-    #[doc(hidden)]
     pub fn exposures_since(&self, old: &Self) -> ExposureFindings {
         let changed_hosts = ChangedHost::all(old, self);
         let changes = self.changes_since(old, &changed_hosts);

@@ -53,8 +53,6 @@ use findings::Findings;
 impl Snapshot {
     /// Returns the authentication bypasses in the live version and all candidates. The first call
     /// takes time proportional to the number of routes, so do not call this on a worker thread.
-    // Public only for `dgate-admin`, `dgate-control` and `dgate-program`.
-    #[doc(hidden)]
     pub fn auth_bypasses(&self) -> &ExposureFindings {
         self.bypasses.get_or_init(|| {
             let mut findings = Findings::default();

@@ -28,8 +28,6 @@ struct RouteAccess<'a> {
     level: AccessLevel,
 }
 
-// Public only for `dgate-admin` and `dgate-program`.
-#[doc(hidden)]
 impl Snapshot {
     /// Returns the keys of all routes and streams, including routes defined in code and in rollout
     /// candidates.

@@ -87,8 +87,6 @@ impl Snapshot {
 
     /// Returns a domain's configured certificate for `name` on any listener, even if it has
     /// expired.
-    // Public only for `dgate-acme`.
-    #[doc(hidden)]
     pub fn own_certificate(&self, name: &str) -> Option<&ServerCertificate> {
         let mut ports = [0].into_iter().chain(self.domains.by_port.keys().copied());
         ports.find_map(|port| self.find_certificate(name, port, |served| served.is_for(name)))
@@ -132,8 +130,6 @@ impl Snapshot {
     /// Returns whether a client certificate chain is trusted after a handshake that used `auth`.
     /// This needs a separate check because, with `mtls.allow_invalid`, the handshake accepts every
     /// certificate.
-    // Public only for `dgate-gateway`.
-    #[doc(hidden)]
     pub fn trusts_client(
         &self,
         name: &str,
@@ -162,8 +158,6 @@ impl Snapshot {
 
     /// Like [`Self::handshake`], but also considers the domains for `port` and an automatic (ACME)
     /// certificate.
-    // Public only for `dgate-gateway`.
-    #[doc(hidden)]
     pub fn handshake_with(
         &self,
         name: &str,

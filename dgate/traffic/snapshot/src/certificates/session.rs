@@ -8,8 +8,6 @@ use rustls::server::danger::ClientCertVerifier;
 use std::sync::Arc;
 
 /// The server name and certificates that a client presented in its handshake.
-// Public only for `dgate-gateway`.
-#[doc(hidden)]
 pub struct Session {
     name: String,
     /// The listener's port.
@@ -38,8 +36,6 @@ impl Session {
 
 impl Snapshot {
     /// Returns whether this snapshot would accept the session's client certificate.
-    // Public only for `dgate-gateway`.
-    #[doc(hidden)]
     pub fn still_accepts(&self, session: &mut Session) -> bool {
         let tls = self.client_auth_config(&session.name, session.port);
         let Some(mutual) = tls.and_then(|tls| tls.mutual.as_ref()) else {

@@ -22,8 +22,6 @@ pub struct AdminRoute {
     pub warning: Warning,
 }
 
-// Public only for `dgate-control` and `dgate-program`.
-#[doc(hidden)]
 impl Snapshot {
     /// Returns whether a live service has an endpoint at this loopback address.
     pub fn has_service_at(&self, address: SocketAddr) -> bool {

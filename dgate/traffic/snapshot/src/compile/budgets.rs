@@ -99,8 +99,6 @@ impl Compilation<'_> {
     }
 }
 
-// Public only for `dgate-control`.
-#[doc(hidden)]
 impl Snapshot {
     /// The warnings about the effects of a change on quotas and budgets, including new rollouts.
     pub fn budget_warnings_since(&self, before: &Self) -> Vec<Warning> {

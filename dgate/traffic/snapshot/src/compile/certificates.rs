@@ -85,16 +85,12 @@ impl CertificateArtifact {
 #[cfg(feature = "tls")]
 impl super::Snapshot {
     /// Returns the domains whose certificates lack a name or a key usage, with the reason.
-    // Public only for `dgate-admin`.
-    #[doc(hidden)]
     pub fn certificate_problems(&self) -> impl Iterator<Item = (&Domain, &str)> {
         let all = self.domains.artifacts.values();
         all.filter_map(|artifact| Some((artifact.domain()?, artifact.problem.as_deref()?)))
     }
 
     /// Returns the domains that set `cert`, with their parsed certificates.
-    // Public only for `dgate-admin`.
-    #[doc(hidden)]
     pub fn own_certificates(
         &self,
     ) -> impl Iterator<Item = (&Domain, &dgate_model::tls::ServerCertificate)> {

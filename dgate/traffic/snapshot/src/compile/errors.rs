@@ -106,8 +106,6 @@ impl<'a> KnownFindings<'a> {
     }
 }
 
-// Public only for `dgate-admin`, `dgate-cluster` and `dgate-control`.
-#[doc(hidden)]
 impl Snapshot {
     /// The errors of the resources that do not compile.
     pub fn errors(&self) -> &[Problem] {

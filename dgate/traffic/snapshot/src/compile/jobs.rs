@@ -66,8 +66,6 @@ impl Compilation<'_> {
     }
 }
 
-// Public only for `dgate-admin`, `dgate-control` and `dgate-program`.
-#[doc(hidden)]
 impl Snapshot {
     /// Prepares a live module for a scheduled run, with access to this snapshot's services.
     pub fn job(&self, key: &Key) -> Option<Job> {

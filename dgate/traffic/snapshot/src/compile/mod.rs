@@ -109,20 +109,12 @@ pub struct Globals {
 #[derive(Clone)]
 pub struct Compiler {
     /// The shared token buckets, passed to every plugin and connected by the cluster.
-    // Public only for `dgate-control` and `dgate-program`.
-    #[doc(hidden)]
     pub quota: Quota,
     /// The storage and shared values available to plugins.
-    // Public only for `dgate-control` and `dgate-program`.
-    #[doc(hidden)]
     pub plugin_host: PluginHost,
     /// The gateway that reports the metrics and statistics of what is compiled.
-    // Public only for `dgate-control`.
-    #[doc(hidden)]
     pub context: GatewayContext,
     /// The DNS resolvers shared by all services.
-    // Public only for `dgate-control` and `dgate-program`.
-    #[doc(hidden)]
     pub resolvers: Arc<Resolvers>,
     /// Whether the application has obtained a [`Route`](super::Route). The route may outlive its
     /// snapshot, so upstreams are never retired.
@@ -141,30 +133,18 @@ pub struct Compiler {
     generation: u64,
     /// Whether the process is known to have no HTTPS listener. This field and the following ones
     /// affect only warnings.
-    // Public only for `dgate-program`.
-    #[doc(hidden)]
     pub lacks_tls: bool,
     /// Whether streams can terminate TLS without an HTTPS listener.
-    // Public only for `dgate-program`.
-    #[doc(hidden)]
     pub has_stream_listeners: bool,
     /// The HTTP and HTTPS listener ports, or `None` if they are unknown until the listeners are
     /// bound.
-    // Public only for `dgate-program`.
-    #[doc(hidden)]
     pub http_ports: Option<Vec<u16>>,
     /// Whether a trusted proxy may serve HTTPS instead.
-    // Public only for `dgate-program`.
-    #[doc(hidden)]
     pub is_behind_proxy: bool,
     /// Whether `proxy.tls.acme` was configured at startup without `on_demand`, which would support
     /// any pattern.
-    // Public only for `dgate-program`.
-    #[doc(hidden)]
     pub has_acme: bool,
     /// Whether the application has layers around the router, which may authenticate requests.
-    // Public only for `dgate-program`.
-    #[doc(hidden)]
     pub has_application_layers: bool,
 }
 
@@ -254,8 +234,6 @@ impl Compiler {
     }
 
     /// Sets the layers around each upstream attempt.
-    // Public only for `dgate-program`.
-    #[doc(hidden)]
     pub fn with_upstream_layers(mut self, layers: Vec<PipelineLayer>) -> Self {
         self.upstream_layers = layers;
         self
@@ -263,8 +241,6 @@ impl Compiler {
 
     /// Offers the storage, counters and secrets of configured plugins and modules to the
     /// application's layers, for as long as the result exists.
-    // Public only for `dgate-control`.
-    #[doc(hidden)]
     pub fn create_layer_host(&mut self) -> Arc<LayerHost> {
         #[cfg(feature = "js")]
         let modules = Some(self.engine.services_for_layers());
@@ -277,8 +253,6 @@ impl Compiler {
 
     /// The engine for modules.
     #[cfg(feature = "js")]
-    // Public only for `dgate-control`.
-    #[doc(hidden)]
     pub fn engine(&self) -> &dgate_js::Engine {
         &self.engine
     }
@@ -327,8 +301,6 @@ impl Compiler {
 
     /// Like [`Self::compile`], but returns a snapshot even if the state has
     /// [errors](Snapshot::errors).
-    // Public only for `dgate-control`.
-    #[doc(hidden)]
     pub fn compile_for(
         &self,
         reason: CompileReason,

@@ -9,8 +9,6 @@ use dgate_model::resource::{Key, Kind, Spec, State};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-// Public only for `dgate-control`.
-#[doc(hidden)]
 impl Compiler {
     /// Reports modules that stop exporting `authenticate` between `current` and `next`, including
     /// in rollout candidates. `compiled` is the snapshot for `current`, or `None` at startup.
@@ -35,8 +33,6 @@ impl Compiler {
     }
 }
 
-// Public only for `dgate-control`.
-#[doc(hidden)]
 impl Snapshot {
     /// Returns the modules listed in a namespace's `plugins` that have changed since `before`, in
     /// the live version or a new rollout. A module also counts as changed when a module that it

@@ -62,8 +62,6 @@ fn outdated_value(spec: &Spec) -> Option<(&'static str, String)> {
     }
 }
 
-// Public only for `dgate-admin` and `dgate-control`.
-#[doc(hidden)]
 impl Snapshot {
     /// Returns the outdated values of the live version.
     pub fn outdated_values(&self) -> Vec<Problem> {

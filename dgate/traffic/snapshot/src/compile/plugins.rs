@@ -194,8 +194,6 @@ fn has_global_secret(declared: &Declarations) -> bool {
         .any(|text| secrets::hide(text, Scope::Gateway) != text.as_str())
 }
 
-// Public only for `dgate-admin` and `dgate-control`.
-#[doc(hidden)]
 impl Snapshot {
     /// Returns the secrets to redact from a request explanation for `namespace`. An explanation
     /// echoes the caller's input, so a redaction would confirm a guessed secret. The scope

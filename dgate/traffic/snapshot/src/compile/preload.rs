@@ -22,8 +22,6 @@ impl Preloaded {
 }
 
 #[cfg(feature = "js")]
-// Public only for `dgate-cluster` and `dgate-control`.
-#[doc(hidden)]
 impl Compiler {
     /// Loads the modules that [`Self::compile`] would load, including for rollouts. Errors are left
     /// for that compilation to report. Modules in `retried` run even if they recently timed out.
@@ -85,8 +83,6 @@ impl Preloaded {
 #[cfg(not(feature = "js"))]
 impl Compiler {
     /// Does nothing without the `js` feature.
-    // Public only for `dgate-cluster` and `dgate-control`.
-    #[doc(hidden)]
     pub fn preload(&self, _: CompileReason, _: &State, _: &Snapshot, _: &[Key]) -> Preloaded {
         Preloaded::default()
     }

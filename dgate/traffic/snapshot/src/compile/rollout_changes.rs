@@ -123,8 +123,6 @@ impl Artifacts {
     }
 }
 
-// Public only for `dgate-control`.
-#[doc(hidden)]
 impl Snapshot {
     /// Returns the warnings for the start of a rollout.
     pub fn rollout_warnings(&self, id: u64) -> Vec<Warning> {

@@ -38,8 +38,6 @@ pub struct RequestToExplain<'a> {
     pub registry: &'a Registry,
 }
 
-// Public only for `dgate-admin` and `dgate-gateway`.
-#[doc(hidden)]
 impl Snapshot {
     /// Adds the host's domain and namespace to the report.
     pub fn explain_host(&self, host: &str, report: &mut Explanation) {

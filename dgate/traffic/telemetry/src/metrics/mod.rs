@@ -34,7 +34,6 @@ static INSTALLED: OnceLock<Option<Arc<InstalledRecorder>>> = OnceLock::new();
 impl Metrics {
     /// Returns the result of [`Self::install`], if it was called. Used by this crate's OTLP
     /// exporter and by `dgate-program`.
-    #[doc(hidden)]
     pub fn installed() -> Option<Self> {
         INSTALLED.get().cloned().map(Self)
     }
@@ -63,7 +62,6 @@ impl Metrics {
 
     /// Returns DGate's recorder, or `None` if the application installed its own. Used by
     /// `dgate-admin`.
-    #[doc(hidden)]
     pub fn own_recorder(&self) -> Option<Arc<InstalledRecorder>> {
         self.0.clone()
     }

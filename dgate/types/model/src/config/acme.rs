@@ -127,8 +127,6 @@ impl Default for OnDemandConfig {
 impl OnDemandConfig {
     /// Returns the collection or module that decides which hostnames are allowed, if exactly one is
     /// set.
-    // Internal API, used by `dgate-acme`.
-    #[doc(hidden)]
     pub fn source(&self) -> Option<Key> {
         let key = |kind, path: &str| {
             let (namespace, name) = path.split_once('/').unwrap_or(("default", path));
@@ -155,8 +153,6 @@ impl OnDemandConfig {
     }
 }
 
-// Internal API, used by `dgate-acme`.
-#[doc(hidden)]
 impl AcmeConfig {
     /// Returns the ACME directory URL.
     pub fn url(&self) -> &str {
@@ -171,8 +167,6 @@ impl AcmeConfig {
 
     /// Returns whether certificates for IP addresses are ordered from the CA. The operator must
     /// declare that, because an ACME directory does not list the identifier types that it accepts.
-    // Internal API, used by `dgate-acme`.
-    #[doc(hidden)]
     pub fn orders_ip_addresses(&self) -> bool {
         self.ip_addresses.unwrap_or(self.has_ip_address_profile())
     }
@@ -209,8 +203,6 @@ impl AcmeConfig {
 impl ExternalAccount {
     /// Decodes the HMAC key. CAs use both the standard and the URL-safe Base64 alphabet, with or
     /// without padding.
-    // Internal API, used by `dgate-acme`.
-    #[doc(hidden)]
     pub fn key(&self) -> Option<Vec<u8>> {
         let text = self.hmac_key.reveal().trim().trim_end_matches('=');
         let text = text.replace('+', "-").replace('/', "_");

@@ -46,8 +46,6 @@ pub struct AdminConfig {
 
 impl AdminConfig {
     /// The address of the Admin API, if it is enabled without authentication.
-    // Used by `dgate-program`.
-    #[doc(hidden)]
     pub fn unauthenticated_address(&self) -> Option<std::net::SocketAddr> {
         let address = self.listen.get()?.get();
         (self.auth == AdminAuth::None).then_some(address)
@@ -81,8 +79,6 @@ pub struct AdminTlsConfig {
 }
 
 impl AdminTlsConfig {
-    // Internal API, used by `dgate-program`.
-    #[doc(hidden)]
     pub fn new(cert_file: PathBuf, key_file: PathBuf) -> Self {
         Self {
             cert_file,

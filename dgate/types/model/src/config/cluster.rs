@@ -124,8 +124,6 @@ impl ClusterConfig {
     }
 
     /// A warning about a `node.id` that has no effect.
-    // Internal API, used by `dgate-program`.
-    #[doc(hidden)]
     pub fn warning(&self, id: u64) -> Option<super::warnings::ConfigWarning> {
         (self.expect.is_some() && id != 1).then_some(super::warnings::ConfigWarning {
             pointer: "/node/id",
@@ -134,8 +132,6 @@ impl ClusterConfig {
     }
 
     /// Returns whether a string has the form `host:port`.
-    // Internal API, used by `dgate-cluster`.
-    #[doc(hidden)]
     pub fn is_address(text: &str) -> bool {
         text.parse::<http::uri::Authority>().is_ok_and(|at| {
             !at.host().is_empty()

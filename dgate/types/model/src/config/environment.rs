@@ -57,8 +57,6 @@ impl Environment {
     ///
     /// # Errors
     /// Fails if both are set, or the file is unreadable or empty.
-    // Internal API, used by `dgate-cli` and other DGate crates.
-    #[doc(hidden)]
     pub fn value(&self, name: &str) -> Result<Option<String>, VariableFileError> {
         let Some(path) = self.value_file_path(name) else {
             return Ok(self.get(name).map(str::to_owned));

@@ -19,12 +19,8 @@ pub struct LogConfig {
     /// Enables the access log. Every request is logged unless the configuration file enables
     /// sampling.
     pub access: bool,
-    // Internal API, used by `dgate-telemetry`.
-    #[doc(hidden)]
     pub client: LogClient,
     /// The percentage of successful requests to include in the access log.
-    // Internal API, used by `dgate-telemetry`.
-    #[doc(hidden)]
     pub sample: Percent,
 }
 

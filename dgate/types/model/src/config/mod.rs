@@ -67,8 +67,6 @@ pub use acme::{AcmeConfig, ExternalAccount, OnDemandConfig};
 pub use admin::{
     AdminAuth, AdminConfig, AdminKey, AdminTlsConfig, AdminUser, Jwt, JwtAlgorithm, SecretText,
 };
-// Internal API, used by `dgate-cli` and `dgate-program`.
-#[doc(hidden)]
 pub use assets::{asset_link_warnings, has_assets, inline_assets};
 pub use backups::BackupsConfig;
 pub use cluster::{ClusterConfig, ClusterTlsConfig};
@@ -117,8 +115,6 @@ pub struct Config {
     /// OpenTelemetry export of traces, metrics and logs. Without this section, `OTEL_*` variables
     /// have no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    // Internal API, used by `dgate-program` and `dgate-telemetry`.
-    #[doc(hidden)]
     pub telemetry: Option<TelemetryConfig>,
     /// What triggers a hot reload of the configuration file.
     #[serde(default)]
@@ -129,16 +125,12 @@ pub struct Config {
     pub storage: Option<StorageConfig>,
     /// Backups that the gateway makes on a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    // Internal API, used by `dgate-admin` and `dgate-program`.
-    #[doc(hidden)]
     pub backups: Option<BackupsConfig>,
     /// The cluster that this node belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterConfig>,
     /// The Redis or Valkey server that stores the counters for limits with `scope: cluster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    // Internal API, used by `dgate-program`.
-    #[doc(hidden)]
     pub counters: Option<CountersConfig>,
     /// The proxy that clients connect to.
     #[serde(default)]
@@ -152,12 +144,8 @@ pub struct Config {
     #[schemars(schema_with = "map_or_null")]
     pub resources: Option<serde_json::Value>,
     #[serde(skip)]
-    // Internal API, used by `dgate-program`.
-    #[doc(hidden)]
     pub variables: Variables,
     #[serde(skip)]
-    // Internal API, used by `dgate-cli`.
-    #[doc(hidden)]
     pub origins: Origins,
 }
 
@@ -217,8 +205,6 @@ impl Config {
 
     /// Converts substituted variables to the numbers and booleans that plugin schemas expect, in
     /// both global plugins and `resources`.
-    // Internal API, used by `dgate-program`.
-    #[doc(hidden)]
     pub fn coerce_plugin_variables(&mut self, resources: Option<&mut Node>, plugins: &Registry) {
         let variables = &self.variables;
         if variables.in_plugins.is_empty() {
@@ -252,8 +238,6 @@ impl Config {
     }
 
     /// Logs the warnings from loading the file `source`, such as unrecognized variable syntax.
-    // Internal API, used by `dgate-program`.
-    #[doc(hidden)]
     pub fn log_variable_warnings(&self, source: Option<&Path>) {
         let name = source.map(|path| path.display().to_string());
         for warning in reportable(&self.variables.warnings) {

@@ -72,8 +72,6 @@ pub struct ProxyConfig {
     pub client_ip_headers: Vec<String>,
     /// The peers whose trace context is accepted. For other peers, the gateway removes the trace
     /// headers and starts a new trace. Default `all`.
-    // Internal API, used by `dgate-gateway`.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "crate::resource::is_default")]
     pub trace_context_from: TraceContextFrom,
     /// IP addresses or CIDR ranges of load balancers that send the client's IP address using the
@@ -95,8 +93,6 @@ pub struct ProxyConfig {
     /// The outbound HTTP proxy for `fetch`, `node:http` and `WebSocket` in modules. By default,
     /// connections are direct.
     #[serde(skip_serializing_if = "Option::is_none")]
-    // Internal API, used by `dgate-program`.
-    #[doc(hidden)]
     pub fetch_proxy: Option<FetchProxyConfig>,
     /// One or more MaxMind GeoIP databases for `{client.country}` and `{client.asn}`, relative to
     /// the configuration file. They are read again on reload.
@@ -160,8 +156,6 @@ fn headers_schema(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-// Internal API, used by `dgate-program`.
-#[doc(hidden)]
 impl ProxyConfig {
     /// The default `shutdown_timeout`. It leaves time to flush the storage and the log before
     /// Kubernetes sends SIGKILL after 30 s.
@@ -291,8 +285,6 @@ pub struct LimitsConfig {
     pub max_http2_streams: u32,
 }
 
-// Internal API, used by `dgate-gateway` and other DGate crates.
-#[doc(hidden)]
 impl LimitsConfig {
     /// The default `max_body`. It is large enough for images and backups, because streamed bodies
     /// are not held in memory.

@@ -16,8 +16,6 @@ pub struct ConfigWarning {
 
 impl Config {
     /// Returns all warnings about the configuration.
-    // Internal API, used by `dgate-admin` and `dgate-program`.
-    #[doc(hidden)]
     pub fn warnings(&self) -> Vec<ConfigWarning> {
         let mut warnings = match self.admin.listen.get() {
             Some(address) => self.admin.warnings(!address.is_loopback()),
@@ -35,8 +33,6 @@ impl Config {
 
 impl ProxyConfig {
     /// Warnings about the proxy.
-    // Internal API, used by `dgate-admin` and `dgate-program`.
-    #[doc(hidden)]
     pub fn warnings(&self) -> impl Iterator<Item = ConfigWarning> {
         let mut templates = self
             .response_headers
@@ -96,8 +92,6 @@ impl LimitsConfig {
 impl AdminConfig {
     /// Returns warnings about the Admin API. `exposed` is whether it listens on a non-loopback
     /// address.
-    // Internal API, used by `dgate-admin` and `dgate-program`.
-    #[doc(hidden)]
     pub fn warnings(&self, exposed: bool) -> Vec<ConfigWarning> {
         let mut warnings = Vec::new();
         if let AdminAuth::Jwt(jwt) = &self.auth

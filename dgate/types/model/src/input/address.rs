@@ -66,8 +66,6 @@ impl ListenAddr {
     }
 
     /// Parses an address, or `unix:PATH`.
-    // Internal API, used by `dgate-program` and `dgate-server`.
-    #[doc(hidden)]
     pub fn with_sockets(text: &str) -> Result<Self, AddressError> {
         match socket_path(text)? {
             Some(path) => Ok(Self::unix(path)),

@@ -31,8 +31,6 @@ impl PluginUse {
     }
 }
 
-// Internal API, used by `dgate-snapshot` and other DGate crates.
-#[doc(hidden)]
 impl PluginUse {
     /// The prefix of a plugin name that refers to a module.
     pub const MODULE_PREFIX: &'static str = "module/";

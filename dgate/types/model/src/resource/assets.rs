@@ -151,8 +151,6 @@ impl AssetContents {
     }
 
     /// Returns the total size of the contents in bytes.
-    // Internal API, used by `dgate-ledger`.
-    #[doc(hidden)]
     pub fn size(&self) -> usize {
         self.0.values().map(|content| content.len()).sum()
     }
@@ -200,8 +198,6 @@ impl<'de> Deserialize<'de> for AssetContents {
     }
 }
 
-// Internal API, used by `dgate-control` and `dgate-ledger`.
-#[doc(hidden)]
 impl Assets {
     /// Validates the constraints that the schema cannot express. Returns `(field, message)` pairs.
     pub(super) fn check(&self) -> Vec<(&'static str, String)> {
@@ -306,8 +302,6 @@ impl RunWorkerFirst {
     }
 }
 
-// Internal API, used by `dgate-admin` and other DGate crates.
-#[doc(hidden)]
 impl Spec {
     /// Returns the static assets if this is a module with assets.
     pub fn assets(&self) -> Option<&Assets> {

@@ -88,8 +88,6 @@ impl Collection {
     }
 
     /// Returns a message if the schema is too recursive for a new write.
-    // Internal API, used by `dgate-control` and `dgate-snapshot`.
-    #[doc(hidden)]
     pub fn recursion_problem(&self) -> Option<&'static str> {
         self.schema.as_ref().and_then(recursion_problem)
     }

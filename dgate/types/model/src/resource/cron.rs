@@ -45,8 +45,6 @@ impl Cron {
     }
 
     /// Returns the first time after `second` at which the schedule fires.
-    // Internal API, used by `dgate-admin`.
-    #[doc(hidden)]
     pub fn next_after(&self, second: i64) -> Option<i64> {
         let time = Offset::UTC.to_datetime(Timestamp::from_second(second).ok()?);
         let next = self.0.find_next_occurrence(&time, false).ok()?;

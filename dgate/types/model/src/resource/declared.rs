@@ -140,8 +140,6 @@ impl Spec {
 
     /// Returns the top-level fields whose values differ in `other`, ignoring sensitive fields and
     /// differences in notation.
-    // Internal API, used by `dgate-control`.
-    #[doc(hidden)]
     pub fn differing_fields(&self, other: &Self) -> Vec<String> {
         if self == other {
             return Vec::new();

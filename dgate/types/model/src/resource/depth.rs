@@ -7,8 +7,6 @@ use serde_json::Value as Json;
 
 impl Document {
     /// Returns an error message if `data` is nested too deeply.
-    // Internal API, used by `dgate-ledger`.
-    #[doc(hidden)]
     pub fn too_deep(&self) -> Option<String> {
         exceeds_limit(&self.data).then(|| too_deep("data"))
     }
@@ -18,8 +16,6 @@ impl Spec {
     /// Returns a JSON pointer and an error message if a field is nested deeper than
     /// [`MAX_DATA_DEPTH`]. Documents are checked separately, so that writes by modules are covered
     /// too.
-    // Internal API, used by `dgate-ledger`.
-    #[doc(hidden)]
     pub fn too_deep(&self) -> Option<(String, String)> {
         let in_plugins = |plugins: &[PluginUse]| {
             let at = plugins

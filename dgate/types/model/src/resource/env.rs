@@ -34,8 +34,6 @@ pub enum EnvValue {
     Text(String),
 }
 
-// Internal API, used by `dgate-ledger` and other DGate crates.
-#[doc(hidden)]
 impl EnvValue {
     /// Returns the name of the secret that this binding exposes to the module.
     pub fn secret(&self) -> Option<&str> {

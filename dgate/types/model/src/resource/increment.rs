@@ -36,8 +36,6 @@ impl Default for Increment {
     }
 }
 
-// Internal API, used by `dgate-ledger` and other DGate crates.
-#[doc(hidden)]
 impl Increment {
     /// Validates and deserializes an increment from a module's options or a request body.
     pub fn read(node: &Node) -> Result<Self, Vec<Diagnostic>> {

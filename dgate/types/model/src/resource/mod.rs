@@ -343,8 +343,6 @@ impl Spec {
     ///
     /// # Errors
     /// The resource does not match its schema.
-    // Internal API, used by `dgate-ledger`.
-    #[doc(hidden)]
     pub fn stored(kind: Kind, node: &Node) -> Result<Self, Vec<Diagnostic>> {
         Self::typed(kind, node, "").map(|(spec, _)| spec)
     }
@@ -459,8 +457,6 @@ impl Spec {
     }
 
     /// The plugins that the resource lists.
-    // Internal API, used by `dgate-ledger` and other DGate crates.
-    #[doc(hidden)]
     pub fn plugins(&self) -> &[crate::input::PluginUse] {
         match self {
             Self::Namespace(namespace) => &namespace.plugins,

@@ -364,8 +364,6 @@ impl Module {
     }
 }
 
-// Internal API, used by `dgate-js` and other DGate crates.
-#[doc(hidden)]
 impl Module {
     /// Whether `package` names a shipped plugin, which this version may lack.
     pub fn is_shipped(&self) -> bool {

@@ -47,8 +47,6 @@ impl NetPermission {
     }
 
     /// Whether the entry is `*`, which never matches private addresses either.
-    // Internal API, used by `dgate-cli` and `dgate-js`.
-    #[doc(hidden)]
     pub fn is_only_public(&self) -> bool {
         self.host == Host::Public
     }
@@ -63,8 +61,6 @@ impl NetPermission {
     }
 
     /// Whether the entry allows any port of this host.
-    // Internal API, used by `dgate-js`.
-    #[doc(hidden)]
     pub fn allows_host(&self, host: &str) -> bool {
         let host = host.strip_suffix('.').unwrap_or(host);
         let unbracketed = host

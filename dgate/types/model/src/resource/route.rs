@@ -118,14 +118,10 @@ pub struct Route {
     pub max_body: Option<Size>,
     /// Trace sampling rate for this route, regardless of a request's `traceparent`. `0%` disables
     /// tracing. Default: as in `telemetry`.
-    // Internal API, used by `dgate-control` and other DGate crates.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace_sample: Option<Percent>,
     /// Which of the route's requests appear in the access log: `true`, `false`, `errors` or
     /// `{sample: 1%}`. Metrics and quotas count all requests. Default: as in `log.access`.
-    // Internal API, used by `dgate-snapshot`.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access_log: Option<AccessLog>,
     /// Labels for filtering lists. Modules can also read them.
@@ -166,16 +162,12 @@ pub enum TrailingSlash {
 
 impl Route {
     /// The error message for a route with neither paths nor hosts.
-    // Internal API, used by `dgate-snapshot`.
-    #[doc(hidden)]
     pub const NEEDS_PATHS: &str = "missing field `paths`: a route needs `paths`, `hosts` or both";
 
     /// The [`max_body`](Self::max_body) value that represents `none` (unlimited).
     pub const UNLIMITED_BODY: Size = Size::new(u64::MAX);
 
     /// Returns the route's paths, or `/**` if it only specifies hosts.
-    // Internal API, used by `dgate-snapshot` and `dgate-telemetry`.
-    #[doc(hidden)]
     pub fn effective_paths(&self) -> Cow<'_, [String]> {
         if self.paths.is_empty() && !self.hosts.is_empty() {
             vec!["/**".to_owned()].into()

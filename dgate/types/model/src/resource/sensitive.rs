@@ -7,8 +7,6 @@ use serde_json::Value as Json;
 /// The JSON pointer and the value of a sensitive field.
 pub(crate) type Sensitive = (&'static str, Json);
 
-// Internal API, used by `dgate-ledger` and other DGate crates.
-#[doc(hidden)]
 impl Spec {
     /// The sensitive field, if it is set.
     pub fn sensitive(&self) -> Option<Sensitive> {

@@ -68,8 +68,6 @@ pub struct Service {
     /// The HTTP proxy through which the service connects to its endpoints. By default, connections
     /// are direct.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    // Internal API, used by `dgate-snapshot` and other DGate crates.
-    #[doc(hidden)]
     pub outbound_proxy: Option<OutboundProxy>,
     /// The upstream HTTP version: `auto` (HTTP/1.1, or negotiated with TLS), `http1`, `http2` (with
     /// TLS) or `h2c`. WebSockets and other upgrades require `auto` or `http1`.
@@ -95,8 +93,6 @@ pub struct Service {
     pub rewrite_location: Option<bool>,
     /// Whether `rewrite_location` is `prefix`. Serde skips it: use
     /// [`Spec::read`](super::Spec::read) and [`Spec::to_json`](super::Spec::to_json).
-    // Internal API, used by `dgate-snapshot`.
-    #[doc(hidden)]
     #[serde(skip)]
     pub restores_prefix: bool,
     /// Rewrites the `Path` attribute in `Set-Cookie`, as `{from: to}`. Also applies to paths below
@@ -176,8 +172,6 @@ impl Default for RequireAuth {
     }
 }
 
-// Internal API, used by `dgate-snapshot`.
-#[doc(hidden)]
 impl RequireAuth {
     pub fn is_enabled(&self) -> bool {
         *self != Self::All(false)

@@ -15,8 +15,6 @@ impl Spec {
     ///
     /// # Errors
     /// The resource has a field or a value that this release cannot read.
-    // Internal API, used by `dgate-ledger`.
-    #[doc(hidden)]
     pub fn from_stored_json(kind: Kind, json: Json) -> Result<Self, Vec<Diagnostic>> {
         let Some(mut spec) = without_schema(kind, &json) else {
             return Self::stored(kind, &Node::from_json(&json));

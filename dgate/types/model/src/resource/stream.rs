@@ -81,8 +81,6 @@ pub enum StreamTls {
 
 impl Spec {
     /// Returns whether this is a service with a `tcp://` URL, which only streams can use.
-    // Internal API, used by `dgate-control` and other DGate crates.
-    #[doc(hidden)]
     pub fn is_tcp_service(&self) -> bool {
         let Self::Service(service) = self else {
             return false;

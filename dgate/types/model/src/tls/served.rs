@@ -35,14 +35,8 @@ pub enum TlsError {
 /// A server certificate, with a TLS configuration that does not request client certificates.
 #[derive(Clone, Debug)]
 pub struct ServerCertificate {
-    // Internal API, used by `dgate-snapshot` and other DGate crates.
-    #[doc(hidden)]
     pub cert: Arc<CertifiedKey>,
-    // Internal API, used by `dgate-snapshot` and other DGate crates.
-    #[doc(hidden)]
     pub config: Arc<ServerConfig>,
-    // Internal API, used by `dgate-acme` and other DGate crates.
-    #[doc(hidden)]
     pub facts: Option<Arc<CertificateInfo>>,
 }
 
@@ -58,8 +52,6 @@ impl ServerCertificate {
     }
 }
 
-// Internal API, used by `dgate-acme` and other DGate crates.
-#[doc(hidden)]
 impl ServerCertificate {
     pub fn from_der(
         chain: Vec<CertificateDer<'static>>,

@@ -35,8 +35,6 @@ pub fn has_assets(files: &BTreeMap<String, PathBuf>) -> bool {
 const LINK_PREFIX: &str = "link ";
 
 /// Returns a warning for each symbolic link that points outside its assets directory.
-// Internal API, used by `dgate-cli` and `dgate-program`.
-#[doc(hidden)]
 pub fn asset_link_warnings(files: &BTreeMap<String, PathBuf>) -> Vec<String> {
     let mut warnings = Vec::new();
     for (key, ignore_file) in files {

@@ -128,8 +128,6 @@ pub fn schema_of<T: JsonSchema + 'static>() -> Arc<Json> {
 }
 
 /// Returns whether `node` is valid against `schema`, a subschema of `root`.
-// Internal API, used by `dgate-cli`.
-#[doc(hidden)]
 pub fn is_valid(node: &Node, schema: &Json, root: &Json) -> bool {
     let mut errors = Vec::new();
     Validator::new(root).check_node(node, schema, Position::start(""), &mut errors);

@@ -117,8 +117,6 @@ impl<'de> Deserialize<'de> for Consumer {
 
 impl Consumer {
     /// Iterates over the consumer's credentials and their timestamps.
-    // Internal API, used by `dgate-control` and other DGate crates.
-    #[doc(hidden)]
     pub fn entries(&self) -> impl Iterator<Item = Entry> + '_ {
         let all = self.credentials.iter().flatten();
         all.map(|credential| Entry {
@@ -152,16 +150,12 @@ impl Consumer {
     }
 
     /// The expiry times of the credentials that have one.
-    // Internal API, used by `dgate-snapshot`.
-    #[doc(hidden)]
     pub fn expiries(&self) -> impl Iterator<Item = (CredentialId, SystemTime)> + '_ {
         let all = self.times.iter();
         all.filter_map(|(id, times)| Some((id.clone(), times.expires_at?.into())))
     }
 
     /// Replaces all credentials.
-    // Internal API, used by `dgate-control`.
-    #[doc(hidden)]
     pub fn set_entries(&mut self, entries: impl IntoIterator<Item = Entry>) {
         let mut times_by_id = BTreeMap::new();
         let mut credentials = Vec::new();

@@ -22,8 +22,6 @@ pub struct NewCredential {
     pub expires_at: Option<OffsetDateTime>,
 }
 
-// Internal API, used by `dgate-admin` and other DGate crates.
-#[doc(hidden)]
 impl Consumer {
     /// Validates and deserializes a request to add a credential.
     ///

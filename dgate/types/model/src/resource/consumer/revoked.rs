@@ -8,8 +8,6 @@ use std::collections::BTreeSet;
 /// A keyed hash function.
 type Digest<'a> = &'a dyn Fn(&str) -> String;
 
-// Internal API, used by `dgate-control`.
-#[doc(hidden)]
 impl Consumer {
     /// Returns a digest that identifies a revoked credential without revealing it. For an API key,
     /// the digest covers the key. For other credentials, it covers only the username or ID, so a

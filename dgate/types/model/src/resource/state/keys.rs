@@ -131,8 +131,6 @@ impl fmt::Debug for KeyRing {
     }
 }
 
-// Internal API, used by `dgate-ledger`.
-#[doc(hidden)]
 impl State {
     /// An empty state with these keys.
     pub fn with_keys(keys: KeyRing) -> Self {

@@ -78,8 +78,6 @@ impl Ownership {
     }
 }
 
-// Internal API, used by `dgate-ledger` and other DGate crates.
-#[doc(hidden)]
 impl Stored {
     /// Returns the name of the resource's owner, which may be the configuration file.
     pub fn owner(&self) -> Option<&str> {
@@ -93,8 +91,6 @@ impl Stored {
     }
 }
 
-// Internal API, used by `dgate-ledger` and other DGate crates.
-#[doc(hidden)]
 impl State {
     /// Whether a resource was applied with `--owner`, as deployment pipelines do.
     pub fn has_named_owner(&self, key: &Key) -> bool {

@@ -13,8 +13,6 @@ use std::sync::Arc;
 /// The number of finished rollouts to retain.
 const MAX_FINISHED_ROLLOUTS: usize = 200;
 
-// Internal API, used by `dgate-ledger` and other DGate crates.
-#[doc(hidden)]
 impl State {
     /// All rollouts by id.
     pub fn rollouts(&self) -> &BTreeMap<u64, Arc<Rollout>> {
