@@ -1,6 +1,6 @@
 //! Tests of outdated values, which are errors in new input but keep working where they are stored.
 
-use dgate::control::Options;
+use dgate_ledger::Options;
 use dgate_tests::fixtures::{bundle, mock_route, route, route_bundle};
 use dgate_tests::gateway::{TestGateway, loaded};
 use serde_json::{Value, json};
@@ -76,7 +76,7 @@ async fn every_kind_of_new_input_is_rejected() {
             .await;
             assert!(rejected.to_string().contains(message), "{rejected}");
         }
-        let control = gateway.gateway().control();
+        let control = gateway.control();
         let error = control
             .apply(change_set(resources), &Options::default())
             .unwrap_err();
@@ -93,7 +93,7 @@ async fn stored_value_has_a_condition_and_may_be_repeated() {
             list[0]["tags"] = json!(["file"]);
         }
         let gateway = TestGateway::serving(storage.builder(resources.clone()));
-        assert_eq!(gateway.gateway().control().file_conflict(), None);
+        assert_eq!(gateway.control().file_conflict(), None);
         let problem = condition(&gateway, "outdated_values").await;
         assert!(
             problem["detail"].as_str().unwrap().contains(message),
