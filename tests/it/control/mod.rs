@@ -9,6 +9,7 @@ mod default_namespace;
 mod disk;
 mod documents;
 mod folder;
+mod handler_order;
 mod incremental;
 #[cfg(target_os = "linux")]
 mod large;

@@ -226,6 +226,58 @@ async fn keeps_protections_beside_values_that_only_release_3_5_accepts() {
     assert!(accepts_a_write(&gateway).await);
 }
 
+/// Asserts that the handlers in the outdated values of release 3.5 still follow the later checks.
+async fn assert_handlers_are_protected(gateway: &Process) {
+    let path = "/api/v1/route/old/function";
+    poll_until(DEADLINE, "the setting", async || {
+        admin_get(gateway, path).await["request_handlers"] == "last"
+    })
+    .await;
+    for host in ["old.test", "function.test"] {
+        for (header, status) in [("", 403), ("x-member: yes\r\n", 200)] {
+            let request = format!("GET /function HTTP/1.1\r\nHost: {host}\r\n{header}\r\n");
+            let reply = client::send_raw(gateway.addr(), request.as_str()).await;
+            assert_eq!(reply.status, status, "{request}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn keeps_the_handler_order_of_release_3_5() {
+    let _addresses = StoredAddresses::reserve();
+    let unpacked = FORMAT_9.unpack();
+    for folder in ["outdated", "outdated/declared"] {
+        assert_handlers_are_protected(&serve(&unpacked.path().join(folder), "data")).await;
+    }
+
+    let folder = unpacked.path().join("outdated");
+    let restored = serve(&folder, "restored");
+    let output = TestDir::new()
+        .env(
+            "DGATE_ADMIN_API",
+            &format!("http://{}", restored.admin_addr()),
+        )
+        .env("DGATE_ADMIN_KEY", ADMIN_KEY)
+        .run(&[
+            "restore",
+            folder.join("gate.backup").to_str().unwrap(),
+            "--passphrase-file",
+            folder.join("passphrase.txt").to_str().unwrap(),
+        ]);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_handlers_are_protected(&restored).await;
+
+    let nodes = [1, 2, 3].map(|number| {
+        serve(
+            &unpacked.path().join(format!("cluster/node{number}")),
+            "data",
+        )
+    });
+    for node in &nodes {
+        assert_handlers_are_protected(node).await;
+    }
+}
+
 impl Release {
     /// Extracts the archive into a temporary folder.
     fn unpack(&self) -> TempDir {

@@ -22,7 +22,12 @@ pub struct Drift {
 
 impl Drift {
     fn between(declared: &Spec, actual: Option<&Spec>) -> Option<Self> {
-        let fields = actual.map(|actual| declared.differing_fields(actual));
+        let mut fields = actual.map(|actual| declared.differing_fields(actual));
+        if let Some(fields) = &mut fields
+            && declared.request_handlers().is_none()
+        {
+            fields.retain(|name| name != "request_handlers");
+        }
         if fields.as_ref().is_some_and(Vec::is_empty) {
             return None;
         }
@@ -50,6 +55,8 @@ impl Drift {
 pub(super) struct FileComparison {
     matching: Vec<Key>,
     drifted: Vec<(Spec, Drift)>,
+    /// The declarations that match, but omit the stored `request_handlers`.
+    without_order: Vec<Spec>,
 }
 
 impl FileComparison {
@@ -72,6 +79,11 @@ impl FileComparison {
             };
             match Drift::between(&item.spec, next) {
                 Some(drift) => comparison.drifted.push((item.spec, drift)),
+                None if item.spec.request_handlers().is_none()
+                    && stored.is_some_and(|stored| stored.spec.request_handlers().is_some()) =>
+                {
+                    comparison.without_order.push(item.spec)
+                }
                 None => comparison.matching.push(item.key),
             }
         }
@@ -95,7 +107,8 @@ impl FileComparison {
 pub(super) struct Declarations {
     /// The stored versions that matched the file. They share their memory with the state.
     matching: Vec<Arc<Stored>>,
-    drifted: Vec<Spec>,
+    /// The declarations that differed from the stored versions.
+    others: Vec<Spec>,
     /// The most recently computed drift, and the revision it applies to.
     cached: Option<(u64, Arc<[Drift]>)>,
 }
@@ -111,7 +124,7 @@ impl Declarations {
             .matching
             .iter()
             .map(|stored| &stored.spec)
-            .chain(&self.drifted);
+            .chain(&self.others);
         let drift: Arc<[Drift]> = declared
             .filter_map(|spec| {
                 Drift::between(spec, state.get(&spec.key()).map(|stored| &stored.spec))
@@ -133,7 +146,11 @@ impl Control {
     /// Records the declarations of a file that has produced `state`, and logs the drift that
     /// remains.
     pub(super) fn record_declarations(&self, comparison: FileComparison, state: &State) {
-        let FileComparison { matching, drifted } = comparison;
+        let FileComparison {
+            matching,
+            drifted,
+            without_order,
+        } = comparison;
         if !drifted.is_empty() {
             tracing::warn!(
                 target: LOG_TARGET,
@@ -147,7 +164,11 @@ impl Control {
                 .iter()
                 .filter_map(|key| state.get(key).cloned())
                 .collect(),
-            drifted: drifted.into_iter().map(|(spec, _)| spec).collect(),
+            others: drifted
+                .into_iter()
+                .map(|(spec, _)| spec)
+                .chain(without_order)
+                .collect(),
             cached: None,
         };
     }

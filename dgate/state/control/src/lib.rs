@@ -51,6 +51,7 @@ mod file;
 mod file_resource;
 mod findings;
 mod global_secrets;
+mod handler_order;
 mod imports;
 mod log;
 mod masks;
@@ -228,6 +229,7 @@ impl Control {
         // the changeset, so that all replicas get the same random salts.
         #[cfg(feature = "seal")]
         self.passwords.hash(&mut entry.change, &self.committed())?;
+        let _older_modules = self.keep_older_handler_order(&mut entry)?;
         entry.stamp();
         self.enable_rollout_completion(&mut entry);
         let author = entry.change.author.clone();
@@ -325,6 +327,7 @@ impl Control {
     pub fn open(compiler: Compiler, ledger: Arc<Ledger>) -> Result<Self, Rejection> {
         let control = Self::open_inactive(compiler, ledger);
         control.serve_stored()?;
+        control.migrate_handler_order();
         Ok(control)
     }
 

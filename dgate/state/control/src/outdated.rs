@@ -160,7 +160,11 @@ impl Control {
             };
             let parts = previous.outdated_parts(item, current_digest(&item.key), history);
             let needs_warning = match current.get(&item.key).filter(|stored| stored.revision > 0) {
-                Some(stored) if parts.fields || parts.sensitive => stored.spec != item.spec,
+                Some(stored) if parts.fields || parts.sensitive => {
+                    let mut declared = item.spec.clone();
+                    current.retain_handler_order(&mut declared);
+                    stored.spec != declared
+                }
                 None if parts.fields && parts.sensitive => {
                     !self.was_deleted_by_api(item, history)?
                 }

@@ -67,7 +67,7 @@ impl Control {
 }
 
 /// A copy of an entry without its documents, which may be most of a backup.
-fn without_documents(entry: &Entry) -> Entry {
+pub(super) fn without_documents(entry: &Entry) -> Entry {
     let ops = entry.change.ops.iter();
     let resources = ops.filter(|op| op.key().kind != Kind::Document);
     Entry {

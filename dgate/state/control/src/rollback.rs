@@ -22,6 +22,19 @@ enum Target {
     Undo(u64),
 }
 
+impl Target {
+    /// Whether the restored versions are from a time when all request handlers ran last.
+    fn predates_listed_order(self, current: &State) -> bool {
+        let revision = match self {
+            Self::To(revision) => revision,
+            Self::Undo(id) => id.saturating_sub(1),
+        };
+        current
+            .listed_order_since()
+            .is_none_or(|since| revision < since)
+    }
+}
+
 /// The spec and owner to restore for each resource. `None` deletes the resource.
 type Restored = BTreeMap<Key, Option<(Spec, Ownership)>>;
 
@@ -112,6 +125,7 @@ impl Control {
                     self.resources_before(&current, id)?
                 }
             };
+            options.predates_listed_order = target.predates_listed_order(&current);
             let warnings = remove_sensitive(&mut restored, &revoked, &current);
             let change = ChangeSet {
                 ops: self.restoring_ops(&current, restored, &mut options),
@@ -156,10 +170,18 @@ impl Control {
         let history = self.ledger().undo_history(id)?;
         let history = history.ok_or(Rejection::NoRevision(id))?;
         let mut restored = Restored::new();
-        for changed in history.changes {
+        let is_older = Target::Undo(id).predates_listed_order(current);
+        for mut changed in history.changes {
             let key = changed.change.key;
             let (owner_before, owner_after) = changed.holders;
             let stored = current.get(&key);
+            // The migration of `request_handlers` does not count as a later change.
+            if is_older
+                && stored.is_some_and(|stored| stored.spec.request_handlers().is_some())
+                && let Some(after) = &mut changed.after
+            {
+                after.default_to_handlers_last();
+            }
             let has_same_owner = stored.is_none_or(|stored| stored.owner() == owner_after.name());
             let is_same =
                 has_same_owner && stored.map(|stored| &stored.spec) == changed.after.as_ref();

@@ -11,7 +11,7 @@ use super::{Control, LedgerError};
 use crate::imports::references_among;
 use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::{Rollout, Status, supports_rollout};
-use dgate_model::resource::{Key, State};
+use dgate_model::resource::{HandlerOrder, Key, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -103,11 +103,17 @@ impl Control {
                 Some(item) => {
                     // Try the digests under all known keys, because a rollout restored from a
                     // backup was digested with the backup's key.
-                    let spec = item.with_stored_credentials(current);
-                    let found = current
-                        .keys()
-                        .versions(&spec)
-                        .find_map(|version| versions.get(&version));
+                    let mut spec = item.with_stored_credentials(current);
+                    // The candidate has the `request_handlers` that was stored at its time.
+                    let orders = match item.spec.request_handlers() {
+                        None => &[None, Some(HandlerOrder::Last), Some(HandlerOrder::Listed)][..],
+                        declared => &[declared],
+                    };
+                    let found = orders.iter().find_map(|order| {
+                        spec.set_request_handlers(*order);
+                        let mut digests = current.keys().versions(&spec);
+                        digests.find_map(|version| versions.get(&version))
+                    });
                     matching_writes.extend(found.map(|rollout| (*item, *rollout)));
                 }
                 None => {

@@ -191,6 +191,15 @@ pub struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub restore_rules: Option<Arc<RestoreRules>>,
+    /// Whether the resources come from a backup or a revision in which all request handlers ran
+    /// last. Only the proposing node reads this.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub predates_listed_order: bool,
+    /// Makes a write without `request_handlers` remove the stored value instead of keeping it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub removes_handler_order: bool,
     /// Inputs that the proposing node computed for the options above.
     #[serde(skip_serializing_if = "Findings::is_empty")]
     #[doc(hidden)]

@@ -101,6 +101,7 @@ impl Ledger {
         let mut sources = Sources::new(&*self.store);
         let mut meta = inner.meta.clone();
         meta.applied = index;
+        meta.listed_order_since = after.listed_order_since();
         if after.keys() != before.keys() {
             meta.digest_key = self.seal_keys(after.keys().clone());
         }

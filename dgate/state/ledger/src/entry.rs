@@ -5,7 +5,7 @@
 
 use super::change::{ChangeSet, Op, Options};
 use super::clock::now;
-use super::command::{Command, RolloutCommand};
+use super::command::{Command, HandlerOrderMigration, RolloutCommand};
 use super::file::FileDeclarations;
 use super::{Unreadable, layout};
 use dgate_model::config::Node;
@@ -57,6 +57,8 @@ struct SerializedEntry {
     pieces: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sweep_until: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    handler_order: Option<Arc<HandlerOrderMigration>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -227,7 +229,10 @@ impl Entry {
         };
         let increment = match &self.command {
             Command::Increment(increment) => Some(&**increment),
-            Command::Change { .. } | Command::Rollout(_) | Command::Assemble(_) => None,
+            Command::Change { .. }
+            | Command::Rollout(_)
+            | Command::Assemble(_)
+            | Command::MigrateHandlerOrder(_) => None,
         };
         let options = self.options.clone();
         super::to_bytes(&SerializedEntry {
@@ -244,6 +249,10 @@ impl Entry {
                 _ => Vec::new(),
             },
             sweep_until: self.sweep_until,
+            handler_order: match &self.command {
+                Command::MigrateHandlerOrder(migration) => Some(migration.clone()),
+                _ => None,
+            },
         })
     }
 
@@ -274,7 +283,9 @@ impl Entry {
         Ok(Self {
             index: None,
             at: serialized.at,
-            command,
+            command: serialized
+                .handler_order
+                .map_or(command, Command::MigrateHandlerOrder),
             change: ChangeSet {
                 ops: serialized
                     .ops
@@ -407,6 +418,20 @@ mod tests {
             assert_eq!(json["options"]["rollout"], rollout);
             let read = Entry::from_bytes(&bytes).unwrap();
             assert_eq!(read.to_bytes(), bytes);
+        }
+    }
+
+    #[test]
+    fn migration_is_an_empty_change_while_a_member_cannot_read_it() {
+        let keys = [Key::namespace("default")].into_iter();
+        let command = Command::migrate_handler_order(&Default::default(), keys);
+        let bytes =
+            Entry::with_command(command, ChangeSet::default(), Options::default()).to_bytes();
+        for (kinds, is_migration) in [("xyzd", true), ("xyz", false)] {
+            let mut entry = Entry::from_bytes(&bytes).unwrap();
+            entry.select_rules(|kind| kinds.contains(kind));
+            assert_eq!(entry.command.is_migration(), is_migration);
+            assert_eq!(entry.changes_only_documents(), !is_migration);
         }
     }
 

@@ -68,6 +68,7 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
     (Keys("position"), NODE),
     (Keys("raft/"), NODE),
     (MetaField("digest_key"), BackedUp),
+    (MetaField("listed_order_since"), BackedUp),
     (MetaField("format"), NODE),
     (MetaField("migrating"), NODE),
     (MetaField("swept_until"), NODE),

@@ -50,6 +50,7 @@ mod dry_run;
 mod entry;
 mod error;
 mod file;
+mod handler_order;
 pub mod inventory;
 mod layout;
 mod migrate;
@@ -267,6 +268,7 @@ impl Ledger {
                 let text = data_encoding::HEXLOWER.encode(&initial_key);
                 Meta {
                     format: FORMAT,
+                    listed_order_since: Some(0),
                     digest_key: codec.seal("meta/digest_key", &text),
                     ..Meta::default()
                 }
@@ -345,6 +347,7 @@ impl Ledger {
         self.backfill_authors(&mut state);
         self.load_rollouts(&mut state)?;
         state.set_revision(meta.revision);
+        state.set_listed_order_since(meta.listed_order_since);
         Ok(state)
     }
 
@@ -693,7 +696,13 @@ impl Ledger {
         let at = entry.at;
         let has_documents = |collection: &Key| self.holds_documents(collection, at);
         let is_urgent = entry.is_urgent();
-        let mut planned = rollouts::plan(current, entry, &has_documents)?;
+        let mut planned = match &entry.command {
+            Command::MigrateHandlerOrder(migration) => {
+                let migration = migration.clone();
+                handler_order::plan(current, entry, &migration, &has_documents)?
+            }
+            _ => rollouts::plan(current, entry, &has_documents)?,
+        };
         planned.is_urgent = is_urgent;
         notifications::queue_events(current, planned)
     }

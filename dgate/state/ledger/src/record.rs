@@ -41,6 +41,9 @@ pub(super) struct Meta {
     pub(super) swept_until: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unconfirmed_time: Option<UnconfirmedTime>,
+    /// See [`State::listed_order_since`](dgate_model::resource::State::listed_order_since).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) listed_order_since: Option<u64>,
     /// Legacy data from format 1, which is removed when the configuration file is first applied.
     #[serde(rename = "declared", skip_serializing_if = "Option::is_none")]
     pub(super) former_file: Option<FormerFile>,

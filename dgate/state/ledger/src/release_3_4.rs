@@ -13,8 +13,8 @@
 //!
 //! For the same reason, every tag in [`Entry::KINDS`] and both snapshot versions stay readable.
 
-use super::Entry;
 use super::record::millis;
+use super::{Command, Entry};
 use dgate_core::json_schema::GuardedValidator;
 use dgate_model::resource::{Collection, Document};
 
@@ -24,12 +24,19 @@ const READS_SWEEP_CUTOFF: char = 'x';
 /// The tag that a member advertises if it writes documents as release 3.5 does.
 const WRITES_DOCUMENTS_AS_3_5: char = 'y';
 
+/// The tag that a member advertises if it knows `request_handlers`.
+const KNOWS_HANDLER_ORDER: char = 'd';
+
 impl Entry {
     /// Selects the rules for a committed entry. `all_members_support` tests a tag against the member
     /// list at the entry's log position, so that every node selects the same rules.
     pub fn select_rules(&mut self, all_members_support: impl Fn(char) -> bool) {
         if !all_members_support(READS_SWEEP_CUTOFF) {
             self.sweep_until = None;
+        }
+        // A member of release 3.5 reads the migration as an empty change.
+        if self.command.is_migration() && !all_members_support(KNOWS_HANDLER_ORDER) {
+            self.command = Command::CHANGE;
         }
         self.has_3_4_replicas = !all_members_support(WRITES_DOCUMENTS_AS_3_5);
     }

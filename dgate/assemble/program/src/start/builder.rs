@@ -640,6 +640,7 @@ impl Builder {
             route_stacks,
         } = self.open_control(&config, ledger)?;
         if config.cluster.is_none() {
+            control.migrate_handler_order();
             control.submit_unsaved();
         }
         if let Some(ports) = stream_ports {

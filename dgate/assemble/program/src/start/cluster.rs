@@ -14,6 +14,8 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::start::cluster";
 
+const MAX_MIGRATION_DELAY: Duration = Duration::from_secs(30);
+
 /// Starts the cluster node, if the configuration enables clustering.
 pub(super) async fn start_cluster(
     gateway: &Gateway,
@@ -82,6 +84,7 @@ pub(super) fn spawn_resource_apply(
                 status.set_reload(Err(error.to_string()));
             }
             cluster.mark_file_processed();
+            migrate_when_upgraded(&gateway, &cluster);
         });
     };
     let restart = start.clone();
@@ -120,4 +123,17 @@ fn apply_when_ready(
         }
     }
     Ok(())
+}
+
+/// Migrates the order of request handlers once all members can read the result. Every node tries,
+/// because the leader may change. Blocks until that is done, or the node has left this cluster.
+fn migrate_when_upgraded(gateway: &Gateway, cluster: &Cluster) {
+    let control = gateway.control();
+    let mut delay = Duration::from_secs(1);
+    while !cluster.is_stopped() && control.state().listed_order_since().is_none() {
+        if cluster.members_of_other_releases().is_empty() && !control.migrate_handler_order() {
+            delay = MAX_MIGRATION_DELAY.min(delay * 2);
+        }
+        std::thread::sleep(delay);
+    }
 }

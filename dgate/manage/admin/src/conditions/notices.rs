@@ -4,7 +4,7 @@
 use super::{Check, Components, MAX_LISTED, format_count};
 use crate::auth::Caller;
 use dgate_core::condition::Condition;
-use dgate_model::resource::{Kind, Spec};
+use dgate_model::resource::{HandlerOrder, Kind, Spec};
 use dgate_model::shipped::copies;
 
 pub(super) const CHECKS: &[Check] = &[
@@ -111,6 +111,31 @@ pub(super) fn check_outdated_copies(node: &Components, caller: &Caller) -> Optio
     Some(notice(
         "outdated_template",
         format!("{count} of an earlier release's template"),
+        detail,
+    ))
+}
+
+/// Lists the resources that `request_handlers: last` keeps from running in the listed order.
+pub(super) fn check_handlers_last(node: &Components, caller: &Caller) -> Option<Condition> {
+    let mut resources = node
+        .gateway
+        .control()
+        .snapshot()
+        .load()
+        .order_dependent(None);
+    resources.retain(|key, order| *order == Some(HandlerOrder::Last) && caller.can_read(key));
+    let count = format_count(resources.len(), "resource runs its", "resources run their")?;
+    let mut detail = String::new();
+    for key in resources.keys().take(MAX_LISTED) {
+        detail += &format!("{key}\n");
+    }
+    if resources.len() > MAX_LISTED {
+        detail += &format!("and {} more\n", resources.len() - MAX_LISTED);
+    }
+    detail += "to switch one, list each handler after the entries that must protect it, and set `request_handlers: listed`";
+    Some(notice(
+        "handlers_last",
+        format!("{count} request handlers last, as before release 4.0"),
         detail,
     ))
 }

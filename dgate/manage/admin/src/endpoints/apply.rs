@@ -72,6 +72,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
         take: query.take,
         identity: restore.identity.map(Arc::new),
         restore_rules: restore.rules.map(Arc::new),
+        predates_listed_order: is_backup && !query.listed_order,
         part: query.part.map(|part| match part {
             Part::Resources => ledger::Part::Resources,
             Part::Documents => ledger::Part::Documents,

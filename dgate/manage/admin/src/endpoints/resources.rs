@@ -259,6 +259,9 @@ pub(super) async fn patch(call: Call<WriteQuery>) -> ApiResult {
         // The resource must not change between the merge and the write. Without `If-Match`, the
         // merge is repeated.
         let if_match = options.if_match;
+        options.removes_handler_order = patch
+            .get("request_handlers")
+            .is_some_and(|value| value.is_null());
         options.if_match = if_match.or(Some(item.tag()));
         match write(&call, key.clone(), spec, options).await {
             Err(error)

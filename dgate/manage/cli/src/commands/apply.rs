@@ -137,6 +137,7 @@ pub(super) fn send(
         }
         let query = &ApplyQuery {
             restore: restore::sends_flag(api, merged, query)?,
+            listed_order: restore::sends_listed_order(api, merged)?,
             ..query.clone()
         };
         if !parts::must_split(merged, query) {

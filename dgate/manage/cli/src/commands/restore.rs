@@ -36,6 +36,13 @@ pub(super) fn sends_flag(
     Ok(identity_to_send(merged, query).is_some() || api.major_version()? != Some(3))
 }
 
+/// Whether the requests have `listed_order=true`, which release 3.5 rejects.
+pub(super) fn sends_listed_order(api: &Api, merged: &MergedBundle) -> Result<bool, Failure> {
+    let identity = merged.identity.as_ref();
+    Ok(identity.is_some_and(|identity| identity.has_listed_order)
+        && api.major_version()? != Some(3))
+}
+
 /// The identity that the requests include. With `--owner` there is none, because that owner takes
 /// over all resources.
 pub(super) fn identity_to_send<'a>(

@@ -91,6 +91,7 @@ impl BackupSnapshot {
     /// Builds the backup's metadata, except for the ownership and authorship of documents.
     pub fn identity(&self) -> Identity {
         let mut identity = Identity::new(self.state.keys().clone());
+        identity.has_listed_order = self.state.listed_order_since().is_some();
         for (key, stored) in self.state.all() {
             identity.set_ownership(key, stored.ownership());
             identity.record_creation_times(&stored.spec);

@@ -108,7 +108,7 @@ impl PlannedChange {
 
     /// The new state, if the configuration or a rollout changes.
     pub fn configuration(&self) -> Option<&State> {
-        if self.changes.is_empty() && self.rollout.is_none() {
+        if self.changes.is_empty() && self.rollout.is_none() && !self.entry.command.is_migration() {
             return None;
         }
         self.next_state.as_ref()
@@ -227,6 +227,7 @@ pub(super) fn plan(
     }
     let drift = match entry.applying_owner() {
         Some(owner) => plan.resolve_manual_changes(owner),
+        None if entry.command.is_migration() => drift::Drift::default(),
         None => plan.record_manual_changes(&entry.change.author),
     };
     if !plan.changes.is_empty() {
@@ -316,6 +317,10 @@ impl Plan<'_> {
         }
         if let Some(stored) = self.next.get(&key) {
             spec.retain_omitted_sensitive(&stored.spec);
+        }
+        let is_restore = self.options.restore_rules.is_some() || self.options.identity.is_some();
+        if !is_restore && !self.options.removes_handler_order {
+            self.current.retain_handler_order(&mut spec);
         }
         self.put_resource(spec, pointer, ownership)
     }

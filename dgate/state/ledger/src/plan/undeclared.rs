@@ -184,7 +184,9 @@ impl Plan<'_> {
     /// Resets the namespace `default` instead of deleting it, because it always exists. Its
     /// contents are kept.
     fn reset_default_namespace(&mut self, key: Key) {
-        if self.next.put(Stored::placeholder("default").spec, self.now) {
+        let mut empty = Stored::placeholder("default").spec;
+        self.current.retain_handler_order(&mut empty);
+        if self.next.put(empty, self.now) {
             self.changes.push(Change { op: "update", key });
         }
     }

@@ -50,6 +50,8 @@ enum Line {
         /// The sender's cutoff for the expiry sweep.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         swept_until: Option<u64>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        listed_order_since: Option<u64>,
     },
     Resource {
         kind: String,
@@ -167,6 +169,7 @@ impl Ledger {
             oldest: meta.oldest,
             digest_key,
             swept_until: meta.swept_until,
+            listed_order_since: meta.listed_order_since,
         });
         for (key, stored) in state.all() {
             proceed = proceed

@@ -45,6 +45,7 @@ impl Ledger {
             oldest,
             digest_key,
             swept_until,
+            listed_order_since,
             ..
         }) = lines.next().transpose()?
         else {
@@ -56,6 +57,7 @@ impl Ledger {
             oldest,
             digest_key: self.codec.seal("meta/digest_key", &digest_key),
             swept_until,
+            listed_order_since,
             unconfirmed_time: None,
             former_file: None,
             ..inner.meta.clone()
@@ -78,6 +80,7 @@ impl Ledger {
         }
         let mut batch = merge.finish()?;
         state.set_revision(revision);
+        state.set_listed_order_since(listed_order_since);
         self.write_rollouts(&mut batch, &State::default(), &state);
         batch.put(layout::META, to_bytes(&meta));
         batch.put(layout::POSITION, position);

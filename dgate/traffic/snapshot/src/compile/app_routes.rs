@@ -6,7 +6,7 @@
 //! produces a warning.
 
 use super::super::extractors::RouteExtractors;
-use super::super::order::{PluginOrder, track_client_credentials};
+use super::super::order::{PluginOrder, RouteShape, track_client_credentials};
 use super::super::router::Pattern;
 use super::super::stack;
 use super::likely_mistakes::check_patterns;
@@ -14,10 +14,9 @@ use super::references::ReferencedServices;
 use super::route_info::{BODY_TIMEOUT, add_referenced_services, route_metrics};
 use super::tables::are_same_instances;
 use super::{Artifacts, Compilation, CompiledRoute, Compiler, Matching, Warning};
-use dgate_core::HookSet;
+use dgate_core::Hooks;
 use dgate_core::exchange::{CacheScope, RouteInfo};
 use dgate_core::internal::gateway::Owner;
-use dgate_core::internal::pipeline::{DeferredHandler, WarnOnce};
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::metrics::RouteMetrics;
@@ -36,7 +35,6 @@ const NAMESPACE: &str = "default";
 pub(super) struct AppRoute {
     matching: Matching,
     stack: Pipeline,
-    ambiguity_warning: WarnOnce,
     /// Whether global plugins apply, or `None` if the application did not specify this.
     has_global_plugins: Option<bool>,
     without_plugins: Arc<CompiledRoute>,
@@ -45,22 +43,12 @@ pub(super) struct AppRoute {
 /// The application routes that run plugins, and the inputs from which they were compiled.
 #[derive(Clone, Default)]
 pub(super) struct AppRouteArtifacts {
-    namespace: Option<Arc<Stored>>,
+    pub(super) namespace: Option<Arc<Stored>>,
     plugins: Vec<PluginInstance>,
     referenced: ReferencedServices,
-    routes: BTreeMap<Arc<str>, Arc<CompiledRoute>>,
+    pub(super) routes: BTreeMap<Arc<str>, Arc<CompiledRoute>>,
     /// Warnings, each with a JSON pointer.
     pub(super) notices: Vec<(Warning, String)>,
-}
-
-impl AppRouteArtifacts {
-    /// Whether one of the namespace's `module/NAME` entries has a request handler.
-    fn has_module_handler(&self) -> bool {
-        self.plugins.iter().any(|plugin| {
-            plugin.hooks.name().starts_with(PluginUse::MODULE_PREFIX)
-                && plugin.hooks.points().contains(HookSet::REQUEST_HANDLER)
-        })
-    }
 }
 
 impl Compiler {
@@ -95,7 +83,6 @@ impl Compiler {
             without_plugins: without_plugins(&matching, stack.clone()),
             matching,
             stack,
-            ambiguity_warning: WarnOnce::default(),
             has_global_plugins,
         });
     }
@@ -213,7 +200,7 @@ impl Compilation<'_> {
             let compiled = if route.has_global_plugins != Some(true) || !has_plugins {
                 route.without_plugins.clone()
             } else if is_complete {
-                self.warn_of_ambiguous_stack(route);
+                self.check_declared_end(route, &lists);
                 self.with_plugins(route, &lists)
             } else {
                 self.warn_about_unavailable_route(route);
@@ -224,22 +211,35 @@ impl Compilation<'_> {
         all
     }
 
-    /// Warns if a cache or an authenticating handler among the plugins may run at the wrong place
-    /// in the route's stack.
-    fn warn_of_ambiguous_stack(&self, route: &AppRoute) {
-        for plugin in &self.artifacts.app.plugins {
-            let handler = DeferredHandler {
-                name: plugin.hooks.name(),
-                may_authenticate: !plugin.hooks.never_authenticates(),
-            };
-            let entry = self.compiler.registry.get(handler.name);
-            let is_cache = entry.is_some_and(|entry| entry.cache_role() == CacheRole::Stores);
-            let has_handler = plugin.hooks.points().contains(HookSet::REQUEST_HANDLER);
-            let runs_first = handler.may_authenticate && self.artifacts.app.has_module_handler();
-            if has_handler && !runs_first && (is_cache || handler.may_authenticate) {
-                handler.check_route(route.name(), &route.stack, &route.ambiguity_warning);
-            }
+    /// A cache needs a declared end, because a hit would bypass any authentication inside an
+    /// arbitrary service. A namespace's cache skips such a route, because it may be stored already.
+    fn check_declared_end(&mut self, route: &AppRoute, lists: &[&[PluginUse]; 2]) {
+        if route.stack.has_declared_end() {
+            return;
         }
+        let problem = |usage: &PluginUse| {
+            format!(
+                "plugin `{}` cannot apply to application route `{}`, because a hit could bypass authentication inside its service: add the route's authentication as layers, and wrap its innermost service in `Pipeline::end(…)`",
+                usage.name,
+                route.name()
+            )
+        };
+        let [global, namespace] = lists;
+        if let Some(at) = global.iter().position(|usage| self.is_cache(&usage.name)) {
+            self.invalid(
+                &Key::globals(),
+                format!("/plugins/{at}"),
+                problem(&global[at]),
+            );
+        }
+        if let Some(usage) = namespace.iter().find(|usage| self.is_cache(&usage.name)) {
+            self.add_app_notice(Key::namespace(NAMESPACE), problem(usage));
+        }
+    }
+
+    fn is_cache(&self, plugin: &str) -> bool {
+        let entry = self.compiler.registry.get(plugin);
+        entry.is_some_and(|entry| entry.cache_role() == CacheRole::Stores)
     }
 
     fn referenced_consumers_exist(&self, plugins: &[PluginInstance]) -> bool {
@@ -335,8 +335,10 @@ impl Compilation<'_> {
             order.wrap_plugins(&members, track_client_credentials);
         }
 
-        let ignores_preflights = order
-            .arrange(&members)
+        let running = order.arrange(&members);
+        let handler_order = self.handler_order(inputs.namespace.iter());
+        order.plan_stages(&running, &[], RouteShape::with_service(handler_order));
+        let ignores_preflights = running
             .iter()
             .any(|member| member.declares(&Behavior::IgnoresPreflights));
 
@@ -352,16 +354,15 @@ impl Compilation<'_> {
         info.metrics = route_metrics(&info, None, &order);
         add_referenced_services(&mut info, &inputs.referenced, Upstream::clone);
         let entries = || listed.iter().filter_map(|plugin| registry.get(plugin.name));
-        if entries().any(|entry| entry.cache_role() == CacheRole::Stores) {
+        if listed.iter().any(|plugin| self.is_cache(plugin.name)) {
             info.internals.cache_scope = CacheScope::new(&info).into();
         }
 
         let exclusive_plugins = order.exclusive_plugins().to_vec();
         let limit = BodyLimitLayer::from_route_limit(None);
-        let mut inner = route.stack.clone();
-        if inputs.has_module_handler() {
-            inner = stack::after_authenticating_handlers(inner);
-        }
+        let applies =
+            |hooks: &dyn Hooks| route.stack.has_declared_end() || !self.is_cache(hooks.name());
+        let inner = stack::application_call(&order, route.stack.clone(), applies);
         let with_plugins = stack::route(
             &order.steps(),
             exclusive_plugins.len(),

@@ -184,6 +184,7 @@ impl Artifacts {
         };
         !self.has_candidate_artifacts
             && self.generation == compiler.generation
+            && self.has_default_order_of(state)
             && secrets::names_in_plugins(&compiler.globals.plugins)
                 .into_iter()
                 .all(is_same)

@@ -133,7 +133,12 @@ impl Snapshot {
             .splits
             .iter()
             .filter(|split| status(split) == Some(Status::Completed));
-        completed.fold(Cow::Borrowed(&self.artifacts), |artifacts, split| {
+        let live = if self.artifacts.has_default_order_of(next) {
+            Cow::Borrowed(&self.artifacts)
+        } else {
+            Cow::Owned(self.artifacts.without_chains())
+        };
+        completed.fold(live, |artifacts, split| {
             Cow::Owned(artifacts.with_candidate(split, self))
         })
     }

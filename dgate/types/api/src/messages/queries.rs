@@ -148,6 +148,10 @@ pub struct ApplyQuery {
     /// sets this.
     #[serde(default, deserialize_with = "flag")]
     pub restore: bool,
+    /// With `restore`, the backup is from release 4.0 or later. In an older one, resources that
+    /// depend on the order get `request_handlers: last`. `dgate restore` sets this.
+    #[serde(default, deserialize_with = "flag")]
+    pub listed_order: bool,
     /// In a restore, ignore `on_restore: keep_newer` for this collection or document:
     /// `NAMESPACE/COLLECTION` or `NAMESPACE/COLLECTION/ID`.
     pub overwrite: Option<String>,

@@ -1,6 +1,6 @@
 //! The `request_handlers` setting of routes, services and namespaces.
 
-use super::Spec;
+use super::{Kind, Spec, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,11 @@ impl Spec {
         }
     }
 
+    /// Sets `request_handlers: last`, unless the resource has a value.
+    pub fn default_to_handlers_last(&mut self) {
+        self.set_request_handlers(self.request_handlers().or(Some(HandlerOrder::Last)));
+    }
+
     /// Sets `request_handlers`, if this kind of resource has the setting.
     pub fn set_request_handlers(&mut self, order: Option<HandlerOrder>) {
         match self {
@@ -37,5 +42,26 @@ impl Spec {
             Self::Route(route) => route.request_handlers = order,
             _ => {}
         }
+    }
+}
+
+// Internal API, used by `dgate-ledger` and `dgate-control`.
+#[doc(hidden)]
+impl State {
+    /// Copies the stored `request_handlers` to a new version that omits it. A resource that a
+    /// rollout creates has its stored version in the candidate.
+    pub fn retain_handler_order(&self, spec: &mut Spec) {
+        let key = spec.key();
+        let has_setting = matches!(key.kind, Kind::Namespace | Kind::Service | Kind::Route);
+        if !has_setting || spec.request_handlers().is_some() {
+            return;
+        }
+        let live = self.get(&key).map(|stored| &stored.spec);
+        let stored = live.or_else(|| {
+            self.active_rollouts()
+                .flat_map(|rollout| rollout.candidate.0.iter())
+                .find(|other| other.request_handlers().is_some() && other.key() == key)
+        });
+        spec.set_request_handlers(stored.and_then(Spec::request_handlers));
     }
 }

@@ -52,6 +52,10 @@ pub struct Identity {
     /// In a restore request, the hosts of the backup's `serve --domain` site.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub site_hosts: Vec<String>,
+    /// Whether `request_handlers` defaults to `listed` in the backup, as it does since release 4.0.
+    /// Only the command line reads this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_listed_order: bool,
 }
 
 /// Change history other than revisions. Earlier releases ignore it.
@@ -103,6 +107,7 @@ impl Identity {
             stage: None,
             settings: None,
             site_hosts: Vec::new(),
+            has_listed_order: false,
         }
     }
 
@@ -120,6 +125,7 @@ impl Identity {
     #[must_use]
     pub fn merge(mut self, other: Self) -> Self {
         self.keys = self.keys.with(&other.keys);
+        self.has_listed_order &= other.has_listed_order;
         self.resources.extend(other.resources);
         self.documents.extend(other.documents);
         self.credentials.extend(other.credentials);

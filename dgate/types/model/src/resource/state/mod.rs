@@ -39,8 +39,19 @@ pub struct State {
     resources: SharedMap<Key, Arc<Stored>>,
     rollouts: Arc<BTreeMap<u64, Arc<Rollout>>>,
     keys: KeyRing,
+    listed_order_since: ListedOrderSince,
     /// The hash cache, which must be invalidated whenever a resource is added, replaced or removed.
     checkpoints: hash::Checkpoints,
+}
+
+/// See [`State::listed_order_since`]. A new state needs no migration.
+#[derive(Clone, Copy, Debug)]
+struct ListedOrderSince(Option<u64>);
+
+impl Default for ListedOrderSince {
+    fn default() -> Self {
+        Self(Some(0))
+    }
 }
 
 /// Keyed digests of a resource as the configuration file last declared it, used to detect changes
@@ -305,6 +316,16 @@ impl State {
     /// Sets the revision of a loaded state.
     pub fn set_revision(&mut self, revision: u64) {
         self.revision = revision;
+    }
+
+    /// The first revision in which `request_handlers` defaults to `listed`. `None` for data from a
+    /// release before 4.0 that has not been migrated yet.
+    pub fn listed_order_since(&self) -> Option<u64> {
+        self.listed_order_since.0
+    }
+
+    pub fn set_listed_order_since(&mut self, revision: Option<u64>) {
+        self.listed_order_since = ListedOrderSince(revision);
     }
 
     /// Returns the hex-encoded HMAC-SHA-256 of a string under the digest key.
