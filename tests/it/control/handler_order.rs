@@ -1,7 +1,7 @@
 //! Tests that data from before release 4.0 keeps the order of its request handlers, and that new
 //! input gets the listed order. `releases.rs` tests real data of release 3.5, in a cluster too.
 
-use dgate::control::Options;
+use dgate_ledger::Options;
 use dgate_store::Batch;
 use dgate_tests::client::get;
 use dgate_tests::disk::Disk;
@@ -42,7 +42,7 @@ fn resources(function: &str) -> Value {
 
 /// Stops a gateway, and leaves its storage as release 3.5 would have.
 fn stop_as_release_3_5(gateway: TestGateway) {
-    let (store, _) = gateway.gateway().control().ledger().storage();
+    let (store, _) = gateway.control().ledger().storage();
     let mut meta: Value = serde_json::from_slice(&store.get(b"meta").unwrap().unwrap()).unwrap();
     meta.as_object_mut()
         .unwrap()
@@ -167,7 +167,7 @@ async fn configuration_file_keeps_the_setting_without_drift() {
             read(&gateway, "route/default/r").await["owner"],
             "config file"
         );
-        assert!(gateway.gateway().control().drift().is_empty());
+        assert!(gateway.control().drift().is_empty());
         stop(gateway);
     }
 }
@@ -325,7 +325,7 @@ async fn file_still_withholds_the_edit_of_an_older_aborted_rollout() {
 async fn broken_route_is_protected_after_its_repair() {
     let storage = empty_storage();
     let gateway = storage.serve();
-    let ledger = gateway.gateway().control().ledger();
+    let ledger = gateway.control().ledger();
     let broken = change_set(resources("throw new Error('broken');"));
     let now = dgate_ledger::clock::now();
     ledger

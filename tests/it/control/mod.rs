@@ -27,8 +27,8 @@ mod upgrade;
 use std::net::SocketAddr;
 
 use dgate::config::Node;
-use dgate::control::ChangeSet;
-use dgate::resource::read_bundle;
+use dgate_ledger::ChangeSet;
+use dgate_model::resource::read_bundle;
 use dgate_tests::gateway::{TestGateway, call, call_api, loaded};
 use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
@@ -56,10 +56,10 @@ impl Storage {
     fn with(bundle: Value) -> Self {
         let storage = Self(tempfile::tempdir().unwrap());
         let gateway = storage.serve();
-        let ledger = gateway.gateway().control().ledger();
+        let ledger = gateway.control().ledger();
         let index = ledger.last_applied() + 1;
         let now = dgate_ledger::clock::now();
-        let options = dgate::control::Options::default();
+        let options = dgate_ledger::Options::default();
         ledger
             .apply(index, now, change_set(bundle), &options)
             .unwrap();
@@ -81,7 +81,7 @@ impl Storage {
 
 /// Stops a gateway and closes its storage, so that the next gateway can open it.
 fn stop(gateway: TestGateway) {
-    gateway.gateway().control().ledger().close().unwrap();
+    gateway.control().ledger().close().unwrap();
 }
 
 /// The gateway's condition with this code, or null.
