@@ -123,7 +123,7 @@ impl Cluster {
             }
             LogDefect::Diverged => {
                 "has changes that the leader lacks, because other nodes were reset to older copies of their storages: \
-                 save its data with `dgate export --with-secrets FILE`, and"
+                 save its data with `dgate backup FILE`, and"
             }
         };
         let advice = format!("node {id} {cause} start it with an empty storage.path");

@@ -32,10 +32,10 @@ impl OtherCluster {
         match self {
             Self::Older(address) => format!(
                 "this node belongs to a second cluster, and an older one answers at {address}: save the changes that it \
-                 has accepted with `dgate export --with-secrets`, and start it with an empty storage.path; or correct cluster.seeds"
+                 has accepted with `dgate backup FILE`, and start it with an empty storage.path; or correct cluster.seeds"
             ),
             Self::Recovered(address) => format!(
-                "the cluster was recovered on {address} without this node: save newer changes with `dgate export --with-secrets`, and \
+                "the cluster was recovered on {address} without this node: save newer changes with `dgate backup FILE`, and \
                  start it with an empty storage.path"
             ),
         }

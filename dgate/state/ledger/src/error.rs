@@ -17,7 +17,7 @@ pub enum LedgerError {
     Unreadable(#[from] Unreadable),
     /// The state was written in an unsupported format.
     #[error(
-        "the stored state has format {found}, and this release reads formats 1 to {FORMAT}: run `dgate export --with-secrets FILE` with the release that wrote it, and apply the file with this one on an empty storage.path"
+        "the stored state has format {found}, and this release reads formats 1 to {FORMAT}: run `dgate backup FILE` with the release that wrote it, and `dgate restore FILE` with this one on an empty storage.path"
     )]
     Format {
         /// The format of the stored state.
