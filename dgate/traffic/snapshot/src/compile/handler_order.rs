@@ -111,7 +111,7 @@ impl Artifacts {
 }
 
 fn depends(order: &PluginOrder) -> bool {
-    order.plugins().len() == usize::MAX
+    !order.order_dependent_handlers().is_empty()
 }
 
 /// For a chain that does not compile, and whose hooks are therefore unknown: whether it lists a
