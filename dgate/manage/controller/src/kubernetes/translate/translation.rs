@@ -17,7 +17,7 @@ use crate::resource::{
     PLUGIN_PATH_PRIORITY, Resource, ResourceKey, SourceId, fingerprint, input_tag,
 };
 use dgate_model::resource::Kind;
-use dgate_model::tls::{Served, TlsError};
+use dgate_model::tls::{ServerCertificate, TlsError};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 use std::collections::HashSet;
@@ -476,7 +476,7 @@ pub(super) struct KeyPair<'s> {
     secret: ObjectKey,
     pub(super) cert: &'s str,
     pub(super) key: &'s str,
-    served: Served,
+    served: ServerCertificate,
 }
 
 impl<'s> KeyPair<'s> {
@@ -484,11 +484,12 @@ impl<'s> KeyPair<'s> {
     pub(super) fn read(view: &StoreView<'s>, secret: &ObjectKey) -> Result<Self, String> {
         let cert = view.text(secret, "tls.crt")?;
         let key = view.text(secret, "tls.key")?;
-        let served = Served::from_pem(cert.as_bytes(), key.as_bytes()).map_err(|error| {
-            let is_about_key = matches!(error, TlsError::Key(_));
-            let entry = if is_about_key { "tls.key" } else { "tls.crt" };
-            format!("{secret} has no valid certificate with its key: `{entry}`: {error}")
-        })?;
+        let served =
+            ServerCertificate::from_pem(cert.as_bytes(), key.as_bytes()).map_err(|error| {
+                let is_about_key = matches!(error, TlsError::Key(_));
+                let entry = if is_about_key { "tls.key" } else { "tls.crt" };
+                format!("{secret} has no valid certificate with its key: `{entry}`: {error}")
+            })?;
         let secret = secret.clone();
         Ok(Self {
             secret,
