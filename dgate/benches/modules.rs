@@ -8,7 +8,7 @@ use dgate::control::{ChangeSet, Options};
 use dgate::exchange::Client;
 use dgate::js::JsModule;
 use dgate::resource::{Isolation, Language, Module, Spec};
-use dgate::{Body, DGate, Exchange, Hooks, ModuleLayer, Pipeline, Request, Response};
+use dgate::{Body, DGate, Exchange, HookLayer, Hooks, Pipeline, Request, Response};
 use http_body_util::BodyExt;
 use std::convert::Infallible;
 use std::hint::black_box;
@@ -129,7 +129,7 @@ fn handlers(c: &mut Criterion) {
     let stub = Pipeline::new(tower::service_fn(|_: Request| async {
         Ok::<_, Infallible>(Response::new(Body::from("text")))
     }));
-    let stack = stub.layer(ModuleLayer::shared(std::sync::Arc::new(compiled(&module(
+    let stack = stub.layer(HookLayer::shared(std::sync::Arc::new(compiled(&module(
         source,
     )))));
     c.bench_function("stack/sets request and response headers", |b| {

@@ -1,13 +1,8 @@
 //! Tests `basic-auth` in a pipeline: which requests are accepted, and what the upstream gets.
 
-#![allow(
-    deprecated,
-    reason = "the layers that defer their handlers must keep working"
-)]
-
 use data_encoding::BASE64;
 use dgate_core::consumer::{BasicCredential, Consumer, Consumers, Credential};
-use dgate_core::{Body, BoxError, BoxFuture, Error, FieldError, ModuleLayer, Pipeline, Registry};
+use dgate_core::{Body, BoxError, BoxFuture, Error, FieldError, HookLayer, Pipeline, Registry};
 use dgate_core::{Request, Response, Setup, pipeline::Answer};
 use dgate_plugin_basic_auth::{BasicAuth, BasicAuthConfig};
 use serde_json::{Value, json};
@@ -43,7 +38,7 @@ async fn send_authorization(
     values: &[&str],
 ) -> Result<Response, Error> {
     let config: BasicAuthConfig = serde_json::from_value(config).unwrap();
-    let layer = ModuleLayer::plugin(BasicAuth::new(config).unwrap().among(all));
+    let layer = HookLayer::plugin(BasicAuth::new(config).unwrap().among(all));
     let mut request = http::Request::get("/");
     for value in values {
         request = request.header("authorization", *value);

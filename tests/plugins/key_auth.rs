@@ -1,12 +1,7 @@
 //! Tests `key-auth` in a pipeline: which requests are accepted, and what the upstream gets.
 
-#![allow(
-    deprecated,
-    reason = "the layers that defer their handlers must keep working"
-)]
-
 use dgate_core::consumer::{Consumer, Consumers, Credential};
-use dgate_core::{Body, BoxError, BoxFuture, Error, FieldError, ModuleLayer, Pipeline, Registry};
+use dgate_core::{Body, BoxError, BoxFuture, Error, FieldError, HookLayer, Pipeline, Registry};
 use dgate_core::{Request, Response, Setup, pipeline::Answer};
 use dgate_plugin_key_auth::{KeyAuth, KeyAuthConfig};
 use serde_json::{Value, json};
@@ -34,7 +29,7 @@ async fn call_key_auth(config: Value, target: &str, headers: &[(&str, &str)]) ->
     let guest = Consumer::new("guest", Vec::new());
     let all = Arc::new(Consumers::new(vec![ann, bob, guest]).unwrap());
     let key_auth = KeyAuth::new(config).unwrap().among(all);
-    let stack = ModuleLayer::plugin(key_auth).layer(Pipeline::of(Echo));
+    let stack = HookLayer::plugin(key_auth).layer(Pipeline::of(Echo));
     let mut request = http::Request::get(target);
     for (name, value) in headers {
         request = request.header(*name, *value);

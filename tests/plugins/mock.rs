@@ -2,7 +2,7 @@
 
 use dgate_core::plugin::PluginInstance;
 use dgate_core::{
-    Body, BoxError, FieldError, HookSet, ModuleLayer, Pipeline, Registry, Request, Response, Setup,
+    Body, BoxError, FieldError, HookLayer, HookSet, Pipeline, Registry, Request, Response, Setup,
 };
 use dgate_plugin_mock::Mock;
 use http_body_util::BodyExt;
@@ -27,7 +27,7 @@ async fn answer(config: Value) -> http::Response<String> {
         panic!("it must not be called") as Result<Response, BoxError>
     });
     let stack = Pipeline::builder()
-        .layer(ModuleLayer::shared(plugged.hooks))
+        .layer(HookLayer::shared(plugged.hooks))
         .service(never);
     let response = stack.oneshot(Request::new(Body::empty())).await.unwrap();
     let (head, body) = response.into_parts();

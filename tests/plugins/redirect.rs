@@ -2,7 +2,7 @@
 
 use dgate_core::plugin::PluginInstance;
 use dgate_core::{
-    Body, BoxError, FieldError, HookSet, ModuleLayer, Pipeline, Registry, Request, Response, Setup,
+    Body, BoxError, FieldError, HookLayer, HookSet, Pipeline, Registry, Request, Response, Setup,
 };
 use dgate_plugin_redirect::Redirect;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ async fn responds_without_the_service() {
             panic!("it must not be called") as Result<Response, BoxError>
         });
         let stack = Pipeline::builder()
-            .layer(ModuleLayer::shared(plugged.hooks))
+            .layer(HookLayer::shared(plugged.hooks))
             .service(never);
         let response = stack.oneshot(Request::new(Body::empty())).await.unwrap();
         assert_eq!(response.status(), status);

@@ -1,7 +1,7 @@
 //! Tests of `request-transform` in a pipeline.
 
 use dgate_core::{
-    Body, BoxError, Error, FieldError, ModuleLayer, Pipeline, Registry, Request, Response, Setup,
+    Body, BoxError, Error, FieldError, HookLayer, Pipeline, Registry, Request, Response, Setup,
 };
 use dgate_plugin_request_transform::RequestTransform;
 use http_body_util::BodyExt;
@@ -22,7 +22,7 @@ async fn transform_request(config: Value, request: Request) -> Result<Seen, Erro
     let seen = Arc::new(Mutex::new(None));
     let keep = seen.clone();
     let stack = Pipeline::builder()
-        .layer(ModuleLayer::shared(plugged.hooks))
+        .layer(HookLayer::shared(plugged.hooks))
         .service(service_fn(move |req: Request| {
             let keep = keep.clone();
             async move {

@@ -1,7 +1,7 @@
 //! Tests of `response-transform` in a pipeline.
 
 use dgate_core::{
-    Body, BoxError, Error, FieldError, ModuleLayer, Pipeline, Registry, Request, Response, Setup,
+    Body, BoxError, Error, FieldError, HookLayer, Pipeline, Registry, Request, Response, Setup,
 };
 use dgate_plugin_response_transform::ResponseTransform;
 use http_body_util::BodyExt;
@@ -21,7 +21,7 @@ async fn transform_response(
     let plugged = entry.plug(config, &Setup::default()).unwrap();
     let answer = std::sync::Arc::new(std::sync::Mutex::new(Some(answer)));
     let stack = Pipeline::builder()
-        .layer(ModuleLayer::shared(plugged.hooks))
+        .layer(HookLayer::shared(plugged.hooks))
         .service(service_fn(move |req: Request| {
             let mut response = answer.lock().unwrap().take().unwrap();
             if let Some(wanted) = req.headers().get("accept-encoding") {
@@ -171,7 +171,7 @@ async fn restores_the_original_tags_for_the_service() {
     let entry = registry.get("response-transform").unwrap();
     let plugged = entry.plug(secretless(), &Setup::default()).unwrap();
     let stack = Pipeline::builder()
-        .layer(ModuleLayer::shared(plugged.hooks))
+        .layer(HookLayer::shared(plugged.hooks))
         .service(service_fn(|req: Request| {
             let tags = req.headers()["if-match"].clone();
             std::future::ready(Ok::<_, BoxError>(([("seen", tags)], "")))

@@ -13,7 +13,7 @@ use dgate_core::layer::{
 };
 use dgate_core::upstream::{Balancing, LoadBalancerConfig};
 use dgate_core::{
-    Body, Exchange, Flow, HookSet, Hooks, ModuleLayer, Pipeline, Request, Response, Upstream,
+    Body, Exchange, Flow, HookLayer, HookSet, Hooks, Pipeline, Request, Response, Upstream,
 };
 use http_body_util::{BodyExt, Full};
 use hyper::service::service_fn as hyper_service;
@@ -85,11 +85,11 @@ fn stacks(c: &mut Criterion) {
         ("pipeline/20 layers", stack_with_depth(20)),
         (
             "module/no hooks",
-            empty_service().layer(ModuleLayer::shared(std::sync::Arc::new(NoHooks))),
+            empty_service().layer(HookLayer::shared(std::sync::Arc::new(NoHooks))),
         ),
         (
             "module/request_modifier",
-            empty_service().layer(ModuleLayer::shared(std::sync::Arc::new(Modifier))),
+            empty_service().layer(HookLayer::shared(std::sync::Arc::new(Modifier))),
         ),
         (
             "layer/timeout",

@@ -28,9 +28,7 @@
 //!   shedding form one layer, which admits or rejects requests in `call`.
 //! - Services are cloned for each request, so shared state lives in an `Arc` that the *layer*
 //!   creates.
-//! - A [`HookLayer`] runs its `request_handler` in place. Configured routes defer their handlers
-//!   until all request modifiers have run, which is safe only because the route compiler knows
-//!   where the stack ends.
+//! - A `request_handler` is a layer too, and its [`Next`] is the inner service.
 //! - Per-endpoint circuit breakers are part of the load balancer, so an open circuit selects
 //!   another endpoint instead of failing the attempt.
 //! - The request's task drives its HTTP/1.1 upstream connection, because a task per connection
@@ -122,7 +120,7 @@ pub use body::{Body, BoxError, BoxFuture, Request, Response};
 pub use dgate_macros::plugin;
 pub use error::{Error, ErrorKind, Origin};
 pub use exchange::Exchange;
-pub use hook::{Flow, Guard, HookLayer, HookSet, Hooks, Interrupt, ModuleLayer};
+pub use hook::{Flow, Guard, HookLayer, HookSet, Hooks, Interrupt};
 pub use key::Key;
 pub use pipeline::{CompatibleService, Next, Pipeline, PipelineBuilder, PipelineLayer};
 pub use plugin::{FieldError, Plugin, Setup};

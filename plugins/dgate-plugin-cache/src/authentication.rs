@@ -139,7 +139,7 @@ impl CacheableRequest {
         // Otherwise, separate users only if a module may authenticate them with a custom header,
         // and the response is not explicitly shareable.
         let is_for_all_users = audience == IdentityLevel::Authenticated;
-        if is_for_all_users || !next.route_may_have_login() {
+        if is_for_all_users || !next.route_may_authenticate() {
             return None;
         }
         Some(CUSTOM)

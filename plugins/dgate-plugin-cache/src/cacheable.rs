@@ -285,7 +285,7 @@ impl CacheableRequest {
             .is_none_or(|stamp| stamp.is_current(self.consumers()))
     }
 
-    /// Adds a handler to the cache key. `position` is counted from the service.
+    /// Adds a handler to the cache key. `position` is the number of earlier lookups.
     pub(crate) fn separate_by_handler(
         &mut self,
         handler_report: Arc<HandlerReport>,

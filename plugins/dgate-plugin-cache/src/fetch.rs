@@ -478,7 +478,7 @@ impl Fetch {
         }
         // When the gateway adds a credential, a module may also identify the user in a cookie that
         // `bypass.cookies` does not list.
-        if reuse.audience < cacheable.identity_level && self.next.route_may_have_login() {
+        if reuse.audience < cacheable.identity_level && self.next.route_may_authenticate() {
             vary.push(header::COOKIE);
         }
         vary.extend(cacheable.synthetic_vary_header(reuse.audience, &self.next));

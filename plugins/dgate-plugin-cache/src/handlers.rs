@@ -1,12 +1,12 @@
-//! Places cache lookups on both sides of a request handler that may perform authentication.
+//! Looks up a request on both sides of a request handler that may perform authentication.
 //!
 //! ```text
-//! cache ─▶ handler ─▶ cache ─▶ service
+//! cache ─▶ handler ─▶ later entries ─▶ cache ─▶ service
 //! ```
 //!
 //! The outer lookup only caches responses that the handler generates without forwarding the
-//! request. The inner lookup caches all other responses, so the handler still sees every request
-//! for them. If there are several handlers, a lookup precedes each one.
+//! request. The inner lookup caches all other responses, so the handler and the later entries still
+//! see every request for them. If there are several handlers, a lookup precedes each one.
 //!
 //! Each handler invocation has a `SubrequestTracker`, which defers storing the responses to its
 //! subrequests until the handler's own response shows that they are cacheable.
@@ -19,21 +19,42 @@ use crate::review::SubrequestTracker;
 use dgate_core::{BoxError, BoxFuture, Exchange, Next, Request, Response};
 use std::sync::Arc;
 
-/// Serves a request through the cache. For a subrequest, `caller_review` is the calling handler's
-/// review.
+/// A request extension that identifies the handler invocation that has sent a subrequest.
+#[derive(Clone)]
+struct Caller {
+    client_request: ClientRequest,
+    review: Arc<SubrequestTracker>,
+    /// The number of lookups that precede the subrequest's.
+    depth: usize,
+}
+
+/// Serves a request at a lookup that precedes or follows a handler.
 pub(crate) fn serve(
     shared: Arc<CacheState>,
     ctx: Exchange,
     client_request: ClientRequest,
-    caller_review: Option<Arc<SubrequestTracker>>,
-    req: Request,
+    mut req: Request,
     next: Next,
 ) -> BoxFuture<Result<Response, BoxError>> {
-    Box::pin(async move {
-        let handlers = Handlers {
-            client_request: client_request.clone(),
-            caller_review: caller_review.clone(),
+    let mut handlers = Handlers {
+        client_request,
+        caller_review: None,
+        depth: 0,
+    };
+    if next.follows_handler() {
+        // If the handler's own request has bypassed the cache, so do its subrequests.
+        let Some(caller) = req.extensions_mut().remove::<Caller>() else {
+            return next.run(req);
         };
+        handlers = Handlers {
+            client_request: caller.client_request,
+            caller_review: Some(caller.review.begin_subrequest()),
+            depth: caller.depth,
+        };
+    }
+    Box::pin(async move {
+        let client_request = handlers.client_request.clone();
+        let caller_review = handlers.caller_review.clone();
         let subrequest = caller_review.map(|caller_review| (caller_review, req.uri().clone()));
         let response = lookup::serve(&shared, &ctx, client_request, req, next, handlers).await?;
         if let Some((caller_review, target)) = subrequest {
@@ -43,10 +64,11 @@ pub(crate) fn serve(
     })
 }
 
-/// The state needed to insert another cache lookup after the next handler.
+/// The state that a lookup passes to the one after the next handler.
 struct Handlers {
     client_request: ClientRequest,
     caller_review: Option<Arc<SubrequestTracker>>,
+    depth: usize,
 }
 
 impl AdjacentAuthHandlers for Handlers {
@@ -56,27 +78,16 @@ impl AdjacentAuthHandlers for Handlers {
 
     fn attach(self, cacheable: &mut CacheableRequest, next: &mut Next) {
         cacheable.caller_review = self.caller_review;
-        // No further lookup is needed if none of the remaining handlers can authenticate.
-        if next.possible_logins() == 0 {
+        if !next.precedes_handler() {
             return;
         }
         let review = SubrequestTracker::new(cacheable.caller_review.clone());
         cacheable.review = Some(review.clone());
-        let shared = cacheable.shared.clone();
-        let client_request = self.client_request;
-        let inner_lookup = move |ctx, req, next| {
-            let caller_review = Some(review.begin_subrequest());
-            serve(
-                shared.clone(),
-                ctx,
-                client_request.clone(),
-                caller_review,
-                req,
-                next,
-            )
-        };
-        if let Some(handler_report) = next.intercept(inner_lookup) {
-            cacheable.separate_by_handler(handler_report, next.possible_logins());
-        }
+        let handler_report = next.watch_handler(Caller {
+            client_request: self.client_request,
+            review,
+            depth: self.depth + 1,
+        });
+        cacheable.separate_by_handler(handler_report, self.depth);
     }
 }

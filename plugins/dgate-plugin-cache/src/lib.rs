@@ -52,7 +52,7 @@ pub use config::{Bypass, CacheConfig};
 
 use cacheable::CacheState;
 use client_request::{ClientRequest, RecordRequest};
-use dgate_core::plugin::CacheRole;
+use dgate_core::plugin::{CacheRole, Position};
 use dgate_core::{
     BoxError, Exchange, Flow, Guard, Next, PipelineLayer, Plugin, Request, Response, Setup, plugin,
 };
@@ -72,6 +72,7 @@ impl Plugin for Cache {
     const CACHE_ROLE: CacheRole = CacheRole::Stores;
     const NEVER_AUTHENTICATES: bool = true;
     const PASSES_ON: bool = true;
+    const POSITION: Position = Position::AroundHandlers;
     type Config = CacheConfig;
 
     fn new(config: CacheConfig, setup: &Setup) -> Result<Self, BoxError> {
@@ -103,8 +104,8 @@ impl Plugin for Cache {
         Ok(Guard::Passed)
     }
 
-    /// Performs the cache lookup. Request handlers run after all request modifiers, so a cache hit
-    /// cannot bypass an authentication plugin, regardless of plugin order.
+    /// Performs the cache lookup. It runs directly before the service, so a cache hit cannot bypass
+    /// another entry, regardless of their order.
     async fn request_handler(&self, ctx: &Exchange, req: Request, next: Next) -> Flow<Response> {
         let client_request = ctx.call_var::<ClientRequest>().map(Arc::unwrap_or_clone);
         let client_request =
@@ -112,11 +113,9 @@ impl Plugin for Cache {
         if !client_request.belongs_to(&self.shared) {
             return Ok(next.run(req).await?);
         }
-        if next.possible_logins() > 0 {
+        if next.precedes_handler() || next.follows_handler() {
             let shared = self.shared.clone();
-            return Ok(
-                handlers::serve(shared, ctx.clone(), client_request, None, req, next).await?,
-            );
+            return Ok(handlers::serve(shared, ctx.clone(), client_request, req, next).await?);
         }
         Ok(lookup::serve(&self.shared, ctx, client_request, req, next, NoHandlers).await?)
     }

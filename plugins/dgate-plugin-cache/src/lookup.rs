@@ -36,7 +36,7 @@ pub(crate) trait AdjacentAuthHandlers {
     /// Whether this lookup serves a request sent by a handler instead of the client.
     fn is_subrequest(&self) -> bool;
 
-    /// Records the handlers in `cacheable` and inserts another lookup after the next handler.
+    /// Records the handlers in `cacheable` and prepares the lookup after the next handler.
     fn attach(self, cacheable: &mut CacheableRequest, next: &mut Next);
 }
 

@@ -44,7 +44,7 @@ use body::BodyCheck;
 use dgate_core::json_schema::CheckQueue;
 use dgate_core::log_limit::LogRateLimit;
 use dgate_core::metrics::Counter;
-use dgate_core::plugin::{Behavior, CacheRole, Fact, RouteLookup};
+use dgate_core::plugin::{Behavior, CacheRole, Fact, Position, RouteLookup};
 use dgate_core::{
     Body, BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Next, Pipeline, Plugin,
     Request, Response, Setup, plugin,
@@ -113,7 +113,7 @@ impl Plugin for OpenApi {
     const NAME: &'static str = "openapi";
     const PASSES_ON: bool = true;
     const NEVER_AUTHENTICATES: bool = true;
-    const CHECKS_REQUESTS: bool = true;
+    const POSITION: Position = Position::Listed;
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
     type Config = OpenApiConfig;
 
@@ -192,14 +192,13 @@ impl Plugin for OpenApi {
         .unwrap_or_else(|| Arc::new(self.inspect(ctx, &mut req)));
         match &inspection.request_match {
             RequestMatch::Exempt => {}
-            RequestMatch::Document(_) if next.has_later_responder() => {}
             RequestMatch::Document(publication) => {
                 let document = publication
                     .clone()
                     .document(ctx, req.headers().clone())
                     .await?;
                 let create = move |ctx: &Exchange| document.respond(ctx);
-                return respond(ctx, req, next, create).await;
+                return respond(req, next, create).await;
             }
             RequestMatch::UnknownOperation { allowed_methods } => {
                 self.report(ctx, None, unknown_operation(allowed_methods))?;
@@ -213,10 +212,10 @@ impl Plugin for OpenApi {
                 if let Err(error) = result {
                     self.report(ctx, Some(&operation.name), error)?;
                 }
-                if self.config.mock && !next.has_later_responder() {
+                if self.config.mock {
                     let response = operation.mock.respond(req.headers())?;
                     let create = move |_: &Exchange| response.clone().map(Body::from);
-                    return respond(ctx, req, next, create).await;
+                    return respond(req, next, create).await;
                 }
             }
         }
@@ -445,16 +444,12 @@ fn unknown_operation(allowed_methods: &str) -> Error {
     }
 }
 
-/// Responds in place of the service, after any later request handlers that may authenticate.
+/// Responds in place of the service, after the later entries.
 async fn respond(
-    ctx: &Exchange,
     req: Request,
     next: Next,
     create: impl Fn(&Exchange) -> Response + Clone + Send + Sync + 'static,
 ) -> Flow<Response> {
-    if next.possible_logins() == 0 {
-        return Ok(create(ctx));
-    }
     let service = Pipeline::handler(move |ctx: Exchange| std::future::ready(create(&ctx)));
-    Ok(next.with_service(service).run(req).await?)
+    Ok(next.with_final_service(service).run(req).await?)
 }

@@ -49,7 +49,7 @@ pub use prices::Price;
 use api::Api;
 use dgate_core::condition::ConditionFlag;
 use dgate_core::exchange::is_free_of_tokens;
-use dgate_core::plugin::{CacheRole, Fact};
+use dgate_core::plugin::{CacheRole, Fact, Position};
 use dgate_core::{
     BoxError, ErrorKind, Exchange, Flow, Next, Plugin, Request, Response, Setup, plugin,
 };
@@ -103,6 +103,7 @@ impl Plugin for TokenUsage {
     const CACHE_ROLE: CacheRole = CacheRole::Outside;
     const NEVER_AUTHENTICATES: bool = true;
     const PASSES_ON: bool = true;
+    const POSITION: Position = Position::AroundHandlers;
     type Config = TokenUsageConfig;
 
     fn new(config: TokenUsageConfig, setup: &Setup) -> Result<Self, BoxError> {
@@ -131,14 +132,22 @@ impl Plugin for TokenUsage {
         next: Next,
     ) -> Flow<Response> {
         let outer = req.extensions_mut().get_or_insert_default::<OuterMeters>();
-        outer.prices.insert(0, self.prices.clone());
+        if !outer
+            .prices
+            .iter()
+            .any(|prices| Arc::ptr_eq(prices, &self.prices))
+        {
+            outer.prices.insert(0, self.prices.clone());
+        }
         // Meter each of a module's upstream calls separately, because a module can make several and
-        // discard their responses.
-        let plugin = self.clone();
-        Next::wrap_module_calls(&mut req, move |ctx, req, next| {
-            let plugin = plugin.clone();
-            Box::pin(async move { plugin.count_call(&ctx, req, next).await })
-        });
+        // discard their responses. On its own route, this handler runs again for each.
+        if !next.precedes_handler() {
+            let plugin = self.clone();
+            Next::wrap_module_calls(&mut req, move |ctx, req, next| {
+                let plugin = plugin.clone();
+                Box::pin(async move { plugin.count_call(&ctx, req, next).await })
+            });
+        }
         Ok(self.count_call(ctx, req, next).await?)
     }
 }

@@ -1,11 +1,6 @@
 //! Tests of the five hooks of `dgate-core` in stacks of several modules: their order, early
 //! responses, and errors.
 
-#![allow(
-    deprecated,
-    reason = "the layers that defer their handlers must keep working"
-)]
-
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
@@ -15,8 +10,8 @@ use dgate_core::hook::{
 };
 use dgate_core::layer::{RetryConfig, RetryLayer};
 use dgate_core::{
-    Body, BoxError, Error, ErrorKind, Exchange, Flow, Guard, HookSet, Hooks, Interrupt,
-    ModuleLayer, Pipeline, Plugin, Request, Response, Setup, Target, Upstream, plugin,
+    Body, BoxError, Error, ErrorKind, Exchange, Flow, Guard, HookLayer, HookSet, Hooks, Interrupt,
+    Pipeline, Plugin, Request, Response, Setup, Target, Upstream, plugin,
 };
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use http::request::Parts;
@@ -142,7 +137,7 @@ async fn run_modules(
             actions: actions.to_vec(),
             log: log.clone(),
         };
-        stack = stack.layer(ModuleLayer::new(module));
+        stack = stack.layer(HookLayer::new(module));
     }
     let result = match stack.oneshot(Request::new(Body::empty())).await {
         Ok(response) => {
@@ -444,7 +439,7 @@ async fn keeps_exchange_of_replaced_request() {
         RequestModifierLayer::from_fn(|_, _| async { Ok(Request::new(Body::empty())) });
     let stack = Pipeline::builder()
         .layer(record_id(&seen_ids))
-        .layer(ModuleLayer::new(replacing_module))
+        .layer(HookLayer::new(replacing_module))
         .layer(record_id(&seen_ids))
         .layer(replacing_layer)
         .service(Pipeline::handler(|ctx: Exchange| async move {
@@ -506,7 +501,7 @@ async fn function_layers_behave_like_module_hooks() {
     let picked = TestUpstream::named("picked");
     let module = client_for(&default)
         .pipeline()
-        .layer(ModuleLayer::new(FourHooks));
+        .layer(HookLayer::new(FourHooks));
     let layers = Pipeline::builder()
         .layer(ErrorHandlerLayer::from_fn(respond_with_code))
         .layer(RequestModifierLayer::from_fn(mark_request))
@@ -596,7 +591,7 @@ async fn runs_hook_only_if_guard_is_undecided() {
         Ok::<_, BoxError>(response)
     };
     let stack = Pipeline::builder()
-        .layer(ModuleLayer::plugin(GuardWithHook))
+        .layer(HookLayer::plugin(GuardWithHook))
         .service(tower::service_fn(echo_decider));
 
     // The header `x-case`, and the status with who has decided, or the error.
@@ -634,7 +629,7 @@ async fn requires_decision_from_guard_without_hook() {
         }
     }
     let stack = Pipeline::builder()
-        .layer(ModuleLayer::plugin(NeverDecides))
+        .layer(HookLayer::plugin(NeverDecides))
         .service(Pipeline::handler(|_: Exchange| async { "in" }));
     let result = stack.oneshot(Request::new(Body::empty())).await;
     assert_eq!(Error::classify(result.unwrap_err()).status(), 500);

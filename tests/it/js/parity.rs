@@ -3,15 +3,10 @@
 //!
 //! All of them record their calls in `ctx.state`.
 
-#![allow(
-    deprecated,
-    reason = "the layers that defer their handlers must keep working"
-)]
-
 use dgate::js::JsModule;
 use dgate::resource::{Language, Module, Permissions};
 use dgate::{
-    Body, BoxError, Error, ErrorKind, Exchange, Flow, Interrupt, ModuleLayer, Pipeline, Plugin,
+    Body, BoxError, Error, ErrorKind, Exchange, Flow, HookLayer, Interrupt, Pipeline, Plugin,
     Request, Response, Setup, Target, Upstream, plugin,
 };
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
@@ -215,15 +210,15 @@ enum LayerKind {
 }
 
 /// The layer that performs these actions, as a native plugin or as a module.
-fn layer(actions: &Value, kind: LayerKind) -> ModuleLayer {
+fn layer(actions: &Value, kind: LayerKind) -> HookLayer {
     let has_handler = actions.get("handler").is_some();
     match kind {
         LayerKind::Native => {
             let actions: HookActions = serde_json::from_value(actions.clone()).unwrap();
             if has_handler {
-                ModuleLayer::plugin(PluginWithHandler(actions))
+                HookLayer::plugin(PluginWithHandler(actions))
             } else {
-                ModuleLayer::plugin(PluginWithoutHandler(actions))
+                HookLayer::plugin(PluginWithoutHandler(actions))
             }
         }
         LayerKind::JavaScript => {
@@ -232,7 +227,7 @@ fn layer(actions: &Value, kind: LayerKind) -> ModuleLayer {
             let mut module = Module::new("default", "twin", Language::TypeScript, source);
             module.permissions = Permissions::default();
             module.permissions.net = Some(vec!["127.0.0.1".to_owned()]);
-            ModuleLayer::new(JsModule::compile("twin", &[module]).unwrap())
+            HookLayer::new(JsModule::compile("twin", &[module]).unwrap())
         }
     }
 }
@@ -540,7 +535,7 @@ async fn fails_when_handler_returns_nothing() {
     let source = "export const requestHandler = () => {};";
     let module = Module::new("default", "m", Language::TypeScript, source);
     let stack = Pipeline::builder()
-        .layer(ModuleLayer::new(JsModule::compile("m", &[module]).unwrap()))
+        .layer(HookLayer::new(JsModule::compile("m", &[module]).unwrap()))
         .service(Upstream::builder().build().unwrap());
     let error = stack
         .oneshot(Request::new(Body::empty()))

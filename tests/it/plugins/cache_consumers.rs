@@ -5,15 +5,10 @@
 //!
 //! Requests control the upstream: the request header `Say-X` sets the response header `X`.
 
-#![allow(
-    deprecated,
-    reason = "the layers that defer their handlers must keep working"
-)]
-
 use super::{Site, header_driven_upstream};
 use dgate_core::exchange::Identity;
 use dgate_core::{
-    Body, BoxError, Exchange, Flow, ModuleLayer, Next, Pipeline, Plugin, Request, Response, Setup,
+    Body, BoxError, Exchange, Flow, HookLayer, Next, Pipeline, Plugin, Request, Response, Setup,
 };
 use dgate_plugin_cache::Cache;
 use dgate_tests::fixtures::proxy_with_plugins;
@@ -136,7 +131,7 @@ async fn purges_responses_of_consumers_by_path() {
 async fn separates_consumers_of_same_name_from_different_issuers() {
     let config = serde_json::from_value(json!({"ttl": "1h", "per_consumer": true})).unwrap();
     let cache = Cache::new(config, &Setup::default()).unwrap();
-    let stack = Pipeline::handler(|_: Exchange| async { "page" }).layer(ModuleLayer::plugin(cache));
+    let stack = Pipeline::handler(|_: Exchange| async { "page" }).layer(HookLayer::plugin(cache));
 
     // Each issuer's `ann` first misses, and then hits. A request that another authentication has
     // marked as personal does not get her page.
@@ -184,8 +179,8 @@ impl Plugin for CacheablePage {
 async fn separates_handler_responses_by_token_claims() {
     let cache = Cache::new(Default::default(), &Setup::default()).unwrap();
     let stack = Pipeline::builder()
-        .layer(ModuleLayer::plugin(cache))
-        .layer(ModuleLayer::plugin(CacheablePage))
+        .layer(HookLayer::plugin(cache))
+        .layer(HookLayer::plugin(CacheablePage))
         .service(Pipeline::handler(|_: Exchange| async { "unused" }));
     for (scope, is_hit) in [("admin", false), ("read", false), ("admin", true)] {
         let mut identity = Identity::default();

@@ -1,10 +1,5 @@
 //! Plugins and upstreams in an axum router, without a gateway.
 
-#![allow(
-    deprecated,
-    reason = "the layers that defer their handlers must keep working"
-)]
-
 use super::request;
 use axum::Router;
 use axum::extract::ConnectInfo;
@@ -59,7 +54,7 @@ impl Plugin for CustomAuth {
 
 /// A plugin with this configuration, as a layer for an axum router.
 fn adapted<P: Plugin>(config: Value) -> for_axum::AdapterLayer {
-    for_axum::layer(plugin::layer::<P>(serde_json::from_value(config).unwrap()).unwrap())
+    for_axum::layer(plugin::new::<P>(serde_json::from_value(config).unwrap()).unwrap())
 }
 
 fn proxy_to(upstream: &TestUpstream) -> for_axum::Adapter {
@@ -192,7 +187,7 @@ async fn websocket_passes_both_adapters() {
 
 #[test]
 fn rejects_plugin_layer_that_needs_service() {
-    let error = plugin::layer::<CustomAuth>(Some("users".into())).unwrap_err();
+    let error = plugin::new::<CustomAuth>(Some("users".into())).unwrap_err();
     assert!(error.to_string().contains("needs the service `users`"));
 }
 
@@ -215,14 +210,14 @@ fn rejects_plugin_layer_that_needs_consumer() {
         }
     }
 
-    let error = plugin::layer::<ForGuests>("guest".into()).unwrap_err();
+    let error = plugin::new::<ForGuests>("guest".into()).unwrap_err();
     assert!(error.to_string().contains("needs the consumer `guest`"));
 }
 
 #[tokio::test]
 async fn cache_separates_nested_routers() {
     // Four nested routers share one cache, and each sees the path `/x` without its prefix.
-    let cache = plugin::layer::<Cache>(serde_json::from_value(json!({})).unwrap()).unwrap();
+    let cache = plugin::new::<Cache>(serde_json::from_value(json!({})).unwrap()).unwrap();
     let mut app = Router::new();
     for name in ["a", "b"] {
         let page = get(move |uri: Uri| async move {

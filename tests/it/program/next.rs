@@ -1,20 +1,13 @@
 //! Request handlers that pass a request on with `Next`, and how hook layers call their inner
 //! service.
 //!
-//! A `ModuleLayer` defers its handler: it registers the handler in the exchange, and the end of the
-//! stack runs all registered handlers in order, directly before the service. The handlers therefore
-//! run inside all other layers, wherever they are listed. `end()` responds with the text `end`.
-
-#![allow(
-    deprecated,
-    reason = "the layers that defer their handlers must keep working"
-)]
+//! `end()` responds with the text `end`.
 
 use super::{build_and_call, end, fetch, gateway_with_stack, request};
 use dgate::hook::{Handlers, RequestModifierLayer, ResponseModifierLayer};
 use dgate::layer::{RetryConfig, RetryLayer};
 use dgate::{
-    Body, BoxError, Error, Exchange, Flow, Guard, HookSet, Hooks, Interrupt, ModuleLayer, Next,
+    Body, BoxError, Error, Exchange, Flow, Guard, HookLayer, HookSet, Hooks, Interrupt, Next,
     Pipeline, Plugin, Request, Response, Setup, Upstream, plugin,
 };
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
@@ -43,17 +36,17 @@ impl Plugin for Handler {
 }
 
 /// A layer whose request handler is this function.
-fn handler<F>(handle: impl Fn(Request, Next) -> F + Send + Sync + 'static) -> ModuleLayer
+fn handler<F>(handle: impl Fn(Request, Next) -> F + Send + Sync + 'static) -> HookLayer
 where
     F: Future<Output = Result<Response, BoxError>> + Send + 'static,
 {
-    ModuleLayer::plugin(Handler(Box::new(move |req, next| {
+    HookLayer::plugin(Handler(Box::new(move |req, next| {
         Box::pin(handle(req, next))
     })))
 }
 
-fn pass_through() -> ModuleLayer {
-    ModuleLayer::plugin(Handler::new((), &Setup::default()).unwrap())
+fn pass_through() -> HookLayer {
+    HookLayer::plugin(Handler::new((), &Setup::default()).unwrap())
 }
 
 async fn body_text(body: Body) -> String {
@@ -67,7 +60,7 @@ async fn body_text(body: Body) -> String {
 }
 
 /// A handler that changes the inner response's body to `name(body)`.
-fn wrapping_handler(name: &'static str) -> ModuleLayer {
+fn wrapping_handler(name: &'static str) -> HookLayer {
     handler(move |req, next| async move {
         let (head, body) = next.run(req).await?.into_parts();
         let body = format!("{name}({})", body_text(body).await);
@@ -98,13 +91,12 @@ async fn handlers_run_in_order_before_service() {
 
 #[tokio::test]
 async fn last_handler_without_service_gets_404() {
-    // `Handlers` only runs the deferred handlers, and has no service to call after them.
     let stack = pass_through().layer(Pipeline::of(Handlers));
     assert_eq!(fetch(gateway_with_stack(stack), "/").await.status(), 404);
 }
 
 #[tokio::test]
-async fn calling_next_twice_runs_modifiers_once() {
+async fn calling_next_twice_runs_later_modifiers_twice() {
     let request_modifier_calls = Arc::new(AtomicUsize::new(0));
     let response_modifier_calls = Arc::new(AtomicUsize::new(0));
     let request_counter = request_modifier_calls.clone();
@@ -114,7 +106,6 @@ async fn calling_next_twice_runs_modifiers_once() {
         let joined = body_text(one.into_body()).await + &body_text(two.into_body()).await;
         Ok(Response::new(joined.into()))
     });
-    // `twice` is listed first, but is deferred, so its `next` contains only `b` and the service.
     let stack = Pipeline::builder()
         .layer(twice)
         .layer(RequestModifierLayer::from_fn(move |_, req| {
@@ -132,8 +123,8 @@ async fn calling_next_twice_runs_modifiers_once() {
             .body(),
         "b(end)b(end)"
     );
-    assert_eq!(request_modifier_calls.load(Relaxed), 1);
-    assert_eq!(response_modifier_calls.load(Relaxed), 1);
+    assert_eq!(request_modifier_calls.load(Relaxed), 2);
+    assert_eq!(response_modifier_calls.load(Relaxed), 2);
 }
 
 #[tokio::test]
@@ -194,11 +185,7 @@ async fn next_can_run_after_handler_has_responded() {
         next_sender.send(next).unwrap();
         async { Ok(Response::new("stale".into())) }
     });
-    // Deferred handlers run before the end of a stack. The explicit `Pipeline::end` adds a second
-    // end, which must not run them again.
-    let stack = Pipeline::builder()
-        .layer(keeps_next)
-        .service(Pipeline::end(end()));
+    let stack = Pipeline::builder().layer(keeps_next).service(end());
     assert_eq!(fetch(gateway_with_stack(stack), "/").await.body(), "stale");
 
     let next = next_receiver.recv().await.unwrap();
@@ -250,31 +237,4 @@ async fn request_modifier_layer_runs_guard() {
     }
     let stack = RequestModifierLayer::new(Rejects).layer(end());
     assert_eq!(fetch(gateway_with_stack(stack), "/").await.status(), 403);
-}
-
-#[tokio::test]
-async fn nested_stack_handlers_do_not_join_route() {
-    // The first attempt calls the nested stack with the same exchange, and then fails with 502. If
-    // the handler `own` stayed registered in that exchange, the retry would respond with
-    // `own(end)`.
-    let nested_stack = wrapping_handler("own").layer(end());
-    let calls_nested_stack = handler(move |req, next| {
-        let nested_stack = nested_stack.clone();
-        async move {
-            if Exchange::of(&req).unwrap().attempt() > 0 {
-                return next.run(req).await;
-            }
-            nested_stack.answer(req).await?;
-            Ok(http::Response::builder().status(502).body(Body::empty())?)
-        }
-    });
-    let stack = Pipeline::builder()
-        .layer(RetryLayer::new(RetryConfig::default()))
-        .layer(calls_nested_stack);
-    assert_eq!(
-        fetch(gateway_with_stack(stack.service(end())), "/")
-            .await
-            .body(),
-        "end"
-    );
 }

@@ -1,16 +1,11 @@
 //! Tests of routes that a Rust application defines in code: `RouteMatch`, `UpstreamPathLayer`, and
 //! placeholders in manually built stacks.
 
-#![allow(
-    deprecated,
-    reason = "the layers that defer their handlers must keep working"
-)]
-
 use dgate::layer::UpstreamPathLayer;
 use dgate::placeholder::{Escape, Template};
 use dgate::resource::TrailingSlash;
 use dgate::{
-    Body, BoxError, DGate, Exchange, Flow, ModuleLayer, Pipeline, Plugin, Request, Response,
+    Body, BoxError, DGate, Exchange, Flow, HookLayer, Pipeline, Plugin, Request, Response,
     RouteMatch, Setup, Upstream, plugin,
 };
 use dgate_tests::client::send_to_url;
@@ -193,7 +188,7 @@ fn stamping_stack() -> Pipeline {
         text: STAMP_TEXT.into(),
     };
     let plugin = Stamp::new(config, &Setup::default());
-    text_handler("unused").layer(ModuleLayer::plugin(plugin.unwrap()))
+    text_handler("unused").layer(HookLayer::plugin(plugin.unwrap()))
 }
 
 #[tokio::test]

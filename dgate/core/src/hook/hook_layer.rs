@@ -1,17 +1,10 @@
-//! Wraps a module or plugin as an ordinary tower layer. Its request handler runs at the layer's
-//! position instead of being deferred to the end of the stack.
+//! Wraps a module or plugin as an ordinary tower layer.
 
 use super::module_layer::ModuleLayer;
-use super::request_handler::into_handler;
-use super::timed::TracedHooks;
 use super::{HookSet, Hooks};
-use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::exchange::Exchange;
-use crate::exchange::features::spans;
 use crate::pipeline::hook_service::HookService;
-use crate::pipeline::next::{Handler, call_in_place};
 use crate::pipeline::outline::{End, Outline, WarnOnce};
-use crate::pipeline::{Answer, CompatibleService, Pipeline, PipelineLayer};
+use crate::pipeline::{CompatibleService, Pipeline, PipelineLayer};
 use std::sync::Arc;
 use tower_layer::Layer;
 
@@ -46,8 +39,9 @@ use tower_layer::Layer;
 /// ```
 #[derive(Clone)]
 pub struct HookLayer {
-    /// All hooks except the request handler.
-    modifiers: ModuleLayer,
+    hooks: ModuleLayer,
+    /// Set if the hooks include a module's `authenticate`.
+    authentication: Option<&'static str>,
     plugin: Option<PluginParts>,
     warning: WarnOnce,
     /// Set if each gateway runs its own instance of the plugin.
@@ -77,7 +71,8 @@ impl HookLayer {
     /// Creates the layer from shared hooks.
     pub fn shared(hooks: Arc<dyn Hooks>) -> Self {
         Self {
-            modifiers: ModuleLayer::shared(hooks).without_handler(),
+            hooks: ModuleLayer::new(hooks),
+            authentication: None,
             plugin: None,
             warning: WarnOnce::default(),
             per_gateway: None,
@@ -86,7 +81,8 @@ impl HookLayer {
 
     pub(crate) fn from_plugin(hooks: Arc<dyn Hooks>, parts: PluginParts) -> Self {
         Self {
-            modifiers: ModuleLayer::from_plugin(hooks).without_handler(),
+            hooks: ModuleLayer::from_plugin(hooks),
+            authentication: None,
             plugin: Some(parts),
             warning: WarnOnce::default(),
             per_gateway: None,
@@ -108,38 +104,28 @@ impl HookLayer {
     #[doc(hidden)]
     #[must_use]
     pub fn with_authenticate_hook(mut self) -> Self {
-        self.modifiers.authentication = Some("authenticate");
+        self.authentication = Some("authenticate");
         self
     }
 
     /// Assembles the stack. Each step wraps the previous ones.
     fn around(&self, mut stack: Pipeline) -> Pipeline {
         let mut outline = stack.outline();
-        let hooks = &self.modifiers.hooks;
-        if hooks.points().contains(HookSet::REQUEST_HANDLER) {
+        if self.hooks.hooks.points().contains(HookSet::REQUEST_HANDLER) {
             self.check_position(&outline);
-            let traced = TracedHooks {
-                hooks: hooks.clone(),
-                kind: self.modifiers.kind,
-            };
-            stack = Pipeline::of(CallHandler {
-                untraced: into_handler(hooks.clone()),
-                traced: into_handler(Arc::new(traced)),
-                inner: stack,
-            });
         }
-        stack = self.modifiers.around(stack);
+        stack = self.hooks.with_handler(stack);
         if let Some(plugin) = &self.plugin {
             stack = plugin.layers.layer(stack);
             outline = outline.with_outer_authentication(plugin.authentication);
         }
-        stack.with_outline(outline.with_outer_authentication(self.modifiers.authentication))
+        stack.with_outline(outline.with_outer_authentication(self.authentication))
     }
 
     /// Warns if the request handler of a plugin can bypass authentication.
     fn check_position(&self, inner: &Outline) {
         let Some(plugin) = &self.plugin else { return };
-        let name = self.modifiers.hooks.name();
+        let name = self.hooks.hooks.name();
         if let (None, Some(authentication)) = (plugin.authentication, inner.authentication) {
             self.warning.warn(format_args!(
                 "plugin `{name}` can respond before `{authentication}` has checked the request: move \
@@ -170,28 +156,6 @@ impl<S: CompatibleService> Layer<S> for HookLayer {
 
 impl std::fmt::Debug for HookLayer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "HookLayer({})", self.modifiers.hooks.name())
-    }
-}
-
-/// Calls a request handler with the inner service as its `Next`.
-struct CallHandler {
-    untraced: Arc<dyn Handler>,
-    /// The same handler with a span, for traced requests.
-    traced: Arc<dyn Handler>,
-    inner: Pipeline,
-}
-
-impl Answer for CallHandler {
-    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        self.answer_in(Exchange::ensure(&mut req), req)
-    }
-
-    fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let handler = match spans::timeline(&ctx) {
-            None => &self.untraced,
-            Some(_) => &self.traced,
-        };
-        call_in_place(handler.clone(), ctx, self.inner.clone(), req)
+        write!(f, "HookLayer({})", self.hooks.hooks.name())
     }
 }

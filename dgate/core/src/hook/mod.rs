@@ -1,26 +1,28 @@
 //! Hooks, the gateway's extension points. JavaScript modules and native plugins both implement
 //! [`Hooks`].
 //!
+//! Each entry of a chain wraps the entries after it, and runs its hooks in this order:
+//!
 //! ```text
-//!             ┌ request_modifier ┐   ┌ request_handler (responds, or passes the request on)
-//! client ───▶ │  1 → n           │ ─▶┤
-//!        ◀─── │ response_modifier│   └ fetch_upstream ─▶ upstream     (for each attempt)
-//!             └  n → 1           ┘
-//!   error_handler: instead of response_modifier when there is no response, innermost first
+//! client ──▶ request_modifier ───▶ request_handler ──▶ later entries ──▶ fetch_upstream ──▶ upstream
+//!        ◀── response_modifier ◀── (responds, or passes the request on)  (for each attempt)
+//!
+//!   error_handler: instead of response_modifier when there is no response
 //!   request_complete: after the response has ended, or the client has disconnected
 //! ```
 
-pub(crate) mod early_response;
 mod error_handler;
 pub(crate) mod fetch_upstream;
 mod from_fn;
 mod hook_layer;
 pub(crate) mod in_place;
 pub(crate) mod module_layer;
+pub(crate) mod moved_guard;
 pub(crate) mod partial;
+mod position;
 mod request_complete;
 mod request_complete_layer;
-mod request_handler;
+pub(crate) mod request_handler;
 mod request_modifier;
 mod response_modifier;
 mod single;
@@ -35,8 +37,8 @@ pub use fetch_upstream::{FetchUpstream, FetchUpstreamLayer};
 pub use hook_layer::HookLayer;
 pub(crate) use hook_layer::PluginParts;
 pub(crate) use in_place::InPlaceModifiers;
-pub use module_layer::ModuleLayer;
 pub use partial::is_repeated;
+pub use position::Position;
 pub use request_complete_layer::RequestCompleteLayer;
 pub use request_handler::{Handlers, RequestHandler, RequestHandlerLayer};
 pub use request_modifier::{RequestModifier, RequestModifierLayer};
@@ -213,25 +215,24 @@ pub trait Hooks: Send + Sync + 'static {
         true
     }
 
-    /// Whether these hooks are internal to the gateway, and therefore omitted from logs and traces.
-    // Used by `dgate-snapshot`.
-    #[doc(hidden)]
-    fn is_internal(&self) -> bool {
-        false
-    }
-
     /// Returns whether the request handler is known not to perform authentication, so that a cache
     /// can safely respond without calling it.
     fn never_authenticates(&self) -> bool {
         false
     }
 
-    /// Returns whether the request handler may reject requests, so that a later entry must not
-    /// respond without it.
+    /// Returns where the request handler runs on a configured route.
     // Used by `dgate-js` and `dgate-snapshot`.
     #[doc(hidden)]
-    fn checks_requests(&self) -> bool {
-        !self.never_authenticates()
+    fn position(&self) -> Position {
+        Position::Listed
+    }
+
+    /// Whether the request handler serves a module's static assets, and therefore runs last.
+    // Used by `dgate-js` and `dgate-snapshot`.
+    #[doc(hidden)]
+    fn serves_assets(&self) -> bool {
+        false
     }
 
     /// Returns the cheaper in-place versions of `request_modifier` and `response_modifier`, if
@@ -279,8 +280,7 @@ pub trait Hooks: Send + Sync + 'static {
         Ok(Guard::Undecided)
     }
 
-    /// Inspects or modifies the request. Runs once, before the request handler or the upstream is
-    /// called.
+    /// Inspects or modifies the request. Runs before the request handler and the later entries.
     async fn request_modifier(&self, _ctx: &Exchange, req: Request) -> Flow<Request> {
         Ok(req)
     }

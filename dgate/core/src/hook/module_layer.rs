@@ -1,23 +1,20 @@
-//! Runs all of a module's or plugin's hooks as a single layer in a configured route.
+//! Runs the hooks of a module or a plugin, except its request handler, as a single layer.
 //!
-//! The modifiers and the error handler run in this layer. `request_handler` and `fetch_upstream`
-//! are registered in the exchange and deferred to the end of the stack, so that they run after all
-//! request modifiers.
+//! The modifiers and the error handler run in this layer. `fetch_upstream` is registered in the
+//! call, and runs before each attempt.
 
+use super::request_handler::HandlerLayer;
 use super::timed::TracedHooks;
 use super::{
     Flow, Guard, HookSet, Hooks, Interrupt, fetch_upstream, partial, prepare, request_complete,
-    request_handler,
 };
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::content::declared_length;
 use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::Exchange;
 use crate::exchange::features::spans;
-use crate::pipeline::compat::warnings::DeferredHandler;
-use crate::pipeline::next::{self, Handler};
-use crate::pipeline::outline::{End, WarnOnce};
-use crate::pipeline::{Answer, CompatibleService, Pipeline};
+use crate::pipeline::next::Neighbors;
+use crate::pipeline::{Answer, Pipeline};
 use crate::reply::{
     describe_error, is_converted_error, is_for_error, mark_handled, mark_plugin_reply,
     restore_error, take_error,
@@ -27,83 +24,54 @@ use std::future::ready;
 use std::sync::{Arc, OnceLock};
 use tower_layer::Layer;
 
-/// The hooks of a module or a plugin, with the `request_handler` deferred to the end of the stack.
-/// **Use [`HookLayer`](super::HookLayer) in new code.**
-///
-/// This layer has to guess where a stack of tower services ends. It warns when the stack is built
-/// if the guess is ambiguous, or if the handler would run inside another tower layer.
+/// The hooks of a module or a plugin, except the request handler.
 #[derive(Clone)]
 pub struct ModuleLayer {
     pub(super) hooks: Arc<dyn Hooks>,
     /// The prefix for this layer's span names.
     pub(super) kind: &'static str,
-    /// The hooks that this layer does not run.
-    skipped: HookSet,
-    /// The name of the plugin, if it authenticates requests.
-    pub(crate) authentication: Option<&'static str>,
-    warning: WarnOnce,
-    /// Suppresses the warning about an unknown stack end. Set if the caller may be the route
-    /// compiler, which always terminates its stacks correctly.
-    trusts_unknown_end: bool,
 }
 
 impl ModuleLayer {
-    /// Creates the layer.
-    #[deprecated(
-        note = "can bypass authentication: use `HookLayer::new`, and put authentication first"
-    )]
-    pub fn new(hooks: impl Hooks) -> Self {
-        Self {
-            trusts_unknown_end: false,
-            ..Self::shared(Arc::new(hooks))
-        }
-    }
-
-    /// Creates the layer from shared hooks.
-    pub fn shared(hooks: Arc<dyn Hooks>) -> Self {
-        Self {
-            hooks,
-            kind: "module",
-            skipped: HookSet::NONE,
-            authentication: None,
-            warning: WarnOnce::default(),
-            trusts_unknown_end: true,
-        }
+    /// Creates the layer for a module.
+    pub fn new(hooks: Arc<dyn Hooks>) -> Self {
+        let kind = "module";
+        Self { hooks, kind }
     }
 
     pub(crate) fn from_plugin(hooks: Arc<dyn Hooks>) -> Self {
-        Self {
-            kind: "plugin",
-            trusts_unknown_end: false,
-            ..Self::shared(hooks)
+        let kind = "plugin";
+        Self { hooks, kind }
+    }
+
+    /// Returns the layer that runs the request handler on a configured route.
+    pub fn handler_layer(&self, neighbors: Neighbors) -> HandlerLayer {
+        HandlerLayer::new(self.hooks.clone(), self.kind, Some(neighbors))
+    }
+
+    /// Applies all hooks, with the request handler inside the others.
+    pub(crate) fn with_handler(&self, mut inner: Pipeline) -> Pipeline {
+        if self.hooks.points().contains(HookSet::REQUEST_HANDLER) {
+            inner = HandlerLayer::new(self.hooks.clone(), self.kind, None).layer(inner);
         }
+        self.layer(inner)
     }
+}
 
-    /// Excludes `request_handler` from this layer, for callers that run it themselves.
-    pub(super) fn without_handler(self) -> Self {
-        let skipped = HookSet::REQUEST_HANDLER;
-        Self { skipped, ..self }
-    }
+impl Layer<Pipeline> for ModuleLayer {
+    type Service = Pipeline;
 
-    /// Warns if the deferred handler may not run where the author of the stack expects it.
-    pub(crate) fn check_position(&self, inner: &Pipeline) {
-        let is_trusted = self.trusts_unknown_end && inner.outline().end == End::Unknown;
-        if is_trusted || !self.hooks.points().contains(HookSet::REQUEST_HANDLER) {
-            return;
+    fn layer(&self, inner: Pipeline) -> Pipeline {
+        let points = self.hooks.points().without(HookSet::REQUEST_HANDLER);
+        if points == HookSet::NONE {
+            return inner;
         }
-        let handler = DeferredHandler {
-            name: self.hooks.name(),
-            may_authenticate: !self.hooks.never_authenticates(),
-        };
-        handler.check_layer(inner, &self.warning);
-    }
-
-    /// Applies the layer without checking its position.
-    pub(crate) fn around(&self, inner: Pipeline) -> Pipeline {
-        let points = self.hooks.points().without(self.skipped);
-        let others = points.without(HookSet::REQUEST_COMPLETE);
         let stack = Pipeline::of(TraceableModule {
-            untraced: Module::new(self.hooks.clone(), others, inner),
+            untraced: Module {
+                inner,
+                hooks: self.hooks.clone(),
+                points: points.without(HookSet::REQUEST_COMPLETE),
+            },
             traced: OnceLock::new(),
             kind: self.kind,
         });
@@ -114,24 +82,12 @@ impl ModuleLayer {
     }
 }
 
-impl<S: CompatibleService> Layer<S> for ModuleLayer {
-    type Service = Pipeline;
-    fn layer(&self, inner: S) -> Pipeline {
-        let inner = Pipeline::new(inner);
-        self.check_position(&inner);
-        let outline = inner
-            .outline()
-            .with_outer_authentication(self.authentication);
-        self.around(inner).with_outline(outline)
-    }
-}
-
 /// Plain and instrumented versions of a module, so that untraced requests carry no spans in their
 /// futures.
 struct TraceableModule {
     untraced: Module,
-    /// Built on first use and then reused, because the exchange deduplicates handlers by memory
-    /// address and would treat a new instance as a different handler.
+    /// Built on first use and then reused, because the exchange deduplicates hooks by memory
+    /// address and would treat a new instance as a different hook.
     traced: OnceLock<Box<Module>>,
     kind: &'static str,
 }
@@ -142,12 +98,11 @@ impl TraceableModule {
         self.traced.get_or_init(|| {
             let hooks = self.untraced.hooks.clone();
             let kind = self.kind;
-            let traced = Arc::new(TracedHooks { hooks, kind });
-            Box::new(Module::new(
-                traced,
-                self.untraced.points,
-                self.untraced.inner.clone(),
-            ))
+            Box::new(Module {
+                inner: self.untraced.inner.clone(),
+                hooks: Arc::new(TracedHooks { hooks, kind }),
+                points: self.untraced.points,
+            })
         })
     }
 }
@@ -188,7 +143,6 @@ pub(super) fn run_single_hook(
         inner,
         hooks,
         points,
-        handler: None,
     }
     .answer(req)
 }
@@ -197,7 +151,6 @@ struct Module {
     inner: Pipeline,
     hooks: Arc<dyn Hooks>,
     points: HookSet,
-    handler: Option<Arc<dyn Handler>>,
 }
 
 impl Answer for Module {
@@ -208,9 +161,7 @@ impl Answer for Module {
     /// Synchronous hooks run directly. The inner future is wrapped only for hooks that may await or
     /// that process the response.
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        const REQUEST_HOOKS: HookSet = HookSet::GUARD
-            .union(HookSet::REQUEST_HANDLER)
-            .union(HookSet::FETCH_UPSTREAM);
+        const REQUEST_HOOKS: HookSet = HookSet::GUARD.union(HookSet::FETCH_UPSTREAM);
         let mut points = self.points;
         if points.contains(HookSet::GUARD) {
             match self.guard(&ctx, &mut req) {
@@ -220,7 +171,7 @@ impl Answer for Module {
             }
         }
         if !points.contains(HookSet::REQUEST_MODIFIER) {
-            self.register_deferred_hooks(&ctx);
+            self.register_fetch_upstream(&ctx);
             if points.without(REQUEST_HOOKS) == HookSet::NONE {
                 return self.inner.answer_in(ctx, req);
             }
@@ -235,7 +186,6 @@ impl Answer for Module {
             inner: self.inner.clone(),
             hooks: self.hooks.clone(),
             points,
-            handler: self.handler.clone(),
         };
         Box::pin(async move {
             let hooks = &*this.hooks;
@@ -247,7 +197,7 @@ impl Answer for Module {
                 Ok(mut req) => {
                     // A replaced request keeps the exchange.
                     prepare(hooks, &ctx, &mut req);
-                    this.register_deferred_hooks(&ctx);
+                    this.register_fetch_upstream(&ctx);
                     this.inner.answer_in(ctx.clone(), req)
                 }
                 Err(interrupt) => match interrupt.into_result(hooks, "request_modifier") {
@@ -318,16 +268,6 @@ fn remove_outdated_length(response: &mut Response, old_length: u64) {
 }
 
 impl Module {
-    fn new(hooks: Arc<dyn Hooks>, points: HookSet, inner: Pipeline) -> Self {
-        let has_handler = points.contains(HookSet::REQUEST_HANDLER);
-        Self {
-            inner,
-            handler: has_handler.then(|| request_handler::into_handler(hooks.clone())),
-            hooks,
-            points,
-        }
-    }
-
     /// Runs the guard. A guard without a `request_modifier` must decide every request.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let error = match catch_panic(|| self.hooks.guard(ctx, req))? {
@@ -358,11 +298,7 @@ impl Module {
         }
     }
 
-    /// Registers the hooks that are deferred to the end of the stack.
-    fn register_deferred_hooks(&self, ctx: &Exchange) {
-        if let Some(handler) = &self.handler {
-            next::defer(ctx, handler);
-        }
+    fn register_fetch_upstream(&self, ctx: &Exchange) {
         if self.points.contains(HookSet::FETCH_UPSTREAM) {
             fetch_upstream::record(ctx, &self.hooks);
         }

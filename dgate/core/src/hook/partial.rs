@@ -6,7 +6,8 @@
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
-use crate::pipeline::next::{self, Handler, Next};
+use crate::pipeline::deferred::Deferred;
+use crate::pipeline::{Answer, Pipeline};
 use bytes::Bytes;
 use http::{StatusCode, header};
 use http_body::{Body as _, Frame};
@@ -33,7 +34,12 @@ impl RangeRequest {
     pub(super) fn new(ctx: &Exchange) -> Arc<Self> {
         let request = Arc::<Self>::default();
         request.make_current(ctx);
-        next::defer_first(ctx, Arc::new(Arc::downgrade(&request)));
+        let weak = Arc::downgrade(&request);
+        let repeater = move |inner| {
+            let request = weak.clone();
+            Pipeline::of(SaveForResend { request, inner })
+        };
+        Deferred::add_repeater(ctx, Arc::new(repeater));
         request
     }
 
@@ -42,11 +48,18 @@ impl RangeRequest {
         ctx.locals().insert(Arc::downgrade(self));
     }
 
-    /// Saves a copy of the request if it is safe to repeat.
-    pub(super) fn save_for_resend(&self, req: Request, resend: Resend) -> Request {
+    /// Saves a copy of the request for `inner`, if it is safe to repeat.
+    pub(super) fn save_for_resend(
+        &self,
+        ctx: &Exchange,
+        inner: &Pipeline,
+        req: Request,
+    ) -> Request {
         let (head, body) = req.into_parts();
         if head.method.is_safe() && head.headers.contains_key(header::RANGE) && is_empty(&body) {
-            *self.saved_request.lock() = Some((resend, head.clone()));
+            let (ctx, inner) = (ctx.clone(), inner.clone());
+            let resend = move |mut req: Request| inner.answer_in(ctx.new_call(&mut req), req);
+            *self.saved_request.lock() = Some((Box::new(resend), head.clone()));
         }
         Request::from_parts(head, body)
     }
@@ -86,13 +99,21 @@ pub fn is_repeated(req: &Request) -> bool {
     req.extensions().get::<Repeated>().is_some()
 }
 
-impl Handler for Weak<RangeRequest> {
-    fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let Some(request) = self.upgrade() else {
-            return next.forward(req);
-        };
-        let rest = next.clone();
-        next.forward(request.save_for_resend(req, Box::new(move |req: Request| rest.forward(req))))
+struct SaveForResend {
+    request: Weak<RangeRequest>,
+    inner: Pipeline,
+}
+
+impl Answer for SaveForResend {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        if let Some(request) = self.request.upgrade() {
+            req = request.save_for_resend(&ctx, &self.inner, req);
+        }
+        self.inner.answer_in(ctx.new_call(&mut req), req)
     }
 }
 

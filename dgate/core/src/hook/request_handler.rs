@@ -16,16 +16,20 @@
 //! ```
 
 use super::single::hook_layer;
+use super::timed::TracedHooks;
 use super::{Flow, Hooks, Interrupt, partial, prepare};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind, Origin};
+use crate::exchange::features::spans;
 use crate::exchange::{CallRecord, Destination, Exchange, RespondedBy};
-use crate::pipeline::next::{self, Handler, Next, Purpose};
+use crate::pipeline::deferred::{Deferred, call_end};
+use crate::pipeline::next::{Neighbors, Next};
 use crate::pipeline::{Answer, Pipeline};
 use crate::reply::{adopt_response, is_for_error};
 use http::StatusCode;
 use std::future::{Future, ready};
 use std::sync::Arc;
+use tower_layer::Layer;
 
 hook_layer! {
     /// Handles requests with a `request_handler` hook, which receives the inner service as its
@@ -63,12 +67,90 @@ fn run_hook(
     inner: Pipeline,
     mut req: Request,
 ) -> BoxFuture<Result<Response, BoxError>> {
-    next::call_in_place(into_handler(hooks), Exchange::ensure(&mut req), inner, req)
+    let handler = Arc::new(hooks);
+    let service = CallHandler {
+        untraced: handler.clone(),
+        traced: handler,
+        neighbors: None,
+        inner,
+    };
+    service.answer_in(Exchange::ensure(&mut req), req)
 }
 
-/// Adapts a set of hooks to a request handler.
-pub(super) fn into_handler(hooks: Arc<dyn Hooks>) -> Arc<dyn Handler> {
-    Arc::new(hooks)
+/// A thin pointer to hooks, which a call's record can hold as its [`Destination`].
+type Handler = Arc<Arc<dyn Hooks>>;
+
+/// Runs the request handler of a module or a plugin, with the inner service as its [`Next`].
+#[derive(Clone)]
+pub struct HandlerLayer {
+    untraced: Handler,
+    /// The same handler with a span, for traced requests.
+    traced: Handler,
+    /// `None` in a stack that an application has built.
+    neighbors: Option<Neighbors>,
+}
+
+impl HandlerLayer {
+    pub(super) fn new(
+        hooks: Arc<dyn Hooks>,
+        kind: &'static str,
+        neighbors: Option<Neighbors>,
+    ) -> Self {
+        Self {
+            untraced: Arc::new(hooks.clone()),
+            traced: Arc::new(Arc::new(TracedHooks { hooks, kind })),
+            neighbors,
+        }
+    }
+}
+
+impl Layer<Pipeline> for HandlerLayer {
+    type Service = Pipeline;
+
+    fn layer(&self, inner: Pipeline) -> Pipeline {
+        Pipeline::of(CallHandler {
+            untraced: self.untraced.clone(),
+            traced: self.traced.clone(),
+            neighbors: self.neighbors,
+            inner,
+        })
+    }
+}
+
+#[derive(Clone)]
+struct CallHandler {
+    untraced: Handler,
+    traced: Handler,
+    neighbors: Option<Neighbors>,
+    inner: Pipeline,
+}
+
+impl Answer for CallHandler {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let deferred = Deferred::of(&ctx);
+        if let Some(deferred) = deferred.as_deref().filter(|all| all.has_repeaters()) {
+            return Deferred::clone(deferred).run_repeaters(&ctx, Pipeline::of(self.clone()), req);
+        }
+        let handler = match spans::timeline(&ctx) {
+            None => self.untraced.clone(),
+            Some(_) => self.traced.clone(),
+        };
+        // Makes the gateway report a client that disconnects while the handler runs.
+        ctx.mark_deferred_hook();
+        let mut next = Next::new(ctx, self.inner.clone(), self.neighbors);
+        if !handler.never_authenticates() {
+            next.exchange().mark_passed_through_module();
+            next.report_to_watcher();
+        }
+        if let Some(deferred) = deferred.filter(|_| handler.sees_extensions()) {
+            next.keep_for_calls(deferred, &mut req);
+        }
+        call_handler(handler, next, req)
+    }
 }
 
 impl Destination for Arc<dyn Hooks> {
@@ -80,11 +162,11 @@ impl Destination for Arc<dyn Hooks> {
 /// Makes a handler's response the result of its call. A handler that only relays an error response
 /// is not named in `responded_by`.
 #[inline]
-fn record_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &mut Response) {
+fn record_response(ctx: &Exchange, handler: Handler, response: &mut Response) {
     let mut record = CallRecord::for_result(ctx, response.extensions());
     if is_for_error(response) {
         record.status = Some(response.status());
-    } else if !handler.is_internal() {
+    } else {
         let may_replace = !handler.never_authenticates();
         record.pass_handler(handler, response, may_replace);
     }
@@ -96,8 +178,7 @@ fn record_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &mut 
 fn record_error(ctx: &Exchange, handler: &dyn Hooks, error: BoxError) -> Error {
     let mut error = Error::module(error, handler.name(), "request_handler");
     // The cache repeats the failure of a request that it has coalesced with this one.
-    let is_relayed = handler.is_internal()
-        || CallRecord::carried(ctx, error.attachments()).is_some()
+    let is_relayed = CallRecord::carried(ctx, error.attachments()).is_some()
         || handler.never_authenticates() && error.origin() == Origin::Upstream;
     if is_relayed || error.kind() == ErrorKind::ClientClosed {
         return error;
@@ -108,66 +189,43 @@ fn record_error(ctx: &Exchange, handler: &dyn Hooks, error: BoxError) -> Error {
     error.with_default_plugin(handler.name())
 }
 
-impl Handler for Arc<dyn Hooks> {
-    fn call(
-        self: Arc<Self>,
-        mut next: Next,
-        mut req: Request,
-    ) -> BoxFuture<Result<Response, BoxError>> {
-        if self.sees_extensions() {
-            next.leave_pending_handlers(&mut req);
-        }
-        let ctx = next.exchange().clone();
-        ctx.set_reached_handler();
-        prepare(&**self, &ctx, &mut req);
-        Box::pin(async move {
-            let flow = self.request_handler_with_next(&ctx, req, next).await;
-            match flow {
-                // Verify that a 206 body still matches its range. Built-in handlers such as `cache`
-                // are exempt, because they only relay the upstream's response and must not be
-                // blamed if it is inconsistent.
-                Ok(mut part)
-                    if part.status() == StatusCode::PARTIAL_CONTENT
-                        && !self.never_authenticates() =>
-                {
-                    record_response(&ctx, self.clone(), &mut part);
-                    partial::check(&ctx, part, self.name(), "request_handler")
-                        .map_err(|error| record_error(&ctx, &**self, error).into())
-                }
-                Ok(mut response) => {
-                    record_response(&ctx, self, &mut response);
-                    Ok(response)
-                }
-                Err(Interrupt::Reply(mut response)) => {
-                    record_response(&ctx, self, &mut response);
-                    Ok(*response)
-                }
-                Err(Interrupt::Fail(error)) => Err(record_error(&ctx, &**self, error).into()),
+fn call_handler(
+    handler: Handler,
+    next: Next,
+    mut req: Request,
+) -> BoxFuture<Result<Response, BoxError>> {
+    let ctx = next.exchange().clone();
+    ctx.set_reached_handler();
+    prepare(&**handler, &ctx, &mut req);
+    Box::pin(async move {
+        let flow = handler.request_handler_with_next(&ctx, req, next).await;
+        match flow {
+            // Verify that a 206 body still matches its range. Built-in handlers such as `cache`
+            // are exempt, because they only relay the upstream's response and must not be
+            // blamed if it is inconsistent.
+            Ok(mut part)
+                if part.status() == StatusCode::PARTIAL_CONTENT
+                    && !handler.never_authenticates() =>
+            {
+                record_response(&ctx, handler.clone(), &mut part);
+                partial::check(&ctx, part, handler.name(), "request_handler")
+                    .map_err(|error| record_error(&ctx, &**handler, error).into())
             }
-        })
-    }
-
-    fn may_authenticate(&self) -> bool {
-        !self.never_authenticates()
-    }
-
-    fn stays_deferred(&self) -> bool {
-        self.never_authenticates()
-    }
-
-    fn purpose(&self) -> Purpose {
-        if self.is_internal() {
-            Purpose::Internal
-        } else if self.checks_requests() {
-            Purpose::Check
-        } else {
-            Purpose::Forwarding
+            Ok(mut response) => {
+                record_response(&ctx, handler, &mut response);
+                Ok(response)
+            }
+            Err(Interrupt::Reply(mut response)) => {
+                record_response(&ctx, handler, &mut response);
+                Ok(*response)
+            }
+            Err(Interrupt::Fail(error)) => Err(record_error(&ctx, &**handler, error).into()),
         }
-    }
+    })
 }
 
-/// The innermost service of a stack that has no upstream. It calls the request handlers that
-/// modules registered in the exchange.
+/// The innermost service of a stack in which request handlers respond instead of an upstream. A
+/// request that they pass on gets 404, unless one of them has chosen a service.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Handlers;
 
@@ -181,27 +239,25 @@ impl Answer for Handlers {
             // Thread-local, so that workers do not contend on a reference count.
             static NOT_FOUND: Pipeline = Pipeline::of(NotFound);
         }
-        match NOT_FOUND.with(|service| next::first_deferred(&ctx, service)) {
-            Some((handler, next)) => handler.call(next, req),
-            None => {
-                let cause = "the route has neither a service nor a request handler";
-                let error =
-                    Error::from_setting(ErrorKind::Internal, "`service` of the route", cause)
-                        .with_cause(cause);
-                Box::pin(ready(Err(error.into())))
-            }
-        }
+        NOT_FOUND.with(|service| call_end(ctx, service, req))
     }
 }
 
-/// Responds with 404 when the last handler of a route without a service forwards the request.
 struct NotFound;
 
 impl Answer for NotFound {
-    fn answer(&self, _: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let cause = "a handler forwarded the request, but the route has no service";
-        let error = Error::from_setting(ErrorKind::NoRoute, "`service` of the route", cause)
-            .with_cause(cause);
+    fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let (kind, cause) = match Exchange::of(&req).map_or(0, Exchange::handler_depth) {
+            0 => (
+                ErrorKind::Internal,
+                "the route has neither a service nor a request handler",
+            ),
+            _ => (
+                ErrorKind::NoRoute,
+                "a handler forwarded the request, but the route has no service",
+            ),
+        };
+        let error = Error::from_setting(kind, "`service` of the route", cause).with_cause(cause);
         Box::pin(ready(Err(error.into())))
     }
 }

@@ -2,19 +2,18 @@
 //! over the inner service, so readiness propagates.
 
 use super::Hooks;
-use crate::pipeline::compat::ServiceShape;
 use crate::pipeline::compat::clones::CloneMarker;
+use crate::pipeline::compat::recipient;
+use crate::pipeline::foreign::Recipient;
 use crate::pipeline::{CompatibleService, Pipeline};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// The hooks around an inner service.
 #[derive(Clone)]
 pub(super) struct HookedService<S> {
     pub(super) inner: S,
     pub(super) hooks: Arc<dyn Hooks>,
-    /// The kind of service that `inner` is. Detected on the first request, because a `Layer`
-    /// accepts any type.
-    shape: Arc<OnceLock<ServiceShape>>,
+    recipient: Recipient,
     _marker: CloneMarker,
 }
 
@@ -23,7 +22,7 @@ impl<S> HookedService<S> {
         Self {
             inner,
             hooks,
-            shape: Arc::default(),
+            recipient: recipient::<S>(),
             _marker: CloneMarker,
         }
     }
@@ -32,10 +31,7 @@ impl<S> HookedService<S> {
 impl<S: CompatibleService> HookedService<S> {
     /// The inner service for one request.
     pub(super) fn inner_for_request(&mut self) -> Pipeline {
-        let shape = *self
-            .shape
-            .get_or_init(|| ServiceShape::from_service(&self.inner));
-        Pipeline::from_polled(&mut self.inner, shape)
+        Pipeline::from_polled(&mut self.inner, self.recipient)
     }
 }
 

@@ -31,15 +31,10 @@ impl TracedHooks {
         let step = live_trace::add_step(ctx, timing.as_mut(), name, phase);
         if let Some(step) = &step {
             step.update(|step| {
-                if self.hooks.is_internal() {
-                    "gateway".clone_into(&mut step.output.name);
-                    step.is_optional = true;
-                } else {
-                    let module = name
-                        .strip_prefix("module/")
-                        .or((self.kind == "module").then_some(name));
-                    step.module = module.map(str::to_owned);
-                }
+                let module = name
+                    .strip_prefix("module/")
+                    .or((self.kind == "module").then_some(name));
+                step.module = module.map(str::to_owned);
             });
         }
         live_trace::set_current_step(ctx, step);
@@ -88,16 +83,8 @@ impl Hooks for TracedHooks {
         self.hooks.name()
     }
 
-    fn is_internal(&self) -> bool {
-        self.hooks.is_internal()
-    }
-
     fn never_authenticates(&self) -> bool {
         self.hooks.never_authenticates()
-    }
-
-    fn checks_requests(&self) -> bool {
-        self.hooks.checks_requests()
     }
 
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {

@@ -18,21 +18,9 @@ use http_body::Body as _;
 use std::future::ready;
 use std::sync::Arc;
 
-/// Adds range request handling around `inner`, the stack that contains `modules` (listed outermost
-/// first). Set `has_plugin_handler` if a module used as a plugin defers a request handler to the
-/// end of this stack.
-pub fn with_whole_responses(
-    modules: &[Arc<dyn Hooks>],
-    has_plugin_handler: bool,
-    inner: Pipeline,
-) -> Pipeline {
-    let sees_responses = |module: &Arc<dyn Hooks>| {
-        let points = module.points();
-        points.contains(HookSet::RESPONSE_MODIFIER) || points.contains(HookSet::REQUEST_HANDLER)
-    };
-    if !has_plugin_handler && !modules.iter().any(sees_responses) {
-        return inner;
-    }
+/// Adds range request handling around `inner`, the stack that starts with the hooks of `modules`
+/// (listed outermost first). A request is repeated from the next request handler or the service.
+pub fn with_whole_responses(modules: &[Arc<dyn Hooks>], inner: Pipeline) -> Pipeline {
     Pipeline::of(WholeResponses {
         modules: modules.into(),
         inner,
@@ -121,12 +109,7 @@ impl Answer for Repeatable {
         let Some(request) = req.extensions_mut().remove::<Arc<RangeRequest>>() else {
             return self.0.answer_in(ctx, req);
         };
-        let inner = self.0.clone();
-        let exchange = ctx.clone();
-        let mut req = request.save_for_resend(
-            req,
-            Box::new(move |mut req: Request| inner.answer_in(exchange.new_call(&mut req), req)),
-        );
+        let mut req = request.save_for_resend(&ctx, &self.0, req);
         let partial_response = self.0.answer_in(ctx.new_call(&mut req), req);
         Box::pin(async move {
             let partial_response = partial_response.await;

@@ -58,10 +58,12 @@ pub mod gateway {
 
 /// Hook APIs used only by modules and the route compiler.
 pub mod hook {
-    pub use crate::hook::early_response::{Challenge, EarlyResponse};
     pub use crate::hook::fetch_upstream::enter_chosen_service;
     pub use crate::hook::in_place::{InPlaceModifiers, Modification};
+    pub use crate::hook::module_layer::ModuleLayer;
+    pub use crate::hook::moved_guard::{Challenge, admitting, overtaken, overtaking};
     pub use crate::hook::partial::request_full_response;
+    pub use crate::hook::request_handler::HandlerLayer;
     pub use crate::hook::whole_response::{plugin_with_whole_responses, with_whole_responses};
 }
 
@@ -85,15 +87,15 @@ pub mod metrics {
     pub use crate::metrics::watch::SrvStatus;
 }
 
-/// Service selection by modules, limits on nesting, stack warnings, and worker timers.
+/// Service selection by modules, limits on nesting, the end of a stack, and worker timers.
 pub mod pipeline {
     pub use crate::pipeline::awaited::AwaitedLists;
     pub use crate::pipeline::choice::{ChoiceError, FoundService, ServiceFinder};
-    pub use crate::pipeline::compat::warnings::DeferredHandler;
+    pub use crate::pipeline::deferred::at_end;
     pub use crate::pipeline::nested_calls::{
         TooManyNestedCalls, begin_repeating, count_nested_call, reset_nested_calls,
     };
-    pub use crate::pipeline::outline::WarnOnce;
+    pub use crate::pipeline::next::Neighbors;
     pub use crate::pipeline::pooled_sleep::reuse_timers;
     pub use crate::pipeline::stack_guard::{nest_layers, with_stack_guard};
 }

@@ -72,7 +72,7 @@ impl Next {
         find_service(self.exchange(), name, skipped)
     }
 
-    /// Directs this request to the given service, keeping the remaining handlers.
+    /// Directs this request to the given service, after the later entries.
     #[must_use]
     pub fn choose_service(self, service: FoundService, req: &mut Request) -> Self {
         req.extensions_mut().insert(service.choice);

@@ -1,8 +1,9 @@
 //! Records whether a request handler forwarded a request and which headers it read. An outer cache
 //! uses this to decide which clients may share the response.
 
-use http::HeaderName;
+use http::{Extensions, HeaderName};
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// A handler that reads more headers than this is treated as client-dependent.
@@ -16,6 +17,14 @@ pub struct HandlerReport {
     pub(super) has_called_next: AtomicBool,
     pub(super) depends_on_client: AtomicBool,
     read_headers: Mutex<Vec<HeaderName>>,
+}
+
+/// Connects a plugin to the request handler that it precedes.
+#[derive(Default)]
+pub(super) struct Watch {
+    pub(super) report: Arc<HandlerReport>,
+    /// Added to each request that the handler passes on.
+    pub(super) state: Extensions,
 }
 
 impl HandlerReport {

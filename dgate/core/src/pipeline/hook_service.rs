@@ -5,8 +5,7 @@
 //! state. Instead, `call` stores the polled instance in the exchange as a *reservation*, and the
 //! innermost stage of the pipeline retrieves it.
 
-use super::compat::ServiceShape;
-use super::compat::{clones, recovery};
+use super::compat::{self, clones, recovery};
 use super::foreign::{self, Recipient, take_polled};
 use super::{Answer, CompatibleService, Pipeline};
 use crate::body::{BoxError, BoxFuture, Request, Response, boxed};
@@ -41,18 +40,14 @@ impl HookService {
                 readiness: None,
             };
         }
-        // The shape determines where deferred request handlers run. It matters only if an outer
-        // layer, such as a global plugin, has deferred a handler.
-        let shape = ServiceShape::from_service(&service);
+        let recipient = compat::recipient::<S>();
         let innermost = Arc::new(InnerService {
             service: service.clone(),
-            recipient: shape.recipient,
+            recipient,
         });
         let requirements = clones::observe(&service).unwrap_or_default();
         Self {
-            stack: shape
-                .into_pipeline(innermost.clone())
-                .requiring(&requirements),
+            stack: Pipeline::innermost(innermost.clone(), recipient).requiring(&requirements),
             readiness: Some(Box::new(Instance { service, innermost })),
         }
     }

@@ -20,6 +20,7 @@
 pub(crate) mod awaited;
 pub(crate) mod choice;
 pub(crate) mod compat;
+pub(crate) mod deferred;
 pub(crate) mod foreign;
 mod handler_report;
 pub(crate) mod hook_service;
@@ -30,7 +31,6 @@ pub(crate) mod outcome;
 pub(crate) mod outline;
 pub(crate) mod pooled_sleep;
 pub(crate) mod requirements;
-mod stack_end;
 pub(crate) mod stack_guard;
 pub(crate) mod step;
 pub(crate) mod timer;
@@ -43,16 +43,15 @@ use crate::exchange::Exchange;
 use awaited::AwaitedLists;
 use axum_core::response::IntoResponse;
 use bytes::Bytes;
-use compat::{ServiceShape, clones, lost, recovery};
+use compat::{clones, recovery};
+use deferred::StackEnd;
 use foreign::Recipient;
 use hook_service::HookService;
 use outline::{End, Outline};
 use parking_lot::Mutex;
 use requirements::Requirements;
-use stack_end::StackEnd;
 use std::any::{Any, TypeId};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
@@ -62,7 +61,7 @@ use tower_service::Service;
 ///
 /// Most code should pass a `Service` to [`Pipeline::new`]. Implement this trait only to avoid the
 /// extra boxing that a [`Service`] requires. An `Answer` at the end of a stack needs
-/// [`Pipeline::end`] so that global plugins' request handlers run.
+/// [`Pipeline::end`] so that global plugins such as `cache` and `mirror` run.
 #[doc(alias = "SharedService")]
 pub trait Answer: Send + Sync + 'static {
     /// Handles a request and returns its response.
@@ -157,18 +156,28 @@ impl Pipeline {
         if let Some(hooked) = any.downcast_ref::<HookService>() {
             return hooked.stack.clone();
         }
-        let shape = ServiceShape::from_service(&service);
+        let recipient = compat::recipient::<S>();
         let requirements = clones::observe(&service).unwrap_or_default();
-        let pipeline = shape.into_pipeline(foreign::Cloned(service, shape.recipient));
+        let pipeline = Self::innermost(foreign::Cloned(service, recipient), recipient);
         pipeline.requiring(&requirements)
     }
 
-    /// Boxes a service and declares it the end of its stack. Deferred request handlers, such as a
-    /// global `cache`, run directly before it.
+    /// Wraps the innermost service that DGate can see.
+    fn innermost(service: impl Answer, recipient: Recipient) -> Self {
+        match recipient {
+            Recipient::Native => Self::from_parts(End::Declared.into(), service),
+            // The DGate service inside these layers ends the stack.
+            Recipient::Middleware => Self::of(service),
+            _ => Self::of(StackEnd(Self::of(service))),
+        }
+    }
+
+    /// Boxes a service and declares it the end of its stack, which contains no authentication. A
+    /// global `cache` needs such an end, because it responds directly before it.
     pub fn end<S: CompatibleService>(service: S) -> Self {
         let requirements = clones::observe(&service).unwrap_or_default();
         let pipeline = Self::of(foreign::Cloned(service, compat::recipient::<S>()));
-        pipeline.with_handlers().requiring(&requirements)
+        pipeline.into_end().requiring(&requirements)
     }
 
     /// The endpoint lists without which this pipeline cannot serve.
@@ -176,6 +185,13 @@ impl Pipeline {
     #[doc(hidden)]
     pub fn awaited_lists(&self) -> &AwaitedLists {
         &self.requirements().awaited_lists
+    }
+
+    /// Whether this pipeline ends in an upstream, a `Pipeline::handler` or a `Pipeline::end`.
+    // Used by `dgate-snapshot`.
+    #[doc(hidden)]
+    pub fn has_declared_end(&self) -> bool {
+        self.node.outline.end == End::Declared
     }
 
     pub(crate) fn requirements(&self) -> &Requirements {
@@ -196,21 +212,20 @@ impl Pipeline {
         self.with_outline(outline)
     }
 
-    /// Marks this pipeline as the end of a stack, so that deferred request handlers run just before
-    /// it.
-    pub(crate) fn with_handlers(self) -> Self {
+    /// Declares this pipeline the end of a stack, which runs what a call has [deferred].
+    pub(crate) fn into_end(self) -> Self {
         Self::from_parts(End::Declared.into(), StackEnd(self))
     }
 
     /// Boxes a service for one request. The first call goes to the instance that was polled for
     /// readiness.
-    pub(crate) fn from_polled<S: CompatibleService>(service: &mut S, shape: ServiceShape) -> Self {
+    pub(crate) fn from_polled<S: CompatibleService>(service: &mut S, recipient: Recipient) -> Self {
         let any: &dyn Any = service;
         if let Some(pipeline) = any.downcast_ref::<Self>() {
             return pipeline.clone();
         }
         let polled = Mutex::new(foreign::take_polled(service));
-        shape.into_pipeline(foreign::ReadyService(polled, shape.recipient))
+        Self::innermost(foreign::ReadyService(polled, recipient), recipient)
     }
 
     /// Creates a pipeline from an `Answer`, which already returns a boxed future.
@@ -269,7 +284,7 @@ impl Pipeline {
                 Box::pin(async move { Ok(future.await.into_response()) })
             }
         }
-        Self::of(Handler(handler)).with_handlers()
+        Self::of(Handler(handler)).into_end()
     }
 
     /// Like [`Self::handler`], but passes a clone of `state` as the first argument.
@@ -301,14 +316,9 @@ impl Pipeline {
             outline = stack.outline().around(outline);
             return stack.with_outline(outline);
         }
-        let is_armed = Arc::<AtomicBool>::default();
         let state = Arc::<recovery::LayerState>::default();
-        let checkpoint = lost::Checkpoint {
-            inner: self,
-            is_armed: is_armed.clone(),
-        };
         let inner = recovery::AfterLayer {
-            inner: checkpoint,
+            inner: self,
             state: state.clone(),
         };
         let service = layer.layer(Self::from_parts(outline.clone(), inner));
@@ -318,10 +328,8 @@ impl Pipeline {
         let mut recipient = compat::recipient::<L::Service>();
         if recipient != Recipient::Native {
             recipient = Recipient::Middleware;
-            outline.has_tower_layer = true;
         }
         let layer = foreign::Layered(service, recipient);
-        let layer = lost::CheckpointTrigger { layer, is_armed };
         if recipient == Recipient::Native {
             return Self::from_parts(outline, layer);
         }

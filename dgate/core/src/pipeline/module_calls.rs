@@ -1,5 +1,5 @@
-//! Lets a plugin intercept each request that an inner module sends with `ctx.next`. Plugins run
-//! before modules, so they would otherwise see only the client's request and the final response.
+//! The requests that a module sends with `ctx.next`. A plugin can intercept them where it has no
+//! stage of its own after the module: in a stack built in Rust, and among a chosen service's plugins.
 
 use super::Next;
 use crate::body::{BoxError, BoxFuture, Request, Response};

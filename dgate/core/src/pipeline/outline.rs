@@ -11,27 +11,21 @@ use tracing::subscriber::NoSubscriber;
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Outline {
     pub(crate) end: End,
-    /// Whether the stack contains a tower layer other than a hook layer.
-    pub(crate) has_tower_layer: bool,
     /// The name of the outermost plugin that declares authentication or access control.
     pub(crate) authentication: Option<&'static str>,
     pub(crate) requirements: Requirements,
 }
 
-/// Where deferred request handlers run.
+/// What a stack is known to end in.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum End {
-    /// The stack is an arbitrary `Answer`.
+    /// An arbitrary service or `Answer`, which may contain further layers.
     #[default]
     Unknown,
-    /// Before an upstream, a `Pipeline::handler` or a `Pipeline::end`.
+    /// An upstream, a `Pipeline::handler` or a `Pipeline::end`.
     Declared,
-    /// At the end of the route that the gateway's router selects.
+    /// The gateway's router.
     Router,
-    /// Before a tower service that is assumed to contain no layers.
-    BeforeService,
-    /// Inside a tower service that is assumed to pass the request on.
-    InsideService,
 }
 
 impl From<End> for Outline {
@@ -62,7 +56,6 @@ impl Outline {
             } else {
                 self.end
             },
-            has_tower_layer: self.has_tower_layer || inner.has_tower_layer,
             authentication: self.authentication.or(inner.authentication),
             requirements: self.requirements,
         }
@@ -71,7 +64,7 @@ impl Outline {
 
 /// Limits a layer and its clones to one warning, because axum applies a layer to every route.
 #[derive(Clone, Default)]
-pub struct WarnOnce(Arc<AtomicBool>);
+pub(crate) struct WarnOnce(Arc<AtomicBool>);
 
 impl WarnOnce {
     /// Creates a limit that allows no warning.

@@ -5,7 +5,7 @@ use super::binding::{LayerPlugin, Recreate, log_notice};
 use super::setup::{Declarations, Setup};
 use super::{CacheRole, FieldError, Plugin, PluginInstance};
 use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::hook::{HookLayer, ModuleLayer, PluginParts};
+use crate::hook::{HookLayer, PluginParts};
 use crate::pipeline::{Answer, Pipeline, PipelineLayer};
 use std::sync::Arc;
 use tower_layer::{Layer, layer_fn};
@@ -42,49 +42,13 @@ use tower_layer::{Layer, layer_fn};
 /// Fails if [`Plugin::new`] fails, or if the configuration refers to a service or consumer. Use
 /// [`Setup::with_service`] to provide a service.
 pub fn new<P: Plugin>(config: P::Config) -> Result<HookLayer, BoxError> {
-    // The stand-in has already warned about the position.
-    let instance = create::<P>(config, |plugin, declared| {
-        PipelineLayer::new(hook_layer::<P>(plugin, declared).without_position_warning())
-    })?;
+    let instance = create::<P>(config)?;
     let layer = hook_layer::<P>(instance.plugin, instance.declared);
     let Some(per_gateway) = instance.per_gateway else {
         return Ok(layer);
     };
     let dispatch = move |inner, with_stand_in| per_gateway.dispatch(inner, with_stand_in);
     Ok(layer.with_per_gateway_stack(Arc::new(dispatch)))
-}
-
-/// Like [`new`], but defers the plugin's `request_handler` to the end of the stack, as a
-/// [`ModuleLayer`] does. **Use [`new`] in new code.**
-///
-/// # Errors
-/// The same as for [`new`].
-#[deprecated(note = "can bypass authentication: use `plugin::new`, and put authentication first")]
-pub fn layer<P: Plugin>(config: P::Config) -> Result<PipelineLayer, BoxError> {
-    let instance = create::<P>(config, deferring_layer::<P>)?;
-    let hooks = ModuleLayer::from_plugin(instance.plugin.hooks.clone());
-    let layer = deferring_layer::<P>(instance.plugin, instance.declared);
-    let per_gateway = instance.per_gateway;
-    Ok(PipelineLayer::new(layer_fn(move |inner: Pipeline| {
-        hooks.check_position(&inner);
-        match &per_gateway {
-            Some(plugin) => plugin.dispatch(inner.clone(), layer.layer(inner)),
-            None => layer.layer(inner),
-        }
-    })))
-}
-
-fn deferring_layer<P: Plugin>(
-    plugin: PluginInstance,
-    declared: Arc<Declarations>,
-) -> PipelineLayer {
-    PipelineLayer::new(layer_fn(move |inner: Pipeline| {
-        let mut outline = inner
-            .outline()
-            .with_outer_authentication(authentication::<P>(&declared));
-        outline.has_tower_layer |= plugin.layer.is_some();
-        with_declared_layers(&declared, plugin.layer(inner)).with_outline(outline)
-    }))
 }
 
 impl HookLayer {
@@ -126,11 +90,7 @@ struct FirstInstance {
     per_gateway: Option<Arc<LayerPlugin>>,
 }
 
-/// `into_layer` wraps the instances that gateways create later.
-fn create<P: Plugin>(
-    config: P::Config,
-    into_layer: fn(PluginInstance, Arc<Declarations>) -> PipelineLayer,
-) -> Result<FirstInstance, BoxError> {
+fn create<P: Plugin>(config: P::Config) -> Result<FirstInstance, BoxError> {
     let copier = P::config_copier(&config);
     let setup = Setup::for_stand_in(P::NAME);
     let plugin = PluginInstance::new(P::new(config, &setup)?);
@@ -166,7 +126,9 @@ fn create<P: Plugin>(
         Box::new(move |setup| {
             let plugin = PluginInstance::new(P::new(copy_config(), setup)?);
             let declared = Arc::new(setup.take_declarations());
-            Ok((into_layer(plugin, declared.clone()), declared))
+            // The stand-in has already warned about the position.
+            let layer = hook_layer::<P>(plugin, declared.clone()).without_position_warning();
+            Ok((PipelineLayer::new(layer), declared))
         })
     });
     let per_gateway = setup

@@ -102,7 +102,7 @@ impl Upstream {
             lists.add(first_list);
         }
         Self {
-            with_handlers: stack.clone().with_handlers().awaiting(&lists),
+            with_handlers: stack.clone().into_end().awaiting(&lists),
             assembled: Arc::new((parts, stack)),
         }
     }

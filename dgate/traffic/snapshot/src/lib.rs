@@ -185,7 +185,7 @@ pub struct CompiledRoute {
     /// `None` for a route defined in code.
     resources: Option<RouteResources>,
     pub order: PluginOrder,
-    /// The part of `pipeline` inside the plugins. A rollout assembles a forked stack around it.
+    /// The part of `pipeline` after the order's steps. A rollout assembles a forked stack around it.
     inside_plugins: Pipeline,
     host_groups: host_groups::HostGroups,
     /// Where the route sends requests. Empty for a route defined in code.

@@ -4,16 +4,13 @@
 //! 1. `OuterLayers`, such as error pages, which plugins add around the whole stack.
 //! 2. *Exclusive* plugins such as `cors`, of which only the most specific instance runs.
 //! 3. The gRPC timeout and the body limit.
-//! 4. All other plugins, and then the JavaScript modules.
+//! 4. All other plugins, and then the route's `modules`, as `order/plan.rs` arranges them.
 //! 5. The `upstream_path` rewrite.
-//! 6. The request handlers, which plugins and modules defer to this point, and then the upstream.
-//!    An entry that responds earlier runs the handlers that may reject the request itself
-//!    (`order/execution.rs`).
+//! 6. The last handlers, such as `cache`, and then the upstream.
 
-use super::order::PluginLayer;
+use super::order::{PluginOrder, RouteShape, Step};
 use dgate_core::hook::Handlers;
-use dgate_core::internal::hook::{EarlyResponse, with_whole_responses};
-use dgate_core::internal::pipeline::nest_layers;
+use dgate_core::internal::pipeline::{at_end, nest_layers};
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::internal::plugin::Declarations;
 use dgate_core::layer::grpc_timeout::GrpcTimeoutLayer;
@@ -22,8 +19,9 @@ use dgate_core::layer::{BodyLimitLayer, PingLayer, UpstreamPathLayer};
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::{Behavior, PluginInstance, RouteLookup};
 use dgate_core::reply::ResponseCause;
-use dgate_core::{BoxError, BoxFuture, Error, Exchange, Hooks, ModuleLayer, Pipeline};
-use dgate_core::{Flow, HookLayer, HookSet, Next, Request, Response, Upstream};
+use dgate_core::{BoxError, BoxFuture, Error, Exchange, Hooks, Pipeline};
+use dgate_core::{Request, Response, Upstream};
+use dgate_model::resource::HandlerOrder;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tower_layer::Layer;
@@ -131,63 +129,64 @@ impl Answer for ReleaseRouteLookup {
     }
 }
 
-/// Assembles the part of the stack that follows the plugins: modules, the path rewrite and the
-/// upstream. `early_response` returns the wrapper for a module by its name.
-pub(super) fn inside_plugins(
-    modules: &[Arc<dyn Hooks>],
-    early_response: &dyn Fn(&str) -> Option<EarlyResponse>,
-    has_plugin_handler: bool,
+/// Assembles the part of the stack that follows all hooks: the path rewrite, the last handlers and
+/// the upstream.
+pub(super) fn service_call(
+    order: &PluginOrder,
     path: Option<&UpstreamPathLayer>,
     upstream: Option<Upstream>,
 ) -> Pipeline {
-    // Request handlers run in front of the service, so that all request modifiers have run by then.
-    let mut stack = upstream.map_or_else(|| Pipeline::of(Handlers), Upstream::pipeline);
-    // Request modifiers see the client's path. Handlers replace the upstream, so they see the
-    // rewritten path.
-    if let Some(path) = path {
-        stack = path.layer(stack);
+    let stack = upstream.map_or_else(|| Pipeline::of(Handlers), Upstream::pipeline);
+    let stack = around(&order.last_steps(), stack);
+    // The last handlers replace the upstream or prepare its request, so they see the rewritten path.
+    match path {
+        Some(path) => order.with_upstream_path(path, stack),
+        None => stack,
     }
-    // Modules run as listed: request modifiers from the first to the last, and response modifiers
-    // the other way.
-    stack = nest_layers(modules.iter(), stack, |module, inner| {
-        let entry = |inner| ModuleLayer::shared(module.clone()).layer(inner);
-        match early_response(module.name()) {
-            Some(early) => early.around(entry, inner),
-            None => entry(inner),
-        }
-    });
-    // A module cannot safely modify a partial (206) response. If one does, the modules receive the
-    // complete response instead, and plugins see only that result.
-    with_whole_responses(modules, has_plugin_handler, stack)
+}
+
+/// Like [`service_call`], for a route defined in code. Handlers such as `cache` run at the end of
+/// the application's stack, because its layers may authenticate. `is_included` selects among those.
+pub(super) fn application_call(
+    order: &PluginOrder,
+    mut stack: Pipeline,
+    is_included: impl Fn(&dyn Hooks) -> bool,
+) -> Pipeline {
+    let steps = order.last_steps().into_iter();
+    let (inner, outer): (Vec<_>, Vec<_>) = steps.partition(Step::is_part_of_service_call);
+    let inner = inner.iter().filter(|step| is_included(&**step.hooks()));
+    let handlers: Vec<_> = inner.filter_map(Step::handler_layer).collect();
+    if !handlers.is_empty() {
+        stack = at_end(move |service| around(&handlers, service), stack);
+    }
+    around(&outer, stack)
 }
 
 /// Assembles a route without its plugins and its body limit, for the sandbox of the Admin API.
 pub fn without_plugins(
     modules: &[Arc<dyn Hooks>],
+    handler_order: HandlerOrder,
     path: Option<&UpstreamPathLayer>,
     upstream: Option<Upstream>,
 ) -> Pipeline {
     let mut outer = OuterLayers::default();
     outer.add_upstream_path(path);
-    // A wrapper does nothing unless a check precedes the module, so every module can have one.
-    let early_response = |_: &str| {
-        Some(EarlyResponse::Possible {
-            precedes_authentication: false,
-        })
+    let with_exports = |module: &Arc<dyn Hooks>| (module.clone(), module.points());
+    let modules: Vec<_> = modules.iter().map(with_exports).collect();
+    let route = RouteShape {
+        handler_order,
+        has_service: upstream.is_some(),
+        has_upstream_path: path.is_some(),
     };
-    outer.around(inside_plugins(
-        modules,
-        &early_response,
-        false,
-        path,
-        upstream,
-    ))
+    let mut order = PluginOrder::default();
+    order.plan_stages(&[], &modules, route);
+    outer.around(around(&order.steps(), service_call(&order, path, upstream)))
 }
 
 /// Assembles a route's stack. The first `exclusive_count` plugins are exclusive plugins such as
 /// `cors`. Each line wraps the layers above it.
 pub(super) fn route(
-    plugins: &[PluginLayer<'_>],
+    plugins: &[Step<'_>],
     exclusive_count: usize,
     limit: BodyLimitLayer,
     inner: Pipeline,
@@ -209,47 +208,14 @@ pub(super) fn route(
     }
 }
 
-/// Runs request handlers that may authenticate before the stack of a route defined in code.
-/// Handlers are normally deferred to the end of the stack, where the application's middleware could
-/// respond first and bypass them. A cache still runs at the end.
-pub(super) fn after_authenticating_handlers(stack: Pipeline) -> Pipeline {
-    /// A no-op handler. Its `HookLayer` runs the deferred handlers first.
-    struct PassThrough;
-    impl Hooks for PassThrough {
-        fn is_internal(&self) -> bool {
-            true
-        }
-
-        fn points(&self) -> HookSet {
-            HookSet::REQUEST_HANDLER
-        }
-
-        fn name(&self) -> &str {
-            "route"
-        }
-
-        fn request_handler_with_next<'s, 'c, 'f>(
-            &'s self,
-            _: &'c Exchange,
-            req: Request,
-            next: Next,
-        ) -> futures_util::future::BoxFuture<'f, Flow<Response>>
-        where
-            's: 'f,
-            'c: 'f,
-            Self: 'f,
-        {
-            Box::pin(async move { Ok(next.run(req).await?) })
-        }
-    }
-    Pipeline::builder()
-        .layer(HookLayer::new(PassThrough))
-        .service(stack)
-}
-
 /// Puts plugins around a stack, outermost first.
 fn around(plugins: &[impl Layer<Pipeline, Service = Pipeline>], inner: Pipeline) -> Pipeline {
     nest_layers(plugins.iter(), inner, |plugin, inner| plugin.layer(inner))
+}
+
+/// Puts exclusive plugins around a response from the gateway itself, which no handler may replace.
+fn with_exclusive(plugins: &[PluginInstance], inner: Pipeline) -> Pipeline {
+    nest_layers(plugins.iter(), inner, PluginInstance::without_handler)
 }
 
 /// Assembles the stack for `trailing_slash` redirects. It includes `cors`, so that cross-origin
@@ -267,7 +233,7 @@ pub(super) fn redirect(exclusive: &[PluginInstance], outer: &OuterLayers) -> Pip
             Box::pin(std::future::ready(Ok(response)))
         }
     }
-    outer.around(around(exclusive, Pipeline::of(Redirecting)))
+    outer.around(with_exclusive(exclusive, Pipeline::of(Redirecting)))
 }
 
 /// The cause of a [`redirect`].
@@ -298,5 +264,5 @@ pub(super) fn reject(
         return Err(error);
     }
     let inner = Pipeline::of(Rejecting(Mutex::new(Some(error))));
-    Ok(outer.around(around(exclusive, inner)))
+    Ok(outer.around(with_exclusive(exclusive, inner)))
 }

@@ -7,7 +7,7 @@ mod surcharges;
 use super::*;
 use bytes::Bytes;
 use dgate_core::exchange::Client;
-use dgate_core::{Body, ModuleLayer, Pipeline};
+use dgate_core::{Body, HookLayer, Pipeline};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -20,13 +20,12 @@ const EVENTS: &str = "text/event-stream";
 const JSON: &str = "application/json";
 const DONE: &str = "data: [DONE]\n\n";
 
-#[allow(deprecated, reason = "defers the handler, as a configured route does")]
-fn plugin(config: Value) -> ModuleLayer {
+fn plugin(config: Value) -> HookLayer {
     let config = serde_json::from_value(config).unwrap();
-    ModuleLayer::plugin(TokenUsage::new(config, &Setup::default()).unwrap())
+    HookLayer::plugin(TokenUsage::new(config, &Setup::default()).unwrap())
 }
 
-fn plugin_with_price(price: u32) -> ModuleLayer {
+fn plugin_with_price(price: u32) -> HookLayer {
     plugin(json!({"prices": {"m*": {"input": price, "output": price}}}))
 }
 

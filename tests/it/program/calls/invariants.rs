@@ -5,6 +5,7 @@
 //! - Authentication in a module equals authentication in a native plugin.
 //! - Each call has its own request.
 //! - Every call carries the client's identity.
+//! - A chain without a move equals the same entries in a Rust stack.
 
 use super::super::gateway_with_stack;
 use super::{ANN, BOB, Backend, ReceivedRequest, configured, get, stable_headers};
@@ -12,7 +13,7 @@ use dgate::authenticate::{Access, AuthenticationResult, hide};
 use dgate::consumer::{Consumer, Consumers, Credential};
 use dgate::hook::RequestModifierLayer;
 use dgate::js::JsModule;
-use dgate::{DGate, Exchange, Flow, PipelineLayer, Request, Upstream};
+use dgate::{Builder, DGate, Exchange, Flow, PipelineLayer, Request, Upstream};
 use fastrand::Rng;
 use http::{HeaderName, HeaderValue};
 use serde_json::{Value, json};
@@ -81,6 +82,16 @@ const IDLE: [Module; 4] = [
     ("next", "export const requestHandler = (ctx) => ctx.next();"),
 ];
 
+/// Modules whose result depends on what precedes them.
+const DECIDING: [Module; 5] = [
+    ("guard", "import { HttpError } from 'dgate';
+        export function requestHandler(ctx) { if (!ctx.request.headers.has('x-token')) throw new HttpError(403); return ctx.next(); }"),
+    ("token", "export function requestModifier(ctx) { ctx.request.headers.set('x-token', 'set'); }"),
+    ("strip", "export const requestHandler = (ctx) => ctx.next(ctx.request, { headers: { 'x-path': ctx.url.pathname } });"),
+    ("fallback", "export const errorHandler = () => Response.json({ fallback: true });"),
+    ("early", "export const requestModifier = (ctx) => ctx.request.headers.has('x-path') ? Response.json({ password: 'early' }) : undefined;"),
+];
+
 /// Reports in `x-seen` the path that a response modifier sees.
 const PATH_REPORTER: Module = (
     "reporter",
@@ -106,6 +117,7 @@ fn modules() -> impl Iterator<Item = Module> {
     ACTIVE
         .into_iter()
         .chain(IDLE)
+        .chain(DECIDING)
         .chain([PATH_REPORTER, MODULE_AUTH])
 }
 
@@ -244,34 +256,37 @@ fn assert_every_call_carries_identity(plain: &Observation, user: &str, case: &st
     }
 }
 
-#[tokio::test]
-async fn invariants_hold_on_configured_routes() {
-    let app = Backend::start("app").await;
-    let mut routes = Vec::new();
-    for seed in 0..CHAIN_COUNT {
-        for (variant, chain) in variants(seed).into_iter().enumerate() {
-            let entry = |name| {
-                if name == NATIVE_AUTH {
-                    NATIVE_AUTH.to_owned()
-                } else {
-                    format!("module/{name}")
-                }
-            };
-            routes.push(json!({
-                "name": format!("chain-{seed}-{variant}"),
-                "hosts": [host(seed, variant)],
-                "paths": ["/**"],
-                "service": "app",
-                "plugins": Vec::from_iter(chain.into_iter().map(entry)),
-            }));
-        }
-    }
+/// A gateway with a route for each host and its chain.
+async fn with_routes(app: &Backend, chains: impl Iterator<Item = (String, Chain)>) -> DGate {
+    let entry = |name| match name {
+        NATIVE_AUTH => NATIVE_AUTH.to_owned(),
+        _ => format!("module/{name}"),
+    };
+    let routes = chains.map(|(host, chain)| {
+        json!({
+            "name": host,
+            "hosts": [host],
+            "paths": ["/**"],
+            "service": "app",
+            "plugins": Vec::from_iter(chain.into_iter().map(entry)),
+        })
+    });
     let resources = json!({
         "modules": Vec::from_iter(modules().map(|(name, source)| json!({"name": name, "source": source}))),
         "services": [{"name": "app", "urls": [app.url]}],
-        "routes": routes,
+        "routes": Vec::from_iter(routes),
     });
-    let gateway = configured(resources).build().await.unwrap();
+    configured(resources).build().await.unwrap()
+}
+
+#[tokio::test]
+async fn invariants_hold_on_configured_routes() {
+    let app = Backend::start("app").await;
+    let chains = (0..CHAIN_COUNT).flat_map(|seed| {
+        let hosts = (0..).map(move |variant| host(seed, variant));
+        hosts.zip(variants(seed))
+    });
+    let gateway = with_routes(&app, chains).await;
     for seed in 0..CHAIN_COUNT {
         assert_invariants(seed, [&gateway; 3], &app, Some("ann"), &[ANN]).await;
         assert_invariants(
@@ -303,9 +318,8 @@ async fn native_auth(ctx: Exchange, mut req: Request) -> Flow<Request> {
     Ok(req)
 }
 
-#[tokio::test]
-async fn invariants_hold_in_rust_stacks() {
-    let app = Backend::start("app").await;
+/// Returns a function that builds a chain as a Rust stack.
+fn rust_stacks(app: &Backend) -> impl Fn(&Chain) -> Builder {
     let upstream = Upstream::builder()
         .endpoint(&app.url)
         .build()
@@ -323,16 +337,55 @@ async fn invariants_hold_in_rust_stacks() {
             PipelineLayer::new(JsModule::compile(name, &[module]).unwrap()),
         );
     }
+    move |chain| {
+        let stack = chain.iter().rev().fold(upstream.clone(), |inner, name| {
+            inner.layer(layers[name].clone())
+        });
+        gateway_with_stack(stack)
+    }
+}
+
+#[tokio::test]
+async fn invariants_hold_in_rust_stacks() {
+    let app = Backend::start("app").await;
+    let in_rust = rust_stacks(&app);
     for seed in 0..CHAIN_COUNT {
         let mut gateways = Vec::new();
         for chain in variants(seed) {
-            let stack = chain.iter().rev().fold(upstream.clone(), |inner, name| {
-                inner.layer(layers[name].clone())
-            });
-            gateways.push(gateway_with_stack(stack).build().await.unwrap());
+            gateways.push(in_rust(&chain).build().await.unwrap());
         }
         let gateways = [&gateways[0], &gateways[1], &gateways[2]];
         assert_invariants(seed, gateways, &app, Some("ann"), &[ANN]).await;
         assert_invariants(seed, gateways, &app, None, &[]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_chain_without_a_move_equals_the_same_rust_stack() {
+    let app = Backend::start("app").await;
+    // No handler moves if the authentication comes first.
+    let chain = |seed| {
+        let others = modules().filter(|module| *module != MODULE_AUTH);
+        let mut chain = Vec::from_iter(others.map(|(name, _)| name));
+        Rng::with_seed(seed).shuffle(&mut chain);
+        chain.truncate(5);
+        chain.insert(0, MODULE_AUTH.0);
+        chain
+    };
+    let seeds = 0..4 * CHAIN_COUNT;
+    let chains = seeds.clone().map(|seed| (host(seed, 0), chain(seed)));
+    let configured = with_routes(&app, chains).await;
+    let in_rust = rust_stacks(&app);
+    for seed in seeds {
+        let stack = in_rust(&chain(seed)).build().await.unwrap();
+        for headers in [&[ANN][..], &[ANN, ("x-token", "client")], &[]] {
+            let mut results = Vec::new();
+            for gateway in [&configured, &stack] {
+                let seen = observe(gateway, &app, &host(seed, 0), headers).await;
+                let path = seen.headers.get("x-seen").cloned();
+                results.push((seen.status, path, seen.body, seen.forwarded));
+            }
+            assert_eq!(results[0], results[1], "{:?}, {headers:?}", chain(seed));
+        }
     }
 }

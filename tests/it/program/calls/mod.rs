@@ -7,6 +7,7 @@ mod copies;
 mod handlers;
 mod invariants;
 mod layers;
+mod order;
 mod outcomes;
 mod routing;
 mod selection;

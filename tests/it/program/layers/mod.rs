@@ -2,7 +2,6 @@
 
 mod adapters;
 mod binding;
-mod deferred;
 mod diagnostics;
 mod in_place;
 mod random;

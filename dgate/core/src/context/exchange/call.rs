@@ -70,9 +70,8 @@ pub(super) struct CallState {
 #[derive(Default)]
 pub(super) struct Results {
     attempt: AtomicU32,
-    /// The number of times that request handlers deferred to the innermost service have been
-    /// started.
-    handler_runs: AtomicU32,
+    /// See [`Exchange::is_admitted`].
+    is_admitted: AtomicBool,
     has_reached_handler: AtomicBool,
     upstream_attempts: AtomicU32,
     /// Whether a hook has had the chance to select the upstream.
@@ -222,8 +221,7 @@ impl Exchange {
         self.report(|results| results.attempt.store(attempt, Relaxed));
     }
 
-    /// Whether the request has passed all request modifiers and reached a request handler or the
-    /// service.
+    /// Whether the request has reached a request handler or the service.
     pub fn has_reached_handler(&self) -> bool {
         self.0.call.results.has_reached_handler.load(Relaxed)
     }
@@ -259,14 +257,12 @@ impl Exchange {
         });
     }
 
-    /// How often the end of a stack has started deferred request handlers for this call.
-    pub(crate) fn handler_runs(&self) -> u32 {
-        self.0.call.results.handler_runs.load(Relaxed)
+    /// Whether the moved request handlers of this call have admitted the request so far.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.0.call.results.is_admitted.load(Relaxed)
     }
 
-    pub(crate) fn count_handler_run(&self) {
-        self.report(|results| {
-            results.handler_runs.fetch_add(1, Relaxed);
-        });
+    pub(crate) fn set_admitted(&self, is_admitted: bool) {
+        self.report(|results| results.is_admitted.store(is_admitted, Relaxed));
     }
 }

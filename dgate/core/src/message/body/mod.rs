@@ -8,7 +8,6 @@ mod request;
 mod upload;
 
 pub(crate) use lent::ReusableBody;
-pub(crate) use replay::Replay;
 pub(crate) use request::RequestBody;
 pub(crate) use upload::Upload;
 

@@ -84,59 +84,6 @@ impl Replay {
         }
         can_replay
     }
-
-    /// Lets the current attempt read the rest of the body without a copy.
-    pub(crate) fn stop_buffering(self) {
-        self.0.lock().limit = 0;
-    }
-
-    /// Returns the body from its start. The current attempt can continue until the result is first
-    /// read.
-    pub(crate) fn rewound(&self) -> Body {
-        Body::new(RewoundBody {
-            reader: self.attempt(),
-            unclaimed: Some(Self(self.0.clone())),
-        })
-    }
-}
-
-/// The result of [`Replay::rewound`].
-struct RewoundBody {
-    reader: ReplayReader,
-    /// `None` after the body has been taken over from the earlier attempt.
-    unclaimed: Option<Replay>,
-}
-
-impl http_body::Body for RewoundBody {
-    type Data = Bytes;
-    type Error = axum_core::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        if let Some(replay) = &self.unclaimed {
-            if !replay.rewind() {
-                return Poll::Ready(Some(Err(axum_core::Error::new(
-                    "a later plugin has read the request body, and no complete copy is left",
-                ))));
-            }
-            self.reader = replay.attempt();
-            self.unclaimed = None;
-        }
-        Pin::new(&mut self.reader).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.unclaimed.is_none() && self.reader.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &self.unclaimed {
-            Some(replay) if !replay.is_replayable() => SizeHint::default(),
-            _ => self.reader.size_hint(),
-        }
-    }
 }
 
 /// The body as seen by one attempt: the buffered chunks, followed by the unread remainder.

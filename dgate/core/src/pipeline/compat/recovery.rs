@@ -11,8 +11,7 @@ use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::exchange::route_internals::Recipient;
-use crate::pipeline::Answer;
-use crate::pipeline::next::awaits_authentication;
+use crate::pipeline::{Answer, Pipeline};
 use http::{HeaderName, HeaderValue, Method, Uri};
 use parking_lot::Mutex;
 use std::cell::OnceCell;
@@ -102,12 +101,6 @@ fn has_selection(ctx: &Exchange) -> bool {
     ctx.has_target() || ctx.has_deferred_hook() && ctx.has_attempt_hooks()
 }
 
-/// Returns the request's exchange if a copy must recover it. A request that loses a deferred
-/// authentication handler is [rejected](super::lost) instead.
-fn recoverable(req: &Request) -> Option<&Exchange> {
-    Exchange::of(req).filter(|ctx| !awaits_authentication(ctx))
-}
-
 /// Attaches the original's exchange to a copy that enters a DGate service.
 pub(crate) fn enter(req: &mut Request, entry: Entry) {
     // Fails only outside third-party code.
@@ -137,7 +130,7 @@ pub(in crate::pipeline) fn around_service(
     recipient: Recipient,
     call: impl FnOnce(Request) -> ResponseFuture,
 ) -> ResponseFuture {
-    let Some(ctx) = recoverable(&req) else {
+    let Some(ctx) = Exchange::of(&req) else {
         return call(req);
     };
     let mut original = Original::new(ctx.clone(), &req);
@@ -191,7 +184,7 @@ pub(in crate::pipeline) struct BeforeLayer<A> {
 
 impl<A: Answer> Answer for BeforeLayer<A> {
     fn answer(&self, req: Request) -> ResponseFuture {
-        let Some(ctx) = recoverable(&req) else {
+        let Some(ctx) = Exchange::of(&req) else {
             return self.layer.answer(req);
         };
         let original = Original {
@@ -209,12 +202,12 @@ impl<A: Answer> Answer for BeforeLayer<A> {
 }
 
 /// The inner service of a layer that was added to a pipeline.
-pub(in crate::pipeline) struct AfterLayer<A> {
-    pub(in crate::pipeline) inner: A,
+pub(in crate::pipeline) struct AfterLayer {
+    pub(in crate::pipeline) inner: Pipeline,
     pub(in crate::pipeline) state: Arc<LayerState>,
 }
 
-impl<A> AfterLayer<A> {
+impl AfterLayer {
     /// Whether a request is a copy that has moved to another task, as behind tower's `Buffer`, and
     /// has lost a selected upstream. It cannot get the exchange, because clients can choose equal
     /// fingerprints.
@@ -228,7 +221,7 @@ impl<A> AfterLayer<A> {
     }
 }
 
-impl<A: Answer> Answer for AfterLayer<A> {
+impl Answer for AfterLayer {
     fn answer(&self, mut req: Request) -> ResponseFuture {
         if Exchange::of(&req).is_none() {
             enter(&mut req, Arc::as_ptr(&self.state).addr());

@@ -191,7 +191,13 @@ impl StackParts<'_> {
         }
         let mut modules = self.instantiate_plugins()?;
         modules.extend(route_hooks);
-        Ok(stack::without_plugins(&modules, path.as_ref(), upstream))
+        let order = route.compiled.order.handler_order();
+        Ok(stack::without_plugins(
+            &modules,
+            order,
+            path.as_ref(),
+            upstream,
+        ))
     }
 
     /// Instantiates the module under test once for each plugin configuration.
@@ -224,7 +230,12 @@ impl StackParts<'_> {
         if self.placement.is_in_modules {
             hooks.push(self.compiled.clone());
         }
-        Ok(stack::without_plugins(hooks.as_slice(), None, Some(echo)))
+        Ok(stack::without_plugins(
+            hooks.as_slice(),
+            Default::default(),
+            None,
+            Some(echo),
+        ))
     }
 
     /// Builds the route's upstream, or returns `None` if the route has no service.

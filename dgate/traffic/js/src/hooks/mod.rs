@@ -1,5 +1,4 @@
-//! Implements `Hooks` for modules, so that [`dgate_core::ModuleLayer`] runs them like native
-//! plugins.
+//! Implements `Hooks` for modules, so that they run like native plugins.
 
 mod arguments;
 mod assets;
@@ -33,7 +32,7 @@ use crate::invocation::group::Group;
 use arguments::{Arguments, ExtraArgument, GatewayError, OriginalResponse, incoming};
 pub(super) use callees::ReachableModules;
 use complete::CompletionGuard;
-use dgate_core::hook::{Completion, Flow, HookSet, Hooks};
+use dgate_core::hook::{Completion, Flow, HookSet, Hooks, Position};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::EntryId;
 use dgate_core::internal::hook::{InPlaceModifiers, Modification};
@@ -325,9 +324,16 @@ impl Hooks for JsModule {
         false
     }
 
-    fn checks_requests(&self) -> bool {
+    fn position(&self) -> Position {
         // The handler of a module without its own only serves assets.
-        self.javascript_hooks().contains(HookSet::REQUEST_HANDLER)
+        if self.declares_last() || !self.javascript_hooks().contains(HookSet::REQUEST_HANDLER) {
+            return Position::Last;
+        }
+        Position::Listed
+    }
+
+    fn serves_assets(&self) -> bool {
+        self.has_assets()
     }
 
     fn in_place(&self) -> Option<&dyn InPlaceModifiers> {

@@ -3,7 +3,7 @@
 
 use super::{compiled, module, text};
 use dgate_core::hook::Interrupt;
-use dgate_core::{Body, Error, ErrorKind, Exchange, ModuleLayer, Pipeline, Request, Response};
+use dgate_core::{Body, Error, ErrorKind, Exchange, HookLayer, Pipeline, Request, Response};
 use futures_util::{StreamExt, stream};
 use std::time::Duration;
 use tower::ServiceExt;
@@ -30,7 +30,7 @@ async fn outcome(code: &str, wall: Option<u64>) -> Result<String, ErrorKind> {
     ));
     module.limits.wall = wall.map(dgate_core::units::Duration::from_secs);
     let route = Pipeline::builder()
-        .layer(ModuleLayer::shared(std::sync::Arc::new(compiled(&module))))
+        .layer(HookLayer::shared(std::sync::Arc::new(compiled(&module))))
         .service(Pipeline::handler(slow_service));
     let response = route.oneshot(Request::new(Body::empty())).await;
     let body = text(response.map_err(Interrupt::Fail)).await;

@@ -3,7 +3,7 @@
 //! configuration, and the *chosen service* is the one that a module selects instead.
 //!
 //! ```text
-//! route plugins ─▶ handlers ─┬─ the route's own service
+//! route's plugins, modules ──┬─ the route's own service
 //!                            └─ undo its transforms ─▶ chosen service's plugins ─▶ chosen service
 //! ```
 //!
@@ -156,7 +156,7 @@ pub(crate) fn find(
     };
     let mut stack = service.upstream_for(route, prefixes);
     let route_service_name = route.and_then(|route| route.service.as_deref());
-    // The plugins of the route's own service already ran before the modules.
+    // The plugins of the route's own service are part of the route's chain.
     if route_service_name == Some(name) && callers.side_call.is_none() {
         return Some(FoundService { choice, stack });
     }

@@ -1,7 +1,7 @@
 //! Reverts the headers and query parameters that a route's own service plugins set, such as an API
 //! key, when a module selects a different service.
 //!
-//! Those plugins run before the modules, when the service has not been selected yet. Each plugin is
+//! Those plugins are part of the route's chain, whichever service is selected. Each plugin is
 //! therefore wrapped in a pair of layers (`AuthenticationObserver`) that copy the request head before and after
 //! it runs. `undo_changes` later reverts the differences in reverse order. Removals are not
 //! reverted, because a later plugin or module may rely on them.
@@ -11,13 +11,9 @@ use dgate_core::authenticate::{hide_again, retain_values};
 use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::plugin::AuthenticationObserver;
-use dgate_core::{
-    Exchange, Flow, HookSet, Hooks, ModuleLayer, Next, PipelineLayer, Request, Response, query,
-};
-use futures_util::future::BoxFuture;
+use dgate_core::{Exchange, Request, query};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Uri};
-use std::sync::Arc;
 
 /// The parts of a request that can be restored.
 #[derive(Clone)]
@@ -75,13 +71,13 @@ struct BeforeHandler {
 
 /// Like [`record_changes`], for the request handler of a module.
 pub(crate) fn record_handler_changes() -> AuthenticationObserver {
-    let before = HandlerStep(|_, req| {
+    let before = on_request(|_, req| {
         let head = Head::from(&*req);
         let has_choice = req.extensions().get::<ServiceChoice>().is_some();
         req.extensions_mut()
             .insert(BeforeHandler { head, has_choice });
     });
-    let after = HandlerStep(|ctx, req| {
+    let after = on_request(|ctx, req| {
         let Some(before) = req.extensions_mut().remove::<BeforeHandler>() else {
             return;
         };
@@ -96,44 +92,7 @@ pub(crate) fn record_handler_changes() -> AuthenticationObserver {
             after: Head::from(&*req),
         });
     });
-    let layer = |step: HandlerStep| PipelineLayer::new(ModuleLayer::shared(Arc::new(step)));
-    AuthenticationObserver::new(layer(before), layer(after))
-}
-
-/// A request handler that calls a function and passes the request on.
-struct HandlerStep(fn(&Exchange, &mut Request));
-
-impl Hooks for HandlerStep {
-    fn is_internal(&self) -> bool {
-        true
-    }
-
-    fn points(&self) -> HookSet {
-        HookSet::REQUEST_HANDLER
-    }
-
-    fn sees_extensions(&self) -> bool {
-        false
-    }
-
-    fn never_authenticates(&self) -> bool {
-        true
-    }
-
-    fn request_handler_with_next<'s, 'c, 'f>(
-        &'s self,
-        ctx: &'c Exchange,
-        mut req: Request,
-        next: Next,
-    ) -> BoxFuture<'f, Flow<Response>>
-    where
-        's: 'f,
-        'c: 'f,
-        Self: 'f,
-    {
-        (self.0)(ctx, &mut req);
-        Box::pin(async move { Ok(next.run(req).await?) })
-    }
+    AuthenticationObserver::new(before, after)
 }
 
 /// Whether a plugin whose changes are recorded has run.

@@ -106,7 +106,7 @@ impl Compilation<'_> {
         let members = route.order.arrange(&self.members(&key.namespace, &listed));
         let mut problems = find_plugin_problems(
             &members,
-            route.order.execution(),
+            route.order.plan(),
             self.compiler.has_application_layers,
         );
         if route.info.may_require_auth && !route.info.internals.has_allowlist {

@@ -2,7 +2,7 @@
 //! produce its responses. The access audit compares routes by their destinations.
 
 use super::super::destination::Destination;
-use super::super::order::{ChainMember, Execution, Reach};
+use super::super::order::{ChainMember, Plan, Reach};
 use super::Compilation;
 use dgate_core::Hooks;
 use dgate_core::hook::HookSet;
@@ -17,18 +17,18 @@ impl Compilation<'_> {
         &self,
         route: &Route,
         plugins: &[ChainMember<'_>],
-        execution: &Execution,
+        plan: &Plan,
         modules: &[Arc<dyn Hooks>],
     ) -> Box<[Destination]> {
         // A route that rejects every request keeps its destination, because that is what it
         // protects.
-        let responder = execution.responder().and_then(|at| plugins.get(at));
+        let responder = plan.responder().and_then(|at| plugins.get(at));
         if let Some(responder) = responder.filter(|plugin| !plugin.role.always_rejects) {
             // An earlier module whose handler runs serves its assets first.
-            let running = plugins.iter().zip(execution.stages());
+            let running = plugins.iter().enumerate();
             let modules = running
-                .filter(|(_, stage)| stage.reach == Reach::AllHooks)
-                .filter_map(|(plugin, _)| plugin.module_name());
+                .filter(|(at, _)| plan.reach(*at) == Reach::AllHooks)
+                .filter_map(|(_, plugin)| plugin.module_name());
             let assets = modules.filter_map(|name| self.assets_destination(route, name));
             return assets
                 .chain([Destination::from_plugin(responder)])

@@ -4,7 +4,7 @@
 
 use super::super::choice::{ChoosableService, ChoosableServices};
 use super::super::order::{
-    ChainMember, PluginOrder, track_client_credentials, track_upstream_headers,
+    ChainMember, PluginOrder, RouteShape, track_client_credentials, track_upstream_headers,
 };
 use super::plugins::PluginArtifact;
 use super::services::ServiceArtifact;
@@ -186,6 +186,9 @@ impl Compilation<'_> {
                 track_upstream_headers(member, &spec.name)
             });
         }
+        let handler_order = self.handler_order([&sources.service.stored].into_iter());
+        let route = RouteShape::with_service(handler_order);
+        order.plan_stages(&order.arrange(&members), &[], route);
         let upstream = |service: &ServiceArtifact| Upstream::clone(&service.upstream);
         ChoosableService {
             stored: sources.service.stored.clone(),

@@ -6,8 +6,7 @@ use super::super::CompiledRoute;
 use super::super::ambiguity::RouteResources;
 use super::super::host_groups::HostGroups;
 use super::super::order::{
-    ChainMember, PluginOrder, track_client_credentials, track_upstream_headers,
-    watch_limited_headers,
+    ChainMember, PluginOrder, RouteShape, track_client_credentials, track_upstream_headers,
 };
 use super::super::router::{Audience, Pattern};
 use super::super::{choice, route_index, stack, upstream};
@@ -234,7 +233,7 @@ fn watch_service_plugins(
             .count()
             > 1
         {
-            order.wrap_plugins(members, |member| {
+            order.wrap_handlers(members, |member| {
                 let is_service_module =
                     member.listing.owner == Some(Kind::Service) && member.is_module();
                 (is_service_module && is_handler(&member.plugged.hooks))
@@ -586,9 +585,16 @@ impl Compilation<'_> {
             }
             active_plugins = order.arrange(&members);
         }
-        order.plan_modules(|name| self.artifacts.javascript_hooks(&key.namespace, name));
-        let destinations =
-            self.destinations(spec, &active_plugins, order.execution(), &inputs.modules);
+        let exported = |name: &String| self.artifacts.javascript_hooks(&key.namespace, name);
+        let modules = self.module_hooks(spec, &order).into_iter();
+        let modules: Vec<_> = modules.zip(spec.modules.iter().map(exported)).collect();
+        let shape = RouteShape {
+            handler_order: self.handler_order(inputs.plugin_owners()),
+            has_service: service.is_some(),
+            has_upstream_path: upstream_path.is_some(),
+        };
+        order.plan_stages(&active_plugins, &modules, shape);
+        let destinations = self.destinations(spec, &active_plugins, order.plan(), &inputs.modules);
         let ignores_preflights = active_plugins
             .iter()
             .any(|member| member.declares(&Behavior::IgnoresPreflights));
@@ -633,16 +639,7 @@ impl Compilation<'_> {
 
         // Assemble the stack from the inside out.
         let upstream = self.route_upstream(spec, inputs, &info);
-        let mut modules = self.module_hooks(spec, &order);
-        watch_limited_headers(&mut modules, &active_plugins);
-        let has_plugin_handler = inputs.plugin_modules.iter().any(is_handler);
-        let inside_plugins = stack::inside_plugins(
-            &modules,
-            &|name| order.module_early_response(name),
-            has_plugin_handler,
-            upstream_path.as_ref(),
-            upstream,
-        );
+        let inside_plugins = stack::service_call(&order, upstream_path.as_ref(), upstream);
         let exclusive_plugins = order.exclusive_plugins().to_vec();
         let limit = BodyLimitLayer::from_route_limit(info.max_body);
         let with_plugins = stack::route(
@@ -717,14 +714,15 @@ impl Compilation<'_> {
         plugins.iter().any(responds) || modules.iter().any(is_handler)
     }
 
-    /// Whether a plugin that usually passes requests on is configured to respond on this route.
+    /// Whether a plugin declares that it responds to some or all requests of this route.
     fn has_responding_plugin(&self, route: &Key) -> bool {
         let owners = [Key::namespace(route.namespace.as_str()), route.clone()];
         let plugins = self.artifacts.plugins_for(owners.into_iter());
-        let mut behaviors = plugins
-            .iter()
-            .flat_map(|plugin| &plugin.declared.role.behaviors);
-        behaviors.any(|(_, behavior)| *behavior == Behavior::MayRespond)
+        plugins.iter().any(|plugin| {
+            let role = &plugin.declared.role;
+            let mut behaviors = role.behaviors.iter();
+            role.always_responds || behaviors.any(|(_, behavior)| *behavior == Behavior::MayRespond)
+        })
     }
 
     fn report_missing_handler(&mut self, key: &Key, spec: &resource::Route) {

@@ -8,7 +8,7 @@
 
 use super::super::CompiledRoute;
 use super::super::compile::{Artifacts, ListedPlugin};
-use super::super::order::Reach;
+use super::super::order::{HandlerMove, Reach};
 use dgate_api::explanation::{ExplainedHooks, Explanation, Outcome};
 use dgate_api::messages::{Checked, OrderedPlugin};
 use dgate_core::Registry;
@@ -132,7 +132,7 @@ impl<'a> StackExplainer<'a> {
     /// place of the service or of the route's responder.
     pub(super) fn report(&self, route: &CompiledRoute, report: &mut Explanation) -> Option<String> {
         let mut capabilities = Capabilities::default();
-        let responder = route.order.execution().responder();
+        let responder = route.order.plan().responder();
         for (entry, instance) in self.plugin_entries(route) {
             let title = entry.title();
             if let Some(note) = entry.note() {
@@ -204,7 +204,7 @@ impl<'a> StackExplainer<'a> {
 
 const OVERRIDDEN: &str = "does not run, because only the most specific one applies";
 
-/// A plugin or module at a position of the route's compiled execution.
+/// A plugin or module at a position of the route's plan.
 #[derive(Clone, Copy)]
 struct Entry<'r> {
     route: &'r CompiledRoute,
@@ -224,8 +224,8 @@ impl Entry<'_> {
     }
 
     fn reach(self) -> Reach {
-        let stage = self.route.order.execution().stages().get(self.position);
-        stage.map_or(Reach::AllHooks, |stage| stage.reach)
+        let plan = self.route.order.plan();
+        plan.reach(self.position)
     }
 
     fn runs(self) -> bool {
@@ -237,16 +237,25 @@ impl Entry<'_> {
         let skipped = match self.reach() {
             Reach::Skipped => "does not run",
             Reach::WithoutHandler => "does not run its request handler",
-            Reach::AllHooks => {
-                let position = self.route.order.execution().overtaken_by(self.position)?;
-                let later = Self { position, ..self }.title();
-                return Some(format!(
-                    "runs its request handler after {later}, which may change the request"
-                ));
-            }
+            Reach::AllHooks => return self.move_note(),
         };
         let responder = responder_title(self.route)?;
         Some(format!("{skipped}, because {responder} responds first"))
+    }
+
+    fn move_note(self) -> Option<String> {
+        let moved = self.route.order.plan().moved_handler(self.position)?;
+        let reason = match moved.reason {
+            HandlerMove::AfterAccessControl => "request handlers follow the access control",
+            HandlerMove::Declared => "that handler belongs directly before the service",
+            HandlerMove::ReplacesService => "that handler takes the place of a service",
+            HandlerMove::Setting => "of `request_handlers: last`",
+        };
+        let position = moved.after;
+        let later = Self { position, ..self }.title();
+        Some(format!(
+            "runs its request handler after {later}, because {reason}"
+        ))
     }
 }
 
@@ -257,7 +266,7 @@ fn module_entries(route: &CompiledRoute) -> impl Iterator<Item = (Entry<'_>, &St
 }
 
 fn responder_name(route: &CompiledRoute) -> Option<&str> {
-    let position = route.order.execution().responder()?;
+    let position = route.order.plan().responder()?;
     Some(route.order.plugins().get(position)?.hooks.name())
 }
 

@@ -407,7 +407,7 @@ impl Forwarding<'_> {
             Some(template) => Some(UpstreamPathLayer::new(template).ok()?),
             None => None,
         };
-        let stack = stack::inside_plugins(&[], &|_| None, false, path.as_ref(), Some(upstream));
+        let stack = stack::service_call(&Default::default(), path.as_ref(), Some(upstream));
         let response = match stack
             .answer_in(ctx.clone(), clone_head(req))
             .now_or_never()?

@@ -11,13 +11,13 @@
 //! groups and allowed routes then decide whether the request passes.
 
 use super::constants::constants_for;
-use super::execution::{Execution, Reach};
 use super::member::{ChainMember, ConfigSummary};
+use super::plan::{Entry, Plan, Reach, RouteShape};
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::plugin::{Declarations, Input, Output};
 use dgate_core::plugin::{Behavior, Effect, GroupRule};
-use dgate_model::resource::Kind;
+use dgate_model::resource::{HandlerOrder, Kind};
 use std::sync::Arc;
 
 /// Who can use a route. The strictest level comes first.
@@ -186,15 +186,15 @@ pub(crate) struct Checks {
 
 impl Checks {
     /// Derives the checks from a route's plugins, which must be in execution order.
-    pub(crate) fn new(members: &[ChainMember<'_>], execution: &Execution) -> Self {
+    pub(crate) fn new(members: &[ChainMember<'_>], plan: &Plan) -> Self {
         let mut checks = Self {
             all: Vec::new(),
-            short_circuits: execution.responder().is_some(),
+            short_circuits: plan.responder().is_some(),
         };
         let mut client = UnauthenticatedClient::default();
-        for (position, (member, stage)) in members.iter().zip(execution.stages()).enumerate() {
-            let runs = match stage.reach {
-                Reach::AllHooks => execution.responder().is_none_or(|last| position <= last),
+        for (position, member) in members.iter().enumerate() {
+            let runs = match plan.reach(position) {
+                Reach::AllHooks => plan.responder().is_none_or(|last| position <= last),
                 Reach::WithoutHandler => member.has_request_hook || member.auth.is_some(),
                 Reach::Skipped => false,
             };
@@ -217,7 +217,10 @@ impl Checks {
 
     /// Derives the checks from plugins that do not belong to a compiled route, in the order listed.
     pub(crate) fn for_list(members: &[ChainMember<'_>]) -> Self {
-        Self::new(members, &Execution::new(members))
+        let entry = |(at, member)| Entry::from_member(member, at);
+        let entries: Vec<_> = members.iter().enumerate().map(entry).collect();
+        let route = RouteShape::with_service(HandlerOrder::Listed);
+        Self::new(members, &Plan::new(&entries, route))
     }
 
     /// Adds the route's next module, if one of its hooks can reject a request before it reaches the

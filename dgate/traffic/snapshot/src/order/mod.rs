@@ -1,12 +1,13 @@
 //! Determines the execution order of a route's plugins and modules. The compiler builds a
-//! `PluginOrder` in three steps:
+//! `PluginOrder` in four steps:
 //!
 //! 1. `new` concatenates the global, namespace, service and route plugins. *Exclusive* plugins such
 //!    as `cors` move to the front, and only their most specific instance is kept.
 //! 2. `repair` moves plugins that cannot work in their listed position, such as `acl` before
-//!    `key-auth`. It then plans the `Execution`, which says which hooks run.
+//!    `key-auth`.
 //! 3. `wrap_plugins` surrounds individual plugins with a *wrapper* (`AuthenticationObserver`), a pair of layers
 //!    that run directly before and after the plugin.
+//! 4. `plan_stages` adds the modules, and places each request handler in a `Plan`.
 //!
 //! The route stores the result for its layer stack, rollouts, request explanations and the Admin
 //! API's sandbox.
@@ -14,31 +15,33 @@
 mod checks;
 mod constants;
 mod credential_effect;
-mod execution;
+mod handler_path;
 mod hidden_client;
-mod late_headers;
 mod member;
+mod plan;
 mod plugin_problems;
 mod repair;
+mod steps;
 mod supplied_credentials;
 
 pub(crate) use checks::{AccessLevel, Check, Checks};
-pub(crate) use execution::{Execution, Reach};
 pub(crate) use hidden_client::{track_client_credentials, track_upstream_headers};
-pub(crate) use late_headers::watch_limited_headers;
 pub(crate) use member::{ChainMember, ConfigSummary, ListPosition};
+pub(crate) use plan::{Move as HandlerMove, Plan, Reach, RouteShape};
 pub(crate) use plugin_problems::{PluginProblem, find_plugin_problems};
+pub(crate) use steps::Step;
 pub(crate) use supplied_credentials::find_supplied_credentials;
 
 use constants::{ConstantCredential, constants_for};
 use dgate_core::consumer::Consumers;
-use dgate_core::hook::HookSet;
-use dgate_core::internal::hook::{EarlyResponse, plugin_with_whole_responses};
-use dgate_core::internal::pipeline::nest_layers;
+use dgate_core::hook::{HookSet, Hooks};
 use dgate_core::internal::plugin::Declarations;
+use dgate_core::layer::UpstreamPathLayer;
 use dgate_core::plugin::{AuthenticationObserver, PluginInstance};
 use dgate_core::{Pipeline, Registry};
 use dgate_model::config::PluginUse;
+use dgate_model::resource::HandlerOrder;
+use plan::Entry;
 use std::sync::Arc;
 use tower_layer::Layer;
 
@@ -51,10 +54,14 @@ pub struct PluginOrder {
     exclusive_count: usize,
     /// The number of plugins up to the last one that authenticates consumers.
     authentication_end: usize,
+    /// The index that each of the plugins had before it was moved.
+    listed_at: Box<[usize]>,
     modules: Box<[String]>,
+    module_hooks: Box<[Arc<dyn Hooks>]>,
     /// The positions of the `module/NAME` entries among the plugins.
     module_positions: Box<[usize]>,
-    execution: Execution,
+    plan: Plan,
+    handler_order: HandlerOrder,
     checks: Checks,
     /// The fixed credentials that plugins set before an authentication plugin. They are rechecked
     /// when consumers change.
@@ -62,6 +69,8 @@ pub struct PluginOrder {
     moves: Box<[Move]>,
     /// Extra layers placed directly around plugins, with each plugin's position.
     wrappers: Vec<(usize, AuthenticationObserver)>,
+    /// The same for request handlers.
+    handler_wrappers: Vec<(usize, AuthenticationObserver)>,
 }
 
 /// A plugin that does not run where it is listed.
@@ -73,48 +82,6 @@ struct Move {
     wrapper: Option<AuthenticationObserver>,
     /// The positions of the authentication plugins that this plugin was moved past.
     passed_auth_positions: Vec<usize>,
-}
-
-/// A plugin and the layers around it, combined into one tower layer.
-pub(crate) struct PluginLayer<'a> {
-    plugin: &'a PluginInstance,
-    is_module: bool,
-    /// Innermost first. An authentication plugin also gets the wrappers of plugins that were moved
-    /// after it.
-    wrappers: Vec<&'a AuthenticationObserver>,
-    early_response: Option<EarlyResponse>,
-}
-
-impl Layer<Pipeline> for PluginLayer<'_> {
-    type Service = Pipeline;
-
-    fn layer(&self, inner: Pipeline) -> Pipeline {
-        match self.early_response {
-            Some(early) => early.around(|inner| self.with_wrappers(inner), inner),
-            None => self.with_wrappers(inner),
-        }
-    }
-}
-
-impl PluginLayer<'_> {
-    fn with_wrappers(&self, mut stack: Pipeline) -> Pipeline {
-        for wrapper in &self.wrappers {
-            stack = wrapper.after.layer(stack);
-        }
-        stack = if self.is_module {
-            plugin_with_whole_responses(
-                self.plugin.hooks.clone(),
-                |inner| self.plugin.layer(inner),
-                stack,
-            )
-        } else {
-            self.plugin.layer(stack)
-        };
-        for wrapper in &self.wrappers {
-            stack = wrapper.before.layer(stack);
-        }
-        stack
-    }
 }
 
 /// The instance of an exclusive plugin that applies.
@@ -202,8 +169,11 @@ impl PluginOrder {
         }
         let last_authentication = members.iter().rposition(|member| member.sets_consumer);
         self.authentication_end = last_authentication.map_or(0, |index| index + 1);
-        self.execution = Execution::new(&members);
-        self.checks = Checks::new(&members, &self.execution);
+        let listed_at = |member: &ChainMember<'_>| {
+            let mut all = listed.iter();
+            all.position(|other| other.listing == member.listing)
+        };
+        self.listed_at = members.iter().filter_map(listed_at).collect();
         self.constants = listed
             .iter()
             .enumerate()
@@ -232,30 +202,6 @@ impl PluginOrder {
         self.plugins.iter().filter_map(find).copied().collect()
     }
 
-    /// The layers for [`Self::plugins`].
-    pub(crate) fn steps(&self) -> Vec<PluginLayer<'_>> {
-        let stages = self.execution.stages();
-        let mut steps = Vec::with_capacity(self.plugins.len());
-        for (position, plugin) in self.plugins.iter().enumerate() {
-            let moved_past = self
-                .moves
-                .iter()
-                .filter(|moved| moved.passed_auth_positions.contains(&position));
-            let mut wrappers: Vec<_> = moved_past
-                .filter_map(|moved| moved.wrapper.as_ref())
-                .collect();
-            let plugin_wrappers = self.wrappers.iter().filter(|(at, _)| *at == position);
-            wrappers.extend(plugin_wrappers.map(|(_, wrapper)| wrapper));
-            steps.push(PluginLayer {
-                plugin,
-                is_module: self.module_positions.contains(&position),
-                wrappers,
-                early_response: stages.get(position).and_then(|stage| stage.early_response),
-            });
-        }
-        steps
-    }
-
     /// Wraps each plugin in the layers that `wrapper_for` returns for it. Call this after
     /// [`Self::repair`].
     pub(crate) fn wrap_plugins(
@@ -269,15 +215,16 @@ impl PluginOrder {
         }
     }
 
-    /// Applies the plugins to a service that a module selected at runtime, except the skipped ones.
-    pub(crate) fn around_service(
-        &self,
-        service: Pipeline,
-        is_skipped: impl Fn(&PluginInstance) -> bool,
-    ) -> Pipeline {
-        let steps = self.steps();
-        let included = steps.iter().filter(|step| !is_skipped(step.plugin));
-        nest_layers(included, service, |step, inner| step.layer(inner))
+    /// Like [`Self::wrap_plugins`], for the plugins' request handlers.
+    pub(crate) fn wrap_handlers(
+        &mut self,
+        all: &[ChainMember<'_>],
+        wrapper_for: impl Fn(&ChainMember<'_>) -> Option<AuthenticationObserver>,
+    ) {
+        for (position, member) in self.arrange(all).iter().enumerate() {
+            self.handler_wrappers
+                .extend(wrapper_for(member).map(|wrapper| (position, wrapper)));
+        }
     }
 
     /// Describes where a reordered plugin runs, and why.
@@ -290,27 +237,85 @@ impl PluginOrder {
         Some(text)
     }
 
-    /// Adds the modules to the [execution](Self::execution) and the [checks](Self::checks). Call it
-    /// after [`Self::repair`].
-    pub(crate) fn plan_modules(&mut self, hooks_of: impl Fn(&str) -> HookSet) {
-        for name in &self.modules {
-            let hooks = hooks_of(name);
-            if self.execution.add_module(hooks).reach != Reach::Skipped {
-                self.checks.add_module(name, hooks);
+    /// Plans the stages, and derives the [checks](Self::checks). Call it after [`Self::repair`],
+    /// with the [running](Self::arrange) plugins. Each module comes with the hooks that its code
+    /// exports.
+    pub(crate) fn plan_stages(
+        &mut self,
+        running: &[ChainMember<'_>],
+        modules: &[(Arc<dyn Hooks>, HookSet)],
+        route: RouteShape,
+    ) {
+        let plugins = running.iter().zip(&self.listed_at);
+        let mut entries: Vec<_> = plugins
+            .map(|(member, listed_at)| Entry::from_member(member, *listed_at))
+            .collect();
+        for (hooks, exported) in modules {
+            entries.push(Entry::from_module(&**hooks, *exported, entries.len()));
+        }
+        self.plan = Plan::new(&entries, route);
+        self.handler_order = route.handler_order;
+        self.module_hooks = modules.iter().map(|(hooks, _)| hooks.clone()).collect();
+        self.checks = Checks::new(running, &self.plan);
+        if self.plan.responder().is_none() {
+            for (name, (_, exported)) in self.modules.iter().zip(modules) {
+                self.checks.add_module(name, *exported);
             }
+        }
+        if route.has_upstream_path {
+            let detect = |entry| (entry, handler_path::detect_own_path());
+            let wrappers: Vec<_> = self.handlers_before_path().map(detect).collect();
+            self.handler_wrappers.extend(wrappers);
+        }
+    }
+
+    /// The entries whose request handlers see the client's path, and may set another.
+    fn handlers_before_path(&self) -> impl Iterator<Item = usize> {
+        let stages = self.plan.stages();
+        let before = &stages[..stages.len() - self.plan.last_handlers().len()];
+        let handlers = before.iter().filter(|stage| stage.is_handler());
+        handlers
+            .map(|stage| stage.entry)
+            .filter(|entry| !self.hooks(*entry).never_authenticates())
+    }
+
+    /// Applies the route's `upstream_path`, unless a request handler has set another path.
+    pub(crate) fn with_upstream_path(&self, path: &UpstreamPathLayer, inner: Pipeline) -> Pipeline {
+        match self.handlers_before_path().next() {
+            Some(_) => handler_path::unless_own_path(path, inner),
+            None => path.layer(inner),
         }
     }
 
     /// Returns how the [plugins](Self::plugins) and then the [modules](Self::modules) run.
-    pub(crate) fn execution(&self) -> &Execution {
-        &self.execution
+    pub(crate) fn plan(&self) -> &Plan {
+        &self.plan
     }
 
-    /// Returns the wrapper for a module in the route's `modules`.
-    pub(crate) fn module_early_response(&self, name: &str) -> Option<EarlyResponse> {
-        let stages = self.execution.stages().iter().skip(self.plugins.len());
-        let mut entries = stages.zip(&self.modules);
-        entries.find_map(|(stage, module)| stage.early_response.filter(|_| module == name))
+    /// The hooks of one of the plan's entries.
+    fn hooks(&self, entry: usize) -> &Arc<dyn Hooks> {
+        match self.plugins.get(entry) {
+            Some(plugin) => &plugin.hooks,
+            None => &self.module_hooks[entry - self.plugins.len()],
+        }
+    }
+
+    /// The names of the modules and custom plugins whose request handlers run elsewhere with
+    /// `request_handlers: last` than without it.
+    pub fn order_dependent_handlers(&self) -> &[String] {
+        self.plan.order_dependent()
+    }
+
+    /// The `request_handlers` setting that applies.
+    pub fn handler_order(&self) -> HandlerOrder {
+        self.handler_order
+    }
+
+    /// The number of [steps](Self::steps) up to the hooks of the first `count` plugins.
+    pub(crate) fn step_count_for(&self, count: usize) -> usize {
+        let mut stages = self.plan.stages().iter();
+        let last = stages.rposition(|stage| stage.entry < count && !stage.is_handler());
+        last.map_or(0, |at| at + 1)
     }
 
     /// Returns the plugins and modules that control access.

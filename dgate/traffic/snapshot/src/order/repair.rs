@@ -16,7 +16,7 @@ use super::credential_effect::{CredentialEffect, credential_effect};
 use super::member::{ChainMember, ListPosition};
 use dgate_core::authenticate::{X_CONSUMER_GROUPS, X_CONSUMER_USERNAME, X_CREDENTIAL_IDENTIFIER};
 use dgate_core::internal::plugin::{FactDependency, Input};
-use dgate_core::plugin::{Effect, Fact, Login};
+use dgate_core::plugin::{Behavior, Effect, Fact, Login};
 use dgate_model::resource::Kind;
 
 /// Why a plugin has to run after a later one.
@@ -35,7 +35,8 @@ pub(super) fn repair(members: &mut Vec<ChainMember<'_>>) -> Vec<(ListPosition, S
     let mut moves = Vec::new();
     // Iterate backwards, so that plugins that move past the same plugin keep their relative order.
     for position in (0..members.len()).rev() {
-        let Some(misplacement) = misplacement(members, position) else {
+        let found = misplacement(members, position);
+        let Some(misplacement) = found.or_else(|| follow_guard(members, position)) else {
             continue;
         };
         if misplacement.may_be_intentional {
@@ -64,6 +65,23 @@ pub(super) fn repair(members: &mut Vec<ChainMember<'_>>) -> Vec<(ListPosition, S
         members.splice(span, staying.into_iter().chain(moving));
     }
     moves
+}
+
+/// Moves a transform together with an earlier guard, whose request handler runs after the access
+/// control. The guard would otherwise take the transform's values for the client's.
+fn follow_guard(members: &[ChainMember<'_>], position: usize) -> Option<Misplacement> {
+    if !members[position].declares(&Behavior::WritesForUpstream) {
+        return None;
+    }
+    let guard = members[..position]
+        .iter()
+        .rfind(|member| member.is_guard())?;
+    let mut later = position + 1..reachable_end(members, position);
+    Some(Misplacement {
+        after: later.rfind(|at| members[*at].declares_access_control())?,
+        reason: format!("it follows the request handler of `{}`", guard.name()),
+        may_be_intentional: false,
+    })
 }
 
 /// The plugins that move together, and the plugins that they move past.

@@ -113,7 +113,7 @@ fn build_forked_route(
         let steps = route.order.steps();
         let limit = BodyLimitLayer::from_route_limit(route.max_body);
         let remaining_stack = stack::route(
-            &steps[shared_count..],
+            &steps[route.order.step_count_for(shared_count)..],
             0,
             limit,
             route.inside_plugins.clone(),
@@ -138,7 +138,7 @@ fn build_forked_route(
     // Each branch has its own ping layer.
     outer.ping = None;
     let pipeline = outer.around(stack::route(
-        &live.order.steps()[..shared_count],
+        &live.order.steps()[..live.order.step_count_for(shared_count)],
         live.exclusive_plugins.len(),
         limit,
         Pipeline::of(fork),

@@ -1,0 +1,17 @@
+//! Where a request handler runs on a configured route.
+
+/// Where a plugin's `request_handler` runs on a configured route, as declared in
+/// [`Plugin::POSITION`](crate::Plugin::POSITION). The other hooks run where the plugin is listed.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Position {
+    /// Where the plugin is listed, but after the route's authentication and access control. The
+    /// handler may guard the later entries.
+    Listed,
+    /// Directly before the service, for a handler that acts on the call to it, as `mirror` does.
+    /// It guards nothing, so it is skipped if another entry responds.
+    Last,
+    /// Like `Last`, and also before each later handler that may authenticate, as `cache` does. The
+    /// plugin then sees that handler's own responses, and each request that it passes on.
+    AroundHandlers,
+}

@@ -1,0 +1,156 @@
+//! Each entry wraps the entries after it, and the moves that keep a handler behind its protection.
+
+use super::admission::{Site, admitted_by};
+use super::{ANN, Backend, configured, get};
+use serde_json::{Value, json};
+
+const TOKEN: (&str, &str) = ("x-token", "1");
+
+async fn status(site: &Site, headers: &[(&str, &str)]) -> u16 {
+    site.get("/", headers).await.status
+}
+
+#[tokio::test]
+async fn a_guard_sees_the_client_and_not_a_later_transform() {
+    let site = Site::start(&[]).await;
+    for plugins in [
+        &["token", "set-token"][..],
+        &["token", "set-token", "any-address"],
+    ] {
+        site.with_plugins(plugins).await;
+        assert_eq!(status(&site, &[]).await, 401, "{plugins:?}");
+        assert_eq!(status(&site, &[TOKEN]).await, 200, "{plugins:?}");
+    }
+}
+
+#[tokio::test]
+async fn later_entries_never_see_the_rejection_of_a_guard() {
+    let site = Site::start(&[]).await;
+    site.with_plugins(&["deny-worker", "fallback"]).await;
+    assert_eq!(status(&site, &[]).await, 403);
+
+    site.with_plugins(&["token", "one-request"]).await;
+    for (headers, expected) in [(&[][..], 401), (&[TOKEN], 200), (&[TOKEN], 429)] {
+        assert_eq!(status(&site, headers).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_handler_follows_access_control_in_any_list() {
+    let site = Site::start(&[]).await;
+    for (check, expected) in [("key-auth", 401), ("ip-restriction", 403), ("blocked", 403)] {
+        site.configure([&["function"], &[], &[check], &[]]).await;
+        assert_eq!(status(&site, &[]).await, expected, "{check}");
+    }
+}
+
+#[tokio::test]
+async fn an_entry_that_overtakes_a_guard_cannot_serve() {
+    let site = Site::start(&[]).await;
+    for plugins in [
+        ["token", "reply", "any-address"],
+        ["deny-worker", "fallback", "any-address"],
+        ["token", "fallback", "key-auth"],
+    ] {
+        site.with_plugins(&plugins).await;
+        assert_eq!(status(&site, &[]).await, 500, "{plugins:?}");
+    }
+    for (plugins, expected) in [
+        (["token", "moved", "any-address"], "moved"),
+        (["function", "idle-modifier", "any-address"], "function"),
+        (["idle-handler", "idle-response", "any-address"], "backend"),
+    ] {
+        let reply = site.with_plugins(&plugins).await.get("/", &[]).await;
+        assert_eq!(admitted_by(&reply), Some(expected), "{plugins:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_cache_hit_passes_the_entries_after_a_handler() {
+    let site = Site::start(&[]).await;
+    site.with_plugins(&["cache", "idle-handler", "two-requests"])
+        .await;
+    for expected in [200, 200, 429] {
+        assert_eq!(status(&site, &[]).await, expected);
+    }
+    assert_eq!(site.app.take_requests().len(), 1);
+}
+
+/// A gateway with one route, the services `app` and `other`, and some modules.
+async fn route_with(mut route: Value, app: &Backend, other: &Backend) -> dgate::DGate {
+    let modules = [
+        ("function", "export const requestHandler = () => 'content';"),
+        (
+            "check",
+            "export const requestModifier = (ctx) => ctx.request.headers.has('x-token') ? undefined : new Response(null, { status: 403 });",
+        ),
+        (
+            "signer",
+            "export const position = 'last';
+            export const requestHandler = (ctx) => ctx.next(ctx.request, { headers: { 'x-token': ctx.url.pathname } });",
+        ),
+        (
+            "choose",
+            "export const requestHandler = (ctx) => ctx.next(ctx.request, { service: 'other' });",
+        ),
+        (
+            "paths",
+            "export const requestHandler = (ctx) => ctx.next(new URL(ctx.url.pathname === '/old' ? '/new' : ctx.url.pathname, ctx.url));",
+        ),
+    ];
+    route["name"] = "all".into();
+    route["paths"] = json!(["/**"]);
+    let resources = json!({
+        "modules": modules.map(|(name, source)| json!({"name": name, "source": source})),
+        "services": [{"name": "app", "urls": [app.url]}, {"name": "other", "urls": [other.url]}],
+        "routes": [route],
+    });
+    configured(resources).build().await.unwrap()
+}
+
+#[tokio::test]
+async fn a_function_passes_later_checks_without_a_service_or_with_the_setting() {
+    let app = Backend::start("app").await;
+    for route in [
+        json!({"plugins": ["module/function", "module/check"]}),
+        json!({"modules": ["function", "check"]}),
+        json!({"service": "app", "request_handlers": "last", "plugins": ["module/function", "module/check"]}),
+    ] {
+        let gateway = route_with(route.clone(), &app, &app).await;
+        assert_eq!(get(&gateway, "/", &[]).await.status(), 403, "{route}");
+        assert_eq!(get(&gateway, "/", &[TOKEN]).await.body(), "content");
+    }
+}
+
+#[tokio::test]
+async fn a_last_handler_follows_later_checks_and_the_upstream_path() {
+    let app = Backend::start("app").await;
+    let plugins = ["module/signer", "module/check"];
+    let route = json!({"service": "app", "upstream_path": "/v2{request.path}", "plugins": plugins});
+    let gateway = route_with(route, &app, &app).await;
+    assert_eq!(get(&gateway, "/a", &[]).await.status(), 403);
+    assert_eq!(get(&gateway, "/a", &[TOKEN]).await.status(), 200);
+    assert_eq!(app.take_values("x-token"), ["/v2/a"]);
+}
+
+#[tokio::test]
+async fn upstream_path_applies_unless_a_handler_has_set_another_path() {
+    let app = Backend::start("app").await;
+    let route =
+        json!({"service": "app", "upstream_path": "/v2{request.path}", "modules": ["paths"]});
+    let gateway = route_with(route, &app, &app).await;
+    for (path, expected) in [("/a", "/v2/a"), ("/old", "/new")] {
+        assert_eq!(get(&gateway, path, &[]).await.body()["path"], expected);
+    }
+}
+
+#[tokio::test]
+async fn a_call_to_a_chosen_service_passes_the_later_entries() {
+    let (app, other) = (Backend::start("app").await, Backend::start("other").await);
+    let plugins = ["module/choose", "key-auth", "module/check"];
+    let gateway = route_with(json!({"service": "app", "plugins": plugins}), &app, &other).await;
+    assert_eq!(get(&gateway, "/", &[ANN]).await.status(), 403);
+    let response = get(&gateway, "/", &[ANN, TOKEN]).await;
+    assert_eq!(response.body()["backend"], "other");
+    assert!(app.take_requests().is_empty());
+}
