@@ -4,11 +4,11 @@
 //! All of them record their calls in `ctx.state`.
 
 use dgate::js::JsModule;
-use dgate::resource::{Language, Module, Permissions};
 use dgate::{
     Body, BoxError, Error, ErrorKind, Exchange, Flow, HookLayer, Interrupt, Pipeline, Plugin,
     Request, Response, Setup, Target, Upstream, plugin,
 };
+use dgate_model::resource::{Language, Module, Permissions};
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use http::request::Parts;
 use http_body_util::BodyExt;
