@@ -60,6 +60,7 @@ pub mod layer;
 
 pub mod hook;
 pub mod plugin;
+#[doc(hidden)]
 pub mod registry;
 // Used by `dgate-snapshot`.
 #[doc(hidden)]
@@ -72,6 +73,11 @@ pub mod upstream;
 
 #[doc(hidden)]
 pub mod internal;
+
+/// The functions that create a plugin from your application's state, for `Builder::plugin_with`.
+pub mod factory {
+    pub use crate::registry::{Awaited, Factory, Immediate, Mode};
+}
 
 // Re-exported at the crate root, so that the grouping directories do not appear in module paths.
 pub use context::consumer;
@@ -112,6 +118,7 @@ use wire::frames;
 use wire::headers;
 use wire::hop_by_hop;
 #[cfg(feature = "tls")]
+#[doc(hidden)]
 pub use wire::pem;
 use wire::proxy_protocol;
 use wire::trailers;
@@ -124,6 +131,7 @@ pub use hook::{Flow, Guard, HookLayer, HookSet, Hooks, Interrupt};
 pub use key::Key;
 pub use pipeline::{CompatibleService, Next, Pipeline, PipelineBuilder, PipelineLayer};
 pub use plugin::{FieldError, Plugin, Setup};
+#[doc(hidden)]
 pub use registry::Registry;
 pub use shadow::RequestCopies;
 pub use target::Target;

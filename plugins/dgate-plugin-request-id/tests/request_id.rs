@@ -1,9 +1,9 @@
-//! Tests of `request-id` through the public API: as a layer, and as an entry of a registry.
+//! Tests of `request-id` through the public API.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
 use dgate_core::exchange::Client;
-use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Registry, Request, Response, Setup};
+use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Request, Response, Setup};
 use dgate_plugin_request_id::{RequestId, RequestIdConfig};
 use http::HeaderValue;
 use serde_json::json;
@@ -74,21 +74,12 @@ async fn sends_no_id_to_the_client_without_echo() {
 
 #[test]
 fn rejects_invalid_header_names() {
-    let mut registry = Registry::default();
-    registry.add::<RequestId>();
-    let entry = registry.get("request-id").unwrap();
-    let wrong = entry.plug(json!({"header_name": "no header"}), &Setup::default());
+    let config = serde_json::from_value(json!({"header_name": "no header"})).unwrap();
+    let wrong = RequestId::new(config, &Setup::default());
     assert!(wrong.err().unwrap().to_string().contains("no header"));
 }
 
 #[test]
 fn rejects_unknown_fields() {
-    let mut registry = Registry::default();
-    registry.add::<RequestId>();
-    let entry = registry.get("request-id").unwrap();
-    assert!(
-        entry
-            .plug(json!({"header": "X-Id"}), &Setup::default())
-            .is_err()
-    );
+    assert!(serde_json::from_value::<RequestIdConfig>(json!({"header": "X-Id"})).is_err());
 }

@@ -139,6 +139,7 @@ impl Breaker {
 
     /// Creates a closed circuit breaker whose logs and metrics are labelled with the given
     /// namespace, service and endpoint.
+    #[doc(hidden)]
     pub fn named(config: BreakerConfig, names: Names) -> Self {
         Self {
             metrics: BreakerMetrics::new(names).into(),

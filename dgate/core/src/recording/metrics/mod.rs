@@ -23,8 +23,10 @@ pub(crate) use plugins::SeriesClaim;
 pub use plugins::{Counter, Gauge};
 pub use route_limit::set_max_routes;
 pub use routes::RouteMetrics;
+#[doc(hidden)]
 pub use tally::{Counts, Subject, Tally, since, tallies, tally};
 pub(crate) use watch::SrvStatus;
+#[doc(hidden)]
 pub use watch::{Seen, Watched, watch, watched};
 
 pub(crate) use fault::Fault;
