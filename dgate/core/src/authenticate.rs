@@ -81,8 +81,7 @@ impl From<Found<'_>> for AuthenticationResult {
 /// one, and the first authenticated consumer takes precedence over later ones.
 #[derive(Clone, Debug)]
 pub struct Access {
-    missing_challenge: HeaderValue,
-    invalid_challenge: HeaderValue,
+    challenge: HeaderValue,
     anonymous: Option<String>,
     consumers: Option<Arc<Consumers>>,
     scopes: Vec<String>,
@@ -93,20 +92,11 @@ impl Access {
     /// `WWW-Authenticate` header for 401 responses (RFC 9110 §11.6.1).
     pub fn new(challenge: HeaderValue) -> Self {
         Self {
-            missing_challenge: challenge.clone(),
-            invalid_challenge: challenge,
+            challenge,
             anonymous: None,
             consumers: None,
             scopes: Vec::new(),
         }
-    }
-
-    /// Sets a different challenge for invalid credentials, such as `error="invalid_token"` (RFC
-    /// 6750 §3).
-    #[doc(alias = "invalid_credentials_challenge")]
-    pub fn challenge_when_wrong(mut self, challenge: HeaderValue) -> Self {
-        self.invalid_challenge = challenge;
-        self
     }
 
     /// Accepts requests without credentials and attributes them to the named consumer. Invalid
@@ -166,18 +156,18 @@ impl Access {
                 credential,
             } => (identity, credential),
             AuthenticationResult::Wrong(reason) => {
-                return Err(unauthorized(&self.invalid_challenge).with_detail(reason));
+                return Err(unauthorized(&self.challenge).with_detail(reason));
             }
             AuthenticationResult::Missing => match &self.anonymous {
                 Some(name) => (self.anonymous_identity(ctx, name)?, None),
-                None => return Err(unauthorized(&self.missing_challenge)),
+                None => return Err(unauthorized(&self.challenge)),
             },
         };
         let route = ctx.route().map_or("", |route| &*route.name);
         let is_in_scope = identity.is_in_scopes(&self.scopes);
         if identity.is_disabled() || !is_in_scope || !identity.may_use_route(route) {
             if !is_authenticated {
-                return Err(unauthorized(&self.missing_challenge));
+                return Err(unauthorized(&self.challenge));
             }
             let detail = if identity.is_disabled() {
                 "the consumer is disabled: contact the operator of this API"
@@ -639,9 +629,8 @@ mod tests {
 
     #[test]
     fn challenges_missing_and_invalid_credentials() {
-        let invalid_challenge = HeaderValue::from_static("Key error=\"x\"");
-        let access = access().challenge_when_wrong(invalid_challenge);
-        for (key, challenge) in [(None, "Key"), (Some("k-eve"), "Key error=\"x\"")] {
+        let access = access();
+        for key in [None, Some("k-eve")] {
             let (ctx, mut headers) = empty_request();
             let proof = key.map_or(AuthenticationResult::Missing, |key| proof(&access, key));
             let error = access.admit(&ctx, &mut headers, proof).unwrap_err();
@@ -649,7 +638,7 @@ mod tests {
             let (name, value) = &error.headers()[0];
             assert_eq!(
                 (name.as_str(), value),
-                ("www-authenticate", &HeaderValue::from_static(challenge))
+                ("www-authenticate", &HeaderValue::from_static("Key"))
             );
             assert!(ctx.identity().is_none());
         }

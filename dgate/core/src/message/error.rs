@@ -9,7 +9,6 @@
 //! let error = Error::new(ErrorKind::UpstreamConnect).with_cause("connection refused");
 //! assert_eq!(error.status(), 502);
 //! assert_eq!(error.code(), "upstream_connect_failed");
-//! assert!(error.retryable());
 //! ```
 
 use super::cause::ResponseCause;
@@ -576,11 +575,6 @@ impl Error {
         };
         let causes = std::iter::successors(self.source(), |&e| e.source());
         self.unsent() && causes.filter_map(|e| e.downcast_ref()).any(is_exhausted)
-    }
-
-    /// Returns whether a retry could succeed, assuming that the request is safe to send twice.
-    pub fn retryable(&self) -> bool {
-        self.unsent() || self.0.kind.is_unanswered()
     }
 }
 

@@ -109,16 +109,12 @@ impl HeaderOperations {
         self.apply_operations(None, headers, false);
     }
 
-    /// Applies the operations to a 304 response. `add` and `append` do not create headers there,
+    /// Applies the operations, filling in placeholders from the exchange. If a value renders as
+    /// empty, the header is not added, and `replace` and `set` remove it.
+    ///
+    /// Set `is_not_modified` for a 304 response. `add` and `append` do not create headers there,
     /// because these would overwrite the values in the client's cached response (RFC 9111 §3.2).
     /// `Set-Cookie` is exempt because it is not cached.
-    pub fn apply_to_not_modified(&self, headers: &mut HeaderMap) {
-        self.apply_operations(None, headers, true);
-    }
-
-    /// Applies the operations, filling in placeholders from the exchange. Set `is_not_modified` for
-    /// a 304 response. If a value renders as empty, the header is not added, and `replace` and
-    /// `set` remove it.
     pub fn apply_for(&self, ctx: &Exchange, headers: &mut HeaderMap, is_not_modified: bool) {
         self.apply_operations(Some(ctx), headers, is_not_modified);
     }

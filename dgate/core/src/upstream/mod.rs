@@ -230,19 +230,8 @@ impl Upstream {
         self.answer_in(ctx, req)
     }
 
-    /// Like [`Self::send_to`], but if the target switches protocols, tunnels the connection to the
-    /// downstream client of the exchange `client`.
-    pub fn upgrade_to(
-        &self,
-        target: Target,
-        req: Request,
-        client: Exchange,
-    ) -> BoxFuture<Result<Response, BoxError>> {
-        self.upgrade_in(Exchange::new(Client::default()), target, req, client)
-    }
-
-    /// Like [`Self::upgrade_to`], but uses a new exchange that the caller provides. Used by
-    /// `dgate-js`.
+    /// Like [`Self::send_in`], but if the target switches protocols, tunnels the connection to the
+    /// downstream client of the exchange `client`. Used by `dgate-js`.
     #[doc(hidden)]
     pub fn upgrade_in(
         &self,

@@ -52,18 +52,6 @@ impl Control {
         self.rollback_with(to, author, message, &Options::default())
     }
 
-    /// Returns the changes that [`Self::rollback`] would make, without committing them.
-    ///
-    /// # Errors
-    /// As for [`Self::rollback`].
-    pub fn try_rollback(&self, to: u64) -> Result<Applied, Rejection> {
-        let options = Options {
-            dry_run: true,
-            ..Options::default()
-        };
-        self.rollback_with(to, "", "", &options)
-    }
-
     /// Like [`Self::rollback`], but supports preconditions and dry runs.
     // Internal API for `dgate-admin`.
     #[doc(hidden)]

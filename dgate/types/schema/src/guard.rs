@@ -57,16 +57,6 @@ impl GuardedValidator {
 }
 
 impl<F: Json> GuardedValidator<F> {
-    /// Like [`GuardedValidator::new`], for values that are not a `serde_json::Value`. Their
-    /// `Array::is_unique` should call [`are_items_unique`](crate::are_items_unique).
-    ///
-    /// # Errors
-    /// Returns a message with the error's location if the schema is invalid.
-    pub fn for_representation(schema: &Value, formats: bool) -> Result<Self, String> {
-        Self::with_options(jsonschema::options_for(), schema, formats)
-            .map_err(|error| error.to_string())
-    }
-
     pub(crate) fn with_options(
         options: Options<F>,
         schema: &Value,

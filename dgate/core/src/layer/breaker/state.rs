@@ -532,12 +532,6 @@ impl Permit {
         }
         Some(breaker)
     }
-
-    /// Records the result of the call as [`Breaker::classify`] classifies it.
-    pub fn end_with(self, result: Result<StatusCode, &Error>) {
-        let failed = self.breaker.as_deref().and_then(|b| b.classify(result));
-        self.end(failed);
-    }
 }
 
 impl Drop for Permit {

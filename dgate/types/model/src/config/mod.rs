@@ -178,15 +178,6 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Returns the configuration used when no file is found: the defaults, with storage in
-    /// `.dgate`.
-    pub fn default_for_no_file() -> Self {
-        Self {
-            storage: Some(StorageConfig::default()),
-            ..Self::default()
-        }
-    }
-
     /// Validates a tree and converts it to a configuration.
     ///
     /// # Errors

@@ -25,7 +25,11 @@ proxy:
 admin: { listen: "127.0.0.1:9080", auth: { type: none }, allow: [], watch_only: false, max_body: 64MiB }
 resources: null
 "#;
-    assert_eq!(read(text).unwrap(), Config::default_for_no_file());
+    let defaults = Config {
+        storage: Some(Default::default()),
+        ..Config::default()
+    };
+    assert_eq!(read(text).unwrap(), defaults);
     assert_eq!(read("version: 1\n").unwrap(), Config::default());
 }
 

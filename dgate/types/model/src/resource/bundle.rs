@@ -113,20 +113,6 @@ fn pointer(kind: Kind, index: usize) -> String {
     format!("/{}/{index}", kind.plural())
 }
 
-/// Writes resources as a bundle.
-pub fn write_bundle<'a>(specs: impl Iterator<Item = &'a Spec>) -> Json {
-    let mut bundle = Map::new();
-    for spec in specs {
-        let list = bundle
-            .entry(spec.key().kind.plural())
-            .or_insert_with(|| json!([]));
-        if let Json::Array(items) = list {
-            items.push(spec.to_json_with_assets());
-        }
-    }
-    Json::Object(bundle)
-}
-
 /// The JSON Schema of a bundle.
 pub fn schema() -> Json {
     let lists: Map<String, Json> = Kind::EVERY

@@ -48,7 +48,7 @@ pub use assets::{
     RunWorkerFirst,
 };
 pub use bundle::read_json_bundle;
-pub use bundle::{Bundle, read_bundle, schema as bundle_schema, write_bundle};
+pub use bundle::{Bundle, read_bundle, schema as bundle_schema};
 pub use check::MethodError;
 pub use check::{method, protocol};
 pub use collection::{Collection, OnRestore, Visibility};

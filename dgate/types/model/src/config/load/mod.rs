@@ -90,8 +90,8 @@ pub struct Loaded {
 
 /// Finds and loads the configuration. The first existing one of these is used: `explicit`
 /// (`--config`), the file in `DGATE_CONFIG`, `dgate.{yaml,yml,json,toml}` in the directory `cwd`,
-/// and `/etc/dgate/dgate.yaml`. Without a file, this returns [`Config::default_for_no_file`].
-/// Environment variables override fields.
+/// and `/etc/dgate/dgate.yaml`. Without a file, this returns the defaults, with storage in
+/// `.dgate`. Environment variables override fields.
 ///
 /// An empty `cwd` means the working directory, and keeps file names in messages short.
 ///

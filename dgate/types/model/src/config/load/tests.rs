@@ -99,7 +99,11 @@ fn finds_the_file_in_order() {
 fn uses_defaults_without_a_file() {
     let dir = Dir::new(&[]);
     let loaded = dir.load(None, &[]).unwrap();
-    assert_eq!(loaded.config, Config::default_for_no_file());
+    let defaults = Config {
+        storage: Some(Default::default()),
+        ..Config::default()
+    };
+    assert_eq!(loaded.config, defaults);
     assert_eq!(loaded.source, None);
     let env = [
         ("DGATE_PROXY__LISTEN", r#"["127.0.0.1:7001"]"#),
@@ -107,7 +111,7 @@ fn uses_defaults_without_a_file() {
     ];
     let loaded = dir.load(None, &env).unwrap();
     assert_eq!(port(&loaded), 7001);
-    assert_eq!(loaded.config.storage, Config::default_for_no_file().storage);
+    assert_eq!(loaded.config.storage, defaults.storage);
     assert_eq!(
         dir.load(None, &[("DGATE_STORAGE", "null")])
             .unwrap()
