@@ -333,11 +333,11 @@ api:
     lister=(--quiet --locked --manifest-path tests/api/Cargo.toml --target-dir "$target/api")
     cargo fmt --check --manifest-path tests/api/Cargo.toml
     cargo clippy "${lister[@]}" -- -D warnings
-    rm -rf "$target"/doc/dgate*.json "$target/doc/shown" "$target/api/lists"
+    rm -rf "$target"/doc/dgate*.json "$target/api/lists"
     # --examples turns on the features of the tests, so the crates that clippy has checked are reused.
     RUSTDOC=$PWD/tests/api/rustdoc RUSTDOCFLAGS="-D warnings -Z unstable-options --output-format json" \
         RUSTC_WORKSPACE_WRAPPER=$PWD/tests/api/clippy cargo doc --quiet --workspace --lib --examples --no-deps --locked
-    public=(dgate dgate_core dgate_macros dgate_typescript $(basename -a plugins/dgate-plugin-* | tr - _))
+    public=(dgate dgate_core dgate_macros $(basename -a plugins/dgate-plugin-* | tr - _))
     cargo run "${lister[@]}" -- "$target/doc" "$target/api/lists" "${public[@]}"
     if [ -n "${DGATE_BLESS:-}" ]; then rm -rf tests/golden/api && cp -r "$target/api/lists" tests/golden/api; fi
     diff --recursive --unified=0 --new-file tests/golden/api "$target/api/lists" || {

@@ -3,9 +3,6 @@
 //!
 //! The other crates in `JSON_FOLDER` are internal. Their items are listed only where one of the
 //! named crates re-exports them.
-//!
-//! `JSON_FOLDER/shown` contains the crates that hide released items, as readers see them. `shown.rs`
-//! checks that view.
 
 mod merge;
 mod shown;
@@ -26,9 +23,6 @@ const AUTO_TRAITS: [&str; 5] = ["Send", "Sync", "Unpin", "UnwindSafe", "RefUnwin
 
 /// Auto traits and markers that stable Rust cannot name.
 const UNSTABLE_TRAITS: [&str; 3] = ["Freeze", "UnsafeUnpin", "StructuralPartialEq"];
-
-/// The crates that hide released items. `tests/api/rustdoc` documents each of them twice.
-const HIDING_CRATES: [&str; 2] = ["dgate", "dgate_core"];
 
 fn main() -> ExitCode {
     let Err(error) = write_lists() else {
@@ -55,14 +49,7 @@ fn write_lists() -> Result<()> {
 
 /// Merges all crates as their documentation shows them.
 fn shown_view(folder: &Path, public_crates: &[String]) -> Result<Document> {
-    let read = |name: &str| {
-        let view = if HIDING_CRATES.contains(&name) {
-            "shown"
-        } else {
-            ""
-        };
-        Document::read(&folder.join(view).join(name).with_extension("json"))
-    };
+    let read = |name: &str| Document::read(&folder.join(name).with_extension("json"));
     let mut document = read(shown::MAIN_CRATE)?;
     let mut others: BTreeSet<_> = document.dependencies().collect();
     others.extend(public_crates.iter().cloned());

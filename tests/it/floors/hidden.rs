@@ -8,8 +8,6 @@ use super::paths::{blanked, is_word, use_tree, without_tests, words};
 use super::{Module, assert_none, relative_path, root, sources, text_of};
 
 const DOC_HIDDEN: &str = "#[doc(hidden)]";
-/// Hides a released item that neither applications nor plugins need.
-const HIDDEN_UNLESS_FULL_API: &str = "#[cfg_attr(not(dgate_full_api), doc(hidden))]";
 
 /// A hidden item, by the way in which code refers to it.
 #[derive(Debug, PartialEq)]
@@ -58,7 +56,7 @@ fn hidden_in(text: &str) -> Vec<Hidden> {
     if !text.contains("hidden)") {
         return items;
     }
-    let code = blanked(text).replace(HIDDEN_UNLESS_FULL_API, DOC_HIDDEN);
+    let code = blanked(text);
     assert_eq!(
         code.matches("doc(hidden").count(),
         code.matches(DOC_HIDDEN).count(),
@@ -167,7 +165,7 @@ fn check_detects_exactly_the_uses_of_hidden_items() {
 pub mod internal;
 #[doc(hidden)]
 pub use span::{sample, begin as start};
-#[cfg_attr(not(dgate_full_api), doc(hidden))]
+#[doc(hidden)]
 pub struct Observer;
 pub struct Client {
     #[doc(hidden)]

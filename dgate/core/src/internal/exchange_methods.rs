@@ -1,11 +1,13 @@
 //! Exposes crate-private [`Exchange`] methods to DGate's other internal crates through an extension
 //! trait.
 
+use crate::body::Request;
 use crate::exchange::authentication::SuppliedCredential;
 use crate::exchange::locals::Locals;
 use crate::exchange::original_path::OriginalPath;
 use crate::exchange::{Exchange, Params, RouteInfo};
 use http::HeaderMap;
+use hyper::upgrade::OnUpgrade;
 use parking_lot::MutexGuard;
 use std::sync::Arc;
 
@@ -34,9 +36,12 @@ macro_rules! define_exchange_internals {
 
 define_exchange_internals! {
     // For the gateway.
+    fn adopt_upgrade(&self, req: &mut Request);
     fn detect_client_close(&self);
     fn set_max_body(&self, bytes: u64);
+    fn set_revision(&self, revision: u64);
     fn set_searched_namespace(&self, namespace: Arc<str>);
+    fn take_upgrade(&self) -> Option<OnUpgrade>;
 
     // For the router.
     fn consumers_may_use_route(&self, name: &str) -> bool;
@@ -50,6 +55,7 @@ define_exchange_internals! {
     fn suspend_verification(&self, credential: Arc<SuppliedCredential>);
 
     // For module hooks.
+    fn candidate_id(&self) -> Option<u64>;
     fn locals(&self) -> MutexGuard<'_, Locals>;
     fn remove_credentials_of_other_calls(&self, headers: &mut HeaderMap);
     fn request_locals(&self) -> MutexGuard<'_, Locals>;

@@ -34,7 +34,7 @@ pub mod exchange {
     pub use crate::exchange::features::completion::{CompletionHooks, TunnelToken};
     pub use crate::exchange::features::consumer_metrics::ConsumerCount;
     pub use crate::exchange::features::log_fields::CustomFields;
-    pub use crate::exchange::features::observer::{Observers, RoutedCall};
+    pub use crate::exchange::features::observer::{Observer, Observers, RoutedCall};
     pub use crate::exchange::features::redaction::{redact, redact_credentials};
     pub use crate::exchange::features::shadow::{Background, Shadow};
     pub use crate::exchange::features::side_call::{EntryId, SideCallOrigin};
@@ -149,6 +149,7 @@ pub mod upstream {
     };
     pub use crate::upstream::client::{HttpsProxy, InvalidProxy, ProxySettings};
     pub use crate::upstream::client::{RelayEnd, RelaySummary, SwitchedConnection, WebSocketLog};
+    pub use crate::upstream::client::{SIDE_THREADS, enter_worker};
     pub use crate::upstream::config::TlsFields;
     pub use crate::upstream::endpoint::Resolvers;
     pub use crate::upstream::forward::{AssignedHeader, ClientHeaders, CookieRules, HeaderSetter};

@@ -42,8 +42,6 @@ pub use crate::key::request_key::HashKeyError;
 pub use builder::UpstreamBuilder;
 pub(crate) use client::Dialer;
 pub use client::{Resolve, Resolved, TunnelGuard, set_workers, worker, workers};
-#[cfg_attr(not(dgate_full_api), doc(hidden))]
-pub use client::{SIDE_THREADS, enter_worker};
 pub(crate) use config::TlsFields;
 pub use config::{
     ConnectionsConfig, HeaderCase, Protocol, ProxyProtocol, TimeoutsConfig, TlsConfig,

@@ -7,6 +7,7 @@ use super::nesting::{WithoutPrefix, mark_reported, restore_prefix};
 use super::settings::Settings;
 use super::{ResponseFuture, begin_access_record, ingress, trailers};
 use dgate_core::error::catch_panic;
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::NestPrefix;
 use dgate_core::internal::placeholder::record_original_uri;
 use dgate_core::layer::rewrite::StripPrefixLayer;
@@ -125,7 +126,7 @@ impl Adapter {
     ) -> ResponseFuture {
         let checked = ingress::check(&req, &self.settings, false).and(prefix);
         // An exchange created by an outer layer has no client information, so replace it.
-        if let Some(upgrade) = Exchange::of(&req).and_then(Exchange::take_upgrade) {
+        if let Some(upgrade) = Exchange::of(&req).and_then(ExchangeInternals::take_upgrade) {
             req.extensions_mut().insert(upgrade);
         }
         let host = ingress::request_host(&req);

@@ -95,8 +95,8 @@ use acceptor::{
     Accepted, Address, Balancer, ConnectionInbox, ConnectionLimiter, Listener, SocketFile,
 };
 use dgate_core::internal::gateway::GatewayContext;
+use dgate_core::internal::upstream;
 use dgate_core::internal::write_batching::{self, BatchedStream};
-use dgate_core::upstream;
 use dgate_model::StartError;
 use dgate_model::config::ListenAddr;
 #[cfg(feature = "tls")]

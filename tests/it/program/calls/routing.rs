@@ -3,15 +3,9 @@
 
 use super::{ANN, Backend, configured, get};
 use axum::middleware::{Next, from_fn};
-use dgate::exchange::Observer;
-use dgate::metrics::RouteMetrics;
-use dgate::{Body, DGate, ErrorKind, Exchange, Request, Response};
-use dgate_tests::client;
-use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate::{Body, DGate, Exchange, Request, Response};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
-use tower::util::MapRequestLayer;
 
 /// Routes the request, and then a copy with the path in `x-then`, or both concurrently if
 /// `x-concurrent` is `true`. Returns the copy's response, with the matched route in `x-route`.
@@ -144,49 +138,6 @@ async fn key_hidden_from_upstream_authenticates_both_calls() {
         // Neither call forwards the key.
         assert_eq!(app.take_values("apikey"), ["", ""]);
     }
-}
-
-/// An observer that counts responses.
-#[derive(Clone, Default)]
-struct CountResponses(Arc<AtomicU32>);
-
-impl Observer for CountResponses {
-    fn responded(&self, _: &mut Response, _: Option<ErrorKind>) {
-        self.0.fetch_add(1, SeqCst);
-    }
-    fn module_limit(&self) {}
-    fn ended(&self, _: Option<ErrorKind>) {}
-    fn candidate(&self) -> Option<(u64, &RouteMetrics)> {
-        None
-    }
-}
-
-#[tokio::test]
-async fn application_observer_coexists_with_rollout() {
-    let live = Backend::start("live").await;
-    let candidate = Backend::start("candidate").await;
-    let responses = CountResponses::default();
-    let observer = responses.clone();
-    let observe = MapRequestLayer::new(move |mut req: Request| {
-        Exchange::ensure(&mut req).set_observer(observer.clone());
-        req
-    });
-    let gateway = TestGateway::serving(DGate::builder().layer(observe));
-    gateway.apply(proxy_to(&live.url)).await;
-    let changes = json!({"services": proxy_to(&candidate.url)["services"]});
-    let rollout = json!({"namespace": "default", "changes": changes, "steps": ["50%"], "interval": "10m", "sticky": "none"});
-    gateway
-        .admin("POST", "/api/v1/rollout", Some(rollout))
-        .await;
-    let mut candidate_responses = 0;
-    for _ in 0..40 {
-        let reply = client::get(gateway.addr(), "/").await;
-        candidate_responses += usize::from(reply.header("x-dgate-rollout").is_some());
-    }
-    // The rollout has marked each response of the candidate, and the observer has seen all responses.
-    assert_ne!(candidate_responses, 0);
-    assert_eq!(candidate_responses, candidate.take_requests().len());
-    assert_eq!(responses.0.load(SeqCst), 40);
 }
 
 #[test]

@@ -215,8 +215,7 @@ impl Exchange {
     }
 
     /// Sets the number of the current attempt.
-    #[cfg_attr(not(dgate_full_api), doc(hidden))]
-    pub fn set_attempt(&self, attempt: u32) {
+    pub(crate) fn set_attempt(&self, attempt: u32) {
         self.0.call.attempt.store(attempt, Relaxed);
         self.report(|results| results.attempt.store(attempt, Relaxed));
     }

@@ -64,7 +64,6 @@ pub use features::deadline::ResponseDeadline;
 pub use features::fallbacks::Fallbacks;
 pub use features::log_fields::LogFieldError;
 pub(crate) use features::log_fields::LogFields;
-pub use features::observer::Observer;
 pub use features::selection_inputs::SelectionInputs;
 pub use features::usage::{TokenUsage, UsageMeter, UsagePayer, is_free_of_tokens};
 pub use id::random_id;
@@ -563,8 +562,7 @@ impl Exchange {
 impl Exchange {
     /// Takes ownership of a request's pending protocol upgrade without attaching the exchange to
     /// the request.
-    #[cfg_attr(not(dgate_full_api), doc(hidden))]
-    pub fn adopt_upgrade(&self, req: &mut Request) {
+    pub(crate) fn adopt_upgrade(&self, req: &mut Request) {
         let extensions = req.extensions_mut();
         if !extensions.is_empty()
             && let Some(upgrade) = extensions.remove::<OnUpgrade>()
@@ -574,14 +572,12 @@ impl Exchange {
     }
 
     /// Takes the client's side of a pending upgrade. Only the upstream client calls it.
-    #[cfg_attr(not(dgate_full_api), doc(hidden))]
-    pub fn take_upgrade(&self) -> Option<OnUpgrade> {
+    pub(crate) fn take_upgrade(&self) -> Option<OnUpgrade> {
         self.request().upgrade.take()
     }
 
     /// Records the configuration revision that serves this request.
-    #[cfg_attr(not(dgate_full_api), doc(hidden))]
-    pub fn set_revision(&self, revision: u64) {
+    pub(crate) fn set_revision(&self, revision: u64) {
         self.request().revision.store(revision, Relaxed);
     }
 

@@ -44,8 +44,7 @@ impl Exchange {
     }
 
     /// Removes and returns the target that was set for this call.
-    #[cfg_attr(not(dgate_full_api), doc(hidden))]
-    pub fn take_target(&self) -> Option<Target> {
+    pub(crate) fn take_target(&self) -> Option<Target> {
         self.0.call.target.take()
     }
 

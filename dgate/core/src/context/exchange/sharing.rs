@@ -116,8 +116,7 @@ impl Exchange {
     }
 
     /// Returns the rollout's ID if a rollout's candidate configuration serves this request.
-    #[cfg_attr(not(dgate_full_api), doc(hidden))]
-    pub fn candidate_id(&self) -> Option<u64> {
+    pub(crate) fn candidate_id(&self) -> Option<u64> {
         Some(self.observer()?.candidate()?.0)
     }
 

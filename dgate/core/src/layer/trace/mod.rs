@@ -32,7 +32,6 @@ use crate::error::{Error, ErrorKind, catch_panic, chain};
 use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::features::consumer_metrics::ConsumerCount;
 use crate::exchange::features::live_trace;
-use crate::exchange::features::observer::Observers;
 use crate::exchange::features::spans;
 use crate::exchange::{CallLog, CallRecord, Cancellation, RespondedBy};
 use crate::exchange::{Client, Exchange, ExchangeId, ResponseEnd, carries_trace, random_u128};
@@ -444,9 +443,9 @@ impl Record {
             let error = self.replaced_error.or(error);
             UnexplainedDrops::conclude_with(&self.ctx, response.status(), error);
         }
-        Observers::notify(&self.ctx, |observer| {
-            observer.responded(&mut response, error)
-        });
+        if let Some(observer) = self.ctx.observer() {
+            observer.responded(&mut response, error);
+        }
         match self.grpc_client {
             None => self.attach_to_body(response, error),
             Some(grpc_client) => self.attach_to_grpc_body(grpc_client, response, error),
@@ -648,7 +647,7 @@ impl Record {
         let route = ctx.route();
         let mut candidate = None;
         if let Some(observer) = ctx.observer() {
-            Observers::notify(ctx, |observer| observer.ended(error));
+            observer.ended(error);
             candidate = observer.candidate();
         }
         let (rollout, candidate_metrics) = candidate.unzip();

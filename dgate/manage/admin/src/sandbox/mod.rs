@@ -19,6 +19,7 @@ use dgate_api::messages::{TrialConsumer, TrialMode, Tried, TriedResponse};
 use dgate_control::{Control, ModuleStores};
 use dgate_core::error::catch_panic;
 use dgate_core::exchange::{Client, ClientTls, PublicAddress};
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::layer::trace;
 use dgate_core::reply::problem_exposed;
 use dgate_core::{Error, Exchange, Pipeline, Request, Response};

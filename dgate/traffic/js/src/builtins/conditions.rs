@@ -7,6 +7,7 @@ use crate::engine::text::Text;
 use crate::engine::vm::vm;
 use dgate_core::Exchange;
 use dgate_core::condition::Severity;
+use dgate_core::internal::ExchangeInternals;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Object, Result, Value};
 use std::time::Duration;

@@ -4,6 +4,7 @@
 use crate::engine::custom_metrics::{CustomSeries, Measurement, MeasurementSource, MetricKind};
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::metrics::MAX_BOUNDS;
 use dgate_core::metrics::BUCKETS;
 use rquickjs::convert::List;

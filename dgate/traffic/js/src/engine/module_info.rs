@@ -14,6 +14,7 @@ use super::services::Services;
 use super::source_maps::SourceMaps;
 use super::warnings::Warnings;
 use super::websockets::ModuleSockets;
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::Observers;
 use dgate_core::internal::exchange::Shadow;
 use dgate_core::internal::exchange::live_trace;
@@ -272,7 +273,7 @@ impl ModuleInfo {
     ) {
         let (kind, text, stack) = match failure {
             Failure::Limit(limit) => {
-                Observers::notify(exchange, |observer| observer.module_limit());
+                Observers::report_module_limit(exchange);
                 if !exchange.is_shadow() {
                     self.metrics.exceeded(*limit);
                 }

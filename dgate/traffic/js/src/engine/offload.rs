@@ -5,7 +5,8 @@
 //! kernel stops the workers too, for up to 100 ms. These jobs therefore sleep while the process
 //! exceeds the limit. Without a quota, the process cannot exceed its cores, so they never sleep.
 
-use dgate_core::upstream::{enter_worker, worker};
+use dgate_core::internal::upstream::enter_worker;
+use dgate_core::upstream::worker;
 use dgate_model::worker::offloaded::OffloadedTime;
 use rustix::time::{ClockId, clock_gettime};
 use std::cell::RefCell;

@@ -2,7 +2,8 @@
 //! block a worker.
 
 use super::failure::{Failure, Limit};
-use dgate_core::upstream::{SIDE_THREADS, enter_worker, workers};
+use dgate_core::internal::upstream::{SIDE_THREADS, enter_worker};
+use dgate_core::upstream::workers;
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};

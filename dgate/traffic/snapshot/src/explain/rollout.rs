@@ -7,7 +7,7 @@ use super::super::split::Split;
 use super::super::{Resolved, Site, Snapshot};
 use super::{RequestToExplain, clone_head};
 use dgate_api::explanation::{ExplainedRollout, Explanation};
-use dgate_core::exchange::Observer;
+use dgate_core::internal::exchange::Observer;
 use dgate_core::internal::exchange::Observers;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::upstream::HashKey;

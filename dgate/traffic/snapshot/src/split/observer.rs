@@ -9,7 +9,7 @@ use super::counters::{CountedRequest, InFlightId};
 use super::pairing::{FaultClassifier, RoutePair};
 use super::uses::{RequestEnding, RequestUses};
 use super::{CompiledRoute, Split, grpc, route_id, stopwatch};
-use dgate_core::exchange::Observer;
+use dgate_core::internal::exchange::Observer;
 use dgate_core::internal::exchange::{Observers, UseRecorder};
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::shadow::Outcome;
