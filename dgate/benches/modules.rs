@@ -4,12 +4,14 @@
 //! Run it with `cargo bench -p dgate --bench modules`; a name after `--` selects benchmarks.
 
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
+use dgate::config::Node;
 use dgate::control::{ChangeSet, Options};
 use dgate::exchange::Client;
 use dgate::js::JsModule;
-use dgate::resource::{Isolation, Language, Module, Spec};
+use dgate::resource::read_bundle;
 use dgate::{Body, DGate, Exchange, HookLayer, Hooks, Pipeline, Request, Response};
 use http_body_util::BodyExt;
+use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::hint::black_box;
 use std::time::Duration;
@@ -26,12 +28,17 @@ fn request(body: impl Into<Body>) -> Request {
         .expect("a valid request")
 }
 
-fn module(source: &str) -> Module {
-    Module::new("default", "bench", Language::JavaScript, source)
+fn module(source: &str) -> Value {
+    json!({"name": "bench", "language": "javascript", "source": source})
 }
 
-fn compiled(module: &Module) -> JsModule {
-    JsModule::compile(&module.name, std::slice::from_ref(module)).expect("a valid module")
+fn compiled(module: &Value) -> JsModule {
+    let definition = serde_json::from_value(module.clone()).expect("a module's fields");
+    JsModule::compile("bench", &[definition]).expect("a valid module")
+}
+
+fn change(resources: &Value) -> ChangeSet {
+    ChangeSet::bundle(read_bundle(&Node::from_json(resources)).expect("valid resources"))
 }
 
 fn exchange() -> Exchange {
@@ -146,7 +153,7 @@ const HELLO: &str = "export const requestHandler = () => 'hello';";
 fn engines(c: &mut Criterion) {
     let rt = runtime();
     let mut isolated = module(HELLO);
-    isolated.isolation = Isolation::Request;
+    isolated["isolation"] = "request".into();
     let isolated = compiled(&isolated);
     c.bench_function("engine/created, called and dropped", |b| {
         b.iter(|| {
@@ -158,11 +165,10 @@ fn engines(c: &mut Criterion) {
     let gateway = rt
         .block_on(DGate::builder().build())
         .expect("an empty configuration is valid");
-    let namespace = serde_json::from_str(r#"{ "name": "default" }"#).expect("a valid namespace");
     gateway
         .control()
         .apply(
-            ChangeSet::put(Spec::Namespace(namespace)),
+            change(&json!({"namespaces": [{"name": "default"}]})),
             &Options::default(),
         )
         .expect("the namespace is new");
@@ -171,7 +177,7 @@ fn engines(c: &mut Criterion) {
         b.iter_batched(
             || {
                 n += 1;
-                ChangeSet::put(Spec::Module(Box::new(module(&format!("{HELLO} // {n}")))))
+                change(&json!({"modules": [module(&format!("{HELLO} // {n}"))]}))
             },
             |change| {
                 gateway

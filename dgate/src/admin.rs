@@ -3,7 +3,6 @@
 
 pub use dgate_admin::Running;
 pub use dgate_program::{Admin, openapi};
-pub use dgate_telemetry::metrics::Metrics;
 #[cfg(feature = "cli")]
 pub use dgate_telemetry::ring::LogLayer;
 pub use dgate_telemetry::ring::LogRing;

@@ -17,15 +17,14 @@
 //!     "routes": [{ "name": "sale", "paths": ["/sale/**"], "service": "shop" }],
 //! }));
 //! let bundle = read_bundle(&resources).map_err(|errors| ConfigError::invalid(None, errors))?;
-//! let control = gateway.control().clone();
+//! let control = gateway.control();
 //! // `apply` blocks while it compiles and stores the change.
 //! tokio::task::spawn_blocking(move || control.apply(ChangeSet::bundle(bundle), &Options::default())).await??;
 //! gateway.wait().await?;
 //! # Ok(()) }
 //! ```
 
-pub use dgate_control::Control;
-pub use dgate_ledger::{
-    Applied, Change, ChangeSet, Changed, Codec, Ledger, LedgerError, Op, Options, Rejection,
-    Revision, Unreadable,
-};
+pub use dgate_ledger::{Change, LedgerError, Rejection, Unreadable};
+pub use dgate_model::problem::Warning;
+pub use dgate_program::control::{Applied, ChangeSet, Control, Options};
+pub use dgate_store::StoreError;

@@ -14,7 +14,4 @@
 //! [`JsModule::plugin`] creates the layer of a `module/NAME` entry, which has a configuration and
 //! can authenticate requests.
 
-pub use dgate_js::{
-    Document, Engine, Fault, JsModule, Limit, LoadError, MemorySecrets, MemoryState, Modules, Page,
-    Query, SecretStore, Source, StateStore, StoreError, TYPES,
-};
+pub use dgate_js::{Fault, JsModule, LoadError, ModuleDefinition, TYPES};

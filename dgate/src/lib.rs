@@ -117,7 +117,9 @@
 //!
 //! # Configuration structs
 //!
-//! Configuration structs are non-exhaustive, so you cannot write them as literals. Start from
+//! A gateway takes its configuration and its resources as YAML or JSON: see [`config`] and
+//! [`control`]. Layers, upstreams and plugins have configuration structs, which are
+//! non-exhaustive, so you cannot write them as literals. Start from
 //! `default()` or `new` and chain methods, which take a [`std::time::Duration`]. For a setting
 //! without a method, assign the field, or deserialize the struct from the form that it has in a
 //! configuration file. This works for plugin configurations too.
@@ -218,13 +220,9 @@ pub mod for_axum;
 #[cfg(feature = "js")]
 pub mod js;
 pub mod resource;
-pub mod server;
-pub mod snapshot;
-pub mod store;
 
 #[cfg(feature = "admin")]
 pub use admin::Admin;
-pub use dgate_gateway::Settings;
 pub use dgate_model::StartError;
 pub use dgate_program::{Builder, DGate, Result, RouteMatch, RunningGateway, Server};
 #[cfg(feature = "tls")]

@@ -108,3 +108,9 @@ async fn metric(gateway: &TestGateway, name: &str, words: &[&str]) -> f64 {
         .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
         .sum()
 }
+
+/// Compiles a module as an application does, outside a gateway.
+fn compile_alone(module: &dgate_model::resource::Module) -> dgate::js::JsModule {
+    let definition = serde_json::from_value(serde_json::json!(module)).unwrap();
+    dgate::js::JsModule::compile(&module.name, &[definition]).unwrap()
+}

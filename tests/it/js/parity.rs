@@ -3,7 +3,7 @@
 //!
 //! All of them record their calls in `ctx.state`.
 
-use dgate::js::JsModule;
+use super::compile_alone;
 use dgate::{
     Body, BoxError, Error, ErrorKind, Exchange, Flow, HookLayer, Interrupt, Pipeline, Plugin,
     Request, Response, Setup, Target, Upstream, plugin,
@@ -227,7 +227,7 @@ fn layer(actions: &Value, kind: LayerKind) -> HookLayer {
             let mut module = Module::new("default", "twin", Language::TypeScript, source);
             module.permissions = Permissions::default();
             module.permissions.net = Some(vec!["127.0.0.1".to_owned()]);
-            HookLayer::new(JsModule::compile("twin", &[module]).unwrap())
+            HookLayer::new(compile_alone(&module))
         }
     }
 }
@@ -535,7 +535,7 @@ async fn fails_when_handler_returns_nothing() {
     let source = "export const requestHandler = () => {};";
     let module = Module::new("default", "m", Language::TypeScript, source);
     let stack = Pipeline::builder()
-        .layer(HookLayer::new(JsModule::compile("m", &[module]).unwrap()))
+        .layer(HookLayer::new(compile_alone(&module)))
         .service(Upstream::builder().build().unwrap());
     let error = stack
         .oneshot(Request::new(Body::empty()))

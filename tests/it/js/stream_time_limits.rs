@@ -1,9 +1,9 @@
 //! Tests that the `cpu` and `wall` limits of a module restart with each chunk of a stream.
 
+use super::compile_alone;
 use bytes::Bytes;
 use dgate::exchange::{Client, Exchange};
 use dgate::hook::{Hooks, Interrupt};
-use dgate::js::JsModule;
 use dgate::units::Duration as Time;
 use dgate::{Body, Error, ErrorKind, Request};
 use dgate_model::resource::{Language, Module};
@@ -36,7 +36,7 @@ async fn post_ten_chunks(handler: &str, pause_seconds: u64) -> Result<String, Er
     });
     let request = Request::new(Body::new(http_body_util::StreamBody::new(chunks)));
 
-    let module = JsModule::compile("m", &[module]).unwrap();
+    let module = compile_alone(&module);
     let response = match module
         .request_handler(&Exchange::new(Client::default()), request)
         .await
@@ -116,7 +116,7 @@ async fn restarts_limits_for_chunks_of_other_requests() {
         };";
     let mut module = Module::new("default", "m", Language::JavaScript, source);
     module.limits.wall = Some(Time::from_secs(120));
-    let module = JsModule::compile("m", &[module]).unwrap();
+    let module = compile_alone(&module);
     let call = async |method: &str| {
         let request = http::Request::builder().method(method).body(Body::empty());
         let ctx = Exchange::new(Client::default());

@@ -5,6 +5,7 @@ mod attempts;
 mod builder;
 mod calls;
 mod config;
+mod control;
 mod dev;
 mod dev_bundles;
 mod endpoints;

@@ -1,12 +1,11 @@
 //! The public gateway type, which applications mount, call or serve. It wraps `dgate-gateway`'s
 //! implementation so that this crate can add methods that depend on higher-level crates.
 
+use crate::control::Control;
 use bytes::Bytes;
-use dgate_control::Control;
 use dgate_core::{BoxError, BoxFuture, Response};
-use dgate_gateway::{Gateway, Settings};
+use dgate_gateway::Gateway;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use tower_service::Service;
 
@@ -25,25 +24,9 @@ use tower_service::Service;
 pub struct DGate(pub(crate) Gateway);
 
 impl DGate {
-    /// The control plane, which changes the configuration.
-    pub fn control(&self) -> &Arc<Control> {
-        self.0.control()
-    }
-
-    /// The current settings.
-    pub fn settings(&self) -> Arc<Settings> {
-        self.0.settings()
-    }
-
-    /// Replaces the settings for new requests.
-    pub fn set_settings(&self, settings: Settings) {
-        self.0.set_settings(settings);
-    }
-
-    /// Enables, reconfigures or disables trace export for new requests. Public only for the
-    /// integration tests.
-    pub fn set_tracer(&self, tracer: Option<dgate_core::internal::timeline::Tracer>) {
-        self.0.set_tracer(tracer);
+    /// Returns the control plane, which changes routes, services and other resources.
+    pub fn control(&self) -> Control {
+        Control(self.0.control().clone())
     }
 }
 

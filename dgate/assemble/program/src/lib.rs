@@ -17,6 +17,7 @@
 mod admin;
 #[cfg(feature = "cli")]
 pub mod cli;
+pub mod control;
 mod gateway;
 mod server;
 mod start;

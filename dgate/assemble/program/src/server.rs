@@ -3,8 +3,6 @@
 use crate::gateway::DGate;
 use crate::start::shutdown::drain_server;
 use dgate_model::StartError;
-#[cfg(feature = "tls")]
-use dgate_server::TlsKeys;
 use dgate_server::{InheritedListeners, Listen};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -43,13 +41,6 @@ impl Server {
     /// Number of open connections.
     pub fn connections(&self) -> usize {
         self.0.connections()
-    }
-
-    /// Replaces the default certificate for new TLS handshakes. Pass `None` to serve only
-    /// per-domain certificates.
-    #[cfg(feature = "tls")]
-    pub fn set_default_certificate(&self, keys: Option<TlsKeys>) {
-        self.0.set_default_certificate(keys);
     }
 
     /// Shuts down gracefully: stops accepting connections, waits up to `limit` for in-flight

@@ -190,7 +190,7 @@ impl DocumentStore for ModuleStores {
             id: path.id.to_owned(),
             data,
             version: written.version.unwrap_or(1),
-            revision: written.revision,
+            revision: written.revision.unwrap_or_default(),
         })
     }
 
@@ -308,7 +308,7 @@ fn to_record(found: FoundDocument) -> StateRecord {
         id: found.id,
         data: found.data,
         version: found.version,
-        revision: Some(found.revision),
+        revision: found.revision,
     }
 }
 

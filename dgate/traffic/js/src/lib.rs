@@ -97,7 +97,7 @@ pub use bridge::coding::decoded;
 pub use builtins::fuzz;
 pub use builtins::{lacks_export, node_modules};
 pub use compile::compile_alone;
-pub use compile::files::LoadError;
+pub use compile::files::{LoadError, ModuleDefinition};
 pub use compile::files::{
     ModuleFile, file_name_problem, module_with_imports, read_module, sibling_file,
 };
@@ -125,8 +125,8 @@ pub use engine::queue::enter_worker;
 pub use engine::raw::regexp::RegexpCall;
 pub use engine::store::check_id;
 pub use engine::store::{
-    Document, DocumentPath, DocumentStore, MemorySecrets, Page, Precondition, Query, QuotaUsage,
-    RecordPage, SecretStore, StateFailure, StateRecord, StateStore, StoreError,
+    DocumentPath, DocumentStore, MemorySecrets, Precondition, Query, QuotaUsage, RecordPage,
+    SecretStore, StateFailure, StateRecord, StoreError,
 };
 pub use engine::vm::stuck::detect_stuck_hooks;
 pub use engine::{exception_log::ExceptionGroup, source_maps::SourceLocation};

@@ -414,7 +414,7 @@ impl Builder {
     }
 
     /// Sets the configuration.
-    pub fn config(mut self, config: Config) -> Self {
+    pub(crate) fn config(mut self, config: Config) -> Self {
         self.config = Some(config);
         self
     }
@@ -545,6 +545,8 @@ impl Builder {
     }
 
     /// Uses an already loaded configuration, keeping its source positions for error messages.
+    // Public for DGate's own tests.
+    #[doc(hidden)]
     pub fn loaded(mut self, loaded: Loaded) -> Self {
         self.config = Some(loaded.config);
         self.resources = loaded.resources;
@@ -805,7 +807,7 @@ impl Builder {
         if let Some(rehearsed) = &self.rehearsed_engine {
             return rehearsed.with_other_stores(stores.clone(), stores);
         }
-        let engine = dgate_js::Engine::with_document_store(Some(stores.clone()), Some(stores));
+        let engine = dgate_js::Engine::with_stores(Some(stores.clone()), Some(stores));
         if self.start_kind == StartKind::Rehearsal {
             let retaining = engine.preloading(&dgate_js::Preloaded::default());
             return self.rehearsed_engine.insert(retaining).clone();

@@ -2,7 +2,7 @@
 
 use super::Builder;
 use super::signals::Trigger;
-use dgate_control::Control;
+use crate::control::Control;
 use dgate_model::StartError;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -101,7 +101,7 @@ impl Builder {
 
 /// Sent by the gateway once its listeners are open.
 pub(super) struct StartReport {
-    pub(super) control: Arc<Control>,
+    pub(super) control: Arc<dgate_control::Control>,
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) stream_addresses: Vec<SocketAddr>,
     pub(super) admin_address: Option<SocketAddr>,
@@ -138,8 +138,8 @@ impl RunningGateway {
 
     /// Returns the control plane, which changes routes, services and other resources. The module
     /// `dgate::control` has an example.
-    pub fn control(&self) -> &Arc<Control> {
-        &self.report.control
+    pub fn control(&self) -> Control {
+        Control(self.report.control.clone())
     }
 
     /// Shuts down gracefully, and returns when the listeners and the storage are closed. Requests

@@ -105,7 +105,7 @@ impl SandboxDocuments {
         let document = StateRecord {
             id: key.place().1.to_owned(),
             version: existing.map_or(0, |existing| existing.version) + 1,
-            revision: Some(self.next_revision.fetch_add(1, Relaxed)),
+            revision: self.next_revision.fetch_add(1, Relaxed),
             data,
         };
         self.record_change(changes, key, Some(document.clone()))?;

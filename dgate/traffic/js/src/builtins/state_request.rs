@@ -137,8 +137,8 @@ impl StateRequest {
 fn document_json(record: StateRecord, with_revision: bool) -> Json {
     let mut json = json!({"id": record.id, "version": record.version});
     json["data"] = record.data.into();
-    if with_revision && let Some(revision) = record.revision {
-        json["revision"] = revision.into();
+    if with_revision {
+        json["revision"] = record.revision.into();
     }
     json
 }

@@ -9,6 +9,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// A module's source and settings, for [`JsModule::compile`]. Deserialize it from the fields that a
+/// module has in a configuration file, such as `name`, `source`, `limits` and `permissions`.
+#[derive(Clone, Debug, serde::Deserialize)]
+#[serde(transparent)]
+pub struct ModuleDefinition(Module);
+
 /// The error returned when a module cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -47,7 +53,7 @@ impl JsModule {
         let files = module_with_imports(path, |_, _| Ok::<_, LoadError>(()))?;
         let modules: Vec<_> = files.into_iter().map(|file| file.module).collect();
         let name = modules.first().map(|m| m.name.clone()).unwrap_or_default();
-        Self::compile(&name, &modules)
+        Self::from_resources(&name, &modules)
     }
 
     /// Compiles one of several modules that may import each other.
@@ -58,7 +64,12 @@ impl JsModule {
     ///
     /// # Errors
     /// The sources have errors.
-    pub fn compile(name: &str, modules: &[Module]) -> Result<Self, LoadError> {
+    pub fn compile(name: &str, modules: &[ModuleDefinition]) -> Result<Self, LoadError> {
+        let modules: Vec<_> = modules.iter().map(|module| module.0.clone()).collect();
+        Self::from_resources(name, &modules)
+    }
+
+    pub(crate) fn from_resources(name: &str, modules: &[Module]) -> Result<Self, LoadError> {
         // An application loads its modules before the gateway sets the number of workers. If
         // workers shared an engine pool, the hooks of one request could see different globals.
         let cores = std::thread::available_parallelism().map_or(1, usize::from);

@@ -23,7 +23,6 @@ mod top_level;
 mod usable;
 mod usage;
 
-use crate::engine::application_store;
 use crate::engine::cache::CacheOwner;
 use crate::engine::code::{Code, HOOKS, sibling};
 use crate::engine::env::{Env, Secrets};
@@ -34,7 +33,7 @@ use crate::engine::metrics::ModuleMetrics;
 use crate::engine::module_info::{Limits, ModuleInfo, Permissions};
 use crate::engine::services::{ProxiedClient, Services};
 use crate::engine::source_maps::{SourceFile, SourceMaps};
-use crate::engine::store::{DocumentStore, SecretStore, StateStore};
+use crate::engine::store::{DocumentStore, SecretStore};
 use crate::engine::websockets::{Lease, ModuleSockets};
 use crate::hooks::{Inner, JsModule};
 use crate::invocation::group::Group;
@@ -186,14 +185,6 @@ impl Engine {
     /// Creates an engine with these stores for `dgate/state` and `dgate/secrets`. `None` behaves as
     /// in [`Self::new`].
     pub fn with_stores(
-        state: Option<Arc<dyn StateStore>>,
-        secrets: Option<Arc<dyn SecretStore>>,
-    ) -> Self {
-        Self::with_document_store(state.map(application_store::adapt), secrets)
-    }
-
-    /// Like [`Self::with_stores`], but with the gateway's built-in store. Used by `dgate-program`.
-    pub fn with_document_store(
         state: Option<Arc<dyn DocumentStore>>,
         secrets: Option<Arc<dyn SecretStore>>,
     ) -> Self {

@@ -64,7 +64,7 @@ impl GatewayLink {
         }
     }
 
-    /// Returns the gateway's store, unless the application has given the module its own.
+    /// Returns the gateway's store, unless the module's engine has a store.
     pub(crate) fn state<'a>(&self, module: &'a ModuleInfo) -> Cow<'a, Arc<dyn DocumentStore>> {
         match self.services.upgrade() {
             Some(gateway) if module.services.lacks_state => Cow::Owned(gateway.state.clone()),

@@ -1,15 +1,14 @@
 //! Keeps the documents of `dgate/state` in memory, for engines outside a gateway.
 
 use super::store::{
-    Document, DocumentPath, DocumentStore, Page, Precondition, Query, RecordPage, StateFailure,
-    StateRecord, StateStore, StoreError,
+    DocumentPath, DocumentStore, Precondition, Query, RecordPage, StateFailure, StateRecord,
+    StoreError,
 };
 use async_trait::async_trait;
 use dgate_model::resource::Increment;
 use parking_lot::RwLock;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 // The fake timers of tests can move this clock.
 use tokio::time::Instant;
@@ -82,7 +81,7 @@ impl Documents {
             id: path.id.to_owned(),
             data,
             version: self.record(path).map_or(0, |old| old.version) + 1,
-            revision: Some(self.last_revision),
+            revision: self.last_revision,
         };
         let entry = Entry {
             record: record.clone(),
@@ -94,7 +93,7 @@ impl Documents {
 }
 
 impl MemoryState {
-    /// Like [`StateStore::increment`], if `check` accepts the new data.
+    /// Like [`DocumentStore::add`], if `check` accepts the new data.
     pub(crate) fn increment_if(
         &self,
         path: DocumentPath<'_>,
@@ -183,84 +182,5 @@ impl DocumentStore for MemoryState {
         let items = matching.by_ref().take(query.limit).cloned().collect();
         let next = matching.next().map(|record| record.id.clone());
         Ok(RecordPage { items, next })
-    }
-}
-
-#[async_trait]
-impl StateStore for MemoryState {
-    async fn get(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-    ) -> Result<Option<Document>, StoreError> {
-        let path = DocumentPath::new(namespace, collection, id);
-        Ok(self.read(path).await?.map(StateRecord::into_document))
-    }
-
-    async fn put(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-        data: String,
-        if_version: Option<u64>,
-        ttl: Option<Duration>,
-    ) -> Result<Document, StoreError> {
-        let path = DocumentPath::new(namespace, collection, id);
-        let condition = Precondition {
-            version: if_version,
-            revision: None,
-        };
-        let result = self.write(path, data, condition, ttl).await;
-        Ok(result.map_err(|failure| failure.error)?.into_document())
-    }
-
-    async fn increment(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-        increment: &Increment,
-    ) -> Result<i64, StoreError> {
-        let path = DocumentPath::new(namespace, collection, id);
-        self.increment_if(path, increment, |_| Ok(()))
-    }
-
-    async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError> {
-        let path = DocumentPath::new(namespace, collection, id);
-        let removed = self.remove(path, Precondition::default()).await;
-        removed.map_err(|failure| failure.error)
-    }
-
-    async fn delete_if_version(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-        version: u64,
-    ) -> Result<(), StoreError> {
-        let path = DocumentPath::new(namespace, collection, id);
-        let removed = self.remove(path, Precondition::from_version(version)).await;
-        removed.map_err(|failure| failure.error)
-    }
-
-    async fn list(
-        &self,
-        namespace: &str,
-        collection: &str,
-        query: Query,
-    ) -> Result<Page, StoreError> {
-        let RecordPage { items, next } = self.page(namespace, collection, query).await?;
-        let items = items.into_iter().map(StateRecord::into_document).collect();
-        Ok(Page { items, next })
-    }
-
-    async fn is_public(&self, _: &str, _: &str) -> bool {
-        false
-    }
-
-    fn into_document_store(self: Arc<Self>) -> Option<Arc<dyn DocumentStore>> {
-        Some(self)
     }
 }

@@ -18,7 +18,6 @@
 //! - `inspector` is the debugger.
 //! - `raw` contains all `unsafe` code.
 
-pub(super) mod application_store;
 pub(super) mod body_owners;
 pub(super) mod cache;
 pub(super) mod call;

@@ -1,11 +1,6 @@
 //! The stores behind `dgate/state` and `dgate/secrets`.
 //!
-//! The engine uses a [`DocumentStore`]. Applications implement the simpler [`StateStore`], which
-//! `application_store` adapts. `memory_state` keeps documents in memory.
-//!
-//! The traits are separate because the released types of `StateStore` cannot carry a revision or an
-//! unknown outcome. A single trait would need each operation twice, and every built-in store would
-//! have to implement the released half without ever calling it.
+//! A gateway implements [`DocumentStore`] on its ledger. `memory_state` keeps documents in memory.
 
 use async_trait::async_trait;
 use dgate_core::exchange::Identity;
@@ -16,26 +11,6 @@ use serde_json::Value as Json;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// A versioned JSON document in a state store.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Document {
-    /// The document's ID within its collection.
-    pub id: String,
-    /// The content as JSON.
-    pub data: String,
-    /// The document's version, which starts at 1 and increases with each write.
-    pub version: u64,
-}
-
-/// A page of documents.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Page {
-    /// The documents on this page, sorted by ID.
-    pub items: Vec<Document>,
-    /// The cursor of the next page. `None` at the end.
-    pub next: Option<String>,
-}
 
 /// Selects the documents for `list`.
 #[derive(Clone, Debug)]
@@ -68,7 +43,7 @@ impl StoreError {
         }
     }
 
-    /// Creates an `invalid` error from diagnostics. Needed by `dgate-admin`.
+    /// Creates an `invalid` error from diagnostics.
     pub fn invalid(errors: &[Diagnostic]) -> Self {
         let lines: Vec<_> = errors.iter().map(ToString::to_string).collect();
         Self::new("invalid", lines.join("\n"))
@@ -86,85 +61,6 @@ pub fn check_id(id: &str) -> Result<(), StoreError> {
 /// Reads the options of `increment`.
 pub(crate) fn read_increment(options: &Json) -> Result<Increment, StoreError> {
     Increment::read(&Node::from_json(options)).map_err(|errors| StoreError::invalid(&errors))
-}
-
-/// A backend that stores documents by namespace, collection and ID. The engine checks permissions
-/// before calling it.
-#[async_trait]
-pub trait StateStore: Send + Sync + 'static {
-    /// Reads a document.
-    async fn get(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-    ) -> Result<Option<Document>, StoreError>;
-    /// Writes a document. If `if_version` is set, the stored version must match it, where 0 means
-    /// that the document must not exist.
-    async fn put(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-        data: String,
-        if_version: Option<u64>,
-        ttl: Option<Duration>,
-    ) -> Result<Document, StoreError>;
-    /// Atomically increments a counter and returns its new value. A missing document is created,
-    /// and an existing one keeps its expiry. The default implementation fails with `unavailable`.
-    async fn increment(
-        &self,
-        _namespace: &str,
-        _collection: &str,
-        _id: &str,
-        _increment: &Increment,
-    ) -> Result<i64, StoreError> {
-        let message = "this application's store does not implement `increment`";
-        Err(StoreError::new("unavailable", message))
-    }
-    /// Deletes a document, if it exists.
-    async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError>;
-    /// Deletes a document if its version matches, and fails with `conflict` otherwise. A missing
-    /// document has version 0.
-    ///
-    /// The default implementation calls `get` and then `delete`, so it can delete a concurrent
-    /// write. Override it with an atomic operation if modules use documents as locks.
-    async fn delete_if_version(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-        version: u64,
-    ) -> Result<(), StoreError> {
-        self.catch_up().await?;
-        let stored = self
-            .get(namespace, collection, id)
-            .await?
-            .map(StateRecord::from);
-        let path = DocumentPath::new(namespace, collection, id);
-        Precondition::from_version(version).check(path, stored.as_ref())?;
-        if stored.is_some() {
-            self.delete(namespace, collection, id).await?;
-        }
-        Ok(())
-    }
-    /// Returns a page of documents.
-    async fn list(
-        &self,
-        namespace: &str,
-        collection: &str,
-        query: Query,
-    ) -> Result<Page, StoreError>;
-    /// Whether modules of other namespaces may read the collection.
-    async fn is_public(&self, namespace: &str, collection: &str) -> bool;
-    /// Waits until reads reflect every write that any cluster node has already acknowledged.
-    async fn catch_up(&self) -> Result<(), StoreError> {
-        Ok(())
-    }
-    /// Returns the full interface of a built-in store. Used only inside `dgate-js`.
-    fn into_document_store(self: Arc<Self>) -> Option<Arc<dyn DocumentStore>> {
-        None
-    }
 }
 
 /// The location of a document.
@@ -189,7 +85,7 @@ impl<'a> DocumentPath<'a> {
     }
 }
 
-/// A [`Document`] with its revision.
+/// A versioned JSON document.
 #[derive(Clone)]
 pub struct StateRecord {
     pub id: String,
@@ -197,32 +93,11 @@ pub struct StateRecord {
     pub data: String,
     pub version: u64,
     /// The number of the last write. Unlike the version, it does not restart when the document is
-    /// recreated. `None` in an application's store.
-    pub revision: Option<u64>,
+    /// recreated.
+    pub revision: u64,
 }
 
-impl From<Document> for StateRecord {
-    fn from(Document { id, data, version }: Document) -> Self {
-        Self {
-            id,
-            data,
-            version,
-            revision: None,
-        }
-    }
-}
-
-impl StateRecord {
-    pub(crate) fn into_document(self) -> Document {
-        Document {
-            id: self.id,
-            data: self.data,
-            version: self.version,
-        }
-    }
-}
-
-/// A [`Page`] with revisions.
+/// A page of documents, sorted by ID, and the cursor of the next page.
 pub struct RecordPage {
     pub items: Vec<StateRecord>,
     pub next: Option<String>,
@@ -236,13 +111,6 @@ pub struct Precondition {
 }
 
 impl Precondition {
-    pub(crate) fn from_version(version: u64) -> Self {
-        Self {
-            version: Some(version),
-            revision: None,
-        }
-    }
-
     /// Fails with `conflict` unless the stored document matches.
     pub fn check(
         self,
@@ -250,7 +118,7 @@ impl Precondition {
         stored: Option<&StateRecord>,
     ) -> Result<(), StoreError> {
         let version = stored.map_or(0, |stored| stored.version);
-        let revision = stored.and_then(|stored| stored.revision).unwrap_or(0);
+        let revision = stored.map_or(0, |stored| stored.revision);
         for (name, expected, found) in [
             ("version", self.version, version),
             ("revision", self.revision, revision),
@@ -283,7 +151,8 @@ impl From<StoreError> for StateFailure {
     }
 }
 
-/// A [`StateStore`] that also supports revisions and unknown outcomes.
+/// Stores documents by namespace, collection and ID. The engine checks permissions before calling
+/// the store.
 #[async_trait]
 pub trait DocumentStore: Send + Sync + 'static {
     async fn read(&self, path: DocumentPath<'_>) -> Result<Option<StateRecord>, StoreError>;
@@ -313,12 +182,12 @@ pub trait DocumentStore: Send + Sync + 'static {
         query: Query,
     ) -> Result<RecordPage, StoreError>;
 
-    /// See [`StateStore::is_public`].
+    /// Whether modules of other namespaces may read the collection.
     async fn is_public(&self, _namespace: &str, _collection: &str) -> bool {
         false
     }
 
-    /// See [`StateStore::catch_up`].
+    /// Waits until reads reflect every write that any cluster node has already acknowledged.
     async fn catch_up(&self) -> Result<(), StoreError> {
         Ok(())
     }

@@ -77,7 +77,7 @@ fn a_module_that_does_not_fit_into_its_memory_is_an_error() {
     let mut module = module(format!("export const all = [{functions}];"));
     for kib in [0, 1, 64, 300, 600] {
         module.limits.memory = Some(Size::kib(kib));
-        let error = JsModule::compile("test", std::slice::from_ref(&module)).unwrap_err();
+        let error = JsModule::from_resources("test", std::slice::from_ref(&module)).unwrap_err();
         assert!(error.to_string().contains("`memory`"), "{kib}: {error}");
     }
 }

@@ -29,7 +29,7 @@ fn module(source: impl Into<String>) -> Module {
 }
 
 fn compiled(module: &Module) -> JsModule {
-    JsModule::compile(&module.name, std::slice::from_ref(module)).unwrap()
+    JsModule::from_resources(&module.name, std::slice::from_ref(module)).unwrap()
 }
 
 fn exchange() -> Exchange {
