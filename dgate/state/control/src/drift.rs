@@ -137,8 +137,6 @@ impl Declarations {
 
 impl Control {
     /// Returns the resources that differ from the last applied configuration file of this node.
-    // Internal API for `dgate-admin`.
-    #[doc(hidden)]
     pub fn drift(&self) -> Arc<[Drift]> {
         self.declarations.lock().drift(&self.committed())
     }

@@ -19,8 +19,6 @@ const LOG_TARGET: &str = "dgate::control::handler_order";
 impl Control {
     /// Migrates the stored state unless that is done. Returns `false` if it fails, for example on
     /// a full disk, and the gateway then keeps the older order. Blocks the thread.
-    // Internal API for `dgate-program`.
-    #[doc(hidden)]
     pub fn migrate_handler_order(&self) -> bool {
         // A node that was changed outside its cluster could not rejoin.
         if self.committed().listed_order_since().is_some()

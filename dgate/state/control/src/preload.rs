@@ -11,8 +11,6 @@ use dgate_ledger::Entry;
 use dgate_model::resource::{Key, Kind};
 use dgate_snapshot::Preloaded;
 
-// Internal API for `dgate-cluster`.
-#[doc(hidden)]
 impl Control {
     /// Whether an entry writes a module, or a secret that a module may have in its `env`.
     pub fn may_load_modules(&self, entry: &Entry) -> bool {

@@ -53,8 +53,6 @@ impl Control {
     }
 
     /// Like [`Self::rollback`], but supports preconditions and dry runs.
-    // Internal API for `dgate-admin`.
-    #[doc(hidden)]
     pub fn rollback_with(
         &self,
         to: u64,
@@ -67,8 +65,6 @@ impl Control {
 
     /// Reverts the changes of revision `id`, with the same exceptions as [`Self::rollback`].
     /// Blocks.
-    // Internal API for `dgate-admin`.
-    #[doc(hidden)]
     pub fn undo(
         &self,
         id: u64,

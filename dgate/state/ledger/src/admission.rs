@@ -61,8 +61,6 @@ impl Ledger {
     ///
     /// # Errors
     /// Returns [`Rejection::Storage`] if the disk is full or the quota is exceeded.
-    // Internal API, used by `dgate-control`.
-    #[doc(hidden)]
     pub fn admit(&self, entry: &Entry) -> Result<(), Rejection> {
         if self.is_in_memory || entry.options.dry_run || entry.is_urgent() {
             return Ok(());

@@ -1,6 +1,4 @@
 //! Changesets: the requested operations and their result.
-//!
-//! The `#[doc(hidden)]` fields and methods are internal API for `dgate-control` and `dgate-admin`.
 
 use super::Scope;
 use super::documents::StoredDocument;
@@ -45,7 +43,6 @@ pub enum Op {
 
 impl Op {
     /// Returns the key of the affected resource or document.
-    #[doc(hidden)]
     pub fn key(&self) -> Key {
         match self {
             Self::Put(spec, _) | Self::Restore(spec) => spec.key(),
@@ -86,7 +83,6 @@ impl ChangeSet {
     }
 
     /// The key of the deleted resource, if the changeset only deletes one.
-    #[doc(hidden)]
     pub fn single_deleted_key(&self) -> Option<Key> {
         match self.ops.as_slice() {
             [Op::Delete(key)] => Some(key.clone()),
@@ -145,7 +141,6 @@ pub struct Options {
     /// For a change of one document, the number of the changeset that must have written it last.
     /// 0 requires that the document does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub if_document_revision: Option<u64>,
     /// For a single-item change, requires the resource to exist at any revision (`If-Match: *`).
     pub if_exists: bool,
@@ -155,54 +150,42 @@ pub struct Options {
     /// because the schema may have changed after the documents were written.
     pub bypass_document_validation: bool,
     /// Digests of permanently revoked credentials, which a rollback does not restore.
-    #[doc(hidden)]
     pub revoked: Vec<String>,
     /// Set by `Entry::mark_new_input`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub strict: bool,
     /// The deployment pipeline that applies the changeset. It takes ownership of the declared
     /// resources, and its undeclared resources are pruned.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub owner: Option<String>,
     /// With `owner`, allows taking over resources from other owners, and allows a changeset that
     /// contains none of the owner's current resources.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub take: bool,
     /// With `owner`, indicates that the changeset contains only part of the owner's declarations.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub part: Option<Part>,
     /// Rejects the changeset if an affected resource was modified after this revision.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub unchanged_since: Option<u64>,
     /// The author's permissions, or `None` if they are unrestricted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub scope: Option<Scope>,
     /// The metadata of the backup, if the changeset is a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub identity: Option<Arc<Identity>>,
     /// Makes a restore keep newer documents in collections with `on_restore: keep_newer`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub restore_rules: Option<Arc<RestoreRules>>,
     /// Whether the resources come from a backup or a revision in which all request handlers ran
     /// last. Only the proposing node reads this.
     #[serde(skip)]
-    #[doc(hidden)]
     pub predates_listed_order: bool,
     /// Makes a write without `request_handlers` remove the stored value instead of keeping it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub removes_handler_order: bool,
     /// Inputs that the proposing node computed for the options above.
     #[serde(skip_serializing_if = "Findings::is_empty")]
-    #[doc(hidden)]
     pub findings: Findings,
 }
 
@@ -277,31 +260,22 @@ pub struct Applied {
     /// about the changeset's modules and certificates.
     pub warnings: Vec<Warning>,
     /// Details of the access audit warnings.
-    #[doc(hidden)]
     pub openings: Vec<AccessFinding>,
     /// How many of the warnings are about resources that were not deleted.
-    #[doc(hidden)]
     pub undeleted_count: usize,
     /// The state after the changeset. It becomes durable together with the changeset.
-    #[doc(hidden)]
     pub state: Arc<State>,
     /// The document that was written last.
-    #[doc(hidden)]
     pub document: Option<StoredDocument>,
     /// The value of the counter after an increment.
-    #[doc(hidden)]
     pub counter: Option<i64>,
     /// Whether more documents were deleted than `changes` lists.
-    #[doc(hidden)]
     pub has_unlisted_deletions: bool,
     /// For a manual change, warnings that it affects owned resources. They are not logged.
-    #[doc(hidden)]
     pub owner_warnings: Vec<Warning>,
     /// For an owner's `apply`, the manual changes that it reverts.
-    #[doc(hidden)]
     pub reverted: BTreeMap<Key, Vec<ManualChange>>,
     /// For a restore, the changes that were made after the backup.
-    #[doc(hidden)]
     pub newer_changes: NewerByCollection,
     /// Set for a dry run.
     pub(super) dry_run: Option<Arc<DryRun>>,
@@ -378,8 +352,6 @@ impl Applied {
     }
 }
 
-// Internal API, used by `dgate-admin` and `dgate-control`.
-#[doc(hidden)]
 impl Applied {
     /// Creates the result of a no-op change.
     pub fn unchanged(state: Arc<State>) -> Self {

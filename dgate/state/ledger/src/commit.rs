@@ -25,8 +25,6 @@ impl Ledger {
     ///
     /// # Errors
     /// Fails if a document is invalid or the store returns an error.
-    // Internal API, used by `dgate-control`.
-    #[doc(hidden)]
     pub fn commit(&self, planned: PlannedChange) -> Result<Applied, Rejection> {
         let mut inner = self.inner.lock();
         let write_guard = self.removal.pause()?;

@@ -554,8 +554,6 @@ impl Ledger {
     }
 }
 
-// Internal API, used by `dgate-control` and other DGate crates.
-#[doc(hidden)]
 impl Ledger {
     /// Like [`Self::in_memory`], with this state key instead of a random one. Gateways with the
     /// same key accept each other's cookies and tokens.

@@ -105,8 +105,6 @@ impl Codec {
     }
 
     /// Encrypts a value and binds it to `context`.
-    // Internal API, used by `dgate-cluster`.
-    #[doc(hidden)]
     pub fn seal(&self, context: &str, text: &str) -> String {
         #[cfg(feature = "seal")]
         if let Some(sealer) = &self.sealer {
@@ -117,8 +115,6 @@ impl Codec {
     }
 
     /// Decrypts a value that was sealed with the same `context`.
-    // Internal API, used by `dgate-cluster`.
-    #[doc(hidden)]
     pub fn open(&self, context: &str, text: &str) -> Result<String, Unreadable> {
         #[cfg(feature = "seal")]
         if let Some(sealer) = &self.sealer {

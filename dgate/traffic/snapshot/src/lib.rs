@@ -129,12 +129,8 @@ pub struct Snapshot {
     /// The active rollouts, sorted by the pointer address of their live table.
     splits: Vec<Arc<Split>>,
     /// The response comparisons of shadow rollouts.
-    // Public only for `dgate-admin` and `dgate-cluster`.
-    #[doc(hidden)]
     pub shadows: split::shadow::Shadows,
     /// The rollouts whose candidates cannot serve requests, by id.
-    // Public only for `dgate-control`.
-    #[doc(hidden)]
     pub candidate_errors: BTreeMap<u64, CandidateError>,
     /// Whether the application has layers around the router, which may set the consumer.
     has_app_layers: bool,
@@ -374,8 +370,6 @@ impl Snapshot {
     }
 }
 
-// Public only for `dgate-admin`, `dgate-control`, `dgate-gateway` and `dgate-program`.
-#[doc(hidden)]
 impl Snapshot {
     /// Returns whether any route in this host's namespace matches on the header, including routes
     /// in a rollout's candidate.
@@ -564,8 +558,6 @@ impl Site {
     }
 }
 
-// Public only for `dgate-gateway`.
-#[doc(hidden)]
 impl Site {
     /// Returns a stack that passes an unrouted request's error through the plugins that process
     /// error responses. Returns the error itself if there are no such plugins.

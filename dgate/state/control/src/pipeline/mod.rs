@@ -64,8 +64,6 @@ impl Control {
     /// # Errors
     /// Returns a [`Rejection`]. Invalid files change nothing. After other errors, `outcome`
     /// describes the partial progress, and a retry completes the rest.
-    // Internal API for `dgate-admin`.
-    #[doc(hidden)]
     pub fn roll_out(&self, files: &Files, outcome: &mut Outcome) -> Result<(), Rejection> {
         let mut attempts = 1;
         loop {

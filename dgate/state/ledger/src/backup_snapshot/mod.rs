@@ -46,8 +46,6 @@ impl Ledger {
     ///
     /// # Errors
     /// Fails if the store cannot be read or a cluster snapshot is being installed.
-    // Internal API, used by `dgate-admin` and `dgate-control`.
-    #[doc(hidden)]
     pub fn backup_snapshot(&self) -> Result<BackupSnapshot, BackupError> {
         let inner = self.inner.lock();
         let _no_removal = self.removal.pause()?;

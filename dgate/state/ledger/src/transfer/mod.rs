@@ -137,8 +137,6 @@ impl Line {
     }
 }
 
-// Internal API, used by `dgate-cluster`.
-#[doc(hidden)]
 impl Ledger {
     /// Streams a point-in-time snapshot while writes continue. The first line is the snapshot's
     /// position in the cluster log. `write` can return `false` to stop early.

@@ -27,8 +27,6 @@ impl Ledger {
     /// # Errors
     /// After an error or a crash, the store may contain documents and revisions from both states.
     /// The caller must retry before applying any entry.
-    // Internal API, used by `dgate-cluster`.
-    #[doc(hidden)]
     pub fn replace(
         &self,
         lines: &mut dyn Iterator<Item = io::Result<String>>,

@@ -6,8 +6,6 @@ use super::{Modules, PreparedModule};
 use crate::engine::code::Hook;
 use dgate_typescript::DefaultExport;
 
-// Used by `dgate-snapshot`.
-#[doc(hidden)]
 impl Modules {
     /// For a module without `authenticate`, explains why a function that resembles it is not
     /// called.

@@ -147,7 +147,6 @@ impl PreparedModule {
 impl Modules {
     /// Returns whether a module's request handler may pass a request on to later entries. Used by
     /// `dgate-snapshot`.
-    #[doc(hidden)]
     pub fn handler_may_forward(&self, name: &str) -> bool {
         let Some(module) = self.0.modules.get(name) else {
             return true;
@@ -170,7 +169,6 @@ impl Modules {
 
     /// Returns whether any module may call `ctx.next` with the `service` option. Used by
     /// `dgate-snapshot`.
-    #[doc(hidden)]
     pub fn may_choose_services(&self) -> bool {
         let mut modules = self.0.prepared.values();
         modules.any(|member| !member.module.private && member.may_pass_options_to_next())

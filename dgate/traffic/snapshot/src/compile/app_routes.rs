@@ -71,8 +71,6 @@ impl Compiler {
     }
 
     /// Adds a route defined in code. `matching` must contain exactly one path.
-    // Public only for `dgate-program`.
-    #[doc(hidden)]
     pub fn own_route_matching(
         &mut self,
         matching: Matching,

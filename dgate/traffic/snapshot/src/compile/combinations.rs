@@ -43,8 +43,6 @@ struct InstanceProblem<'a> {
 impl Snapshot {
     /// Returns the plugin warnings that a change contributes to, but that are attached to a
     /// resource outside the change. `is_written` returns whether the change includes a resource.
-    // Public only for `dgate-control`.
-    #[doc(hidden)]
     pub fn warnings_caused_by(
         &self,
         rollout: Option<u64>,

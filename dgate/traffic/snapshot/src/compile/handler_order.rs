@@ -33,8 +33,6 @@ fn default_order(state: &State) -> HandlerOrder {
     }
 }
 
-// Public only for `dgate-admin`, `dgate-control` and `dgate-program`.
-#[doc(hidden)]
 impl Snapshot {
     /// The resources whose request handlers run differently under `listed` and `last`, each with
     /// the setting that it has or inherits. `rollout` selects a candidate.

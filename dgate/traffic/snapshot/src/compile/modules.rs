@@ -184,8 +184,6 @@ impl ModuleArtifacts {
 }
 
 #[cfg(feature = "js")]
-// Public only for `dgate-control`.
-#[doc(hidden)]
 impl super::Snapshot {
     /// Returns the schedule entries of all live modules.
     pub fn triggers(&self) -> impl Iterator<Item = &Trigger> {

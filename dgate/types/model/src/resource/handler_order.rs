@@ -16,8 +16,6 @@ pub enum HandlerOrder {
     Last,
 }
 
-// Internal API, used by `dgate-snapshot` and other DGate crates.
-#[doc(hidden)]
 impl Spec {
     /// The resource's own `request_handlers` setting.
     pub fn request_handlers(&self) -> Option<HandlerOrder> {
@@ -45,8 +43,6 @@ impl Spec {
     }
 }
 
-// Internal API, used by `dgate-ledger` and `dgate-control`.
-#[doc(hidden)]
 impl State {
     /// Copies the stored `request_handlers` to a new version that omits it. A resource that a
     /// rollout creates has its stored version in the candidate.

@@ -77,21 +77,13 @@ pub struct Stored {
     /// When the resource was last modified.
     pub updated_at: OffsetDateTime,
     /// The digests from the configuration file, if it declares the resource.
-    // Internal API, used by `dgate-ledger` and `dgate-control`.
-    #[doc(hidden)]
     pub file: Option<FileDigest>,
     /// The deployment pipeline that owns the resource. If set, the configuration file does not
     /// modify the resource.
-    // Internal API, used by `dgate-ledger` and `dgate-control`.
-    #[doc(hidden)]
     pub owner: Option<Owner>,
     /// The author of the revision that last modified the resource.
-    // Internal API, used by `dgate-ledger`.
-    #[doc(hidden)]
     pub updated_by: Option<Arc<str>>,
     /// Changes made by anyone but the owner since the owner's last `apply`, oldest first.
-    // Internal API, used by `dgate-ledger`.
-    #[doc(hidden)]
     pub manual_changes: Box<[ManualChange]>,
     /// The canonical JSON for the state hash.
     canonical: Box<str>,
@@ -108,8 +100,6 @@ impl PartialEq for Stored {
 
 impl Stored {
     /// An empty namespace that was never written.
-    // Internal API, used by `dgate-ledger` and `dgate-snapshot`.
-    #[doc(hidden)]
     pub fn placeholder(name: &str) -> Self {
         let namespace = super::Namespace {
             name: name.to_owned(),
@@ -182,8 +172,6 @@ impl State {
     }
 }
 
-// Internal API, used by `dgate-ledger` and other DGate crates.
-#[doc(hidden)]
 impl State {
     /// An empty state.
     pub fn new(digest_key: DigestKey) -> Self {
