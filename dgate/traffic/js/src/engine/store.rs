@@ -9,7 +9,6 @@ use dgate_model::resource::{Increment, Key, document_id_error};
 use parking_lot::RwLock;
 use serde_json::Value as Json;
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Selects the documents for `list`.
