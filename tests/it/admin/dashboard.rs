@@ -136,7 +136,7 @@ async fn compresses_only_for_clients_that_accept_it() {
     }
 
     // These headers omit gzip, exclude it with `q=0`, or are malformed.
-    for codings in ["br", "gzip;q=0", "gzip; q=0.0, identity", "gzip;", ";,="] {
+    for codings in ["br", "gzip;q=0", "gzip; q=0.0, identity", "gzip;q=", ";,="] {
         let response = get(admin, &path, &[("Accept-Encoding", codings)]).await;
         assert_eq!(response.text(), plain, "{codings}");
     }

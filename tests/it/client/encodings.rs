@@ -97,21 +97,20 @@ fn names_unsupported_encodings() {
 
 #[test]
 fn rejects_byte_order_mark_inside_file() {
-    let dir = TestDir::new()
-        .file("a.yaml", "version: 1\r\n\u{feff}log: {}\r\n")
-        .file("b.yaml", "\u{feff}\u{feff}version: 1\n");
-    assert_fails(
-        &dir,
-        &["check", "a.yaml"],
-        78,
-        &["a.yaml:2:1", "byte order mark"],
-    );
-    assert_fails(
-        &dir,
-        &["check", "b.yaml"],
-        78,
-        &["b.yaml:1:1", "two byte order marks"],
-    );
+    for (text, expected) in [
+        (
+            "version: 1\r\n\u{feff}log: {}\r\n",
+            "a.yaml:2:1: the line starts with a byte order mark",
+        ),
+        (
+            "\u{feff}\u{feff}version: 1\n",
+            "a.yaml:1:1: the text has two byte order marks",
+        ),
+    ] {
+        let dir = TestDir::new().file("a.yaml", text);
+        let message = assert_exit_code(dir.run(&["check", "a.yaml"]), 78).stderr;
+        assert!(message.starts_with(expected), "{message}");
+    }
 }
 
 #[test]

@@ -204,6 +204,18 @@ fn accepts_non_utf8_file_with_crlf() {
 }
 
 #[test]
+fn rejects_included_file_in_utf16_without_mark() {
+    let dir = TestDir::new()
+        .file("site.conf", "server { include rules; return 410; }")
+        .file("rules", "d\0e\0n\0y\0 \0a\0l\0l\0;\0");
+    let message = crate::client::assert_exit_code(dir.run(&["import", "site.conf"]), 78).stderr;
+    assert!(
+        message.contains("rules:1: the file has a NUL byte, perhaps from UTF-16"),
+        "{message}"
+    );
+}
+
+#[test]
 fn reports_cause_and_line_of_invalid_config() {
     let nested = format!("\n{}", "a {".repeat(1000));
     let cases = [

@@ -130,6 +130,11 @@ impl Loader {
                 "{name}:1: the configuration has more than {size} MiB or {MAX_FILES} files: import one site at a time"
             ));
         }
+        if text.contains('\0') {
+            return Err(format!(
+                "{name}:1: the file has a NUL byte, perhaps from UTF-16: save it as UTF-8"
+            ));
+        }
         self.open_files.push(path.to_owned());
         let directives = self.expand(syntax::parse(&name, text)?, in_server)?;
         self.open_files.pop();

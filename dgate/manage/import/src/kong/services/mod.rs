@@ -292,8 +292,6 @@ fn timeout(entity: &Entity, field: &str) -> Result<Option<String>, String> {
     let text = entity
         .with_unit(field, "ms")?
         .filter(|text| text != "60000ms");
-    Ok(text.map(|text| match text.strip_suffix("000ms") {
-        Some(seconds) => format!("{seconds}s"),
-        None => text,
-    }))
+    // A text with a variable stays as it is.
+    Ok(text.map(|text| text.parse().map_or(text, |time: Duration| time.to_string()))
 }
