@@ -133,7 +133,8 @@ fn appends_if_gateway_cannot_place_entries() {
             "/api/v1/status" => (200, json!({"version": "3.5.0"})),
             "/api/v1/plugin" => (200, json!({"items": [{"name": "csrf", "schema": {}}]})),
             "/api/v1/route/default/all" => (200, json!({"plugins": [{"name": "mock"}]})),
-            _ => (404, json!({"code": "not_found"})),
+            // That release takes `placement` for a kind, and rejects the query.
+            _ => (400, json!({"code": "malformed"})),
         };
         let response = http::Response::builder()
             .status(status)

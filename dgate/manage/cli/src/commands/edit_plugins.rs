@@ -277,6 +277,12 @@ fn ask_placement(
     list: &[Value],
     operation: &str,
 ) -> Result<PluginPlacement, Failure> {
+    if api.major_version()?.is_some_and(|major| major < 4) {
+        return Ok(PluginPlacement {
+            index: list.len(),
+            explanation: None,
+        });
+    }
     let names: Vec<_> = list
         .iter()
         .map(|entry| entry["name"].as_str().unwrap_or_default())
@@ -287,12 +293,6 @@ fn ask_placement(
         listed: Some(names.join(",")),
     });
     let response = api.call(&line, None)?;
-    if response.status == StatusCode::NOT_FOUND {
-        return Ok(PluginPlacement {
-            index: list.len(),
-            explanation: None,
-        });
-    }
     Ok(response.read(operation, "nothing was changed")?.message)
 }
 
