@@ -93,9 +93,13 @@ async fn notices(gateway: &TestGateway) -> String {
 
 #[tokio::test]
 async fn first_start_changes_only_the_affected_routes_once() {
-    let (storage, _) = older_storage([resources(FUNCTION)]).await;
+    let (storage, revisions) = older_storage([resources(FUNCTION)]).await;
     let gateway = storage.serve();
     assert_eq!(status(&gateway, "/r").await, PROTECTED);
+    assert_eq!(
+        read(&gateway, "route/default/r").await["revision"],
+        revisions[0]
+    );
     assert_eq!(setting(&gateway, "route/default/r").await, "last");
     assert_eq!(setting(&gateway, "route/default/other").await, Value::Null);
     let listed = notices(&gateway).await;

@@ -6,8 +6,9 @@ use super::entry::decode_key;
 use super::plan::{self, Deletions, HasDocuments};
 use super::{Entry, LedgerError, Op, PlannedChange, Rejection};
 use dgate_model::resource::rollout::{Rollout, Specs};
-use dgate_model::resource::{Key, State};
+use dgate_model::resource::{Key, State, Stored};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Sets `request_handlers: last` on the live resources and in the rollouts' candidates, and makes
 /// `listed` the default. No route behaves differently, so the rollouts continue.
@@ -34,6 +35,18 @@ pub(super) fn plan(
     }
     let mut planned = plan::plan(current, entry, Deletions::Checked, has_documents)?;
     let next = planned.next_state.get_or_insert_with(|| current.clone());
+    // The resources still show their last edit, and preconditions on its revision still hold.
+    for key in &keys {
+        if let Some(before) = current.get(key).filter(|stored| stored.revision > 0)
+            && let Some(after) = next.get(key)
+        {
+            let mut stored = Stored::clone(after);
+            stored.revision = before.revision;
+            stored.updated_at = before.updated_at;
+            stored.updated_by.clone_from(&before.updated_by);
+            next.insert_stored(Arc::new(stored));
+        }
+    }
     next.set_listed_order_since(current.listed_order_since().or(Some(next.revision())));
     for rollout in current.active_rollouts() {
         let mut specs = rollout.candidate.0.to_vec();
