@@ -18,5 +18,5 @@
 
 pub use dgate_model::config::{
     AdminAuth, AdminGrant, AdminKey, AdminRole, AdminUser, ConfigError, Diagnostic, Format, Jwt,
-    JwtAlgorithm, Key, NestedError, Node, Problem, SecretText, Span, Value, parse,
+    JwtAlgorithm, Key, Node, Problem, SecretText, Span, Value, parse,
 };

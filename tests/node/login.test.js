@@ -23,9 +23,9 @@ const provider = await start(world.provider(site, SECRET));
 const browser = await start(world.browser());
 
 writeFileSync(join(gateway.cwd, "secret.txt"), `${SECRET}\n`);
-gateway.run("put", "secret", "app/login", "data=@secret.txt");
+gateway.run("put", "secret", "login", "data=@secret.txt");
 const fields = [`issuer=${provider.url}`, "client_id=app", `client_secret=\${secret:login}`, "emails=*@example.com"];
-gateway.run("plugin", "add", "route", "app/app", "oidc", ...fields);
+gateway.run("plugin", "add", "route", "app", "oidc", ...fields);
 
 async function open(context, path) {
   const page = await context.newPage();
@@ -109,7 +109,7 @@ test("the logout ends the session here and at the provider", async () => {
 });
 
 test("after the session has expired, a script gets 401, and a page logs in again", async () => {
-  gateway.run("plugin", "set", "route", "app/app", "oidc", "session=5s");
+  gateway.run("plugin", "set", "route", "app", "oidc", "session=5s");
   const { page } = await loggedIn("eva@example.com", "/late");
   await until(async () => (await statusOf(page)) === 401);
   await page.reload();

@@ -247,10 +247,12 @@ async fn restored_open_route_does_not_block_writes() {
 }
 
 #[tokio::test]
-async fn only_rollback_reopens_protected_route() {
+async fn restored_or_rolled_back_route_is_out_of_service() {
     let gateway = gateway();
     let open_route = proxy_to(admin_url(&gateway));
     assert_eq!(verdict_of_post(&gateway, RESTORE, open_route).await, Warned);
+    let status = async || get(gateway.addr(), "/api/v1/status").await.status;
+    assert_eq!(status().await, 503);
 
     assert_eq!(
         verdict_of_patch(&gateway, ROUTE_PATH, json!({"plugins": ["key-auth"]})).await,
@@ -260,11 +262,13 @@ async fn only_rollback_reopens_protected_route() {
         verdict_of_patch(&gateway, ROUTE_PATH, json!({"plugins": []})).await,
         Rejected
     );
+    assert_eq!(status().await, 401);
     // Revision 2 is the restored route without authentication.
     assert_eq!(
         verdict_of_post(&gateway, "rollback", json!({"to": 2})).await,
         Warned
     );
+    assert_eq!(status().await, 503);
 }
 
 #[tokio::test]
@@ -296,7 +300,7 @@ async fn file_may_only_repeat_a_stored_route_until_admin_auth_is_set() {
     process.wait_for_line(WARNING);
     let has_condition = async || {
         let status = call(
-            process.addr(),
+            port.addr(),
             "GET",
             "/api/v1/status",
             &[("x-dgate-key", KEY)],
@@ -307,6 +311,7 @@ async fn file_may_only_repeat_a_stored_route_until_admin_auth_is_set() {
         status.text().contains(STATUS_PROBLEM)
     };
     assert!(has_condition().await);
+    assert_eq!(get(process.addr(), "/api/v1/status").await.status, 503);
 
     // One reload can add both authentication and another such route.
     config["admin"]["auth"] = json!({"type": "key", "keys": [{"name": "ann", "key": KEY}]});
@@ -320,6 +325,30 @@ async fn file_may_only_repeat_a_stored_route_until_admin_auth_is_set() {
     process.reload(config);
     process.wait_for_line("before you remove `admin.auth`");
     assert_eq!(get(process.addr(), "/api/v1/status").await.status, 401);
+
+    // A restart cannot be rejected, so it takes the routes out of service.
+    let process = process.kill().serve(&[]);
+    assert_eq!(get(process.addr(), "/api/v1/status").await.status, 503);
+}
+
+#[tokio::test]
+async fn admin_api_that_starts_later_closes_the_routes_to_it() {
+    let port = ReservedPort::any();
+    let resources = proxy_to(format!("http://{}", port.addr()));
+    let config = json!({"version": 1, "resources": resources}).to_string();
+    let gateway = dgate::DGate::builder()
+        .config_yaml(config, &[])
+        .build()
+        .await
+        .unwrap();
+    let _admin = dgate::Admin::on(port.addr().to_string())
+        .start(&gateway)
+        .await
+        .unwrap();
+    let request = http::Request::get("/api/v1/status").header("host", "localhost");
+    let request = request.body(dgate::Body::empty()).unwrap();
+    let response = tower::ServiceExt::oneshot(gateway, request).await.unwrap();
+    assert_eq!(response.status(), 503);
 }
 
 #[test]

@@ -20,6 +20,7 @@ use super::hop::ViaName;
 use super::protection::Protection;
 use super::request_buffer::RequestBuffer;
 use super::require_auth::AuthRequirement;
+use super::rewrite_location::RewriteLocation;
 use super::stack::UpstreamParts;
 use crate::body::BoxError;
 use crate::exchange::Exchange;
@@ -73,8 +74,7 @@ pub struct UpstreamBuilder {
     drop_query: bool,
     hide: bool,
     hide_client: bool,
-    keep_location: bool,
-    restores_prefix: bool,
+    rewrite_location: RewriteLocation,
     cookie_paths: Vec<(String, String)>,
     cookie_domains: Vec<(String, String)>,
     header_case: HeaderCase,
@@ -297,21 +297,14 @@ impl UpstreamBuilder {
         self.drop_query = disable;
         self
     }
-    /// Sets whether to rewrite the `Location` header of redirects. Enabled by default.
+    /// Sets whether to rewrite the `Location` header of redirects: `true` (the default), `false` or
+    /// a [`RewriteLocation`].
     ///
     /// Redirects to the endpoint's own address are rewritten to the address that the client
     /// requested, and redirects to the requested host stay on HTTPS. This requires
     /// [`Client::address`](crate::exchange::Client::address), which a gateway sets.
-    pub fn rewrite_location(mut self, rewrite: bool) -> Self {
-        self.keep_location = !rewrite;
-        self
-    }
-    /// Sets whether [`rewrite_location`](Self::rewrite_location) also adds the stripped prefix to
-    /// paths that lack it, such as `/login`. Disabled by default.
-    // Internal API, used by `dgate-snapshot`.
-    #[doc(hidden)]
-    pub fn restore_prefix(mut self, restore: bool) -> Self {
-        self.restores_prefix = restore;
+    pub fn rewrite_location(mut self, rewrite: impl Into<RewriteLocation>) -> Self {
+        self.rewrite_location = rewrite.into();
         self
     }
     /// Rewrites the `Path` attribute of response cookies whose path is `from` or below it. The
@@ -567,8 +560,7 @@ impl UpstreamBuilder {
                 preserve_host: self.preserve_host,
                 hide_via: self.hide,
                 hide_client_from,
-                rewrite_location: !self.keep_location,
-                restores_prefix: self.restores_prefix,
+                rewrite_location: self.rewrite_location,
                 cookies: (!cookies.is_empty()).then(|| Arc::new(cookies)),
                 keeps_headers: endpoints.reads_headers(),
                 host_advice,

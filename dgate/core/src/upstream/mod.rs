@@ -33,6 +33,7 @@ mod protection;
 mod referenced;
 mod request_buffer;
 mod require_auth;
+mod rewrite_location;
 pub(crate) mod side_call;
 pub(crate) mod srv;
 mod stack;
@@ -55,6 +56,7 @@ pub use fetcher::Fetcher;
 pub use forward::PassProxyAuthorization;
 pub use forward::UnsolicitedUpgrade;
 pub use hop::{Via, join_cookies};
+pub use rewrite_location::RewriteLocation;
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::features::completion::CompletionHooks;

@@ -101,7 +101,7 @@ pub(super) fn redacted(
         }
         Err(Rejection::Invalid(errors) | Rejection::Conflict(errors)) => {
             for error in errors.iter_mut() {
-                caller.hide_other_namespaces(&mut error.detail);
+                error.redact(|detail| caller.hide_other_namespaces(detail));
             }
         }
         Err(_) => {}

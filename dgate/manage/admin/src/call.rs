@@ -4,7 +4,6 @@
 
 use super::endpoint::{Access, EndpointRules};
 use super::problem::ApiError;
-use super::site::SiteAlias;
 use super::{Shared, query};
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::BytesRejection;
@@ -37,38 +36,27 @@ pub(super) struct Call<Q = NoQuery, B = ()> {
     pub(super) query: Q,
     pub(super) head: Parts,
     pub(super) bytes: Bytes,
-    /// Present while the namespace `app` is an alias for `default`.
-    pub(super) alias: Option<SiteAlias>,
     body: PhantomData<B>,
 }
 
 impl<Q: DeserializeOwned, B> Call<Q, B> {
-    /// Parses the request's path and query, and buffers its body.
+    /// Parses the request's path and query, and buffers its body. The endpoint determines `Q`.
     pub(super) async fn read(
-        endpoint: Endpoint<Q>,
+        _: Endpoint<Q>,
         shared: Shared,
         request: Request,
         rules: EndpointRules,
     ) -> ApiResult<Self> {
         let (mut head, body) = request.into_parts();
-        let mut path = read_head(&mut head, rules).await?;
-        let mut alias = SiteAlias::find(shared.gateway.control());
-        let query = match &alias {
-            Some(alias) => query::read(&alias.resolve_query(&head.uri))?,
-            None => query::read(&head.uri)?,
-        };
+        let path = read_head(&mut head, rules).await?;
+        let query = query::read(&head.uri)?;
         let bytes = read_body(&mut head, body, rules).await?;
-        if let Some(alias) = &mut alias {
-            let tree = || parse_body(&head.headers, &bytes).ok();
-            alias.resolve_path(endpoint.name, &head, &mut path, &tree);
-        }
         Ok(Self {
             shared,
             path,
             query,
             head,
             bytes,
-            alias,
             body: PhantomData,
         })
     }
@@ -142,11 +130,7 @@ impl<Q, B> Call<Q, B> {
 
     /// Parses the body into a syntax tree for validation.
     pub(super) fn body_tree(&self) -> ApiResult<Node> {
-        let tree = parse_body(&self.head.headers, &self.bytes)?;
-        match &self.alias {
-            Some(alias) => alias.resolve_body(tree).map_err(ApiError::invalid),
-            None => Ok(tree),
-        }
+        parse_body(&self.head.headers, &self.bytes)
     }
 
     /// The format of the body.

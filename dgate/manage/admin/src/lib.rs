@@ -67,7 +67,6 @@ mod running;
 mod sandbox;
 #[cfg(feature = "run")]
 mod scheduled_backups;
-mod site;
 mod status;
 #[cfg(feature = "run")]
 mod status_listener;

@@ -188,12 +188,7 @@ impl From<LedgerError> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let errors = reportable(&self.errors)
-            .into_iter()
-            .map(|error| InputError {
-                pointer: error.pointer,
-                detail: error.detail,
-            });
+        let errors = reportable(&self.errors).into_iter().map(InputError::from);
         let problem = Problem {
             r#type: format!("urn:dgate:error:{}", self.code),
             title: self.status.canonical_reason().unwrap_or("error").to_owned(),

@@ -260,7 +260,7 @@ fn depends_on_machine(error: &StartError) -> bool {
         }
         StartError::Config(ConfigError::Invalid { problems, .. }) => {
             problems.iter().all(|problem| {
-                problem.diagnostic.is(DiagnosticKind::UnsetVariable)
+                problem.diagnostic.kind == DiagnosticKind::UnsetVariable
                     || is_missing_file(&problem.diagnostic)
             })
         }

@@ -11,7 +11,8 @@ use super::types::{Command, Member};
 use super::vocabulary::{RESPONSE_TIMEOUT, Vocabularies};
 use super::{tasks, wire};
 use dgate_ledger::{Entry, Op, Rejection};
-use dgate_model::input::DiagnosticKind::OlderNode;
+use dgate_model::input::DiagnosticKind;
+use dgate_model::input::release_3_5::OLDER_NODE;
 use dgate_model::resource::{Spec, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ fn is_outdated(member: &Member) -> bool {
 pub(super) fn check_release(id: u64, member: &Member) -> Result<(), String> {
     if is_outdated(member) {
         return Err(format!(
-            "{OlderNode} {id} is older than 3.5.0: upgrade that node, or stop and remove it"
+            "{OLDER_NODE} {id} is older than 3.5.0: upgrade that node, or stop and remove it"
         ));
     }
     Ok(())
@@ -63,7 +64,7 @@ impl OtherBuilds {
             });
             self.vocabularies
                 .check((*id, member), new_specs, Some(state))
-                .map_err(|reason| Rejection::invalid("", reason))?;
+                .map_err(|reason| Rejection::of_kind(DiagnosticKind::OlderNode, reason))?;
         }
         Ok(())
     }
@@ -163,7 +164,7 @@ impl Cluster {
                 .query::<Option<String>>(&to, "parse", text, RESPONSE_TIMEOUT);
             if let Ok(Some(reason)) = request.await {
                 return Err(format!(
-                    "{OlderNode} {id} cannot read this change ({reason}): upgrade that node first"
+                    "{OLDER_NODE} {id} cannot read this change ({reason}): upgrade that node first"
                 ));
             }
         }

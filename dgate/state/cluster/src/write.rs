@@ -9,7 +9,8 @@ use super::{Cluster, Node, random_id, tasks};
 use dgate_control::{Applied, Rejection};
 use dgate_core::BoxFuture;
 use dgate_ledger::{Entry, Log};
-use dgate_model::input::DiagnosticKind::ChangeTooLarge;
+use dgate_model::input::DiagnosticKind;
+use dgate_model::input::release_3_5::{self, CHANGE_TOO_LARGE};
 use dgate_model::rollout_stats::RolloutStats;
 use openraft::ServerState;
 use openraft::error::{CheckIsLeaderError, RaftError};
@@ -168,16 +169,13 @@ impl Log for ClusterLog {
 fn command_for(id: &str, entry: &Entry) -> Result<Command, Rejection> {
     let command = Command::change(id, entry);
     if command.0.len() > wire::MAX_COMMAND_BYTES {
-        return Err(invalid(format!(
-            "{ChangeTooLarge} at most {} MiB: split it",
+        let detail = format!(
+            "{CHANGE_TOO_LARGE} at most {} MiB: split it",
             wire::MAX_COMMAND_BYTES >> 20
-        )));
+        );
+        return Err(Rejection::of_kind(DiagnosticKind::ChangeTooLarge, detail));
     }
     Ok(command)
-}
-
-fn invalid(reason: String) -> Rejection {
-    Rejection::invalid("", reason)
 }
 
 /// Returns the timeout for each step of replicating a command.
@@ -316,7 +314,7 @@ impl Cluster {
         let control = self.control.clone();
         match tasks::blocking(move || control.check(entry)).await {
             Ok(Err(rejection)) => rejection,
-            _ => invalid(reason),
+            _ => Rejection::of_kind(release_3_5::kind_of(&reason), reason),
         }
     }
 

@@ -55,6 +55,7 @@ impl Control {
             None => return Ok(CompileOutcome::Unchanged),
         };
         check_module_sizes(planned, current, next)?;
+        super::site::check_site_namespace(planned, current, next)?;
 
         let new_compiler = globals.map(|globals| writer.compiler.with_globals(globals));
         let compiler = new_compiler.as_ref().unwrap_or(&writer.compiler);

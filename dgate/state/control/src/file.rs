@@ -10,8 +10,7 @@
 //! to a rollout (a canary release).
 //!
 //! A *bundle* is the parsed list of resources in the file. A `FileDigest` has two parts:
-//! `sensitive` covers credentials and secret data, and `fields` covers everything else. A *legacy
-//! file* was applied by a release that stored one digest for the whole file.
+//! `sensitive` covers credentials and secret data, and `fields` covers everything else.
 
 use super::drift::FileComparison;
 use super::file_resource::{AUTHOR, FileResource, put_spec};
@@ -19,18 +18,15 @@ use super::outdated::{Outdated, OutdatedParts};
 use super::withheld::WithheldEdits;
 use super::{Applied, ChangeSet, Control, LedgerError, Op, Options, Rejection};
 use crate::imports::references_among;
-use dgate_ledger::{Command, Entry, FileDeclarations, FormerFile, LastFileChange, Ledger, secrets};
+use dgate_ledger::{Command, Entry, FileDeclarations, LastFileChange, Ledger, secrets};
 use dgate_model::config::Node;
 use dgate_model::resource::{
     FileDigest, Key, Kind, Spec, State, StateKey, is_read_only, read_bundle,
 };
-use dgate_model::site::{self, Origin};
 use dgate_snapshot::Globals;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-const LOG_TARGET: &str = "dgate::control::file";
 
 /// Maximum number of attempts if other writers change the state at the same time.
 const MAX_ATTEMPTS: usize = 8;
@@ -42,6 +38,13 @@ struct FileContent {
     withheld: WithheldEdits,
     /// Whether the file itself declares nothing.
     is_empty: bool,
+}
+
+/// The entry that applies a file, and the edits that it skips.
+struct FilePlan {
+    ops: Vec<Op>,
+    declaration: FileDeclarations,
+    outdated: Outdated,
 }
 
 impl Control {
@@ -96,8 +99,6 @@ impl Control {
     }
 
     fn read_file(&self, bundle: &Node, state: &State) -> Result<FileContent, Rejection> {
-        let resolved = site::resolve_bundle(state, bundle, Origin::File);
-        let bundle = &*resolved.map_err(Rejection::Invalid)?;
         let resources = read_bundle(bundle).map_err(Rejection::Invalid)?;
         let is_empty = resources.is_empty();
         let mut items = Vec::with_capacity(resources.len());
@@ -184,34 +185,27 @@ impl Control {
             let FileContent {
                 items, withheld, ..
             } = self.read_file(bundle, &current)?;
-            let legacy_file = self.ledger.former_file();
-            let mut outdated = match log {
-                Some(_) if legacy_file.is_none() => {
-                    self.find_outdated(&current, &items, globals.is_none() && !dry_run)?
-                }
-                _ => Outdated::default(),
+            let declares = Arc::new(digests_by_key(&items));
+            let declaration = FileDeclarations {
+                declares: declares.clone(),
+                dropped: Vec::new(),
             };
-            let (ops, dropped) = match &legacy_file {
+            let FilePlan {
+                ops,
+                declaration,
+                outdated,
+            } = match self.ledger.former_file() {
+                Some(former) => FilePlan {
+                    ops: self.convert_former_file(&former, bundle, &items, &current, dry_run)?,
+                    declaration,
+                    outdated: Outdated::default(),
+                },
                 None => {
-                    self.changes_since_last_file(&current, &items, globals.as_ref(), &mut outdated)?
+                    self.plan_edits(&current, &items, declaration, globals.as_ref(), dry_run)?
                 }
-                Some(legacy_file)
-                    if legacy_file.digest == current.digest(&bundle.to_json().to_string()) =>
-                {
-                    (Vec::new(), Vec::new())
-                }
-                Some(_) => (self.operations_after_upgrade(&current, &items)?, Vec::new()),
             };
             let owned_by_pipelines = self.find_owned_by_pipelines(&current, &ops)?;
-            let declares = Arc::new(digests_by_key(&items));
             let comparison = FileComparison::new(items, &current, &ops);
-            let mut declaration = FileDeclarations {
-                declares: declares.clone(),
-                dropped,
-            };
-            if log.is_some() && legacy_file.is_none() {
-                declaration = self.reduce_to_edits(&current, declaration, &ops, &outdated)?;
-            }
             let change = ChangeSet {
                 ops,
                 author: AUTHOR.to_owned(),
@@ -256,9 +250,6 @@ impl Control {
                 withheld.log();
                 owned_by_pipelines.log();
             }
-            if !dry_run && let Some(legacy_file) = legacy_file {
-                log_undeclared(&self.committed(), &legacy_file, &declares);
-            }
             if is_replicated {
                 outdated.log();
                 let last_change = LastFileChange {
@@ -272,6 +263,33 @@ impl Control {
             }
             return Ok(applied);
         }
+    }
+
+    /// Plans the edits since the last applied file, without those that a cluster finds outdated.
+    fn plan_edits(
+        &self,
+        current: &State,
+        items: &[FileResource],
+        mut declaration: FileDeclarations,
+        globals: Option<&Globals>,
+        dry_run: bool,
+    ) -> Result<FilePlan, Rejection> {
+        let is_in_cluster = self.ledger.log().is_some();
+        let mut outdated = Outdated::default();
+        if is_in_cluster {
+            outdated = self.find_outdated(current, items, globals.is_none() && !dry_run)?;
+        }
+        let (ops, dropped) =
+            self.changes_since_last_file(current, items, globals, &mut outdated)?;
+        declaration.dropped = dropped;
+        if is_in_cluster {
+            declaration = self.reduce_to_edits(current, declaration, &ops, &outdated)?;
+        }
+        Ok(FilePlan {
+            ops,
+            declaration,
+            outdated,
+        })
     }
 
     /// Catches up with the cluster, because a lagging node may be missing the revisions that show
@@ -357,33 +375,9 @@ impl Control {
         Ok((ops, dropped.cloned().collect()))
     }
 
-    /// Returns the operations for the first file after an upgrade from storage format 1, which had
-    /// no per-resource digests. Stored credentials, secrets and documents are preserved, because
-    /// they may be newer than the file.
-    fn operations_after_upgrade(
-        &self,
-        current: &State,
-        items: &[FileResource],
-    ) -> Result<Vec<Op>, LedgerError> {
-        let mut ops = Vec::new();
-        for item in items {
-            let key = item.spec.key();
-            let exists = self.stored_digest(current, &key)?.is_some();
-            if exists && key.kind == Kind::Document {
-                continue;
-            }
-            let mut spec = item.spec.clone();
-            if exists {
-                spec.omit_credentials();
-            }
-            ops.push(item.put_operation(spec));
-        }
-        Ok(ops)
-    }
-
     /// Returns the stored digest of a resource or document: `None` if it does not exist, and
     /// `Some(None)` if no file declared it.
-    fn stored_digest(
+    pub(super) fn stored_digest(
         &self,
         current: &State,
         key: &Key,
@@ -412,7 +406,7 @@ impl Control {
 }
 
 impl FileResource {
-    fn put_operation(&self, spec: Spec) -> Op {
+    pub(super) fn put_operation(&self, spec: Spec) -> Op {
         Op::Put(Box::new(spec), self.pointer.clone())
     }
 
@@ -480,27 +474,4 @@ fn digest(state_key: &StateKey, kind: Kind, item: Option<&Node>) -> FileDigest {
             .as_ref()
             .map(digest),
     }
-}
-
-/// Logs undeclared resources in the file's namespaces. The first startup after an upgrade does not
-/// delete them.
-fn log_undeclared(state: &State, legacy_file: &FormerFile, declares: &BTreeMap<Key, FileDigest>) {
-    let is_in_file_namespace = |key: &Key| {
-        legacy_file.namespaces.contains(&key.namespace)
-            || declares.contains_key(&Key::namespace(&key.namespace))
-    };
-    let undeclared: Vec<_> = state
-        .all()
-        .map(|(key, _)| key)
-        .filter(|key| is_in_file_namespace(key) && !declares.contains_key(*key))
-        .collect();
-    if undeclared.is_empty() {
-        return;
-    }
-    tracing::warn!(
-        target: LOG_TARGET,
-        resources = undeclared.len(),
-        named = super::file_resource::list_for_log(undeclared.iter().copied()),
-        "the configuration file does not declare these resources: they are kept, and managed over the Admin API"
-    );
 }

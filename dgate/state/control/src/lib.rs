@@ -50,6 +50,7 @@ mod exposure;
 mod file;
 mod file_resource;
 mod findings;
+mod former_file;
 mod global_secrets;
 mod handler_order;
 mod imports;

@@ -1,10 +1,11 @@
-//! Rejects changes that would expose an unauthenticated Admin API through a proxy route.
+//! Rejects changes that would expose an unauthenticated Admin API through a proxy route. The
+//! compiler takes such a route out of service if it is stored anyway.
 //!
 //! The Admin API's address is node-local. In a cluster, a change is therefore rejected only before
 //! it is replicated; every node applies a committed entry.
 
 use super::checks::located_rejection;
-use super::writer::Writer;
+use super::writer::{CompileOutcome, Writer};
 use super::{Control, Rejection, file_resource, log};
 use dgate_ledger::{Entry, PlannedChange};
 use dgate_model::problem::{Problem, Warning};
@@ -13,19 +14,30 @@ use dgate_snapshot::{AdminRoute, Snapshot};
 use std::net::SocketAddr;
 
 impl Control {
-    /// Sets the Admin API's address if it is unauthenticated, and logs the routes that proxy to it.
+    /// Sets the Admin API's address if it is unauthenticated. The routes that would expose it go out
+    /// of service, and those to its former address return.
     pub fn set_open_admin(&self, address: Option<SocketAddr>) {
         let before = std::mem::replace(&mut *self.open_admin.lock(), address);
-        if before != address {
-            log::possible_errors(&self.admin_route_warnings());
+        if before == address {
+            return;
         }
+        let mut writer = self.writer.lock();
+        writer.compiler.open_admin = address;
+        let mut addresses = before.into_iter().chain(address);
+        if addresses.any(|admin| !writer.compiled.admin_routes(admin).is_empty()) {
+            let state = self.committed();
+            let snapshot = writer.compile_stored(&state);
+            self.activate(writer.advance(state, CompileOutcome::Compiled(snapshot, None)));
+        }
+        drop(writer);
+        log::possible_errors(&self.admin_route_warnings());
     }
 
     fn open_admin(&self) -> Option<SocketAddr> {
         *self.open_admin.lock()
     }
 
-    /// Returns a warning for each route that exposes the Admin API publicly.
+    /// Returns a warning for each route that leads to the open Admin API.
     pub fn admin_route_warnings(&self) -> Vec<Warning> {
         let Some(admin) = self.open_admin() else {
             return Vec::new();
@@ -35,6 +47,17 @@ impl Control {
         warnings.sort_by(|a, b| a.key.cmp(&b.key));
         warnings.dedup_by(|a, b| a.key == b.key);
         warnings
+    }
+
+    /// Returns a warning for each route and stream that is out of service, because it would expose
+    /// the Admin API.
+    pub fn closed_admin_routes(&self) -> Vec<Warning> {
+        let Some(admin) = self.open_admin() else {
+            return Vec::new();
+        };
+        let routes = self.snapshot.load().admin_routes(admin).into_iter();
+        let closed = routes.filter(|route| !route.may_authenticate);
+        closed.map(|route| route.warning).collect()
     }
 
     /// Warns about routes to the Admin API that a change newly exposes or includes in its input.

@@ -1,15 +1,92 @@
-//! Warns about changes that appear to target the *site*, the resources that `dgate serve --domain`
+//! Finds changes that appear to target the *site*, the resources that `dgate serve --domain`
 //! creates, but do not affect it. An authentication plugin added to the wrong resource would leave
 //! the site unprotected.
 //!
-//! The site has one resource of each kind in `KINDS`, all called `NAME`. They are either in a
-//! namespace that is also called `NAME`, or in the default namespace, where `NAME/NAME` can serve
-//! as an alias for them.
+//! The site has one resource of each kind in `KINDS`, all called `NAME`. They are either in the
+//! default namespace, or in a namespace that is also called `NAME`.
 
-use dgate_ledger::PlannedChange;
-use dgate_model::problem::Warning;
-use dgate_model::resource::{Key, Kind, State};
-use dgate_model::site::{self, DEFAULT, KINDS, NAME};
+use dgate_ledger::{PlannedChange, Rejection};
+use dgate_model::input::DiagnosticKind;
+use dgate_model::problem::{Problem, Warning};
+use dgate_model::resource::{Key, Kind, Spec, State};
+use dgate_model::site::{self, AUTHOR, DEFAULT, KINDS, NAME};
+
+/// Rejects new input that looks for the site in the namespace `app`, while the site is in `default`.
+/// A namespace `app` whose domains serve only other hosts is an ordinary namespace.
+pub(super) fn check_site_namespace(
+    planned: &PlannedChange,
+    current: &State,
+    next: &State,
+) -> Result<(), Rejection> {
+    let hosts = site_hosts(current);
+    if !planned.is_new_input() || hosts.is_empty() || serves_only_other_hosts(next, &hosts) {
+        return Ok(());
+    }
+    let mut problems = Vec::new();
+    for key in planned.input_pointers.keys() {
+        if key.namespace != NAME && *key != Key::namespace(NAME) {
+            continue;
+        }
+        let Some(written) = next.get(key) else {
+            continue;
+        };
+        let is_unchanged = current.get(key).is_some_and(|old| old.spec == written.spec);
+        let is_from_flags = written.updated_by.as_deref() == Some(AUTHOR);
+        if is_unchanged || is_from_flags || !suggests_site(&written.spec) {
+            continue;
+        }
+        let detail = format!(
+            "the site of `serve --domain` is in the namespace `{DEFAULT}`, so this would not protect it: write `{DEFAULT}` \
+             instead of the namespace `{NAME}`, or first give `{NAME}` a domain for other hosts"
+        );
+        problems.push(Problem {
+            diagnostic_kind: DiagnosticKind::MisplacedSite,
+            ..Problem::invalid(key, "", detail)
+        });
+    }
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let locate = |key: &Key| planned.input_pointers.get(key).cloned();
+    Err(Rejection::from_problems(problems, &locate))
+}
+
+/// Returns the hosts of the site in `default`. Its route serves them even without its domain.
+fn site_hosts(state: &State) -> Vec<&String> {
+    let mut hosts = Vec::new();
+    if let Some(Spec::Domain(domain)) = site::find_in_default_namespace(state, Kind::Domain) {
+        hosts.extend(&domain.patterns);
+    }
+    if let Some(Spec::Route(route)) = site::find_in_default_namespace(state, Kind::Route) {
+        hosts.extend(&route.hosts);
+    }
+    hosts
+}
+
+/// Whether the namespace `app` has a domain, and none for a host of the site.
+fn serves_only_other_hosts(state: &State, site_hosts: &[&String]) -> bool {
+    let mut patterns = Vec::new();
+    for (_, stored) in state.of_kind_in_namespace(Kind::Domain, NAME) {
+        if let Spec::Domain(domain) = &stored.spec {
+            patterns.extend(&domain.patterns);
+        }
+    }
+    let is_site_host = |pattern: &&String| {
+        site_hosts
+            .iter()
+            .any(|host| host.eq_ignore_ascii_case(pattern))
+    };
+    !patterns.is_empty() && !patterns.iter().any(is_site_host)
+}
+
+/// Whether a resource makes sense only in a namespace that receives requests, or has the site's name.
+fn suggests_site(spec: &Spec) -> bool {
+    match spec.key().kind {
+        Kind::Namespace => !spec.plugins().is_empty(),
+        Kind::Service => spec.key().name == NAME,
+        kind => matches!(kind, Kind::Domain | Kind::Route),
+    }
+}
 
 /// Adds the warnings to a plan. `deleted` is set if the change consists of a single deletion.
 pub(super) fn warn_if_site_unaffected(
@@ -37,21 +114,6 @@ pub(super) fn warn_if_site_unaffected(
                 warnings.push(Warning { key, detail });
             }
         }
-    }
-    // The site is in the default namespace, but an unrelated namespace has its name.
-    let key = Key::namespace(NAME);
-    let misses_site = next.get(&key).is_some()
-        && site::find_in_default_namespace(next, Kind::Domain).is_some()
-        && !site::has_alias(next);
-    let has_domain = next
-        .of_kind_in_namespace(Kind::Domain, NAME)
-        .next()
-        .is_some();
-    if misses_site && (site::has_alias(current) || is_in_input(&key) && !has_domain) {
-        let detail = format!(
-            "this namespace does not contain the site created by `serve --domain`, so its plugins do not protect the site, and `{NAME}/{NAME}` no longer means the site: to change the site, use `{DEFAULT}/{NAME}`"
-        );
-        warnings.push(Warning { key, detail });
     }
     // The change deletes the route that serves the site.
     let key = Key::new(Kind::Route, DEFAULT, NAME);

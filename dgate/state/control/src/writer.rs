@@ -157,7 +157,7 @@ impl Writer {
         }
         for route in snapshot.unavailable_routes() {
             let is_new = self.has_compiled && !self.compiled.unavailable_routes().contains(route);
-            if is_new || is_in_input(route) {
+            if (is_new || is_in_input(route)) && !snapshot.is_closed_admin_route(route) {
                 let detail = "it responds with 503, because it needs a resource that does not compile: `dgate status` names it";
                 planned.warnings.push(Warning {
                     key: route.clone(),

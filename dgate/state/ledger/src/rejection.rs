@@ -5,6 +5,7 @@ use super::change::MAX_LISTED;
 use dgate_model::StartError;
 use dgate_model::config::ConfigError;
 use dgate_model::config::{Diagnostic, Span, reportable};
+use dgate_model::input::DiagnosticKind;
 use dgate_model::problem::{Problem, ProblemKind};
 use dgate_model::resource::{Key, Kind};
 use dgate_store::StoreError;
@@ -227,6 +228,13 @@ impl Rejection {
         Self::Invalid(vec![Diagnostic::new(pointer, Span::NONE, detail)])
     }
 
+    /// A single error about the whole change.
+    pub fn of_kind(kind: DiagnosticKind, detail: impl Into<String>) -> Self {
+        Self::Invalid(vec![
+            Diagnostic::new("", Span::NONE, detail).with_kind(kind),
+        ])
+    }
+
     /// Converts compiler errors into a rejection. `locate` returns the JSON pointer of a resource
     /// in the input.
     pub fn from_problems(problems: Vec<Problem>, locate: &dyn Fn(&Key) -> Option<String>) -> Self {
@@ -236,20 +244,21 @@ impl Rejection {
             .map(|p| {
                 // Resources that are not in the input have no pointer.
                 let other = p.other.as_ref().and_then(locate);
-                let (pointer, within) = match (locate(&p.key), other) {
-                    (Some(prefix), _) => (prefix + &p.pointer, p.within),
+                let (pointer, source_position) = match (locate(&p.key), other) {
+                    (Some(prefix), _) => (prefix + &p.pointer, p.source_position),
                     (None, Some(prefix)) if p.kind == ProblemKind::Conflict => {
-                        (prefix + &p.pointer, p.within)
+                        (prefix + &p.pointer, p.source_position)
                     }
                     // Omit the field and position, which refer to the dependent resource.
                     (None, Some(prefix)) => (prefix, None),
-                    (None, None) => (String::new(), p.within),
+                    (None, None) => (String::new(), p.source_position),
                 };
                 Diagnostic {
                     pointer,
                     span: None,
                     detail: format!("{}: {}", p.key, p.detail),
-                    within,
+                    kind: p.diagnostic_kind,
+                    source_position,
                 }
             })
             .collect();

@@ -43,18 +43,16 @@ impl DeclaredBundle<'_> {
     fn locate(&self, mut found: Diagnostic, text: &str) -> Problem {
         let mut file = None;
         let node = self.bundle.at(&found.pointer);
-        // `within` is a position inside a string value, such as a module's source code.
-        if let Some(within) = &found.within {
-            if let Some(path) = self.files.get(&found.pointer) {
-                file = Some(path.clone());
-                found.span = Some(within.span);
-                found.detail.clone_from(&within.detail);
-            } else if let Some(node) = node
-                && let Some(value) = node.as_str()
-                && let Some(span) = position_in_file(text, node.span, value, within.span)
-            {
-                found.span = Some(span);
-                found.detail.clone_from(&within.detail);
+        if let Some((position, message)) = found.in_source() {
+            file = self.files.get(&found.pointer).cloned();
+            let span = match file {
+                Some(_) => Some(position),
+                None => node
+                    .and_then(|node| position_in_file(text, node.span, node.as_str()?, position)),
+            };
+            if span.is_some() {
+                found.detail = message.to_owned();
+                found.span = span;
             }
         }
         if found.span.is_none() && found.pointer.is_empty() {

@@ -36,8 +36,7 @@ pub(crate) fn forwarding_builder(service: &Service) -> UpstreamBuilder {
         // Explanations and sandbox runs also use this builder, and must not appear in statistics.
         .unmonitored()
         .preserve_host(service.preserve_host)
-        .rewrite_location(service.rewrite_location.unwrap_or(true))
-        .restore_prefix(service.restores_prefix)
+        .rewrite_location(service.rewrite_location.unwrap_or_default())
         .disable_query_params(service.disable_query_params)
         .hide_client(service.hide_client)
         .hide_dgate_headers(service.hide_dgate_headers);

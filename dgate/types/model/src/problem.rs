@@ -1,7 +1,7 @@
 //! Errors and warnings from compiling resources into a snapshot. The ledger converts errors into
 //! rejections, and returns warnings with the result of a change.
 
-use crate::input::NestedError;
+use crate::input::{Diagnostic, DiagnosticKind, Span};
 use crate::resource::Key;
 
 /// An error in the configuration.
@@ -18,8 +18,10 @@ pub struct Problem {
     pub detail: String,
     /// Whether the resource is invalid or conflicts with another resource.
     pub kind: ProblemKind,
-    /// The error's position within the string value that `pointer` refers to.
-    pub within: Option<NestedError>,
+    /// The kind of the diagnostic that reports the problem.
+    pub diagnostic_kind: DiagnosticKind,
+    /// The error's position in the module source that `pointer` refers to.
+    pub source_position: Option<Span>,
 }
 
 impl Problem {
@@ -31,7 +33,17 @@ impl Problem {
             pointer: pointer.into(),
             detail: detail.into(),
             kind: ProblemKind::Invalid,
-            within: None,
+            diagnostic_kind: DiagnosticKind::Other,
+            source_position: None,
+        }
+    }
+
+    /// Attributes an error in a resource's fields to the resource.
+    pub fn from_diagnostic(key: &Key, error: Diagnostic) -> Self {
+        Self {
+            diagnostic_kind: error.kind,
+            source_position: error.source_position,
+            ..Self::invalid(key, error.pointer, error.detail)
         }
     }
 }

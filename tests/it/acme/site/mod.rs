@@ -2,9 +2,9 @@
 //! listeners, its routes and restarts.
 //!
 //! The site is a domain, a service and a route named `app`. They are in the namespace `default`, or
-//! in `app` for sites of earlier releases. In commands, `app/app` finds them in either place.
+//! in `app` for sites of earlier releases.
 
-mod app_alias;
+mod namespace_app;
 mod restore;
 
 use super::{AcmeFixture, dgate};
@@ -161,7 +161,7 @@ async fn keeps_local_site_across_restarts() {
     // Clients send no SNI when they connect to an IP address.
     let mut client = connect_trusting_site(&process, "127.0.0.1").await;
     assert_eq!(client.get("127.0.0.1").await.unwrap().0, 200);
-    dgate(&process, &["plugin", "add", "route", "app/app", "key-auth"]);
+    dgate(&process, &["plugin", "add", "route", "app", "key-auth"]);
 
     // A restart without the flags has no HTTPS listener, which several commands report.
     let without_flags = process
@@ -183,7 +183,7 @@ async fn keeps_local_site_across_restarts() {
         "the certificate has changed"
     );
     assert!(
-        dgate(&process, &["get", "service", "app/app"])
+        dgate(&process, &["get", "service", "app"])
             .stdout
             .contains(&new_upstream.url())
     );
@@ -241,7 +241,7 @@ async fn warns_about_wildcard_directly_under_tld() {
         ("patterns=*.localhost", true),
         ("patterns=*.dev.localhost", false),
     ] {
-        let message = dgate(&process, &["put", "domain", "app/all", patterns]).stderr;
+        let message = dgate(&process, &["put", "domain", "all", patterns]).stderr;
         let has_warning = message.contains("most clients reject");
         assert_eq!(has_warning, expects_warning, "{patterns}: {message}");
     }

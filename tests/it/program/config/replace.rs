@@ -173,6 +173,53 @@ async fn file_may_refer_to_stored_resources() {
 }
 
 #[tokio::test]
+async fn stored_resources_must_keep_working_unless_they_are_already_broken() {
+    let mut service = Service::start(json!({}));
+    let dir = service.old.dir();
+    dir.write("users", "");
+    let route = |name: &str, users_file: &str| {
+        let auth = json!({"name": "basic-auth", "config": {"users_file": users_file}});
+        json!({"name": name, "paths": [format!("/{name}")], "plugins": [auth, "mock"]})
+    };
+    let backup = Some(json!({"routes": [route("works", "users"), route("broken", "absent")]}));
+    let restored = service
+        .old
+        .call_api("POST", "apply?restore=true", backup)
+        .await;
+    assert_eq!(restored.status, 200, "{}", restored.text());
+    assert_eq!(get(service.port.addr(), "/broken").await.status, 503);
+
+    fs::remove_file(dir.path().join("users")).unwrap();
+    service
+        .assert_rejects(json!({}), "route `default/works` works now")
+        .await;
+
+    dir.write("users", "");
+    service.assert_takes_over(json!({}));
+    assert_eq!(get(service.port.addr(), "/works").await.status, 401);
+}
+
+#[tokio::test]
+async fn admin_auth_stays_while_a_stored_route_leads_to_the_admin_api() {
+    const KEY: &str = "0123456789abcdef0123456789abcdef";
+    let auth = json!({"type": "key", "keys": [{"name": "ann", "key": KEY}]});
+    let service = Service::start(json!({"admin": {"auth": auth}}));
+    let admin = service.admin_port.addr();
+    let bundle = json!({
+        "services": [{"name": "admin", "urls": [format!("http://{admin}")]}],
+        "routes": [{"name": "admin", "paths": ["/api/**"], "service": "admin"}],
+    });
+    let headers = [("x-dgate-key", KEY)];
+    let applied =
+        dgate_tests::gateway::call(admin, "POST", "/api/v1/apply", &headers, Some(bundle)).await;
+    assert_eq!(applied.status, 200, "{}", applied.text());
+    let without_auth = json!({"admin": {"auth": null}});
+    service
+        .assert_rejects(without_auth, "route `default/admin` works now")
+        .await;
+}
+
+#[tokio::test]
 async fn addresses_must_be_free_or_held_by_the_old_process() {
     let mut service = Service::start(json!({}));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -126,6 +126,17 @@ async fn rejects_stream_to_unauthenticated_admin_api() {
     let stream = json!({ "ports": [gateway.plain.port()], "service": "admin" }).to_string();
     let (status, text) = gateway.admin("PUT", "stream/default/admin", &stream).await;
     assert!(status == 422 && text.contains("admin.auth"), "{text}");
+
+    // A restore stores the stream, which then closes its connections.
+    let stream = json!({ "name": "admin", "ports": [gateway.plain.port()], "service": "admin" });
+    let backup = Some(json!({ "streams": [stream] }));
+    let restored = gateway
+        .process
+        .call_api("POST", "apply?restore=true", backup)
+        .await;
+    assert_eq!(restored.status, 200, "{}", restored.text());
+    let request = b"GET /healthz HTTP/1.0\r\nHost: localhost\r\n\r\n";
+    assert_eq!(send_all(gateway.plain, &[request]).await, b"");
 }
 
 #[tokio::test]

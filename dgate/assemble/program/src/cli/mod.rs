@@ -27,6 +27,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
 use dgate_cli::{ConfigFile, Program, commands as client, healthcheck, print_error, usage_error};
 use dgate_model::StartError;
 use dgate_model::config::{self, ConfigError, Environment, LogFormat, Preview};
+use dgate_model::input::DiagnosticKind;
 use dgate_server::acceptor::bind_error::is_privileged_port;
 use dgate_telemetry::logging;
 use serde_json::json;
@@ -303,9 +304,9 @@ fn report_start_error(error: &StartError) -> ExitCode {
 fn report_start_error_as(format: LogFormat, error: &StartError) -> ExitCode {
     match error {
         StartError::Config(ConfigError::Invalid { problems, .. })
-            if problems.iter().any(|p| {
-                [config::LEGACY_FILE_ERROR, config::BUNDLE_FILE].contains(&&*p.diagnostic.detail)
-            }) =>
+            if problems
+                .iter()
+                .any(|p| p.diagnostic.kind == DiagnosticKind::WrongFileType) =>
         {
             report_wrong_file_type(format, &error.to_string())
         }

@@ -20,6 +20,7 @@ use dgate_ledger::Ledger;
 use dgate_model::StartError;
 use dgate_model::config::settings::ServerSettings;
 use dgate_model::config::{self, Config, ConfigError, Environment, Files, Limit, Loaded, Node};
+use dgate_model::input::DiagnosticKind;
 use dgate_server::{self as server, Listen};
 use dgate_snapshot::extractors::with_original_uri;
 use dgate_snapshot::{Compiler, Globals};
@@ -882,7 +883,7 @@ fn apply_declared(
         return Ok(());
     };
     let has_stored_state = control.state().revision() > 0;
-    if !has_stored_state || !matches!(error, StartError::Config(_)) {
+    if !has_stored_state || !matches!(error, StartError::Config(_)) || misses_site(&error) {
         return Err(error);
     }
     let is_conflict = match start_kind {
@@ -900,6 +901,16 @@ fn apply_declared(
     tracing::error!(target: LOG_TARGET, %error, "the configuration file conflicts with the stored state, which stays in effect");
     control.set_file_conflict(error.to_string());
     Ok(())
+}
+
+/// Whether the file is meant to configure the `--domain` site, but names the wrong namespace. To
+/// start without the file could serve the site without the file's authentication.
+fn misses_site(error: &StartError) -> bool {
+    let StartError::Config(ConfigError::Invalid { problems, .. }) = error else {
+        return false;
+    };
+    let mut kinds = problems.iter().map(|problem| &problem.diagnostic.kind);
+    kinds.any(|kind| *kind == DiagnosticKind::MisplacedSite)
 }
 
 /// Whether resources will arrive through the cluster's Raft log, either from other nodes or from a

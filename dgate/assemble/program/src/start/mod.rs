@@ -22,6 +22,8 @@ mod optional_parts;
 #[cfg(feature = "cli")]
 mod orphans;
 #[cfg(feature = "cli")]
+mod out_of_service;
+#[cfg(feature = "cli")]
 pub(crate) mod prepare;
 #[cfg(feature = "tls")]
 mod random;

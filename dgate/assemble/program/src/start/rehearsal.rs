@@ -83,6 +83,7 @@ fn run(trial: &mut Builder) -> Result<(), StartError> {
     if let Some(flags) = &trial.site {
         flags.check()?.apply(&control)?;
     }
+    super::out_of_service::check_none_added(&control)?;
     #[cfg(feature = "cluster")]
     if let (Some(cluster), Some(storage)) = (&config.cluster, &config.storage) {
         let folder = base_dir.join(&storage.path);

@@ -7,7 +7,8 @@
 //! process then reports it as `MAINPID`, and shuts down.
 
 use super::notify::ServiceManager;
-use dgate_control::Ledger;
+use super::out_of_service;
+use dgate_control::Control;
 use dgate_server::PassedSockets;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use sd_notify::NotifyState;
@@ -58,11 +59,11 @@ impl Replacer {
     /// `cancelled` completes first, the successor is stopped.
     pub(super) async fn replace(
         &self,
-        ledger: &Ledger,
+        control: &Control,
         manager: &ServiceManager,
         cancelled: impl Future<Output = ()>,
     ) -> ReplaceOutcome {
-        self.try_replace(ledger, manager, cancelled)
+        self.try_replace(control, manager, cancelled)
             .await
             .unwrap_or_else(|error| {
                 tracing::warn!(target: LOG_TARGET, %error, "cannot replace this process");
@@ -72,10 +73,11 @@ impl Replacer {
 
     async fn try_replace(
         &self,
-        ledger: &Ledger,
+        control: &Control,
         manager: &ServiceManager,
         cancelled: impl Future<Output = ()>,
     ) -> io::Result<ReplaceOutcome> {
+        let ledger = control.ledger();
         // A container ends with its first process.
         if !manager.is_present() || std::process::id() == 1 {
             return Err(io::Error::other(
@@ -93,7 +95,7 @@ impl Replacer {
         let executable = self.executable.as_deref();
         let executable =
             executable.ok_or_else(|| io::Error::other("the path of the binary is unknown"))?;
-        let pid = self.spawn(executable)?;
+        let pid = self.spawn(executable, control)?;
         let mut waiting = pin!(timeout(START_TIMEOUT, cancelled));
         while !ledger.is_lock_requested() {
             if !is_running(pid) {
@@ -112,7 +114,7 @@ impl Replacer {
 
     /// Returns the successor's process ID. A shell starts it and exits, which makes the successor a
     /// child of systemd. Otherwise, systemd would not notice its exit.
-    fn spawn(&self, executable: &Path) -> io::Result<u32> {
+    fn spawn(&self, executable: &Path, control: &Control) -> io::Result<u32> {
         let (pid_reader, pid_writer) = UnixStream::pair()?;
         let mut shell = Command::new("/bin/sh");
         // The ID goes to stdin, because the successor needs the other two streams for its log.
@@ -120,6 +122,7 @@ impl Replacer {
             .args(["-c", r#""$@" </dev/null & echo $! >&0"#, "sh"])
             .arg(executable)
             .args(std::env::args_os().skip(1))
+            .env(out_of_service::VARIABLE, out_of_service::list(control))
             .stdin(OwnedFd::from(pid_writer));
         self.sockets.run_with(shell)?;
         let mut line = String::new();

@@ -399,9 +399,9 @@ async fn reload_until_stopped(
             () = reloader.wait_for_change() => None,
             request = requests.reload_socket.next_request() => Some(request),
             mut client = requests.replace_socket.next_request() => {
-                let ledger = reloader.gateway.control().ledger();
+                let control = reloader.gateway.control();
                 let manager = reloader.service_manager;
-                let outcome = requests.replacer.replace(ledger, manager, client.disconnected()).await;
+                let outcome = requests.replacer.replace(control, manager, client.disconnected()).await;
                 client.respond(&outcome).await;
                 if matches!(outcome, ReplaceOutcome::Started(_)) {
                     return Stop::Replaced;

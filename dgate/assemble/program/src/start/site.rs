@@ -7,15 +7,14 @@
 //! such as the listen addresses.
 //!
 //! A new site is created in the `default` namespace, where CLI commands also create routes. A site
-//! already stored in the `app` namespace stays there. [`dgate_model::site`] lets scripts use either
-//! name.
+//! already stored in the `app` namespace stays there.
 
 use dgate_acme::is_loopback;
 use dgate_control::{Applied, ChangeSet, Control, Options};
 use dgate_model::StartError;
-use dgate_model::config::{ConfigError, Diagnostic, Node, Span};
+use dgate_model::config::{ConfigError, Diagnostic, Node, Span, Value};
 use dgate_model::resource::{Key, Kind, Spec, State, read_bundle};
-use dgate_model::site::{AUTHOR, DEFAULT, KINDS, NAME, TAG, find_in_default_namespace, needs_site};
+use dgate_model::site::{AUTHOR, DEFAULT, KINDS, NAME, TAG, find_in_default_namespace};
 use dgate_pattern::host::DomainPattern;
 use serde_json::{Value as Json, json};
 use std::io::ErrorKind;
@@ -169,7 +168,7 @@ impl Site {
         bundle: &Node,
         control: &Control,
     ) -> Result<(), StartError> {
-        if needs_site(&control.state(), bundle) {
+        if needs_site_service(&control.state(), bundle) {
             self.store(control)?;
         }
         Ok(())
@@ -325,6 +324,24 @@ impl Site {
         }
         json!({"namespaces": namespaces, "domains": [domain], "services": [service], "routes": [route]})
     }
+}
+
+/// Whether a route of the bundle uses the service `default/app`, which is neither declared nor
+/// stored.
+fn needs_site_service(state: &State, bundle: &Node) -> bool {
+    let has_item = |kind: Kind, field: &str| {
+        let Some(Value::List(items)) = bundle.get(kind.plural()).map(|list| &list.value) else {
+            return false;
+        };
+        items.iter().any(|item| {
+            let namespace = item.get("namespace").and_then(Node::as_str);
+            namespace.is_none_or(|name| name == DEFAULT)
+                && item.get(field).and_then(Node::as_str) == Some(NAME)
+        })
+    };
+    state.get(&Key::new(Kind::Service, DEFAULT, NAME)).is_none()
+        && has_item(Kind::Route, "service")
+        && !has_item(Kind::Service, "name")
 }
 
 /// Applies a bundle through the control plane, with the command line as its author.

@@ -3,6 +3,7 @@
 
 use dgate_model::StartError;
 use dgate_model::config::{Config, ConfigError, StorageConfig};
+use dgate_model::input::DiagnosticKind;
 use dgate_model::resource::{Kind, Spec, State};
 use std::path::Path;
 
@@ -21,7 +22,7 @@ pub(crate) fn bundling_hint(error: &StartError) -> Option<&'static str> {
             let is_jsx = file
                 .extension()
                 .is_some_and(|end| end == "tsx" || end == "jsx");
-            is_jsx || problem.diagnostic.is_missing_import()
+            is_jsx || problem.diagnostic.kind == DiagnosticKind::MissingImport
         })
     });
     needs_bundle.then_some(BUNDLING_HINT)

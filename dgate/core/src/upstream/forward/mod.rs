@@ -17,6 +17,7 @@ pub use request::{PassProxyAuthorization, UnsolicitedUpgrade};
 
 use super::endpoint::Attempt;
 use super::hop::{self, ViaName};
+use super::rewrite_location::RewriteLocation;
 use crate::body::{BoxError, Response};
 use crate::error::Error;
 use crate::layer::rewrite::stripped_prefix;
@@ -35,8 +36,7 @@ pub(super) struct ForwardLayer {
     pub(super) hide_via: bool,
     /// The service name if `hide_client` is enabled. Empty for an unnamed upstream.
     pub(super) hide_client_from: Option<Arc<str>>,
-    pub(super) rewrite_location: bool,
-    pub(super) restores_prefix: bool,
+    pub(super) rewrite_location: RewriteLocation,
     pub(super) cookies: Option<Arc<CookieRules>>,
     /// Whether a retry needs the original headers. If not, they are moved into the first attempt
     /// rather than copied.
@@ -98,12 +98,12 @@ impl ForwardLayer {
             return Ok(());
         };
         let endpoint = &attempt.endpoint;
-        if has_urls && self.rewrite_location {
+        if has_urls && self.rewrite_location != RewriteLocation::Off {
             let urls = location::PublicUrls {
                 endpoint: &endpoint.peer.target,
                 public,
                 stripped: &stripped_prefix(call),
-                restores_prefix: self.restores_prefix,
+                restores_prefix: self.rewrite_location == RewriteLocation::Prefix,
             };
             urls.rewrite(response.headers_mut());
         }

@@ -12,7 +12,6 @@ use crate::auth::caller;
 use crate::blocking::{commit, run_blocking};
 use crate::call::{ApiResult, Call, raw_json};
 use crate::problem::ApiError;
-use crate::site::SiteAlias;
 use dgate_api::messages::{ApplyQuery, ChangeWarning, Deletion, Part};
 use dgate_control::{Applied, ChangeSet, Options};
 use dgate_ledger::{self as ledger};
@@ -47,10 +46,6 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
                 caught_up?;
             }
         }
-        // `prune` already deletes the replaced resources.
-        if !query.prune {
-            deleted = restore::conflicting_site_resources(&ledger.committed(), &bundle);
-        }
         let caller = caller();
         let overwrite = query.overwrite.clone();
         if let Some(path) = &overwrite {
@@ -59,8 +54,10 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
         (restore, bundle) =
             run_blocking(move || Restore::prepare(&ledger, bundle, identity, overwrite, &caller))
                 .await?;
-    } else if query.prune {
-        deleted = restore::prepare_site_for_prune(&ledger.committed(), &mut bundle);
+        // `prune` already deletes the replaced resources.
+        if !query.prune {
+            deleted = restore.replaced;
+        }
     }
     let options = Options {
         dry_run: query.dry_run,
@@ -129,7 +126,6 @@ fn parse_bundle(call: &Call<ApplyQuery>) -> ApiResult<(Bundle, Vec<Key>)> {
     // formats and invalid syntax fall back to the general parser.
     if call.format() == Format::Json
         && call.query.part != Some(Part::Changes)
-        && !call.alias.as_ref().is_some_and(SiteAlias::applies_to_body)
         && let Ok(text) = std::str::from_utf8(&call.bytes)
         && !text.contains(Deletion::FIELD)
         && let Some(bundle) = read_json_bundle(text)

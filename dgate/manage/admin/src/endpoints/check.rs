@@ -10,7 +10,6 @@ use dgate_api::messages::{CheckQuery, Checked, Finding, Position};
 use dgate_control::{ChangeSet, Control, Options, Rejection};
 use dgate_core::internal::gateway::GatewayLocal;
 use dgate_model::config::{Diagnostic, Node, Span, parse, reportable, text};
-use dgate_model::input::SourceMessage;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Spec, State, masks};
 use dgate_snapshot::Snapshot;
@@ -53,10 +52,7 @@ pub(super) async fn check(call: Call<CheckQuery>) -> ApiResult<Checked> {
 
 fn result_with_errors(errors: &[Diagnostic]) -> Checked {
     Checked {
-        errors: reportable(errors)
-            .into_iter()
-            .map(error_to_finding)
-            .collect(),
+        errors: reportable(errors).iter().map(error_to_finding).collect(),
         ..Checked::default()
     }
 }
@@ -88,7 +84,9 @@ fn validate_resource(
         scope: caller.scope(),
         ..Options::default()
     };
+    let mut source_warnings = Vec::new();
     let mut inspect = |snapshot: &Snapshot| {
+        source_warnings = snapshot.source_warnings(&key);
         snapshot.describe_order(&key, control.registry(), &mut checked);
         #[cfg(feature = "js")]
         if kind == Kind::Module
@@ -109,14 +107,14 @@ fn validate_resource(
                 code: applied
                     .access_finding_for(entry)
                     .map(|access_finding| access_finding.code),
-                ..warning_to_finding(entry, &key)
+                ..warning_to_finding(entry, &key, &source_warnings)
             });
             checked.warnings = warnings.collect();
         }
         Err(Rejection::Invalid(errors) | Rejection::Conflict(errors)) => {
             let errors = reportable(&errors).into_iter();
             checked.errors = errors
-                .map(|e| error_to_finding(with_position(e, node, &key)))
+                .map(|e| error_to_finding(&with_position(e, node, &key)))
                 .collect();
         }
         Err(other) => return Err(other.into()),
@@ -156,41 +154,27 @@ fn with_position(mut error: Diagnostic, node: &Node, key: &Key) -> Diagnostic {
     error
 }
 
-fn error_to_finding(error: Diagnostic) -> Finding {
+fn error_to_finding(error: &Diagnostic) -> Finding {
     // For any other pointer, the position refers to a module that imports this module.
-    let within = if error.pointer == "/source" {
-        error.within
-    } else {
-        None
-    };
+    let in_source = error.in_source().filter(|_| error.pointer == "/source");
+    let detail = in_source.map_or(&*error.detail, |(_, message)| message);
     Finding {
-        position: error.span.map(span_to_position),
-        source_position: within.as_ref().map(|within| span_to_position(within.span)),
-        detail: within.map_or(error.detail, |within| within.detail),
-        pointer: error.pointer,
+        pointer: error.pointer.clone(),
+        detail: detail.to_owned(),
+        position: error.span.map(Position::from),
+        source_position: in_source.map(|(position, _)| position.into()),
         code: None,
     }
 }
 
-/// Converts a warning, extracting the `LINE:COLUMN: ` prefix that refers to a module's source.
-fn warning_to_finding(warning: &Warning, key: &Key) -> Finding {
-    let (pointer, detail, span) = match SourceMessage::from_message(&warning.detail) {
-        _ if warning.key != *key => ("", format!("{}: {}", warning.key, warning.detail), None),
-        Some(SourceMessage { span, detail }) => ("/source", detail.to_owned(), Some(span)),
-        None => ("", warning.detail.clone(), None),
-    };
-    Finding {
-        pointer: pointer.to_owned(),
-        detail,
-        position: None,
-        source_position: span.map(span_to_position),
-        code: None,
+/// Converts a warning. `in_source` contains the warnings that have a position in the source of the
+/// checked module.
+fn warning_to_finding(warning: &Warning, key: &Key, in_source: &[Diagnostic]) -> Finding {
+    let mut detail = warning.detail.clone();
+    if warning.key != *key {
+        detail = format!("{}: {detail}", warning.key);
+    } else if let Some(located) = in_source.iter().find(|located| located.detail == detail) {
+        return error_to_finding(located);
     }
-}
-
-fn span_to_position(span: Span) -> Position {
-    Position {
-        line: span.line,
-        column: span.col,
-    }
+    error_to_finding(&Diagnostic::new("", Span::NONE, detail))
 }

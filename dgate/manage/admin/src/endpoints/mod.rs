@@ -38,6 +38,7 @@ mod list_consumers;
 mod list_state;
 mod lists;
 mod newer_documents;
+mod older_backups;
 mod placement;
 mod plugins;
 #[cfg(feature = "js")]

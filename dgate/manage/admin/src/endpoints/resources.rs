@@ -286,7 +286,7 @@ pub(super) async fn delete(call: Call<DeleteQuery>) -> ApiResult {
     };
     let change = ChangeSet {
         message: call.message(call.query.message.as_deref())?,
-        ..crate::site::deletion(call.alias.as_ref(), key, options.cascade)
+        ..ChangeSet::delete(key)
     };
     let applied = commit(shared, change, options).await?;
     if call.query.dry_run {

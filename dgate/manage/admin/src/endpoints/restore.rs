@@ -1,20 +1,18 @@
 //! The additional steps that `POST /api/v1/apply` performs when the bundle is a backup.
 //!
 //! Besides resources, a backup contains the gateway's identity: its secret keys, and each
-//! resource's owner and author. It may also contain a site: the domain, route and service that
-//! `dgate serve --domain` creates.
+//! resource's owner and author.
 
+use super::older_backups;
 use crate::auth::Caller;
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
 use crate::problem::ApiError;
 use dgate_api::messages::{ApplyQuery, ChangeWarning};
 use dgate_control::{Ledger, LedgerError, has_own_writes, is_long_expired_usage};
-use dgate_ledger::inventory::is_excluded_from_backups;
 use dgate_ledger::{RestoreRules, is_in_use};
-use dgate_model::config::{Format, Node, parse};
-use dgate_model::resource::{Bundle, Identity, Key, Kind, Spec, State, is_sealed_record};
-use dgate_model::site;
+use dgate_model::config::{Format, parse};
+use dgate_model::resource::{Bundle, Identity, Key, Kind, Spec, is_sealed_record};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, HashSet};
@@ -75,6 +73,8 @@ pub(super) fn read_identity(body: &[u8]) -> ApiResult<Option<Identity>> {
 pub(super) struct Restore {
     pub(super) identity: Option<Identity>,
     pub(super) rules: Option<RestoreRules>,
+    /// The stored resources that must be deleted, because the backup has them under other keys.
+    pub(super) replaced: Vec<Key>,
     /// Warnings about the parts of the backup that are skipped.
     pub(super) warnings: Vec<ChangeWarning>,
 }
@@ -88,14 +88,14 @@ impl Restore {
         overwrite: Option<String>,
         caller: &Caller,
     ) -> Result<(Self, Bundle), LedgerError> {
-        // Backups from earlier releases include temporary records.
-        bundle.retain(|(spec, _)| !is_excluded_from_backups(&spec.key()));
+        let replaced = older_backups::bring_up_to_date(&mut bundle, &ledger.committed());
         let has_resources = bundle
             .iter()
             .any(|(spec, _)| !matches!(spec, Spec::Document(_)));
         let has_certificates = bundle.iter().any(|(spec, _)| is_sealed_record(&spec.key()));
         let mut restore = Self {
             rules: Some(RestoreRules::new(&bundle, identity.as_ref(), overwrite)),
+            replaced,
             ..Self::default()
         };
         let mut keeps_current_keys = false;
@@ -170,57 +170,4 @@ impl Restore {
             ..ChangeWarning::default()
         });
     }
-}
-
-/// Returns the resources created by `dgate serve --domain` that must be deleted to restore the
-/// backup's site. An earlier release stored the site in the `app` namespace, and two domains cannot
-/// share a host.
-pub(super) fn conflicting_site_resources(state: &State, bundle: &Bundle) -> Vec<Key> {
-    let find_in_backup = |key: Key| {
-        let mut specs = bundle.iter().map(|(spec, _)| spec);
-        specs.find(|spec| spec.key() == key)
-    };
-    let Some(Spec::Domain(current_domain)) = site::find_in_default_namespace(state, Kind::Domain)
-    else {
-        return Vec::new();
-    };
-    let Some(Spec::Domain(domain)) = find_in_backup(Key::new(Kind::Domain, site::NAME, site::NAME))
-    else {
-        return Vec::new();
-    };
-    if !domain
-        .patterns
-        .iter()
-        .any(|pattern| current_domain.patterns.contains(pattern))
-    {
-        return Vec::new();
-    }
-    // Deleting only the domain would leave the old route serving its hosts without the restored
-    // route's authentication.
-    let mut keys = site::removable(state);
-    keys.retain(|key| find_in_backup(key.clone()).is_none());
-    keys
-}
-
-/// Like [`conflicting_site_resources`], for a bundle applied with `prune`. Such a bundle defines
-/// the entire `app` namespace, so `app` is created as a real namespace instead of being an alias.
-pub(super) fn prepare_site_for_prune(state: &State, bundle: &mut Bundle) -> Vec<Key> {
-    let replaced = conflicting_site_resources(state, bundle);
-    if replaced.is_empty() {
-        return replaced;
-    }
-    let keys: Vec<_> = bundle.iter().map(|(spec, _)| spec.key()).collect();
-    let namespace = Key::namespace(site::NAME);
-    let no_fields = Node::from_json(&serde_json::json!({}));
-    if !keys.contains(&namespace)
-        && state.get(&namespace).is_none()
-        && let Ok(spec) = Spec::read_at(&namespace, &no_fields)
-    {
-        bundle.insert(0, (spec, String::new()));
-    }
-    // `prune` already deletes the replaced resources.
-    if keys.iter().any(|key| key.namespace == site::DEFAULT) {
-        return Vec::new();
-    }
-    replaced
 }

@@ -38,9 +38,6 @@ pub(super) async fn start(call: Call<NoQuery, TraceRequest>) -> ApiResult {
     request
         .split_names()
         .map_err(|error| ApiError::invalid_at("/namespace", error.to_string()))?;
-    if let (Some(alias), Some(namespace)) = (&call.alias, &mut request.namespace) {
-        alias.resolve_name(namespace);
-    }
     let duration = request.duration.map_or(DEFAULT_DURATION, Into::into);
     if duration.is_zero() || duration > MAX_DURATION {
         return Err(ApiError::invalid_at(

@@ -482,7 +482,11 @@ impl MergedBundle {
     /// Formats an error of the Admin API as `file:line:col: detail`. The position is omitted if it
     /// is unknown.
     pub(super) fn format_error(&self, error: &Diagnostic) -> String {
-        let error = Diagnostic::new(&error.pointer, Span::NONE, self.mask_text(&error.detail));
+        let error = Diagnostic {
+            span: None,
+            detail: self.mask_text(&error.detail),
+            ..error.clone()
+        };
         let file = self.joined.files.get(&error.pointer).map(PathBuf::as_path);
         let sent_source = self.joined.bundle.at(&error.pointer).and_then(Node::as_str);
         format_bundled_error(file.zip(sent_source), &error)
@@ -526,12 +530,10 @@ pub(super) fn format_bundled_error(
     source: Option<(&Path, &str)>,
     error: &Diagnostic,
 ) -> Option<String> {
-    use dgate_model::input::SourceMessage;
-
     let is_in_bundled_source =
         |text| error.pointer.ends_with("/source") && dgate_typescript::is_bundle(text);
     let (file, text) = source.filter(|(_, text)| is_in_bundled_source(text))?;
-    let SourceMessage { span: at, detail } = SourceMessage::from_diagnostic(error)?;
+    let (at, detail) = error.in_source()?;
     let (file, at) =
         crate::bundler::original_position(file, text, Some((at.line as u32, at.col as u32)));
     let at = at.map(|(line, column)| format!(":{line}:{column}"));

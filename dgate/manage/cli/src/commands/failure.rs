@@ -12,9 +12,9 @@ use super::json_report;
 use super::output::{OutputFormat, format_record, print, sanitize_lines};
 use crate::INVALID;
 use dgate_api::messages::{self, Referrer};
-use dgate_model::config::{Diagnostic, Span, is_name, schema_at_with_items, steps, types};
+use dgate_model::config::{Diagnostic, is_name, schema_at_with_items, steps, types};
 use dgate_model::input::DiagnosticKind;
-use dgate_model::resource::{Kind, MissingResource};
+use dgate_model::resource::Kind;
 
 /// The exit code that clap uses for usage errors.
 pub(super) const USAGE: u8 = 2;
@@ -223,10 +223,7 @@ pub(crate) struct Problem {
 impl Problem {
     pub(super) fn read(status: StatusCode, retry_after: Option<String>, body: &[u8]) -> Self {
         let document: messages::Problem = serde_json::from_slice(body).unwrap_or_default();
-        let errors = document
-            .errors
-            .into_iter()
-            .map(|error| Diagnostic::new(error.pointer, Span::NONE, error.detail));
+        let errors = document.errors.into_iter().map(Diagnostic::from);
         let mut detail = document.detail;
         if detail.is_empty() {
             detail = document.title;
@@ -278,12 +275,12 @@ impl Problem {
     /// Whether the change is above `admin.max_body`, or above the limit of a cluster.
     pub(super) fn is_too_large(&self) -> bool {
         self.status == StatusCode::PAYLOAD_TOO_LARGE
-            || self.has_error(DiagnosticKind::ChangeTooLarge)
+            || self.has_error(&DiagnosticKind::ChangeTooLarge)
     }
 
     /// Whether one of the input errors is of this kind.
-    pub(super) fn has_error(&self, kind: DiagnosticKind) -> bool {
-        self.errors.iter().any(|error| error.is(kind))
+    pub(super) fn has_error(&self, kind: &DiagnosticKind) -> bool {
+        self.errors.iter().any(|error| error.kind == *kind)
     }
 
     /// Whether the gateway does not support the endpoint.
@@ -422,7 +419,7 @@ impl Problem {
     ) -> Failure {
         let mut hint = self.hint().unwrap_or_else(|| hint.into());
         let code = self.exit_code();
-        let mut missing = self.errors.iter().filter_map(|e| creation_hint(&e.detail));
+        let mut missing = self.errors.iter().filter_map(creation_hint);
         if let Some((kind, creation_hint)) = missing.next()
             && !hint.is_empty()
             && !hint.contains(&format!("dgate put {kind}"))
@@ -444,14 +441,16 @@ impl Problem {
     }
 }
 
-/// If an error is a [`MissingResource`], returns the resource's kind and the command that creates
+/// If an error is about a missing resource, returns the resource's kind and the command that creates
 /// the resource.
-fn creation_hint(detail: &str) -> Option<(Kind, String)> {
-    let MissingResource(key) = MissingResource::from_message(detail)?;
-    if !is_name(&key.name) {
+fn creation_hint(error: &Diagnostic) -> Option<(Kind, String)> {
+    let DiagnosticKind::MissingResource(missing) = &error.kind else {
+        return None;
+    };
+    if !missing.key.splitn(2, '/').all(is_name) {
         return None;
     }
-    let kind = key.kind;
+    let kind = Kind::parse(&missing.kind)?;
     let fields = match kind {
         Kind::Service => " urls=URL",
         Kind::Module => " source=@FILE",
@@ -459,11 +458,7 @@ fn creation_hint(detail: &str) -> Option<(Kind, String)> {
         Kind::Namespace | Kind::Collection | Kind::Consumer => "",
         _ => return None,
     };
-    let name = if kind == Kind::Namespace || key.namespace == "default" {
-        key.name
-    } else {
-        format!("{}/{}", key.namespace, key.name)
-    };
+    let name = missing.key.strip_prefix("default/").unwrap_or(&missing.key);
     let hint = format!("`dgate put {kind} {name}{fields}` creates the {kind}");
     Some((kind, hint))
 }
@@ -471,6 +466,7 @@ fn creation_hint(detail: &str) -> Option<(Kind, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dgate_model::resource::MissingResource;
 
     #[test]
     fn converts_problems_to_failures_with_exit_codes() {
@@ -489,9 +485,25 @@ mod tests {
             (Kind::Secret, "shop", "key", "secret shop/key data=@FILE"),
             (Kind::Namespace, "shop", "shop", "namespace shop"),
         ] {
-            let detail = MissingResource::new(kind, namespace, name).to_string();
+            let error = MissingResource::new(kind, namespace, name).at("");
             let hint = format!("`dgate put {command}` creates the {kind}");
-            assert_eq!(creation_hint(&detail), Some((kind, hint)));
+            assert_eq!(creation_hint(&error), Some((kind, hint)));
+        }
+    }
+
+    #[test]
+    fn recognizes_a_large_change_by_its_code_or_by_the_message_of_3_5() {
+        for (error, is_too_large) in [
+            (r#"{"detail": "x", "code": "change_too_large"}"#, true),
+            (
+                r#"{"detail": "a change in a cluster can have at most 8 MiB"}"#,
+                true,
+            ),
+            (r#"{"detail": "x", "code": "from_a_later_release"}"#, false),
+        ] {
+            let body = format!(r#"{{"errors": [{error}]}}"#);
+            let problem = Problem::read(StatusCode::UNPROCESSABLE_ENTITY, None, body.as_bytes());
+            assert_eq!(problem.is_too_large(), is_too_large, "{error}");
         }
     }
 

@@ -443,7 +443,7 @@ impl Write {
             likely_file_name.filter(|(name, _)| problem.has_field_error(name))
         {
             format!("`{name}=@{file}` reads the file's contents")
-        } else if problem.has_error(DiagnosticKind::MissingHandler)
+        } else if problem.has_error(&DiagnosticKind::MissingHandler)
             && let Some(site) = next_steps::route_without_service("files", &target.key())
         {
             format!(

@@ -213,7 +213,10 @@ impl Admin {
         };
         // An outdated cluster node does not make the resources invalid, so their routes must not
         // fail closed. The caller retries.
-        if DiagnosticKind::OlderNode.matches(&reason) {
+        if errors
+            .iter()
+            .any(|error| error.kind() == DiagnosticKind::OlderNode)
+        {
             return Err(reason);
         }
         Ok(ApplyOutcome::Rejected(ChangeRejection { reason, errors }))

@@ -12,7 +12,7 @@ use super::hold::{FrozenSources, StoredResource};
 use crate::resource::{DesiredResource, KINDS, ResourceKey, SourceId, fingerprint};
 use ahash::HashMap;
 use dgate_api::messages::{ChangeWarning, InputError};
-use dgate_model::input::DiagnosticKind;
+use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
 use dgate_model::problem::AccessFinding;
 use dgate_model::resource::Kind;
 use std::collections::HashSet;
@@ -273,7 +273,7 @@ impl Plan {
             return;
         };
         // The controller's source lists all credentials, so a removal is intended.
-        if DiagnosticKind::RevokedCredentials.matches(&warning.detail) {
+        if warning.detail.starts_with(REVOKED_CREDENTIALS) {
             return;
         }
         // The warning that a route became public describes a one-time event, so it is logged
@@ -476,6 +476,7 @@ mod tests {
         let error = InputError {
             pointer: pointer.to_owned(),
             detail: format!("wrong at {pointer}"),
+            ..InputError::default()
         };
         plan.reject(&plan.next_change(), &[error])
     }

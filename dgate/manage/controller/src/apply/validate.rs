@@ -3,6 +3,7 @@
 use super::admin::{Admin, ApplyOutcome};
 use super::change::{Change, Item, Put, ResourceForm};
 use crate::resource::Resource;
+use dgate_model::input::DiagnosticKind;
 use std::sync::Arc;
 
 pub(crate) struct ValidationError {
@@ -11,6 +12,7 @@ pub(crate) struct ValidationError {
     /// A JSON pointer into the resource.
     pub(crate) pointer: String,
     pub(crate) detail: String,
+    pub(crate) kind: DiagnosticKind,
 }
 
 /// Returns the gateway's errors, or none if it would accept the resources.
@@ -41,6 +43,7 @@ pub(crate) async fn validate(
         errors.push(ValidationError {
             resource,
             pointer: steps.flat_map(|step| ["/", step]).collect(),
+            kind: error.kind(),
             detail: error.detail,
         });
     }
@@ -49,6 +52,7 @@ pub(crate) async fn validate(
             resource: None,
             pointer: String::new(),
             detail: rejection.reason,
+            kind: DiagnosticKind::Other,
         });
     }
     Ok(errors)

@@ -6,7 +6,7 @@ use crate::peers::{Peers, Recipient};
 use crate::types::{Member, known_command_kinds};
 use crate::wire;
 use dgate_core::Registry;
-use dgate_model::input::DiagnosticKind::OlderNode;
+use dgate_model::input::release_3_5::OLDER_NODE;
 use dgate_model::resource::{Spec, State};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,7 +116,7 @@ impl Vocabularies {
         if let Some(member_vocabulary) = self.cached_vocabulary(member) {
             return match self.first_unsupported_term(&member_vocabulary, &resources, &modules) {
                 Some(unknown) => Err(format!(
-                    "{OlderNode} {id} does not know {unknown}: upgrade or remove that node"
+                    "{OLDER_NODE} {id} does not know {unknown}: upgrade or remove that node"
                 )),
                 None => Ok(()),
             };
@@ -132,7 +132,7 @@ impl Vocabularies {
         }
         match self.first_unsupported_term(&confirmed_terms, &resources, &modules) {
             Some(unknown) => Err(format!(
-                "{OlderNode} {id} may not know {unknown}, and the node does not respond: start or remove that node"
+                "{OLDER_NODE} {id} may not know {unknown}, and the node does not respond: start or remove that node"
             )),
             None => Ok(()),
         }

@@ -5,7 +5,6 @@ use super::terms::Vocabulary;
 use crate::types::Member;
 use dgate_core::Registry;
 use dgate_model::config::Node;
-use dgate_model::input::DiagnosticKind;
 use dgate_model::resource::{Kind, Spec};
 use dgate_plugin_rate_limit::RateLimitLayer;
 use serde_json::{Value, json};
@@ -62,7 +61,8 @@ fn a_custom_plugin_is_checked_against_reported_vocabularies() {
         let unasked = rejection(&own, &commands, service.clone()).unwrap();
         assert!(unasked.contains("does not respond"), "{unasked}");
         // The controller retries such a change instead of closing the route.
-        assert!(DiagnosticKind::OlderNode.matches(&unasked), "{unasked}");
+        // A 3.5.0 controller matches these words.
+        assert!(unasked.starts_with("the release of node "), "{unasked}");
         own.remember(theirs);
         let found = rejection(&own, &commands, service.clone());
         assert_eq!(found.is_some(), named.is_some(), "{missing}");

@@ -1,7 +1,7 @@
 //! Converts a stored rollout (a canary release) to the input of the [`guard`], the analysis that
 //! decides whether the rollout advances to its next traffic step.
 
-use super::guard::{self, Baseline, EndCondition, StepContext};
+use super::guard::{self, Approval, Baseline, EndCondition, StepContext};
 use dgate_model::resource::rollout::{Percent, Rollout, Status, Step};
 use dgate_model::rollout_stats::RolloutStats;
 use std::sync::Arc;
@@ -42,14 +42,8 @@ pub(super) fn step_context<'a>(
         },
         warm_up: guard::warm_up(settings.interval.get(), has_new_endpoints),
         baseline,
-        reviewed: subjects(&rollout.questioned),
+        approvals: Approval::from_stored(&rollout.questioned),
     }
-}
-
-/// Returns the subjects of earlier pauses, each of which lists one per line.
-fn subjects(pauses: &[String]) -> Vec<String> {
-    let lines = pauses.iter().flat_map(|subjects| subjects.lines());
-    lines.map(str::to_owned).collect()
 }
 
 /// Returns the live version's stored statistics from earlier steps.

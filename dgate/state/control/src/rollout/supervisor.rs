@@ -7,7 +7,7 @@
 //! In a cluster, only the leader makes decisions. A node without a leader evaluates its local
 //! statistics, and stops serving a candidate that fails.
 
-use super::guard::{Baseline, RoundAnalysis, StepContext, Verdict};
+use super::guard::{Approval, Baseline, RoundAnalysis, StepContext, Verdict};
 use super::stage;
 use crate::{Control, Rejection};
 use dgate_ledger::rollouts::Action;
@@ -242,9 +242,9 @@ impl RoundMonitor {
                 }
                 Some(Action::Expire { reason })
             }
-            (Verdict::PauseForReview { subjects, reason }, _) => Some(Action::Question {
+            (Verdict::PauseForReview { approvals, reason }, _) => Some(Action::Question {
                 round,
-                route: subjects.join("\n"),
+                route: Approval::to_stored(&approvals),
                 reason,
             }),
             (Verdict::Advance, _) => Some(Action::Advance {

@@ -4,7 +4,7 @@
 //! with one new key is easily mistaken for an addition.
 
 use super::Plan;
-use dgate_model::input::DiagnosticKind::RevokedCredentials;
+use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Consumer, Key, Spec, State};
 use std::collections::BTreeSet;
@@ -46,7 +46,7 @@ impl Plan<'_> {
             ),
         };
         let detail = format!(
-            "{RevokedCredentials} {names}, because `credentials` replaces the whole list: to add one and keep the \
+            "{REVOKED_CREDENTIALS} {names}, because `credentials` replaces the whole list: to add one and keep the \
              others, use `dgate credential add` or the consumer's page in the dashboard"
         );
         Some(Warning {

@@ -353,24 +353,23 @@ impl<'a> Writes<'a> {
         data: &str,
         pointer: &str,
     ) -> Option<Option<Duration>> {
-        let mut report = |path: &str, detail: String| {
-            // Truncate the message, because each of many errors may quote the whole document.
-            let error = Diagnostic::new(format!("{pointer}{path}"), Span::NONE, shortened(detail));
-            self.errors.push(error);
-        };
         let namespace = &document.namespace;
         let name = &document.collection;
         let key = Key::new(Kind::Collection, &**namespace, &**name);
         let stored = self.state.get(&key);
         if stored.is_none() && namespace != PLUGIN_RECORDS {
-            if self.state.get(&Key::namespace(namespace)).is_none() {
-                let missing = MissingResource(Key::namespace(namespace));
-                report("/namespace", missing.to_string());
-            } else {
-                report("/collection", MissingResource(key).to_string());
-            }
+            let error = match self.state.get(&Key::namespace(namespace)) {
+                None => MissingResource(Key::namespace(namespace)).at("/namespace"),
+                Some(_) => MissingResource(key).at("/collection"),
+            };
+            self.errors.push(error.below(pointer));
             return None;
         }
+        let mut report = |path: &str, detail: String| {
+            // Truncate the message, because each of many errors may quote the whole document.
+            let error = Diagnostic::new(format!("{pointer}{path}"), Span::NONE, shortened(detail));
+            self.errors.push(error);
+        };
         if data.len() > MAX_DATA {
             let detail = format!("data has {} bytes, more than {MAX_DATA}", data.len());
             report("/data", detail);

@@ -93,7 +93,11 @@ pub(super) fn check_imports(
                 .map(|to| exported_names(to, modules, &mut BTreeSet::new())),
         };
         let Some(exported) = exported else {
-            faults.push(prepared.fault(import.position, not_found_message(specifier, modules)));
+            let mut fault = prepared.fault(import.position, not_found_message(specifier, modules));
+            if !is_runtime_import(specifier) {
+                fault.kind = DiagnosticKind::MissingImport;
+            }
+            faults.push(fault);
             continue;
         };
         report_missing_names(prepared, import, &exported, faults);
@@ -163,6 +167,13 @@ fn report_missing_names(
     }
 }
 
+/// Whether only the runtime could provide an import, so that bundling would not help.
+fn is_runtime_import(specifier: &str) -> bool {
+    specifier == builtins::TEST
+        || specifier.starts_with("cloudflare:")
+        || specifier.starts_with("node:")
+}
+
 fn not_found_message(specifier: &str, modules: &PreparedModules) -> String {
     match specifier.strip_prefix("./") {
         Some(name) => {
@@ -177,13 +188,10 @@ fn not_found_message(specifier: &str, modules: &PreparedModules) -> String {
             });
             // Without its `./`, a path would read as `NAMESPACE/NAME`.
             let name = if name.contains('/') { specifier } else { name };
-            format!(
-                "module `{name}` {}{closest}",
-                DiagnosticKind::ImportNotFound
-            )
+            format!("module `{name}` not found in this namespace{closest}")
         }
         None if builtins::v1::import(specifier).is_some() => {
-            format!("{} `{specifier}`: {V1_HINT}", DiagnosticKind::UnknownImport)
+            format!("unknown import `{specifier}`: {V1_HINT}")
         }
         None if specifier.starts_with("cloudflare:") => {
             format!("`{specifier}` does not exist in DGate: did you mean `cloudflare:workers`?")
@@ -203,8 +211,7 @@ fn not_found_message(specifier: &str, modules: &PreparedModules) -> String {
                 );
             }
             format!(
-                "{} `{specifier}`: bundle packages with `dgate module build`, and use `./name` for modules of the namespace, or {names} or {last}",
-                DiagnosticKind::UnknownImport
+                "unknown import `{specifier}`: bundle packages with `dgate module build`, and use `./name` for modules of the namespace, or {names} or {last}"
             )
         }
     }

@@ -40,6 +40,7 @@ use crate::invocation::group::Group;
 use bytecode::{bytecode, is_script, loading_failed, script};
 use dgate_core::internal::gateway::Owner;
 use dgate_core::internal::upstream::HttpsProxy;
+use dgate_model::input::DiagnosticKind;
 use dgate_model::problem::CompileReason;
 use dgate_model::resource::{Isolation, Language, Module, ModuleApi};
 use dgate_model::shipped;
@@ -105,6 +106,8 @@ pub struct Fault {
     pub position: Option<(u32, u32)>,
     /// The error or warning message.
     pub detail: String,
+    /// What is wrong, if a caller may need to know.
+    pub kind: DiagnosticKind,
 }
 
 impl Fault {
@@ -113,6 +116,7 @@ impl Fault {
             module: module.to_owned(),
             position,
             detail: detail.into(),
+            kind: DiagnosticKind::Other,
         }
     }
 }

@@ -96,9 +96,13 @@ impl Fault {
         if self.module == name {
             return self.clone();
         }
-        match self.position {
-            Some(_) => Self::new(name, None, self.to_string()),
-            None => Self::new(name, None, &*self.detail),
+        let detail = match self.position {
+            Some(_) => self.to_string(),
+            None => self.detail.clone(),
+        };
+        Self {
+            kind: self.kind.clone(),
+            ..Self::new(name, None, detail)
         }
     }
 }

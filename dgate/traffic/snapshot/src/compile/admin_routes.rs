@@ -1,13 +1,13 @@
-//! Finds routes and streams that expose the Admin API without authentication. This check is
-//! separate from compilation, because the Admin API's address differs between nodes and may be
-//! known only after startup.
+//! Finds routes and streams that would expose the Admin API without authentication, and takes them
+//! out of service. They are not compile errors, because the Admin API's address differs between
+//! nodes and may be known only after startup.
 
 use super::super::destination::Destination;
 use super::super::order::Check;
 use super::routes::RouteArtifact;
-use super::{Artifacts, Snapshot, Warning};
+use super::{Artifacts, Compilation, Snapshot, Warning};
 use dgate_core::Target;
-use dgate_model::resource::{Key, Kind, Route, Spec, Stored};
+use dgate_model::resource::{Key, Kind, Route, Spec, Stored, Stream};
 use std::net::SocketAddr;
 
 /// Paths that are safe to expose, because `admin.status_listen` also serves them without
@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 const STATUS_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
 /// A stream to the Admin API, or a route to it on which no plugin requires a credential.
+#[derive(Clone)]
 pub struct AdminRoute {
     pub service: Key,
     /// Whether one of the route's modules may authenticate clients, or the stream sets `clients`.
@@ -33,6 +34,11 @@ impl Snapshot {
         services.any(|service| service.is_at(address))
     }
 
+    /// Whether a route responds with 503 because it would expose the Admin API.
+    pub fn is_closed_admin_route(&self, route: &Key) -> bool {
+        self.artifacts.closed_admin_routes.contains(route)
+    }
+
     /// Returns the unauthenticated routes to the Admin API at `admin`, in the live version and all
     /// rollout candidates.
     pub fn admin_routes(&self, admin: SocketAddr) -> Vec<AdminRoute> {
@@ -48,6 +54,54 @@ impl Snapshot {
     }
 }
 
+/// The routes that respond with 503, because they would expose the Admin API at `admin`.
+#[derive(Clone, Default)]
+pub(super) struct ClosedRoutes {
+    admin: Option<SocketAddr>,
+    routes: Vec<AdminRoute>,
+}
+
+impl ClosedRoutes {
+    /// The value for the next compilation, which finds the routes again.
+    pub(super) fn without_routes(&self) -> Self {
+        Self {
+            admin: self.admin,
+            routes: Vec::new(),
+        }
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.routes.iter().map(|route| &route.warning.key)
+    }
+
+    pub(super) fn contains(&self, route: &Key) -> bool {
+        self.keys().any(|closed| closed == route)
+    }
+}
+
+impl Compilation<'_> {
+    /// Selects the routes to the open Admin API that `disable_broken_routes` takes out of service.
+    pub(super) fn close_admin_routes(&mut self) {
+        let admin = self.compiler.open_admin;
+        if self.artifacts.closed_admin_routes.admin != admin {
+            self.artifacts.streams = None;
+        }
+        let mut routes = admin.map_or_else(Vec::new, |admin| self.artifacts.admin_routes(admin));
+        routes.retain(|route| route.warning.key.kind == Kind::Route && !route.may_authenticate);
+        self.artifacts.closed_admin_routes = ClosedRoutes { admin, routes };
+    }
+
+    /// Whether a stream would let every client reach the open Admin API.
+    pub(super) fn exposes_admin(&self, stream: &Stream) -> bool {
+        let Some(admin) = self.compiler.open_admin else {
+            return false;
+        };
+        let services = self.artifacts.services.get(&stream.namespace);
+        let service = services.and_then(|all| all.get(&*stream.service));
+        stream.clients.is_empty() && service.is_some_and(|service| service.is_at(admin))
+    }
+}
+
 impl AdminRoute {
     /// Returns whether `other` is a version of the same route that is no more exposed than this
     /// one.
@@ -59,6 +113,9 @@ impl AdminRoute {
 impl Artifacts {
     fn admin_routes(&self, admin: SocketAddr) -> Vec<AdminRoute> {
         let mut found = Vec::new();
+        if self.closed_admin_routes.admin == Some(admin) {
+            found.clone_from(&self.closed_admin_routes.routes);
+        }
         for (namespace, services) in self.services.iter() {
             let admin_services: Vec<Key> = services
                 .values()
@@ -86,15 +143,17 @@ impl Artifacts {
             if !service.is_at(admin) {
                 return None;
             }
+let may_authenticate = !stream.clients.is_empty();
+let effect = if may_authenticate { "opens it to its clients" } else { "cannot serve connections" };
             let detail = format!(
-                "service `{}` has the address of the Admin API, so stream `{}` opens it to its clients unless `admin.auth` is set: \
+                "service `{}` has the address of the Admin API, so stream `{}` {effect} unless `admin.auth` is set: \
                  set that",
                 stream.service, stream.name
             );
             let key = Key::new(Kind::Stream, &*stream.namespace, &*stream.name);
             Some(AdminRoute {
                 service: service.stored.spec.key(),
-                may_authenticate: !stream.clients.is_empty(),
+                may_authenticate,
                 warning: Warning { key, detail },
             })
         })
@@ -123,13 +182,13 @@ impl Artifacts {
         let mut destinations = artifact.route.destinations.iter();
         let may_authenticate =
             checks.iter().any(Check::is_module) || destinations.any(Destination::has_assets);
-        let audience = if may_authenticate {
-            "everybody who passes its modules"
+        let effect = if may_authenticate {
+            "opens it to everybody who passes its modules"
         } else {
-            "everybody"
+            "cannot serve requests"
         };
         let detail = format!(
-            "service `{}` has the address of the Admin API, so route `{}` opens it to {audience} unless `admin.auth` is set: \
+            "service `{}` has the address of the Admin API, so route `{}` {effect} unless `admin.auth` is set: \
              set that, or add authentication such as `basic-auth` to the route",
             service.name, route.name
         );

@@ -204,6 +204,7 @@ impl Artifacts {
             job_services: self.job_services.clone(),
             domains: self.domains.clone(),
             streams: self.streams.clone(),
+            closed_admin_routes: self.closed_admin_routes.without_routes(),
             services: self.services.clone(),
             routes: self.routes.clone(),
             plugins: self.plugins.clone(),

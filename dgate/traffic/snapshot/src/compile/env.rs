@@ -2,7 +2,7 @@
 //! modules.
 
 use super::super::order::PluginOrder;
-use super::{Compilation, Problem, ProblemKind};
+use super::{Compilation, Problem};
 use dgate_core::Hooks;
 use dgate_model::config::join;
 use dgate_model::resource::{self, Env, EnvValue, Key, Kind, MissingResource};
@@ -38,13 +38,10 @@ impl Compilation<'_> {
         if self.state.get(&dependency).is_some() {
             return;
         }
+        let error = MissingResource(dependency.clone()).at(pointer);
         self.problems.push(Problem {
-            key: key.clone(),
-            pointer,
-            detail: MissingResource(dependency.clone()).to_string(),
             other: Some(dependency),
-            kind: ProblemKind::Invalid,
-            within: None,
+            ..Problem::from_diagnostic(key, error)
         });
     }
 

@@ -173,7 +173,9 @@ impl Artifacts {
         let disabled = self
             .unavailable_routes
             .difference(&before.unavailable_routes);
-        let existing = disabled.filter(|route| before.state.get(route).is_some());
+        let existing = disabled.filter(|route| {
+            before.state.get(route).is_some() && !self.closed_admin_routes.contains(route)
+        });
         existing
             .map(|route| Problem::invalid(route, "", detail))
             .collect()

@@ -69,11 +69,10 @@ fn retains_endpoints(old: &Service, new: &Service, is_included: fn(&Endpoint) ->
 }
 
 fn sends_the_same_requests(old: &Service, new: &Service) -> bool {
-    // The sticky cookie is stripped from upstream requests, and the key in `tls` and
-    // `restores_prefix` are not serialized, so they are compared explicitly.
+    // The sticky cookie is stripped from upstream requests, and the key in `tls` is not
+    // serialized, so they are compared explicitly.
     old.load_balancer.sticky == new.load_balancer.sticky
         && old.tls == new.tls
-        && old.restores_prefix == new.restores_prefix
         && is_equal_without(&IGNORED_FIELDS, old, new)
 }
 

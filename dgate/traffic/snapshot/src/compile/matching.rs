@@ -75,12 +75,12 @@ impl Matching {
                 priority: self.priority,
                 methods: self.methods.clone(),
                 matchers: self.matchers.clone(),
+                query_string: self.query_string.clone(),
                 value: route.clone(),
             });
         let scoped = |entry| ScopedEntry {
             hosts: self.hosts.clone(),
             audience: self.audience.clone(),
-            query_string: self.query_string.clone(),
             entry,
         };
         entries.map(scoped).collect()

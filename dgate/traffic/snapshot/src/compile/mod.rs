@@ -71,6 +71,7 @@ use dgate_core::quota::Quota;
 use dgate_core::upstream::Via;
 use dgate_core::{PipelineLayer, Registry};
 use dgate_model::config::PluginUse;
+use dgate_model::input::Diagnostic;
 use dgate_model::problem::{CompileReason, Problem, ProblemKind, Warning};
 use dgate_model::resource::{self, Key, Kind, MissingResource, SharedMap, Spec, State, Stored};
 pub(super) use domains::{Domains, MatchedDomain};
@@ -144,6 +145,8 @@ pub struct Compiler {
     /// Whether `proxy.tls.acme` was configured at startup without `on_demand`, which would support
     /// any pattern.
     pub has_acme: bool,
+    /// The address of this node's Admin API, if it has no authentication.
+    pub open_admin: Option<std::net::SocketAddr>,
     /// Whether the application has layers around the router, which may authenticate requests.
     pub has_application_layers: bool,
 }
@@ -199,7 +202,8 @@ pub(super) struct Artifacts {
     pub(super) notices: Vec<(Warning, String)>,
     /// The errors of the resources that do not compile.
     errors: Vec<Problem>,
-    /// The routes that respond with 503 because of `errors`.
+    closed_admin_routes: admin_routes::ClosedRoutes,
+    /// The routes that respond with 503 because of `errors`, or that are in `closed_admin_routes`.
     unavailable_routes: BTreeSet<Key>,
     /// Whether a module of a change exceeded its CPU limit, after which no more modules are loaded.
     has_slow_module: bool,
@@ -229,6 +233,7 @@ impl Compiler {
             http_ports: None,
             is_behind_proxy: false,
             has_acme: false,
+            open_admin: None,
             has_application_layers: false,
         }
     }
@@ -477,6 +482,7 @@ impl<'a> Compilation<'a> {
                 self.compile_table(namespace, &global);
             }
         }
+        self.close_admin_routes();
         self.disable_broken_routes(&global);
         let domains = match self.artifacts.domains.clone() {
             Some(unchanged) => unchanged,
@@ -524,6 +530,11 @@ impl<'a> Compilation<'a> {
         self.problem(key, pointer, detail, ProblemKind::Invalid);
     }
 
+    /// Like [`Self::invalid`], for an error that has a kind.
+    fn report(&mut self, key: &Key, error: Diagnostic) {
+        self.problems.push(Problem::from_diagnostic(key, error));
+    }
+
     /// Reports a conflict between the values at `pointer` in two resources.
     fn conflict(&mut self, key: &Key, other: Key, pointer: &str, detail: String) {
         self.problem(key, pointer, detail, ProblemKind::Conflict);
@@ -539,10 +550,9 @@ impl<'a> Compilation<'a> {
             return found.clone();
         }
         let name = &key.namespace;
-        let missing = MissingResource(Key::namespace(name));
-        let detail =
-            format!("{missing}: declare it, in a file as `namespaces: [{{ name: {name} }}]`");
-        self.invalid(key, "/namespace", detail);
+        let mut error = MissingResource(Key::namespace(name)).at("/namespace");
+        error.detail += &format!(": declare it, in a file as `namespaces: [{{ name: {name} }}]`");
+        self.report(key, error);
         Arc::new(Stored::placeholder(name))
     }
 

@@ -56,8 +56,8 @@ impl Compilation<'_> {
         if self.is_partial_namespace(&owner.namespace) {
             return None;
         }
-        if let Some(detail) = self.missing_module_error(&owner.namespace, usage.module()?) {
-            self.invalid(owner, pointer, detail);
+        if let Some(error) = self.missing_module_error(&owner.namespace, usage.module()?) {
+            self.report(owner, error.below(&pointer));
             return None;
         }
         self.configure_module(owner, index, usage, resolved)

@@ -5,6 +5,9 @@ use super::Compilation;
 use super::secrets::are_same_versions;
 use dgate_core::hook::{HookSet, Hooks};
 use dgate_model::config::nearest;
+use dgate_model::input::Diagnostic;
+#[cfg(feature = "js")]
+use dgate_model::input::Span;
 use dgate_model::problem::{CompileReason, Problem, Warning};
 use dgate_model::resource::{self, Key, Kind, MissingResource, Spec, Stored};
 use dgate_model::shipped;
@@ -33,6 +36,33 @@ pub(super) static IMPORTED: std::sync::LazyLock<Arc<dyn Hooks>> = std::sync::Laz
     Arc::new(Imported)
 });
 
+impl super::Snapshot {
+    /// Returns the warnings about a module that have a position in its source.
+    pub fn source_warnings(&self, module: &Key) -> Vec<Diagnostic> {
+        let modules = self.artifacts.modules.get(&module.namespace);
+        let all = modules
+            .into_iter()
+            .flat_map(|modules| &modules.source_warnings);
+        let own = all.filter(|(key, _)| key == module);
+        own.map(|(_, warning)| warning.clone()).collect()
+    }
+}
+
+#[cfg(feature = "js")]
+fn fault_position(fault: &dgate_js::Fault) -> Option<Span> {
+    let (line, column) = fault.position?;
+    Some(Span::new(line as usize, column as usize))
+}
+
+/// Returns a fault's message, after its position in the source.
+#[cfg(feature = "js")]
+fn describe_fault(fault: &dgate_js::Fault) -> String {
+    match fault_position(fault) {
+        Some(position) => format!("{position}: {}", fault.detail),
+        None => fault.detail.clone(),
+    }
+}
+
 /// The modules of a namespace with the resources from which they were compiled.
 pub(super) struct ModuleArtifacts {
     pub(super) stored: Vec<Arc<Stored>>,
@@ -50,6 +80,8 @@ pub(super) struct ModuleArtifacts {
     /// services.
     pub(super) may_choose_services: bool,
     pub(super) warnings: Vec<Warning>,
+    /// The warnings that have a position in the source, each with its module.
+    source_warnings: Vec<(Key, Diagnostic)>,
     #[cfg(feature = "js")]
     pub(super) compiled: dgate_js::Modules,
     #[cfg(feature = "js")]
@@ -293,8 +325,6 @@ impl Compilation<'_> {
         previous: Option<&ModuleArtifacts>,
     ) -> ModuleArtifacts {
         use dgate_js::{Fault, NamespaceContext, Source};
-        use dgate_model::config::{NestedError, Span};
-        use dgate_model::input::SourceMessage;
         use dgate_model::shipped::copies;
 
         let sources = sources(&stored);
@@ -320,20 +350,10 @@ impl Compilation<'_> {
             .engine
             .compile_usable(&context, &sources, previous);
         self.artifacts.has_slow_module = compiled.is_out_of_time();
-        let describe_fault = |fault: &Fault| match fault.position {
-            Some((line, column)) => {
-                let span = Span::new(line as usize, column as usize);
-                let detail = fault.detail.as_str();
-                SourceMessage { span, detail }.to_string()
-            }
-            None => fault.detail.clone(),
-        };
         let key = |fault: &Fault| Key::new(Kind::Module, namespace, &*fault.module);
         let errors = compiled.faults().iter().map(|fault| Problem {
-            within: fault.position.map(|(line, column)| NestedError {
-                span: Span::new(line as usize, column as usize),
-                detail: fault.detail.clone(),
-            }),
+            diagnostic_kind: fault.kind.clone(),
+            source_position: fault_position(fault),
             ..Problem::invalid(&key(fault), "/source", describe_fault(fault))
         });
         let errors = errors.collect();
@@ -369,6 +389,12 @@ impl Compilation<'_> {
         };
         let faults = compiled.warnings();
         let mut warnings: Vec<_> = faults.iter().map(as_warning).collect();
+        let mut source_warnings = Vec::new();
+        for fault in faults.iter().filter(|fault| fault.position.is_some()) {
+            let mut warning = Diagnostic::new("/source", Span::NONE, describe_fault(fault));
+            warning.source_position = fault_position(fault);
+            source_warnings.push((key(fault), warning));
+        }
         for Source { module, .. } in &sources {
             let key = Key::new(Kind::Module, &module.namespace, &module.name);
             if let Some(detail) = copies::replacement(&module.source).map(copies::warning) {
@@ -384,6 +410,7 @@ impl Compilation<'_> {
             schedule: schedule.into(),
             hooks: hooks.collect(),
             warnings,
+            source_warnings,
             stored,
             compiled,
         }
@@ -409,11 +436,12 @@ impl Compilation<'_> {
             outdated: Vec::new(),
             may_choose_services: false,
             warnings: Vec::new(),
+            source_warnings: Vec::new(),
         }
     }
 
     /// The error for a reference to a module, if the module does not exist.
-    pub(super) fn missing_module_error(&self, namespace: &str, name: &str) -> Option<String> {
+    pub(super) fn missing_module_error(&self, namespace: &str, name: &str) -> Option<Diagnostic> {
         if self
             .state
             .get(&Key::new(Kind::Module, namespace, name))
@@ -428,8 +456,9 @@ impl Compilation<'_> {
                 .map(|plugin| format!(": {}", plugin.usage_hint()))
                 .unwrap_or_default(),
         };
-        let missing = MissingResource::new(Kind::Module, namespace, name);
-        Some(format!("{missing}{hint}"))
+        let mut error = MissingResource::new(Kind::Module, namespace, name).at("");
+        error.detail += &hint;
+        Some(error)
     }
 
     /// The modules that a route lists, outermost first. `None` if one does not exist or does not
@@ -450,8 +479,8 @@ impl Compilation<'_> {
             }
             if spec.modules[..at].contains(name) {
                 self.invalid(key, pointer, format!("module `{name}` is listed twice"));
-            } else if let Some(detail) = self.missing_module_error(&key.namespace, name) {
-                self.invalid(key, pointer, detail);
+            } else if let Some(error) = self.missing_module_error(&key.namespace, name) {
+                self.report(key, error.below(&pointer));
             } else if let Some(modules) = self.artifacts.modules.get(&key.namespace).cloned()
                 && let Some(hooks) = modules.hooks.get(name)
             {

@@ -478,9 +478,9 @@ impl Compilation<'_> {
             return None;
         }
         let global = Key::globals();
-        for (pointer, detail) in std::mem::take(&mut resolved.problems) {
-            let detail = format!("plugin `{}`: {detail}", usage.name);
-            self.invalid(owner.unwrap_or(&global), pointer, detail);
+        for mut error in std::mem::take(&mut resolved.problems) {
+            error.detail = format!("plugin `{}`: {}", usage.name, error.detail);
+            self.report(owner.unwrap_or(&global), error);
         }
         Some(resolved)
     }
@@ -523,7 +523,7 @@ impl Compilation<'_> {
                 format!("`{}`: {}", field_label(&error.pointer), error.detail)
             };
             let detail = format!("plugin `{}`: {detail}", usage.name);
-            self.invalid(owner, error.pointer, detail);
+            self.report(owner, Diagnostic { detail, ..error });
         }
     }
 

@@ -11,6 +11,7 @@ use super::services::ServiceArtifact;
 use super::{Compilation, Problem, ProblemKind};
 use dgate_core::Upstream;
 use dgate_core::plugin::{Behavior, PluginInstance, Setup};
+use dgate_model::input::DiagnosticKind;
 use dgate_model::resource::{Key, Kind, MissingResource, Service, Spec, Stored};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -314,11 +315,14 @@ impl Compilation<'_> {
             if self.state.get(&dependency).is_some() && !lacks_hook {
                 return None;
             }
+            let mut diagnostic_kind = DiagnosticKind::Other;
             let missing = if lacks_hook {
                 let field = reference.pointer.trim_start_matches('/');
                 format!("the module in `{field}` exports no function `tokenCost`: export one, or name another module")
             } else if plugin.secret_fields.is_empty() {
-                MissingResource(dependency.clone()).to_string()
+                let missing = MissingResource(dependency.clone());
+                diagnostic_kind = missing.kind();
+                missing.to_string()
             } else {
                 let field = &reference.pointer;
                 format!("the {kind} in `{field}` does not exist in namespace `{namespace}`")
@@ -330,7 +334,8 @@ impl Compilation<'_> {
                 pointer: pointer.unwrap_or_default(),
                 detail: format!("plugin `{}`: {missing}", plugin.usage.name),
                 kind: ProblemKind::Invalid,
-                within: None,
+                diagnostic_kind,
+                source_position: None,
             })
         });
         problems.collect()

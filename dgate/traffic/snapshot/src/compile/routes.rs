@@ -26,7 +26,7 @@ use dgate_core::layer::BodyLimitLayer;
 use dgate_core::plugin::{Behavior, PluginInstance, Setup};
 use dgate_core::{Hooks, Upstream};
 use dgate_model::config::PluginUse;
-use dgate_model::input::DiagnosticKind::MissingHandler;
+use dgate_model::input::{Diagnostic, DiagnosticKind, Span};
 use dgate_model::resource::rollout::Percent;
 use dgate_model::resource::{self, Key, Kind, MissingResource, SharedMap, Spec, Stored};
 use dgate_pattern::path_regex::has_regex;
@@ -286,8 +286,7 @@ impl Compilation<'_> {
             service = self.state.get(&service_key).cloned();
             if service.is_none() {
                 is_complete = false;
-                let detail = MissingResource::new(Kind::Service, &key.namespace, name).to_string();
-                self.invalid(key, "/service", detail);
+                self.report(key, MissingResource(service_key).at("/service"));
             }
         }
         let modules = self.listed_modules(key, spec)?;
@@ -481,12 +480,15 @@ impl Compilation<'_> {
                 .is_none_or(|usage| !secrets::names_in_plugins([*usage]).is_empty());
             let namespace = &key.namespace;
             // The message is the same for a consumer in another scope, which may be another team's.
-            let missing = if secret {
-                format!("the consumer in a secret does not exist in namespace `{namespace}`")
+            let mut error = if secret {
+                let detail =
+                    format!("the consumer in a secret does not exist in namespace `{namespace}`");
+                Diagnostic::new(pointer, Span::NONE, detail)
             } else {
-                MissingResource::new(Kind::Consumer, namespace, &named.name).to_string()
+                MissingResource::new(Kind::Consumer, namespace, &named.name).at(pointer)
             };
-            self.invalid(key, pointer, format!("plugin `{plugin}`: {missing}"));
+            error.detail = format!("plugin `{plugin}`: {}", error.detail);
+            self.report(key, error);
         }
         consumers.into_iter().flatten().collect()
     }
@@ -726,8 +728,8 @@ impl Compilation<'_> {
     }
 
     fn report_missing_handler(&mut self, key: &Key, spec: &resource::Route) {
-        let mut detail = format!(
-            "{MissingHandler}, or a module or plugin that handles requests (`requestHandler`)"
+        let mut detail = String::from(
+            "the route needs a service, or a module or plugin that handles requests (`requestHandler`)",
         );
         // The handler's name may be misspelled, so include the modules' warnings, which point that
         // out.
@@ -738,7 +740,8 @@ impl Compilation<'_> {
                 }
             }
         }
-        self.invalid(key, "", detail);
+        let error = Diagnostic::new("", Span::NONE, detail);
+        self.report(key, error.with_kind(DiagnosticKind::MissingHandler));
     }
 
     /// The upstream of a route's service, with its fallback. `None` without a service.

@@ -4,6 +4,7 @@
 use super::Compilation;
 use dgate_core::internal::secrets::{Registration, Scope, SecretUse, hide_in};
 use dgate_model::config::{PluginUse, join};
+use dgate_model::input::{Diagnostic, Span};
 use dgate_model::resource::masks::{MarkedField, scalars};
 use dgate_model::resource::{EnvValue, Key, Kind, MissingResource, Spec, Stored};
 use serde_json::Value as Json;
@@ -19,8 +20,8 @@ pub(super) struct ConfigWithSecrets {
     pub(super) hidden: BTreeSet<String>,
     /// The secrets substituted into these strings.
     uses: Vec<SecretUse>,
-    /// The JSON pointer and error message for each unresolved reference.
-    pub(super) problems: Vec<(String, String)>,
+    /// The error of each unresolved reference.
+    pub(super) problems: Vec<Diagnostic>,
 }
 
 /// Returns the secret names that a string references.
@@ -165,7 +166,8 @@ impl ConfigWithSecrets {
             let Some((name, after)) = after.split_once('}') else {
                 let detail =
                     format!("`{REFERENCE_START}` is not closed: write `{REFERENCE_START}NAME}}`");
-                self.problems.push((pointer.to_owned(), detail));
+                self.problems
+                    .push(Diagnostic::new(pointer, Span::NONE, detail));
                 return output;
             };
             match compilation.secret(namespace, name) {
@@ -174,8 +176,8 @@ impl ConfigWithSecrets {
                     self.hidden.insert(pointer.to_owned());
                 }
                 None => {
-                    let detail = MissingResource::new(Kind::Secret, namespace, name).to_string();
-                    self.problems.push((pointer.to_owned(), detail));
+                    let missing = MissingResource::new(Kind::Secret, namespace, name);
+                    self.problems.push(missing.at(pointer));
                 }
             }
             rest = after;
@@ -226,7 +228,10 @@ impl Compilation<'_> {
             hide_in(detail, scope);
         };
         for problem in &mut self.problems {
-            hide(&problem.key, &mut problem.detail);
+            let key = &problem.key;
+            problem
+                .diagnostic_kind
+                .redact_message(&mut problem.detail, |detail| hide(key, detail));
         }
         for (warning, _) in &mut self.artifacts.notices {
             hide(&warning.key, &mut warning.detail);

@@ -241,8 +241,8 @@ impl Compilation<'_> {
             let resolved =
                 self.resolve_secrets(&key.namespace, &Json::String(text), "/tls/client_key");
             let is_valid = resolved.problems.is_empty();
-            for (pointer, detail) in resolved.problems {
-                self.invalid(key, pointer, detail);
+            for error in resolved.problems {
+                self.report(key, error);
             }
             if !is_valid {
                 return None;
@@ -282,8 +282,8 @@ impl Compilation<'_> {
             .state
             .get(&Key::new(Kind::Service, &*key.namespace, &**name))
         else {
-            let detail = MissingResource::new(Kind::Service, &key.namespace, name).to_string();
-            self.invalid(key, at, detail);
+            let missing = MissingResource::new(Kind::Service, &key.namespace, name);
+            self.report(key, missing.at(at));
             return;
         };
         if other.spec.is_tcp_service() && !tcp_services::is_tcp(spec) {
@@ -440,6 +440,19 @@ impl Compilation<'_> {
             return None;
         }
         let tls = self.tls(key, spec)?;
+        if let Some(name) = spec
+            .outbound_proxy
+            .as_ref()
+            .and_then(|proxy| proxy.password_secret())
+            && self
+                .state
+                .get(&Key::new(Kind::Secret, &*key.namespace, name))
+                .is_none()
+        {
+            let missing = MissingResource::new(Kind::Secret, &key.namespace, name);
+            self.report(key, missing.at("/outbound_proxy/password"));
+            return None;
+        }
         let proxy = match outbound_proxy(spec, self.state) {
             Ok(proxy) => proxy,
             Err(error) => {

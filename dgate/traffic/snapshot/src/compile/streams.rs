@@ -96,7 +96,7 @@ impl Compilation<'_> {
         let clients = Networks::parse(&spec.clients)
             .map_err(|(index, detail)| self.invalid(key, format!("/clients/{index}"), detail));
         let upstream = match self.stream_upstream(key, &spec.service) {
-            Some(upstream) if !broken.contains(key) => upstream,
+            Some(upstream) if !broken.contains(key) && !self.exposes_admin(spec) => upstream,
             _ => Upstream::builder().build().ok()?,
         };
         let namespace: Arc<str> = key.namespace.as_str().into();
@@ -127,8 +127,8 @@ impl Compilation<'_> {
         let service_key = Key::new(Kind::Service, &*key.namespace, service);
         let Some(Spec::Service(spec)) = self.state.get(&service_key).map(|stored| &stored.spec)
         else {
-            let detail = MissingResource(service_key.clone()).to_string();
-            let problem = Problem::invalid(key, "/service", detail);
+            let error = MissingResource(service_key.clone()).at("/service");
+            let problem = Problem::from_diagnostic(key, error);
             self.problems.push(Problem {
                 other: Some(service_key),
                 ..problem

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// The error of every request to an unavailable route.
 pub(crate) fn unavailable_error() -> Error {
-    let cause = "a resource that the route needs does not compile: `dgate status` names it";
+    let cause = "a resource that the route needs does not compile, or the route would expose the Admin API: `dgate status` names it";
     Error::from_setting(ErrorKind::NotReady, "the route's configuration", cause)
         .with_detail("the route is out of service")
         .with_cause(cause)
@@ -113,7 +113,8 @@ impl Compilation<'_> {
 
     /// Makes the routes that need a broken resource unavailable, and updates their tables.
     pub(super) fn disable_broken_routes(&mut self, global: &[PluginInstance]) {
-        let broken: BTreeSet<_> = broken_keys(&self.problems).cloned().collect();
+        let closed = self.artifacts.closed_admin_routes.keys();
+        let broken: BTreeSet<_> = broken_keys(&self.problems).chain(closed).cloned().collect();
         let has_broken_globals = broken.contains(&Key::globals());
         let mut namespaces: BTreeSet<_> = broken.iter().map(|key| key.namespace.clone()).collect();
         if has_broken_globals {

@@ -15,15 +15,12 @@ use smallvec::SmallVec;
 use super::trie::{Edit, Route, Trie};
 use super::{Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Match, Methods, Pattern, hash};
 use dgate_pattern::host::{DomainPattern, Kind, normalize_host};
-use dgate_pattern::matcher::Matcher;
 
 /// A router entry restricted to certain hosts, ports and clients.
 pub(crate) struct ScopedEntry<T> {
     /// Empty for all hosts.
     pub(crate) hosts: Vec<DomainPattern>,
     pub(crate) audience: Arc<Audience>,
-    /// Kept outside `entry`, because adding a field to that public struct would break applications.
-    pub(crate) query_string: Option<Matcher>,
     pub(crate) entry: Entry<T>,
 }
 
@@ -97,7 +94,7 @@ impl<T: Clone> HostRouter<T> {
             (hosts, Edit::remove(entry.name, entry.pattern))
         });
         let added = added.into_iter().map(|scoped| {
-            let edit = Edit::add(scoped.entry, scoped.audience, scoped.query_string);
+            let edit = Edit::add(scoped.entry, scoped.audience);
             (scoped.hosts, edit)
         });
         let edits: Vec<_> = removed.chain(added).collect();

@@ -71,6 +71,8 @@ pub struct Entry<T> {
     pub methods: Methods,
     /// Conditions on headers and query.
     pub matchers: Matchers,
+    /// A condition on the whole query string.
+    pub query_string: Option<dgate_pattern::matcher::Matcher>,
     /// The value to return when this entry matches.
     pub value: T,
 }
@@ -190,9 +192,10 @@ impl<T> Router<T> {
                 priority: entry.priority,
                 methods: entry.methods,
                 matchers: entry.matchers,
+                query_string: entry.query_string,
                 value: values.len(),
             };
-            edits.push(Edit::add(indexed, all_clients.clone(), None));
+            edits.push(Edit::add(indexed, all_clients.clone()));
             values.push(entry.value);
         }
         let (trie, conflicts) = Trie::default().with_changes(edits.iter().collect());

@@ -10,7 +10,6 @@ use dgate_core::internal::buckets::Buckets;
 use regex::bytes::RegexSet;
 
 use super::{Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Methods, Pattern, hash};
-use dgate_pattern::matcher::Matcher;
 use dgate_pattern::path_regex::PathRegex;
 use dgate_pattern::route::{MixedSegment, Rest, Segment};
 
@@ -84,14 +83,10 @@ enum Action<T> {
 }
 
 impl<T> Edit<T> {
-    pub(super) fn add(
-        entry: Entry<T>,
-        audience: Arc<Audience>,
-        query_string: Option<Matcher>,
-    ) -> Self {
+    pub(super) fn add(entry: Entry<T>, audience: Arc<Audience>) -> Self {
         let conditions = Conditions {
             matchers: entry.matchers,
-            query_string,
+            query_string: entry.query_string,
             audience,
         };
         let pattern = entry.pattern;

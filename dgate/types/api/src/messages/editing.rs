@@ -5,6 +5,7 @@ use super::access::AccessItem;
 use super::changes::ChangeWarning;
 use super::list_state::ListState;
 use crate::flag::flag;
+use dgate_model::input::Span;
 use dgate_model::resource::Kind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -167,10 +168,19 @@ pub struct Finding {
 }
 
 /// A line and column, both starting at 1.
-#[derive(Clone, Copy, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
 pub struct Position {
     pub line: usize,
     pub column: usize,
+}
+
+impl From<Span> for Position {
+    fn from(span: Span) -> Self {
+        Self {
+            line: span.line,
+            column: span.col,
+        }
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -1,7 +1,9 @@
 //! The error response body (RFC 9457). It is parsed leniently, because a proxy in front of the
 //! gateway may send fields with different types.
 
+use super::editing::Position;
 use super::lenient;
+use dgate_model::input::{Diagnostic, DiagnosticKind, Reference, Span, release_3_5};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +49,88 @@ pub struct Problem {
 pub struct InputError {
     pub pointer: String,
     pub detail: String,
+    /// What is wrong, for the errors that a client can act on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub code: Option<String>,
+    /// With the code `missing_resource`, the resource that the field refers to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "MissingResource")]
+    pub missing: Option<MissingResource>,
+    /// The error's position in the module source that `pointer` refers to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Position")]
+    pub source_position: Option<Position>,
+}
+
+/// A resource that does not exist.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(!default, inline)]
+pub struct MissingResource {
+    pub kind: String,
+    pub key: String,
+}
+
+const MISSING_RESOURCE: &str = "missing_resource";
+
+/// The other values of [`InputError::code`].
+const CODES: [(&str, DiagnosticKind); 6] = [
+    ("unknown_field", DiagnosticKind::UnknownField),
+    ("missing_import", DiagnosticKind::MissingImport),
+    ("missing_handler", DiagnosticKind::MissingHandler),
+    ("change_too_large", DiagnosticKind::ChangeTooLarge),
+    ("older_node", DiagnosticKind::OlderNode),
+    ("misplaced_site", DiagnosticKind::MisplacedSite),
+];
+
+impl InputError {
+    /// Returns the error's kind. The code of a later release is [`DiagnosticKind::Other`].
+    pub fn kind(&self) -> DiagnosticKind {
+        if let Some(MissingResource { kind, key }) = &self.missing {
+            return DiagnosticKind::MissingResource(Box::new(Reference {
+                kind: kind.clone(),
+                key: key.clone(),
+            }));
+        }
+        let Some(code) = &self.code else {
+            return release_3_5::kind_of(&self.detail);
+        };
+        let known = CODES.into_iter().find(|(known, _)| known == code);
+        known.map(|(_, kind)| kind).unwrap_or_default()
+    }
+}
+
+impl From<Diagnostic> for InputError {
+    fn from(error: Diagnostic) -> Self {
+        let known = CODES.into_iter().find(|(_, kind)| *kind == error.kind);
+        let mut code = known.map(|(code, _)| code);
+        let mut missing = None;
+        if let DiagnosticKind::MissingResource(reference) = error.kind {
+            let Reference { kind, key } = *reference;
+            code = Some(MISSING_RESOURCE);
+            missing = Some(MissingResource { kind, key });
+        }
+        Self {
+            pointer: error.pointer,
+            detail: error.detail,
+            code: code.map(str::to_owned),
+            missing,
+            source_position: error.source_position.map(Position::from),
+        }
+    }
+}
+
+impl From<InputError> for Diagnostic {
+    fn from(error: InputError) -> Self {
+        Self {
+            kind: error.kind(),
+            source_position: error
+                .source_position
+                .map(|at| Span::new(at.line, at.column)),
+            ..Self::new(error.pointer, Span::NONE, error.detail)
+        }
+    }
 }
 
 /// A resource that prevents the deletion of another one.

@@ -130,7 +130,9 @@ impl Environment {
                 let diagnostic = |detail| Diagnostic::new(pointer, node.span, detail);
                 match expansion.expand(&template, &|name| self.value(name)) {
                     Ok(expanded) => *text = expanded,
-                    Err(detail) => report.errors.push(diagnostic(detail)),
+                    Err(error) => report
+                        .errors
+                        .push(diagnostic(error.detail).with_kind(error.kind)),
                 }
                 report.warnings.extend(expansion.warning.map(diagnostic));
                 if !expansion.values.is_empty() {

@@ -3,7 +3,7 @@
 //! contain nested variables. `$${` escapes `${`.
 
 use super::variable_file::VariableFileError;
-use crate::input::DiagnosticKind::UnsetVariable;
+use crate::input::{Diagnostic, DiagnosticKind, Span};
 
 /// The maximum nesting depth of variable expressions.
 pub(super) const MAX_NESTING: usize = 16;
@@ -113,8 +113,8 @@ impl Expansion {
     /// are not evaluated.
     ///
     /// # Errors
-    /// Returns an error message if a required variable is unset or its file is unreadable.
-    pub(super) fn expand(&mut self, text: &str, lookup: Lookup<'_>) -> Result<String, String> {
+    /// Returns an error without a location if a required variable is unset or its file is unreadable.
+    pub(super) fn expand(&mut self, text: &str, lookup: Lookup<'_>) -> Result<String, Diagnostic> {
         let mut expanded = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(dollar) = rest.find('$') {
@@ -149,19 +149,19 @@ impl Expansion {
         &mut self,
         expression: &Expression<'_>,
         lookup: Lookup<'_>,
-    ) -> Result<String, String> {
+    ) -> Result<String, Diagnostic> {
         let name = expression.name;
-        let raw_value = lookup(expression.name).map_err(|error| error.to_string())?;
+        let error = |detail: String| Diagnostic::new("", Span::NONE, detail);
+        let raw_value = lookup(expression.name).map_err(|cause| error(cause.to_string()))?;
         if raw_value.is_none()
             && let Some(sign) = expression.ambiguous_operator()
         {
             self.warning
                 .get_or_insert_with(|| ambiguity_warning(name, sign));
         }
-        let state = if raw_value.is_some() {
-            "is empty".to_owned()
-        } else {
-            UnsetVariable.to_string()
+        let (state, kind) = match raw_value {
+            Some(_) => ("is empty", DiagnosticKind::Other),
+            None => ("is not set", DiagnosticKind::UnsetVariable),
         };
         let value = raw_value.clone().unwrap_or_default();
         if value.is_empty() && matches!(expression.operator, None | Some(('?', _))) {
@@ -175,19 +175,20 @@ impl Expansion {
                 _ => Ok(value),
             };
         }
-        match expression.operator {
-            Some(('-', default)) => self.expand(default, lookup),
-            Some(('+', _)) => Ok(String::new()),
-            Some((_, "")) => Err(format!("the environment variable `{name}` {state}")),
-            Some((_, message)) => Err(format!(
+        let detail = match expression.operator {
+            Some(('-', default)) => return self.expand(default, lookup),
+            Some(('+', _)) => return Ok(String::new()),
+            Some((_, "")) => format!("the environment variable `{name}` {state}"),
+            Some((_, message)) => format!(
                 "the environment variable `{name}` {state}: {}",
                 self.expand(message, lookup).as_deref().unwrap_or(message)
-            )),
-            None => Err(format!(
-                "the environment variable `{name}` {UnsetVariable}; `${{{name}:-…}}` would give a default, \
+            ),
+            None => format!(
+                "the environment variable `{name}` {state}; `${{{name}:-…}}` would give a default, \
                  `$${{{name}}}` the text itself"
-            )),
-        }
+            ),
+        };
+        Err(error(detail).with_kind(kind))
     }
 }
 

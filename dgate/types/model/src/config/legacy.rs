@@ -3,7 +3,7 @@
 use crate::input::Node;
 
 /// The error message for a legacy configuration file.
-pub const LEGACY_FILE_ERROR: &str = "this file is for DGate 1 or 2: `dgate import FILE > NEW_FILE` translates it; files for this version have `version: 1`";
+pub(super) const LEGACY_FILE_ERROR: &str = "this file is for DGate 1 or 2: `dgate import FILE > NEW_FILE` translates it; files for this version have `version: 1`";
 
 /// Returns whether a parsed file is for DGate 1 or 2. Version 2 did not require a `version` field.
 pub fn is_legacy_config(tree: &Node) -> bool {

@@ -60,8 +60,8 @@ pub use crate::input::validate::{NAME, is_name, nearest, validate_hiding};
 pub use crate::input::validate::{items, schema_at, schema_at_with_items, types};
 pub use crate::input::validate::{unknown_field_in, with_own_formats};
 pub use crate::input::{
-    Diagnostic, Format, Key, MAX_DATA_DEPTH, MAX_DEPTH, NestedError, Node, PluginUse, Span, Value,
-    join, parse, schema_of, steps, typed, typed_at, validate_at,
+    Diagnostic, Format, Key, MAX_DATA_DEPTH, MAX_DEPTH, Node, PluginUse, Span, Value, join, parse,
+    schema_of, steps, typed, typed_at, validate_at,
 };
 pub use acme::{AcmeConfig, ExternalAccount, OnDemandConfig};
 pub use admin::{
@@ -78,7 +78,7 @@ pub use fetch_proxy::FetchProxyConfig;
 pub use files::Files;
 pub use files::{InstalledPackage, position_in_file, read_source};
 pub use grants::{AdminGrant, AdminRole};
-pub use legacy::{LEGACY_FILE_ERROR, is_legacy_config, legacy_file_warning};
+pub use legacy::{is_legacy_config, legacy_file_warning};
 pub use load::KeyFileError;
 pub use load::load_environment;
 pub use load::load_with_defaults;

@@ -1,6 +1,7 @@
 //! Diagnostics with source positions, for configuration files, bundles, Admin API requests and
 //! plugin configurations.
 
+use super::DiagnosticKind;
 use std::cell::Cell;
 use std::fmt;
 
@@ -90,17 +91,11 @@ pub struct Diagnostic {
     pub span: Option<Span>,
     /// A message that describes the error and what was expected.
     pub detail: String,
-    /// The error's position within a string value, such as a module's source code.
-    pub within: Option<NestedError>,
-}
-
-/// An error located within a string value, such as a module's source code.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NestedError {
-    /// The error's position relative to the start of the string.
-    pub span: Span,
-    /// The error message, without the position.
-    pub detail: String,
+    /// What is wrong, if a caller may need to know.
+    pub kind: DiagnosticKind,
+    /// The error's position in the module source that `pointer` refers to. The message shows the
+    /// position too.
+    pub source_position: Option<Span>,
 }
 
 impl Diagnostic {
@@ -110,8 +105,22 @@ impl Diagnostic {
             pointer: pointer.into(),
             span: span.known(),
             detail: detail.into(),
-            within: None,
+            kind: DiagnosticKind::Other,
+            source_position: None,
         }
+    }
+
+    /// Sets the error's kind.
+    #[must_use]
+    pub fn with_kind(self, kind: DiagnosticKind) -> Self {
+        Self { kind, ..self }
+    }
+
+    /// Returns the position in a module's source, and the message for display after that position.
+    pub fn in_source(&self) -> Option<(Span, &str)> {
+        let position = self.source_position?;
+        let parts = self.detail.split_once(&format!("{position}: "));
+        Some((position, parts.map_or(&self.detail, |(_, rest)| rest)))
     }
 
     /// Returns a copy with long strings truncated.
@@ -120,10 +129,8 @@ impl Diagnostic {
             pointer: shortened(&self.pointer),
             detail: shortened(&self.detail),
             span: self.span,
-            within: self.within.as_ref().map(|within| NestedError {
-                span: within.span,
-                detail: shortened(&within.detail),
-            }),
+            kind: self.kind.clone(),
+            source_position: self.source_position,
         }
     }
 
@@ -145,6 +152,11 @@ impl Diagnostic {
     pub fn below(mut self, prefix: &str) -> Self {
         self.pointer.insert_str(0, prefix);
         self
+    }
+
+    /// Lets `redact` remove confidential text from the message.
+    pub fn redact(&mut self, redact: impl FnOnce(&mut String)) {
+        self.kind.redact_message(&mut self.detail, redact);
     }
 }
 
@@ -236,6 +248,14 @@ mod tests {
         assert_eq!(at.render("x.yaml"), "x.yaml:3:7: wrong");
         let nowhere = Diagnostic::new("/a", Span::NONE, "wrong");
         assert_eq!(nowhere.render("x.yaml"), "x.yaml: wrong (at /a)");
+    }
+
+    #[test]
+    fn only_the_field_gives_a_source_position() {
+        let mut error = Diagnostic::new("/source", Span::NONE, "module `a/b`: 2:9: no: x");
+        assert_eq!(error.in_source(), None);
+        error.source_position = Some(Span::new(2, 9));
+        assert_eq!(error.in_source(), Some((Span::new(2, 9), "no: x")));
     }
 
     #[test]

@@ -162,7 +162,7 @@ impl Spec {
             Self::Collection(c) => serde_json::to_value(c),
             Self::Consumer(c) => serde_json::to_value(c),
             Self::Domain(d) => serde_json::to_value(d),
-            Self::Service(s) => s.serialized(),
+            Self::Service(s) => serde_json::to_value(s),
             Self::Module(m) => serde_json::to_value(m),
             Self::Route(r) => r.serialized(),
             Self::Stream(s) => serde_json::to_value(s),

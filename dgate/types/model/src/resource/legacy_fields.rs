@@ -33,10 +33,8 @@ pub(super) fn explain(kind: Kind, prefix: &str, errors: &mut [Diagnostic]) {
         if let Some((_, _, new)) = found
             && error.pointer == join(prefix, &name)
         {
-            error.detail = format!(
-                "{} `{name}` (DGate 1 and 2): use {new}",
-                DiagnosticKind::UnknownField
-            );
+            error.detail = format!("unknown field `{name}` (DGate 1 and 2): use {new}");
+            error.kind = DiagnosticKind::UnknownField;
         }
     }
 }

@@ -1,14 +1,8 @@
 //! The error for a reference to a resource that does not exist.
-//!
-//! The Admin API only sends a diagnostic's message, and released CLI versions parse this one. Like
-//! the phrases of [`DiagnosticKind`](crate::input::DiagnosticKind), it is therefore a wire format
-//! and must not be reworded.
 
 use super::{Key, Kind};
+use crate::input::{Diagnostic, DiagnosticKind, Reference, Span};
 use std::fmt;
-
-const DOES_NOT_EXIST: &str = "` does not exist";
-const IN_NAMESPACE: &str = " in namespace `";
 
 /// A resource that another resource refers to, but that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,57 +14,27 @@ impl MissingResource {
         Self(Key::new(kind, namespace, name))
     }
 
-    /// Decodes the error from a message, which may have a location before it and advice after it.
-    pub fn from_message(message: &str) -> Option<Self> {
-        let (before, after) = message.split_once(DOES_NOT_EXIST)?;
-        let (before, name) = before.rsplit_once(" `")?;
-        let kind = Kind::parse(before.rsplit(' ').next()?)?;
-        if kind == Kind::Namespace {
-            return Some(Self(Key::namespace(name)));
-        }
-        let (namespace, _) = after.strip_prefix(IN_NAMESPACE)?.split_once('`')?;
-        Some(Self::new(kind, namespace, name))
+    /// The kind of a diagnostic that reports this error.
+    pub fn kind(&self) -> DiagnosticKind {
+        DiagnosticKind::MissingResource(Box::new(Reference {
+            kind: self.0.kind.singular().to_owned(),
+            key: self.0.path(),
+        }))
+    }
+
+    /// Reports the reference at a JSON pointer.
+    pub fn at(&self, pointer: impl Into<String>) -> Diagnostic {
+        Diagnostic::new(pointer, Span::NONE, self.to_string()).with_kind(self.kind())
     }
 }
 
 impl fmt::Display for MissingResource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let key = &self.0;
-        write!(f, "{} `{}{DOES_NOT_EXIST}", key.kind, key.name)?;
+        write!(f, "{} `{}` does not exist", key.kind, key.name)?;
         if key.kind != Kind::Namespace {
-            write!(f, "{IN_NAMESPACE}{}`", key.namespace)?;
+            write!(f, " in namespace `{}`", key.namespace)?;
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn writes_and_reads_the_released_messages() {
-        for (key, message) in [
-            (Key::namespace("shop"), "namespace `shop` does not exist"),
-            (
-                Key::new(Kind::Service, "shop", "cart"),
-                "service `cart` does not exist in namespace `shop`",
-            ),
-        ] {
-            let missing = MissingResource(key);
-            assert_eq!(missing.to_string(), message);
-            let in_context = format!("route `a`: {message}, did you mean `b`?");
-            assert_eq!(MissingResource::from_message(&in_context), Some(missing));
-        }
-    }
-
-    #[test]
-    fn ignores_other_things_that_do_not_exist() {
-        for message in [
-            "revision `7` does not exist",
-            "the module `node:vm` does not exist here",
-        ] {
-            assert_eq!(MissingResource::from_message(message), None);
-        }
     }
 }

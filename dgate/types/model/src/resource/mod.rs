@@ -29,7 +29,6 @@ mod net;
 mod outbound_proxy;
 pub mod plugin_files;
 mod plugin_record;
-mod rewrite_location;
 pub mod rollout;
 mod route;
 mod secret;
@@ -371,10 +370,7 @@ impl Spec {
         let (mut spec, errors) = match kind {
             Kind::Namespace => (Self::Namespace(typed_at(&node, prefix)?), Vec::new()),
             Kind::Domain => (Self::Domain(typed_at(&node, prefix)?), Vec::new()),
-            Kind::Service => (
-                Self::Service(Service::read(&node, prefix)?.into()),
-                Vec::new(),
-            ),
+            Kind::Service => (Self::Service(typed_at(&node, prefix)?), Vec::new()),
             Kind::Route => (Self::Route(Route::read(&node, prefix)?.into()), Vec::new()),
             Kind::Secret => {
                 let secret: Secret = typed_at(&node, prefix)?;

@@ -11,7 +11,8 @@ use dgate_core::layer::{
 use dgate_core::units::Size;
 pub use dgate_core::upstream::{Balancing, LoadBalancerConfig as LoadBalancer};
 use dgate_core::upstream::{
-    ConnectionsConfig, HeaderCase, HealthConfig, Protocol, ProxyProtocol, TimeoutsConfig, TlsConfig,
+    ConnectionsConfig, HeaderCase, HealthConfig, Protocol, ProxyProtocol, RewriteLocation,
+    TimeoutsConfig, TlsConfig,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -89,12 +90,7 @@ pub struct Service {
     /// also become `https://`. `prefix` also restores the prefix that `strip_path` removed, in paths
     /// such as `/login`. Default true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<RewriteLocation>")]
-    pub rewrite_location: Option<bool>,
-    /// Whether `rewrite_location` is `prefix`. Serde skips it: use
-    /// [`Spec::read`](super::Spec::read) and [`Spec::to_json`](super::Spec::to_json).
-    #[serde(skip)]
-    pub restores_prefix: bool,
+    pub rewrite_location: Option<RewriteLocation>,
     /// Rewrites the `Path` attribute in `Set-Cookie`, as `{from: to}`. Also applies to paths below
     /// `from`.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -143,15 +139,6 @@ pub struct Service {
     /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
-}
-
-/// The schema of `rewrite_location`.
-#[derive(JsonSchema)]
-#[schemars(untagged, inline)]
-#[allow(dead_code, reason = "only its schema is used")]
-enum RewriteLocation {
-    Enabled(bool),
-    Prefix(#[schemars(extend("enum" = ["prefix"]))] String),
 }
 
 /// The paths of a service that require authentication.

@@ -59,8 +59,7 @@ impl Probe {
         let Some(resource) = &error.resource else {
             return false;
         };
-        let mut parts = error.detail.split(": ");
-        if parts.any(|part| DiagnosticKind::UnknownField.matches(part)) {
+        if error.kind == DiagnosticKind::UnknownField {
             return false;
         }
         let fields = Value::from(resource.fields());

@@ -293,5 +293,5 @@ fn timeout(entity: &Entity, field: &str) -> Result<Option<String>, String> {
         .with_unit(field, "ms")?
         .filter(|text| text != "60000ms");
     // A text with a variable stays as it is.
-    Ok(text.map(|text| text.parse().map_or(text, |time: Duration| time.to_string()))
+    Ok(text.map(|text| text.parse().map_or(text, |time: Duration| time.to_string())))
 }

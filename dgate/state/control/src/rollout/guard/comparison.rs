@@ -5,6 +5,7 @@
 //! Per-client statistics are keyed by *slot*, the bucket that a client is hashed to. *Evidence* is
 //! the negative natural logarithm of a p-value.
 
+use super::approval::RowName;
 use super::cold_cache::estimate_at_equal_miss_rate;
 use super::evidence::{CERTAIN, LIKELY, Ranking};
 use dgate_model::rollout_stats::{Client, Counts, Fault, RolloutStats, RouteKey, UseKey};
@@ -52,10 +53,10 @@ pub(super) struct Comparison<'a> {
     interval_elapsed: bool,
 }
 
-/// The name of a row of uses in the baseline, in messages, and among the reviewed subjects.
+/// The name of a row of uses in the baseline, in messages, and in approvals.
 pub(super) fn row_key(key: &UseKey) -> RouteKey {
     RouteKey {
-        name: key.to_string().into(),
+        name: RowName::from(key).0.into(),
         new: false,
     }
 }

@@ -5,6 +5,7 @@
 //! yields *evidence*, the negative natural logarithm of its p-value. `LIKELY` and `CERTAIN` are the
 //! thresholds for 95 % and 99.9 % confidence.
 
+use super::approval::{Approval, RowName};
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE, is_idle};
 use super::evidence::{CERTAIN, LIKELY, Ranking, Rate};
 use dgate_model::resource::rollout::{Guard, Percent};
@@ -49,8 +50,8 @@ pub(super) struct Finding {
     pub(super) confidence: Confidence,
     /// Whether the finding applies even before the candidate reaches `min_requests`.
     pub(super) is_early: bool,
-    /// The name under which a review of the finding is remembered.
-    pub(super) route: String,
+    /// The name under which an approval of the finding is stored.
+    pub(super) row: RowName,
     /// What the finding is about, such as `route shop` or `service payments`.
     pub(super) subject: String,
     pub(super) reason: String,
@@ -95,18 +96,19 @@ pub(super) fn find_error_regression(guard: &Guard, comparison: &Comparison<'_>) 
         .max_by_key(|finding| (finding.confidence, finding.is_early))
 }
 
-/// Returns the findings about increased 4xx responses, ignoring the subjects in `reviewed`. For
+/// Returns the findings about increased 4xx responses, ignoring the approved rows. For
 /// uses, redirects count too.
 pub(super) fn find_4xx_regressions(
     guard: &Guard,
     comparison: &Comparison<'_>,
-    reviewed: &[String],
+    approvals: &[Approval],
 ) -> Vec<Finding> {
     if guard.error_ratio.get().is_none() {
         return Vec::new();
     }
     let unreviewed_routes = comparison.routes.iter().filter(|subject| {
-        subject.live.requests > 0 && !reviewed.iter().any(|name| **name == *subject.route.name)
+        let row = RowName(subject.route.name.to_string());
+        subject.live.requests > 0 && !approvals.contains(&Approval::Rejections(row))
     });
     let findings = unreviewed_routes.filter_map(|subject| {
         let mut finding = Check::ClientErrors.evaluate(subject, comparison)?;
@@ -253,7 +255,7 @@ impl Check {
         Some(Finding {
             confidence: results.confidence(subject, comparison)?,
             is_early: results.requests.allows_early_verdict(),
-            route: subject.route.name.to_string(),
+            row: RowName(subject.route.name.to_string()),
             subject: subject.to_string(),
             reason: self.reason(subject),
         })

@@ -262,7 +262,7 @@ mod tests {
                 end_condition: EndCondition::Evidence,
                 warm_up: Duration::from_secs(1),
                 baseline: &Baseline::new(),
-                reviewed: Vec::new(),
+                approvals: Vec::new(),
                 has_clients: true,
                 is_sticky: true,
                 is_last: true,

@@ -10,6 +10,7 @@
 //! tests apply to the [`uses`] of each service, endpoint and module. Finding no regression is not
 //! enough: the commit also needs a [`proof`] that each changed resource works.
 
+mod approval;
 mod cold_cache;
 #[cfg(test)]
 mod cold_cache_tests;
@@ -22,6 +23,7 @@ mod proof;
 mod simulation;
 mod uses;
 
+pub(super) use approval::Approval;
 pub(super) use comparison::{Baseline, next_baseline};
 
 use comparison::Comparison;
@@ -69,8 +71,8 @@ pub(super) struct StepContext<'a> {
     pub(super) end_condition: EndCondition,
     pub(super) warm_up: Duration,
     pub(super) baseline: &'a Baseline,
-    /// The subjects that an operator has already reviewed.
-    pub(super) reviewed: Vec<String>,
+    /// What an operator has accepted after earlier pauses.
+    pub(super) approvals: Vec<Approval>,
 }
 
 /// The condition that ends a step.
@@ -92,7 +94,8 @@ pub(super) enum Verdict {
     Advance,
     /// Pause, so that an operator can review a decrease in successes or a missing proof.
     PauseForReview {
-        subjects: Vec<String>,
+        /// What resuming the rollout accepts.
+        approvals: Vec<Approval>,
         reason: String,
     },
     Fail(String),
@@ -184,7 +187,7 @@ impl RoundAnalysis {
             }
         } else if !missing.is_acceptable() {
             return Verdict::PauseForReview {
-                subjects: missing.review_subjects(),
+                approvals: missing.approvals(),
                 reason: missing.pause_reason(),
             };
         } else if let Some(wait) = missing.wait_for_exposure() {
@@ -222,7 +225,7 @@ impl StepContext<'_> {
         let failures = [&errors, routes].map(|rows| faults::find_error_regression(guard, rows));
         let rejection_rows = uses::rejection_rows(routes.totals, self.baseline);
         let mut rejections = [&routes.with_uses(&rejection_rows), routes]
-            .map(|rows| faults::find_4xx_regressions(guard, rows, &self.reviewed))
+            .map(|rows| faults::find_4xx_regressions(guard, rows, &self.approvals))
             .into_iter()
             .flatten()
             .collect::<Vec<_>>();
@@ -361,7 +364,10 @@ fn review_rejections(strongest: &Finding, all: &[Finding]) -> Verdict {
         reason += &format!("; also affected: {}", Vec::from_iter(others).join(", "));
     }
     Verdict::PauseForReview {
-        subjects: all.iter().map(|finding| finding.route.clone()).collect(),
+        approvals: all
+            .iter()
+            .map(|finding| Approval::Rejections(finding.row.clone()))
+            .collect(),
         reason: reason + "; if that is intended, resume the rollout",
     }
 }

@@ -3,6 +3,7 @@
 //! Each changed resource needs a success on the candidate. While one is missing, the step waits. If
 //! waiting does not help, the rollout pauses and names the resource, and resuming it accepts that.
 
+use super::approval::{Approval, RowName};
 use super::{EndCondition, StepContext, Wait};
 use dgate_model::rollout_stats::{ChangedResource, Proof, RolloutStats, UseKey, UseKind, Version};
 use std::time::Duration;
@@ -34,31 +35,31 @@ impl StepContext<'_> {
         self.observed >= self.interval * SHORT_WAIT_INTERVALS
     }
 
-    fn has_reviewed(&self, subject: &str) -> bool {
-        self.reviewed.iter().any(|reviewed| reviewed == subject)
-    }
-
     /// Whether an operator has resumed the rollout after a pause for this missing proof.
     fn is_accepted(&self, proof: Proof, resource: &ChangedResource) -> bool {
-        self.has_reviewed(&review_subject(proof, &resource.key))
+        self.approvals.contains(&approval_for(proof, &resource.key))
     }
 
     /// Whether an operator has confirmed that a resource's rejections or redirects are intended.
     fn expects_rejections(&self, resource: &ChangedResource, stats: &RolloutStats) -> bool {
         let key = &resource.key;
-        let mut subjects: Vec<_> = stats
+        let mut rows: Vec<_> = stats
             .rows_of(resource)
             .iter()
-            .map(|(row, _)| row.to_string())
+            .map(|(row, _)| RowName::from(*row))
             .collect();
         match key.kind {
-            UseKind::Route => subjects.push(key.name.to_string()),
+            UseKind::Route => rows.push(RowName(key.name.to_string())),
             UseKind::Endpoint => {
-                subjects.push(UseKey::new(UseKind::Service, key.name.clone()).to_string());
+                rows.push(RowName::from(&UseKey::new(
+                    UseKind::Service,
+                    key.name.clone(),
+                )));
             }
             _ => {}
         }
-        subjects.iter().any(|subject| self.has_reviewed(subject))
+        let mut needed = rows.into_iter().map(Approval::Rejections);
+        needed.any(|approval| self.approvals.contains(&approval))
     }
 
     /// Whether an operator has accepted every change without a success, so that no traffic may ever
@@ -134,10 +135,10 @@ impl<'a> MissingProof<'a> {
         self.step.accepts_untried && self.open.iter().all(|(proof, _)| *proof != Proof::Failing)
     }
 
-    /// The subjects that resuming the rollout accepts.
-    pub(super) fn review_subjects(&self) -> Vec<String> {
+    /// What resuming the rollout accepts.
+    pub(super) fn approvals(&self) -> Vec<Approval> {
         let open = self.open.iter();
-        open.map(|(proof, resource)| review_subject(*proof, &resource.key))
+        open.map(|(proof, resource)| approval_for(*proof, &resource.key))
             .collect()
     }
 
@@ -214,10 +215,9 @@ impl<'a> MissingProof<'a> {
     }
 }
 
-/// Accepting an untried resource does not accept its later failures, so the subjects differ.
-fn review_subject(proof: Proof, key: &UseKey) -> String {
+fn approval_for(proof: Proof, key: &UseKey) -> Approval {
     match proof {
-        Proof::Failing => format!("only failures: {key}"),
-        _ => format!("not tried: {key}"),
+        Proof::Failing => Approval::Failures(key.into()),
+        _ => Approval::Untried(key.into()),
     }
 }

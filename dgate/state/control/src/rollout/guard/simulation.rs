@@ -243,7 +243,7 @@ fn roll_out(model: TrafficModel, change: Change, seed: u64, tick: u64) -> Rollou
                 end_condition: EndCondition::new(share, Some(&share) == STEPS.last()),
                 warm_up: warm_up(INTERVAL, true),
                 baseline: &baseline,
-                reviewed: Vec::new(),
+                approvals: Vec::new(),
                 has_clients: true,
                 is_sticky: true,
                 is_last: Some(&share) == STEPS.last(),

@@ -42,6 +42,7 @@ fn entry(route: TestRoute<'_>) -> Entry<String> {
         },
         matchers: Matchers::parse(route.headers.iter().copied(), route.query.iter().copied())
             .unwrap(),
+        query_string: None,
         value: route.name.to_owned(),
     }
 }

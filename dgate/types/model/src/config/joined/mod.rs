@@ -23,7 +23,7 @@ use super::environment::{Environment, VariableUse};
 use super::files::{Files, position_in_file};
 use super::load::Problem;
 use super::numbers::Variables;
-use crate::input::{Diagnostic, DiagnosticKind, Node, SourceMessage, Span, Value, steps};
+use crate::input::{Diagnostic, DiagnosticKind, Node, Span, Value, steps};
 use crate::resource::{Key, Kind};
 use source_files::SourceFiles;
 
@@ -111,24 +111,24 @@ impl JoinedBundle {
             _ => self.pointers_to_positions(&error.detail),
         };
         let problem = |file: Option<&Path>, span, detail: &str| Problem {
-            diagnostic: Diagnostic::new(&error.pointer, span, detail),
+            diagnostic: Diagnostic::new(&error.pointer, span, detail).with_kind(error.kind.clone()),
             variable: None,
             file: file.map(Into::into),
         };
-        if let Some(inner) = SourceMessage::from_diagnostic(error) {
+        if let Some((position, message)) = error.in_source() {
             if let Some(file) = self.files.get(&error.pointer) {
-                return problem(Some(file), inner.span, inner.detail);
+                return problem(Some(file), position, message);
             }
             if let Some(node) = tree.at(pointer)
                 && let Some((file, start)) = self.source_files.find(node.span)
                 && let Some(value) = node.as_str()
-                && let Some(span) = position_in_file(&file.text, start, value, inner.span)
+                && let Some(span) = position_in_file(&file.text, start, value, position)
             {
-                return problem(Some(&file.path), span, inner.detail);
+                return problem(Some(&file.path), span, message);
             }
         }
         // Report an unknown field at its key instead of its value.
-        let key = if DiagnosticKind::UnknownField.matches(&detail) {
+        let key = if error.kind == DiagnosticKind::UnknownField {
             key_span(&tree, pointer)
         } else {
             None
@@ -258,11 +258,6 @@ mod tests {
         for (pointer, detail, line) in [
             ("/services/0/urls", "too few", "a.yaml:3:11: too few"),
             ("/services/1/urls/0", "no URL", "b.yaml:5:14: no URL"),
-            (
-                "/services/1/nmae",
-                "unknown field `nmae`",
-                "b.yaml:6:7: unknown field `nmae`",
-            ),
             ("/services/1/tls/x", "wrong", "b.yaml:4:7: wrong"),
             (
                 "/services/1",
@@ -276,6 +271,9 @@ mod tests {
             let error = Diagnostic::new(pointer, Span::NONE, detail);
             assert_eq!(joined.format_error(&error), line);
         }
+        let unknown = Diagnostic::new("/services/1/nmae", Span::NONE, "what?")
+            .with_kind(DiagnosticKind::UnknownField);
+        assert_eq!(joined.format_error(&unknown), "b.yaml:6:7: what?");
     }
 
     #[test]

@@ -69,7 +69,7 @@ impl ConfigError {
         let regular_file = file.filter(|file| file.is_file());
         let tree = regular_file.and_then(|file| read(file).ok());
         let with_positions = |d: Diagnostic| match &tree {
-            Some(tree) => tree.diagnose(&d.pointer, d.detail),
+            Some(tree) => tree.diagnose(&d.pointer, d.detail).with_kind(d.kind),
             None => d,
         };
         Self::invalid(file, diagnostics.into_iter().map(with_positions).collect())

@@ -24,6 +24,7 @@ use super::legacy::{LEGACY_FILE_ERROR, is_legacy_config};
 use super::origins::{self, FileVersion, Origins};
 use super::redact::redact;
 use super::{Config, Variables, numbers, overrides};
+use crate::input::DiagnosticKind;
 use crate::input::diagnostic::Diagnostic;
 use crate::input::text;
 use crate::input::validate::nearest;
@@ -303,7 +304,10 @@ fn reject_bundle(tree: &Node, source: Option<&Path>) -> Result<(), ConfigError> 
     if has_resources && looks_like_bundle(tree) {
         return Err(ConfigError::invalid(
             source,
-            vec![tree.diagnose("", BUNDLE_FILE)],
+            vec![
+                tree.diagnose("", BUNDLE_FILE)
+                    .with_kind(DiagnosticKind::WrongFileType),
+            ],
         ));
     }
     Ok(())
@@ -342,7 +346,9 @@ fn load_tree(
     overridable: bool,
 ) -> Result<Loaded, ConfigError> {
     if is_legacy_config(&tree) {
-        let error = tree.diagnose("/version", LEGACY_FILE_ERROR);
+        let error = tree
+            .diagnose("/version", LEGACY_FILE_ERROR)
+            .with_kind(DiagnosticKind::WrongFileType);
         return Err(ConfigError::invalid(source, vec![error]));
     }
     reject_bundle(&tree, source)?;

@@ -583,8 +583,9 @@ fn unknown_field(key: &Key, known: Vec<&str>, pointer: &str) -> Diagnostic {
         None if known.is_empty() => "no fields are allowed here".to_owned(),
         None => format!("expected one of {}", name_list(&known)),
     };
-    let detail = format!("{} `{name}`, {advice}", super::DiagnosticKind::UnknownField);
+    let detail = format!("unknown field `{name}`, {advice}");
     Diagnostic::new(join(pointer, name), key.span, detail)
+        .with_kind(super::DiagnosticKind::UnknownField)
 }
 
 #[cfg(test)]

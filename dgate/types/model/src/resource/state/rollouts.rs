@@ -110,8 +110,7 @@ impl Notify {
     /// Fails if a secret is missing or a value is invalid.
     pub fn resolved(&self, state: &State, namespace: &str) -> Result<Self, Vec<Diagnostic>> {
         let value = |pointer: &str, text: &str| {
-            let value = resolve_secret(state, namespace, text);
-            value.map_err(|detail| vec![Diagnostic::new(pointer, Span::NONE, detail)])
+            resolve_secret(state, namespace, text).map_err(|error| vec![error.below(pointer)])
         };
         let secret = self.secret.as_deref();
         let resolved = Self {
@@ -130,19 +129,23 @@ impl Notify {
 
 /// Resolves a secret reference, or returns a literal value. The result is trimmed, because a secret
 /// from a file may end with a newline.
-fn resolve_secret(state: &State, namespace: &str, text: &str) -> Result<String, String> {
+fn resolve_secret(state: &State, namespace: &str, text: &str) -> Result<String, Diagnostic> {
     let Some(name) = secret_name(text) else {
         return Ok(text.trim().to_owned());
     };
     let stored = state.get(&Key::new(Kind::Secret, namespace, name));
     let Some(Spec::Secret(secret)) = stored.map(|stored| &stored.spec) else {
         let missing = MissingResource::new(Kind::Secret, namespace, name);
-        return Err(format!("{missing}: create it before the rollout"));
+        let mut error = missing.at("");
+        error.detail += ": create it before the rollout";
+        return Err(error);
     };
     match secret.data.as_deref().unwrap_or_default().trim() {
-        data if secret_name(data).is_some() => Err(format!(
-            "secret `{name}` refers to another secret: store the value itself"
-        )),
+        data if secret_name(data).is_some() => {
+            let detail =
+                format!("secret `{name}` refers to another secret: store the value itself");
+            Err(Diagnostic::new("", Span::NONE, detail))
+        }
         data => Ok(data.to_owned()),
     }
 }

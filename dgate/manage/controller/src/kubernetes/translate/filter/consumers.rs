@@ -115,7 +115,7 @@ fn validate(consumer: &Value) -> Result<(), String> {
     for error in errors.into_iter().flatten() {
         let value = consumer.pointer(&error.pointer).and_then(Value::as_str);
         let is_placeholder = value.is_some_and(|value| value.contains(PLACEHOLDER));
-        if !is_placeholder || error.is(DiagnosticKind::UnknownField) {
+        if !is_placeholder || error.kind == DiagnosticKind::UnknownField {
             return Err(error.detail);
         }
     }
