@@ -20,3 +20,4 @@ pub use dgate_model::config::{
     AdminAuth, AdminGrant, AdminKey, AdminRole, AdminUser, ConfigError, Diagnostic, Format, Jwt,
     JwtAlgorithm, Key, Node, Problem, SecretText, Span, Value, parse,
 };
+pub use dgate_model::input::{DiagnosticKind, Reference};

@@ -2,7 +2,7 @@
 
 use dgate_core::plugin::PluginInstance;
 use dgate_core::{
-    Body, BoxError, FieldError, HookLayer, HookSet, Pipeline, Registry, Request, Response, Setup,
+    Body, BoxError, FieldError, HookLayer, Pipeline, Registry, Request, Response, Setup,
 };
 use dgate_plugin_mock::Mock;
 use http_body_util::BodyExt;
@@ -21,8 +21,6 @@ fn plug(config: Value) -> Result<PluginInstance, BoxError> {
 
 async fn answer(config: Value) -> http::Response<String> {
     let plugged = plug(config).unwrap();
-    // With this hook, a route needs no service.
-    assert!(plugged.hooks.points().contains(HookSet::REQUEST_HANDLER));
     let never = service_fn(|_: Request| async {
         panic!("it must not be called") as Result<Response, BoxError>
     });

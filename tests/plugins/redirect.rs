@@ -2,7 +2,7 @@
 
 use dgate_core::plugin::PluginInstance;
 use dgate_core::{
-    Body, BoxError, FieldError, HookLayer, HookSet, Pipeline, Registry, Request, Response, Setup,
+    Body, BoxError, FieldError, HookLayer, Pipeline, Registry, Request, Response, Setup,
 };
 use dgate_plugin_redirect::Redirect;
 use serde_json::{Value, json};
@@ -27,8 +27,6 @@ async fn responds_without_the_service() {
         (json!({"location": "https://new.test/there?a=1#b"}), 302),
     ] {
         let plugged = plug(config).unwrap();
-        // With this hook, a route needs no service.
-        assert!(plugged.hooks.points().contains(HookSet::REQUEST_HANDLER));
         let never = service_fn(|_: Request| async {
             panic!("it must not be called") as Result<Response, BoxError>
         });

@@ -1,6 +1,8 @@
 //! Compiles TypeScript and JavaScript modules.
 //!
-//! This crate is independent of the gateway, and is the only one that depends on swc. Its API
+//! This is an inner crate of `dgate`, and no public API guarantees apply to it.
+//!
+//! It is independent of the gateway, and is the only one that depends on swc. Its API
 //! exposes no swc types, which isolates other crates from swc changes. It does no I/O, does not
 //! resolve imports, and has no knowledge of hooks. Types are stripped without being checked.
 //!

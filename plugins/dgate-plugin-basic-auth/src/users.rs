@@ -61,6 +61,11 @@ impl LocalUsers {
 fn parse(bytes: Vec<u8>, warnings: &mut Vec<String>) -> Consumers {
     // A byte order mark selects UTF-16, which Windows PowerShell writes.
     let (text, _, _) = encoding_rs::UTF_8.decode(&bytes);
+    if text.contains('\0') {
+        warnings
+            .push("it looks like UTF-16 without a byte order mark: save it as UTF-8".to_owned());
+        return Consumers::default();
+    }
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut names = HashSet::new();
     let mut users = Vec::new();

@@ -36,7 +36,7 @@ pub use method::NewMethod;
 use dgate_core::body::with_read_timeout;
 use dgate_core::exchange::CredentialSource;
 use dgate_core::layer::body_limit;
-use dgate_core::plugin::{CacheRole, Fact};
+use dgate_core::plugin::{CacheRole, Fact, Placement};
 use dgate_core::transform::{BodyTransform, HeaderOperations, JsonOperations};
 use dgate_core::transform_operations;
 use dgate_core::units::Size;
@@ -172,6 +172,7 @@ pub struct RequestTransform {
 impl Plugin for RequestTransform {
     const NAME: &'static str = "request-transform";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    const PLACEMENT: Placement = Placement::AfterGuards;
     type Config = RequestTransformConfig;
 
     fn new(config: RequestTransformConfig, setup: &Setup) -> Result<Self, BoxError> {

@@ -12,6 +12,8 @@ fn gateway_with(plugins: Value) -> Process {
             "guard",
             "export const requestHandler = ({ next }) => next();",
         ),
+        ("modifier", "export function requestModifier() {}"),
+        ("fallback", "export function errorHandler() {}"),
         (
             "worker",
             "export default { fetch: () => new Response('own') };",
@@ -74,6 +76,9 @@ async fn places_each_kind_of_entry() {
         "module/guard +module/function",
         "module/proxy +module/function",
         "module/guard +mock",
+        "module/guard +request-transform",
+        "module/guard +module/fallback",
+        "module/guard +module/modifier module/function",
         "module/guard +redirect",
         "module/guard +files",
         "+module/guard files",

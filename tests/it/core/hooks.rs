@@ -322,10 +322,7 @@ async fn runs_outermost_request_handler_between_request_and_response_modifiers()
     )
     .await;
     assert_eq!(result.unwrap(), "b");
-    assert_eq!(
-        order,
-        "a.request b.request c.request b.handler c.response b.response a.response"
-    );
+    assert_eq!(order, "a.request b.request b.handler b.response a.response");
     assert_eq!(up.requests().len(), 0);
 }
 

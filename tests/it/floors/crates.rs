@@ -29,7 +29,7 @@ impl Package {
 
     /// Whether this is an implementation crate of `dgate`, without a public API.
     fn is_inner(&self) -> bool {
-        let is_public = ["dgate/core", "dgate/typescript"].contains(&self.folder.as_str());
+        let is_public = self.folder == "dgate/core";
         let is_program = self.folder == "dgate/manage/controller";
         self.folder.starts_with("dgate/") && !is_public && !is_program
     }

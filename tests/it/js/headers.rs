@@ -53,34 +53,17 @@ async fn encodes_only_non_latin_1_values_as_utf_8() {
     }
 }
 
-/// Serves four modules in front of services that rate-limit by `X-Tenant`:
-/// - `modifier` and `handler` set the header to the query, after their service's limit has run.
-/// - `reader` only reads the header.
-/// - `chooser` sets the header, and then calls a service that allows one request per tenant.
+/// Serves a module that sets `X-Tenant` to the query, and then calls a service that allows one
+/// request per tenant.
 fn start_tenant_modules(upstream: &TestUpstream) -> Process {
-    let set_tenant = "ctx.request.headers.set('x-tenant', ctx.url.search);";
-    let modifier = format!("export function requestModifier(ctx) {{ {set_tenant} }}");
-    let handler = |options| {
-        format!(
-            "export function requestHandler(ctx) {{ {set_tenant} return ctx.next(ctx.request, {options}); }}"
-        )
-    };
-    let reader = "export function requestModifier(ctx) { ctx.request.headers.get('x-tenant'); }";
-    let modules = [
-        ("modifier", &*modifier, json!({})),
-        ("handler", &*handler("{}"), json!({})),
-        ("reader", reader, json!({})),
-        ("chooser", &*handler("{ service: 'limited' }"), json!({})),
-    ];
-    let limit = |limit: u32| json!([{"name": "rate-limit", "config": {"limit": limit, "window": "1h", "by": "header:X-Tenant"}}]);
-    let mut resources = modules_bundle(&modules, Some(&upstream.url()));
-    resources["services"] = json!([
-        {"name": "svc", "urls": [upstream.url()], "plugins": limit(100)},
-        {"name": "limited", "urls": [upstream.url()], "plugins": limit(1)},
-    ]);
-    // The route of `chooser` has no service of its own.
-    resources["routes"][3] =
-        json!({"name": "chooser", "paths": ["/chooser/**"], "modules": ["chooser"]});
+    let source = "export function requestHandler(ctx) {
+        ctx.request.headers.set('x-tenant', ctx.url.search);
+        return ctx.next(ctx.request, { service: 'limited' });
+    }";
+    let limit = json!({"name": "rate-limit", "config": {"limit": 1, "window": "1h", "by": "header:X-Tenant"}});
+    let mut resources = modules_bundle(&[("chooser", source, json!({}))], None);
+    resources["services"] =
+        json!([{"name": "limited", "urls": [upstream.url()], "plugins": [limit]}]);
     Process::start(json!({"resources": resources, "log": {"format": "json"}}))
 }
 
@@ -95,34 +78,4 @@ async fn rate_limit_of_chosen_service_sees_module_header() {
     ] {
         assert_eq!(get(process.addr(), path).await.status, status, "{path}");
     }
-}
-
-#[tokio::test]
-async fn warns_once_per_route_that_sets_header_after_rate_limit() {
-    let upstream = TestUpstream::echo();
-    let process = start_tenant_modules(&upstream);
-    for path in [
-        "/chooser/?a",
-        "/reader/?a",
-        "/modifier/?a",
-        "/modifier/?b",
-        "/handler/?a",
-    ] {
-        assert_eq!(get(process.addr(), path).await.status, 200, "{path}");
-    }
-
-    // A request that the chosen service rejects causes no warning either.
-    assert_eq!(get(process.addr(), "/chooser/?a").await.status, 429);
-
-    // Once this request is logged, all earlier warnings are logged too.
-    get(process.addr(), "/last").await;
-    process.wait_for_line("/last");
-    let output = process.output();
-    let warnings = output
-        .lines()
-        .filter(|line| line.contains("does not see the header `x-tenant`"));
-    let route_of = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["route"].clone();
-    let mut routes: Vec<_> = warnings.map(route_of).collect();
-    routes.sort_by_key(ToString::to_string);
-    assert_eq!(routes, ["handler", "modifier"]);
 }

@@ -415,7 +415,7 @@ fn cases(working_url: &str, closed_url: &str) -> Vec<ParityCase> {
             ],
             end: StackEnd::Echo,
             expected: Ok((202, "b seen=")),
-            log: "a.request b.request c.request b.handler c.response b.response a.response",
+            log: "a.request b.request b.handler b.response a.response",
             upstream_requests: 0,
         },
         ParityCase {

@@ -157,7 +157,7 @@ async fn separates_consumers_of_same_name_from_different_issuers() {
     }
 }
 
-/// A handler that responds with a cacheable page.
+/// Identifies Ann with the scope in `X-Scope`, and responds with a cacheable page.
 struct CacheablePage;
 
 #[dgate::plugin]
@@ -169,6 +169,15 @@ impl Plugin for CacheablePage {
         Ok(Self)
     }
 
+    async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
+        let scope = req.headers_mut().remove("x-scope").unwrap();
+        let mut identity = Identity::default();
+        identity.name = "ann".to_owned();
+        identity.metadata = json!({"scope": scope.to_str().unwrap()});
+        ctx.set_identity(identity);
+        Ok(req)
+    }
+
     async fn request_handler(&self, _: &Exchange, _: Request, _: Next) -> Flow<Response> {
         let head = http::Response::builder().header("cache-control", "s-maxage=600");
         Ok(head.body(Body::empty()).unwrap())
@@ -177,19 +186,14 @@ impl Plugin for CacheablePage {
 
 #[tokio::test]
 async fn separates_handler_responses_by_token_claims() {
-    let cache = Cache::new(Default::default(), &Setup::default()).unwrap();
-    let stack = Pipeline::builder()
-        .layer(HookLayer::plugin(cache))
-        .layer(HookLayer::plugin(CacheablePage))
-        .service(Pipeline::handler(|_: Exchange| async { "unused" }));
+    let route = json!({"name": "all", "paths": ["/**"], "plugins": ["cache", "cacheable-page"]});
+    let builder = dgate::DGate::builder().plugin::<CacheablePage>();
+    let config = dgate_tests::gateway::loaded(json!({"routes": [route]}), json!({}));
+    let gateway = dgate_tests::gateway::TestGateway::serving(builder.loaded(config));
     for (scope, is_hit) in [("admin", false), ("read", false), ("admin", true)] {
-        let mut identity = Identity::default();
-        identity.name = "ann".to_owned();
-        identity.metadata = json!({"scope": scope});
-        let mut req = Request::new(Body::empty());
-        Exchange::ensure(&mut req).set_identity(identity);
-        let response = stack.answer(req).await.unwrap();
+        let headers = [("x-scope", scope)];
+        let reply = dgate_tests::gateway::call(gateway.addr(), "GET", "/", &headers, None).await;
         // Only a hit has `Age`.
-        assert_eq!(response.headers().contains_key("age"), is_hit, "{scope}");
+        assert_eq!(reply.header("age").is_some(), is_hit, "{scope}");
     }
 }

@@ -291,3 +291,13 @@ async fn forwards_service_password_unless_file_has_its_user() {
         assert_received_headers(&upstream, json!({"authorization": forwarded}));
     }
 }
+
+#[test]
+fn names_utf_16_without_a_byte_order_mark() {
+    let text: String = "ann:hash\n".chars().flat_map(|ch| ['\0', ch]).collect();
+    let route = json!({"name": "all", "paths": ["/**"], "plugins": [{"name": "basic-auth", "config": {"users_file": "users"}}, "mock"]});
+    let config = json!({"version": 1, "resources": {"routes": [route]}});
+    let dir = TestDir::new().file("users", &text);
+    let output = dir.file("dgate.yaml", &config.to_string()).run(&["check"]);
+    assert!(format!("{output:?}").contains("UTF-16"), "{output:?}");
+}

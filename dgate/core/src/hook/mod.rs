@@ -224,7 +224,7 @@ pub trait Hooks: Send + Sync + 'static {
     /// Returns where the request handler runs on a configured route.
     // Used by `dgate-js` and `dgate-snapshot`.
     #[doc(hidden)]
-    fn position(&self) -> Position {
+    fn handler_position(&self) -> Position {
         Position::Listed
     }
 

@@ -102,6 +102,10 @@ impl HandlerLayer {
             neighbors,
         }
     }
+
+    pub(super) fn name(&self) -> &str {
+        self.untraced.name()
+    }
 }
 
 impl Layer<Pipeline> for HandlerLayer {
@@ -132,8 +136,12 @@ impl Answer for CallHandler {
 
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let deferred = Deferred::of(&ctx);
-        if let Some(deferred) = deferred.as_deref().filter(|all| all.has_repeaters()) {
-            return Deferred::clone(deferred).run_repeaters(&ctx, Pipeline::of(self.clone()), req);
+        if let Some(deferred) = &deferred {
+            if deferred.has_repeaters() {
+                let this = Pipeline::of(self.clone());
+                return Deferred::clone(deferred).run_repeaters(&ctx, this, req);
+            }
+            deferred.restore_choice(&mut req);
         }
         let handler = match spans::timeline(&ctx) {
             None => self.untraced.clone(),

@@ -61,7 +61,9 @@ pub mod hook {
     pub use crate::hook::fetch_upstream::enter_chosen_service;
     pub use crate::hook::in_place::{InPlaceModifiers, Modification};
     pub use crate::hook::module_layer::ModuleLayer;
-    pub use crate::hook::moved_guard::{Challenge, admitting, overtaken, overtaking};
+    pub use crate::hook::moved_guard::{
+        Challenge, admitting, overtaken, overtaking, with_checked_redirects,
+    };
     pub use crate::hook::partial::request_full_response;
     pub use crate::hook::request_handler::HandlerLayer;
     pub use crate::hook::whole_response::{plugin_with_whole_responses, with_whole_responses};

@@ -4,7 +4,7 @@
 
 use super::{Answer, Pipeline};
 use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::exchange::Exchange;
+use crate::exchange::{Exchange, ServiceChoice};
 use std::sync::Arc;
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
@@ -22,6 +22,8 @@ pub(crate) struct Deferred {
     /// The last handlers of the plugins around a route that is defined in code.
     last_handlers: Option<Layers>,
     replacement: Option<Replacement>,
+    /// Describes the replacement, if a module has chosen it.
+    choice: Option<ServiceChoice>,
 }
 
 /// The service that takes the place of the innermost one.
@@ -62,6 +64,20 @@ impl Deferred {
         }
     }
 
+    /// Keeps the request's [`ServiceChoice`], because a later hook may build a new request.
+    pub(super) fn save_choice(&mut self, req: &Request) {
+        if let Some(choice) = req.extensions().get::<ServiceChoice>() {
+            self.choice = Some(choice.clone());
+        }
+    }
+
+    /// Tells a handler such as `cache` which service the request will reach.
+    pub(crate) fn restore_choice(&self, req: &mut Request) {
+        if let Some(choice) = &self.choice {
+            req.extensions_mut().get_or_insert_with(|| choice.clone());
+        }
+    }
+
     pub(crate) fn has_repeaters(&self) -> bool {
         !self.repeaters.is_empty()
     }
@@ -86,7 +102,8 @@ impl Deferred {
     }
 
     /// Runs all parts at the end of a stack, whose innermost service is `service`.
-    fn run(mut self, ctx: &Exchange, service: &Pipeline, req: Request) -> ResponseFuture {
+    fn run(mut self, ctx: &Exchange, service: &Pipeline, mut req: Request) -> ResponseFuture {
+        self.restore_choice(&mut req);
         // The handlers may choose a service too, so the stack ends again after them.
         let stack = match self.last_handlers.take() {
             Some(handlers) => handlers(service.clone().into_end()),

@@ -109,7 +109,9 @@ impl Next {
 
     fn run_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         if let Some(deferred) = &self.deferred {
-            ctx.set_call_var(Deferred::clone(deferred));
+            let mut deferred = Deferred::clone(deferred);
+            deferred.save_choice(&req);
+            ctx.set_call_var(deferred);
         }
         if let Some(watch) = &self.watched_by {
             watch.report.has_called_next.store(true, Relaxed);

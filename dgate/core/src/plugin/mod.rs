@@ -263,7 +263,7 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
     fn never_authenticates(&self) -> bool {
         P::NEVER_AUTHENTICATES
     }
-    fn position(&self) -> Position {
+    fn handler_position(&self) -> Position {
         P::POSITION
     }
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {

@@ -11,6 +11,9 @@ pub enum Placement {
     /// Before authentication and the other entries that reject requests, because the plugin must
     /// see those requests too.
     BeforeAuth,
+    /// After the request handlers that may guard the route, because the plugin could change what
+    /// they check, or respond in their place.
+    AfterGuards,
     /// After the entries that may guard the route, because the plugin responds to every request.
     /// Entries that are added later go before it.
     Responder,

@@ -186,7 +186,7 @@ impl Entry {
 #[doc(hidden)]
 impl Entry {
     /// Returns where the plugin's request handler runs.
-    pub fn position(&self) -> Position {
+    pub fn handler_position(&self) -> Position {
         self.position
     }
 

@@ -25,6 +25,7 @@ impl Drift {
         let mut fields = actual.map(|actual| declared.differing_fields(actual));
         if let Some(fields) = &mut fields
             && declared.request_handlers().is_none()
+            && actual.is_some_and(Spec::has_handlers_last)
         {
             fields.retain(|name| name != "request_handlers");
         }
@@ -80,7 +81,7 @@ impl FileComparison {
             match Drift::between(&item.spec, next) {
                 Some(drift) => comparison.drifted.push((item.spec, drift)),
                 None if item.spec.request_handlers().is_none()
-                    && stored.is_some_and(|stored| stored.spec.request_handlers().is_some()) =>
+                    && stored.is_some_and(|stored| stored.spec.has_handlers_last()) =>
                 {
                     comparison.without_order.push(item.spec)
                 }

@@ -353,16 +353,12 @@ impl Control {
     }
 
     /// The live traces of this node.
-    // Internal API for `dgate-admin`, `dgate-cluster` and `dgate-gateway`.
-    #[doc(hidden)]
     #[inline]
     pub fn traces(&self) -> &Traces {
         &self.traces
     }
 }
 
-// Internal API for `dgate-admin`, `dgate-cluster`, `dgate-gateway` and `dgate-program`.
-#[doc(hidden)]
 impl Control {
     /// Like [`Self::apply`], but a successful dry run passes its snapshot to `inspect`, unless the
     /// change contains only documents.
@@ -438,15 +434,11 @@ impl Control {
     }
 
     /// Returns the context that holds this gateway's metrics and statistics.
-    // Used by `dgate-gateway` and `dgate-admin`.
-    #[doc(hidden)]
     pub fn context(&self) -> &GatewayContext {
         &self.context
     }
 
     /// Returns what this gateway provides to the application's layers.
-    // Used by `dgate-gateway` and `dgate-program`.
-    #[doc(hidden)]
     pub fn layer_host(&self) -> &Arc<LayerHost> {
         &self.layer_host
     }

@@ -199,7 +199,11 @@ impl Control {
             match (earlier, current.get(&key)) {
                 (Some((earlier, holder)), stored) => {
                     let owner_differs = self.restore_owner(options, current, &key, holder);
-                    if owner_differs || stored.is_none_or(|stored| stored.spec != earlier) {
+                    // An older version may need `request_handlers`, even if it looks the same.
+                    let may_need_order = options.predates_listed_order
+                        && matches!(key.kind, Kind::Namespace | Kind::Service | Kind::Route);
+                    let differs = stored.is_none_or(|stored| stored.spec != earlier);
+                    if owner_differs || differs || may_need_order {
                         puts.push(Op::Restore(Box::new(earlier)));
                     }
                 }

@@ -19,7 +19,10 @@ pub(super) fn check_site_namespace(
     next: &State,
 ) -> Result<(), Rejection> {
     let hosts = site_hosts(current);
-    if !planned.is_new_input() || hosts.is_empty() || serves_only_other_hosts(next, &hosts) {
+    if !planned.is_new_input() || hosts.is_empty() {
+        return Ok(());
+    }
+    if serves_only_other_hosts(next, &hosts) && !deletes_site(current, next) {
         return Ok(());
     }
     let mut problems = Vec::new();
@@ -32,7 +35,8 @@ pub(super) fn check_site_namespace(
         };
         let is_unchanged = current.get(key).is_some_and(|old| old.spec == written.spec);
         let is_from_flags = written.updated_by.as_deref() == Some(AUTHOR);
-        if is_unchanged || is_from_flags || !suggests_site(&written.spec) {
+        let is_for_site = suggests_site(&written.spec) || was_written_as_app(current, key);
+        if is_unchanged || is_from_flags || !is_for_site {
             continue;
         }
         let detail = format!(
@@ -63,7 +67,7 @@ fn site_hosts(state: &State) -> Vec<&String> {
     hosts
 }
 
-/// Whether the namespace `app` has a domain, and none for a host of the site.
+/// Whether the namespace `app` has a domain, and no domain or route for a host of the site.
 fn serves_only_other_hosts(state: &State, site_hosts: &[&String]) -> bool {
     let mut patterns = Vec::new();
     for (_, stored) in state.of_kind_in_namespace(Kind::Domain, NAME) {
@@ -71,12 +75,29 @@ fn serves_only_other_hosts(state: &State, site_hosts: &[&String]) -> bool {
             patterns.extend(&domain.patterns);
         }
     }
+    let has_domain = !patterns.is_empty();
+    for (_, stored) in state.of_kind_in_namespace(Kind::Route, NAME) {
+        if let Spec::Route(route) = &stored.spec {
+            patterns.extend(&route.hosts);
+        }
+    }
     let is_site_host = |pattern: &&String| {
         site_hosts
             .iter()
             .any(|host| host.eq_ignore_ascii_case(pattern))
     };
-    !patterns.is_empty() && !patterns.iter().any(is_site_host)
+    has_domain && !patterns.iter().any(is_site_host)
+}
+
+fn deletes_site(current: &State, next: &State) -> bool {
+    site::find_in_default_namespace(current, Kind::Route).is_some()
+        && next.get(&Key::new(Kind::Route, DEFAULT, NAME)).is_none()
+}
+
+/// Whether a release before 4.0 stored this resource of `app` in `default`, and marked it there.
+fn was_written_as_app(state: &State, key: &Key) -> bool {
+    let stored = state.get(&Key::new(key.kind, DEFAULT, &*key.name));
+    stored.is_some_and(|stored| stored.spec.tags().iter().any(|tag| tag == "namespace-app"))
 }
 
 /// Whether a resource makes sense only in a namespace that receives requests, or has the site's name.
@@ -117,10 +138,7 @@ pub(super) fn warn_if_site_unaffected(
     }
     // The change deletes the route that serves the site.
     let key = Key::new(Kind::Route, DEFAULT, NAME);
-    if site::find_in_default_namespace(current, Kind::Route).is_some()
-        && next.get(&key).is_none()
-        && next.get(&site_key(Kind::Route)).is_none()
-    {
+    if deletes_site(current, next) && next.get(&site_key(Kind::Route)).is_none() {
         let detail = "this deletes the site of `serve --domain`: the next startup with that flag recreates it, without its plugins".to_owned();
         warnings.push(Warning { key, detail });
     }

@@ -48,7 +48,7 @@ impl Command {
     /// The migration of `state`, in which the resources with these keys need the older order.
     pub fn migrate_handler_order(state: &State, keys: impl Iterator<Item = Key>) -> Self {
         Self::MigrateHandlerOrder(Arc::new(HandlerOrderMigration {
-            keys: keys.map(|key| super::entry::encode_key(&key)).collect(),
+            keys: keys.map(|key| super::layout::encode_key(&key)).collect(),
             rollouts: state.active_rollouts().map(|rollout| rollout.id).collect(),
         }))
     }

@@ -7,6 +7,7 @@ use super::change::{ChangeSet, Op, Options};
 use super::clock::now;
 use super::command::{Command, HandlerOrderMigration, RolloutCommand};
 use super::file::FileDeclarations;
+use super::layout::encode_key;
 use super::{Unreadable, layout};
 use dgate_model::config::Node;
 use dgate_model::resource::{FileDigest, Increment, Key, Kind, Ownership, Spec};
@@ -377,11 +378,6 @@ fn unreadable(reason: String) -> Unreadable {
 pub(super) fn decode_key(text: &str) -> Result<Key, Unreadable> {
     let text = [layout::FILE, text].concat();
     layout::file_key(text.as_bytes()).ok_or_else(|| unreadable("invalid key".to_owned()))
-}
-
-pub(super) fn encode_key(key: &Key) -> String {
-    let text = String::from_utf8(layout::file(key)).expect("keys are valid UTF-8");
-    text[layout::FILE.len()..].to_owned()
 }
 
 #[cfg(test)]

@@ -74,6 +74,12 @@ pub(super) fn file_key(text: &[u8]) -> Option<Key> {
     resource_key(declared).or_else(|| document_key(declared))
 }
 
+/// The form of a key in a ledger entry.
+pub(super) fn encode_key(key: &Key) -> String {
+    let text = String::from_utf8(file(key)).expect("keys are valid UTF-8");
+    text[FILE.len()..].to_owned()
+}
+
 pub(super) fn resource(key: &Key) -> Vec<u8> {
     let kind = key.kind.singular();
     let namespace = &key.namespace;

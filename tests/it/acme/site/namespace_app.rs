@@ -10,7 +10,7 @@ fn file_with(resources: &Value) -> String {
 }
 
 /// Bundles that add `key-auth` to a site in `app`, or would take the site's host from its route.
-fn bundles_for_app() -> [Value; 5] {
+fn bundles_for_app() -> [Value; 6] {
     let namespaces = json!([{"name": "app"}]);
     let site = legacy_site("localhost");
     let mut services = site["services"].clone();
@@ -20,6 +20,11 @@ fn bundles_for_app() -> [Value; 5] {
         json!({"routes": site["routes"]}),
         json!({"namespaces": namespaces, "services": services}),
         json!({"namespaces": namespaces, "domains": site["domains"]}),
+        json!({
+            "namespaces": namespaces,
+            "domains": [{"name": "www", "namespace": "app", "patterns": ["www.localhost"]}],
+            "routes": [{"name": "app", "namespace": "app", "hosts": ["localhost"], "paths": ["/**"], "plugins": ["key-auth", "mock"]}],
+        }),
         site,
     ]
 }
@@ -44,6 +49,17 @@ async fn rejects_writes_that_look_for_the_site_in_app() {
         let reply = process.call_api(method, path, auth.clone()).await;
         assert_eq!(reply.status, status, "{method} {path}: {}", reply.text());
     }
+}
+
+#[tokio::test]
+async fn rejects_a_consumer_of_app_that_release_3_5_stored_in_default() {
+    let process = serve_local_site(site_dir(), &TestUpstream::echo());
+    let stored = json!({"consumers": [{"name": "ann", "tags": ["namespace-app"]}]});
+    admin_ok(&process, "POST", "apply", stored).await;
+    let consumers = json!([{"name": "ann", "namespace": "app"}]);
+    let bundle = json!({"namespaces": [{"name": "app"}], "consumers": consumers});
+    let reply = process.call_api("POST", "apply", Some(bundle)).await;
+    assert_eq!(reply.json()["errors"][0]["code"], "misplaced_site");
 }
 
 #[tokio::test]

@@ -170,7 +170,7 @@ async fn check_hides_secrets_in_exception_of_module() {
     .await;
     let text = thrown["errors"].to_string();
     assert!(
-        text.contains("invalid: [secret token]") && !text.contains(SECRET),
+        text.contains("invalid: <hidden>") && !text.contains(SECRET),
         "{text}"
     );
 }

@@ -81,12 +81,12 @@ async fn runs_modifier_at_its_position_but_handler_after_authentication() {
     let gateway = start(module_plugin_bundle(
         &upstream,
         source,
-        json!(["module/m", "key-auth", limit]),
+        json!(["module/m", limit, "key-auth"]),
     ));
 
     // The limit counts by the header that the modifier has set, and the handler sees the consumer.
     let rows = json!([
-        ["GET /a", 401, {"body": "own page"}],
+        ["GET /c", 401, {"body": "own page"}],
         ["GET /a\napikey: key-of-ann-0123456789", 200, {"body": "ann"}],
         ["GET /b\napikey: key-of-ann-0123456789", 200],
         ["GET /a\napikey: key-of-ann-0123456789", 429],

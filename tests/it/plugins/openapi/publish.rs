@@ -292,9 +292,8 @@ async fn lets_module_format_violations() {
     }";
     let upstream = header_driven_upstream();
     let validation = plugin(json!({"document": document_with_a_count()}));
-    let mut resources = proxy_with_plugins(upstream.url(), json!([validation]));
+    let mut resources = proxy_with_plugins(upstream.url(), json!(["module/errors", validation]));
     resources["modules"] = json!([{"name": "errors", "source": source}]);
-    resources["routes"][0]["modules"] = json!(["errors"]);
     let rows = json!([
         [format!("POST /\n{JSON}\n\n{{\"count\": []}}"), 422, {"body": r#"{"detail":[["body","/count","string"]]}"#}],
         // This error has no violations, so the module leaves it to the gateway.

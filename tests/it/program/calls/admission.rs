@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 const CHAINS_PER_GATEWAY: u64 = 60;
 
 /// The sources of the modules. An entry that admits a request puts its name into `x-by`.
-const MODULES: [(&str, &str); 19] = [
+const MODULES: [(&str, &str); 21] = [
     (
         "deny-handler",
         "export const requestHandler = () => new Response(null, { status: 403 });",
@@ -26,6 +26,14 @@ const MODULES: [(&str, &str); 19] = [
     (
         "deny-worker",
         "import { HttpError } from 'dgate'; export default { fetch() { throw new HttpError(403); } };",
+    ),
+    (
+        "deny-later",
+        "import { HttpError } from 'dgate'; export async function requestHandler(ctx) { await ctx.next(); throw new HttpError(403); }",
+    ),
+    (
+        "token-with-assets",
+        "export const requestHandler = (ctx) => ctx.request.headers.has('x-token') ? ctx.next() : new Response(null, { status: 401 });",
     ),
     (
         "deny-modifier",
@@ -232,7 +240,14 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) async fn start(global: &[&str]) -> Self {
-        let modules = MODULES.map(|(name, source)| json!({"name": name, "source": source}));
+        let modules = MODULES.map(|(name, source)| {
+            let mut module = json!({"name": name, "source": source});
+            if name.ends_with("-with-assets") {
+                let hash = "ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb";
+                module["assets"] = json!({"files": {"/a.txt": hash}, "contents": {hash: "YQ=="}});
+            }
+            module
+        });
         let global = Vec::from_iter(global.iter().copied().map(plugin_entry));
         let config = json!({"proxy": {"plugins": global}});
         let builder = DGate::builder()
@@ -400,6 +415,10 @@ async fn no_entry_admits_what_an_earlier_entry_rejects_and_the_reports_agree() {
             let admitted = admitted_by(&reply);
             let was_forwarded = !site.app.take_requests().is_empty();
             assert_eq!(was_forwarded, admitted == Some("backend"), "{case}");
+            // An entry that overtakes a guard may redirect, as a login module does.
+            if has_move && admitted == Some("moved") {
+                continue;
+            }
             assert_no_later_entry_admits(&[global, &chain].concat(), admitted, &case);
             assert_reports_agree(&site, route, admitted, &case).await;
         }

@@ -2,6 +2,7 @@
 
 use super::admission::{Site, admitted_by};
 use super::{ANN, Backend, configured, get};
+use dgate::{Body, BoxError, Exchange, Flow, Request, Setup};
 use serde_json::{Value, json};
 
 const TOKEN: (&str, &str) = ("x-token", "1");
@@ -51,6 +52,7 @@ async fn an_entry_that_overtakes_a_guard_cannot_serve() {
         ["token", "reply", "any-address"],
         ["deny-worker", "fallback", "any-address"],
         ["token", "fallback", "key-auth"],
+        ["deny-later", "fallback", "any-address"],
     ] {
         site.with_plugins(&plugins).await;
         assert_eq!(status(&site, &[]).await, 500, "{plugins:?}");
@@ -90,6 +92,14 @@ async fn route_with(mut route: Value, app: &Backend, other: &Backend) -> dgate::
             export const requestHandler = (ctx) => ctx.next(ctx.request, { headers: { 'x-token': ctx.url.pathname } });",
         ),
         (
+            "guard",
+            "export const requestHandler = (ctx) => ctx.request.headers.has('x-token') ? ctx.next() : new Response(null, { status: 401 });",
+        ),
+        (
+            "download",
+            "export const requestModifier = () => Response.redirect('https://files.test/a?signature=s', 307);",
+        ),
+        (
             "choose",
             "export const requestHandler = (ctx) => ctx.next(ctx.request, { service: 'other' });",
         ),
@@ -119,6 +129,41 @@ async fn a_function_passes_later_checks_without_a_service_or_with_the_setting() 
         let gateway = route_with(route.clone(), &app, &app).await;
         assert_eq!(get(&gateway, "/", &[]).await.status(), 403, "{route}");
         assert_eq!(get(&gateway, "/", &[TOKEN]).await.body(), "content");
+    }
+}
+
+#[tokio::test]
+async fn the_setting_keeps_a_later_redirect_behind_a_guard() {
+    let app = Backend::start("app").await;
+    for (handler, expected) in [("module/guard", 401), ("module/function", 307)] {
+        let plugins = [handler, "module/download"];
+        let route = json!({"service": "app", "request_handlers": "last", "plugins": plugins});
+        let gateway = route_with(route, &app, &app).await;
+        assert_eq!(get(&gateway, "/", &[]).await.status(), expected);
+        assert_eq!(get(&gateway, "/", &[TOKEN]).await.status(), 307);
+    }
+}
+
+#[tokio::test]
+async fn a_guard_with_assets_precedes_a_later_handler() {
+    let site = Site::start(&[]).await;
+    site.with_plugins(&["token-with-assets", "function"]).await;
+    assert_eq!(status(&site, &[]).await, 401);
+    assert_eq!(
+        admitted_by(&site.get("/", &[TOKEN]).await),
+        Some("function")
+    );
+}
+
+#[tokio::test]
+async fn warns_about_a_plugin_that_a_function_never_calls() {
+    let site = Site::start(&[]).await;
+    for (handler, is_expected) in [("function", true), ("token", false)] {
+        let (_, applied) = site
+            .configure([&[], &[handler], &["one-request"], &[]])
+            .await;
+        let has_warning = applied["warnings"].to_string().contains("it never runs");
+        assert_eq!(has_warning, is_expected, "{applied}");
     }
 }
 
@@ -153,4 +198,40 @@ async fn a_call_to_a_chosen_service_passes_the_later_entries() {
     let response = get(&gateway, "/", &[ANN, TOKEN]).await;
     assert_eq!(response.body()["backend"], "other");
     assert!(app.take_requests().is_empty());
+}
+
+/// Replaces the request with one that has none of its extensions.
+struct Rebuild;
+
+#[dgate::plugin]
+impl dgate::Plugin for Rebuild {
+    const NAME: &'static str = "rebuild";
+    type Config = ();
+    fn new((): (), _: &Setup) -> Result<Self, BoxError> {
+        Ok(Self)
+    }
+    async fn request_modifier(&self, _: &Exchange, req: Request) -> Flow<Request> {
+        let mut new = Request::new(Body::empty());
+        *new.uri_mut() = req.uri().clone();
+        Ok(new)
+    }
+}
+
+#[tokio::test]
+async fn the_cache_separates_chosen_services_behind_a_new_request() {
+    let (app, other) = (Backend::start("app").await, Backend::start("other").await);
+    let source = "export const requestHandler = (ctx) =>
+        ctx.request.headers.has('accept') ? ctx.next(ctx.request, { service: 'other' }) : ctx.next();";
+    let plugins = json!([{"name": "cache", "config": {"ttl": "1h"}}, "module/choose", "rebuild"]);
+    let builder = configured(json!({
+        "modules": [{"name": "choose", "source": source}],
+        "services": [{"name": "app", "urls": [app.url]}, {"name": "other", "urls": [other.url]}],
+        "routes": [{"name": "all", "paths": ["/**"], "service": "app", "plugins": plugins}],
+    }));
+    let gateway = builder.plugin::<Rebuild>().build().await.unwrap();
+    for headers in [&[("accept", "*/*")][..], &[], &[]] {
+        assert_eq!(get(&gateway, "/", headers).await.status(), 200);
+    }
+    assert_eq!(other.take_requests().len(), 1);
+    assert_eq!(app.take_requests().len(), 1);
 }

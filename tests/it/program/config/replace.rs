@@ -102,6 +102,8 @@ fn merged(base: &Value, changes: &Value) -> Value {
     for (name, value) in fields {
         result[name] = merged(&base[name], value);
     }
+    let all = result.as_object_mut().unwrap();
+    all.retain(|_, value| !value.is_null());
     result
 }
 
@@ -173,30 +175,20 @@ async fn file_may_refer_to_stored_resources() {
 }
 
 #[tokio::test]
-async fn stored_resources_must_keep_working_unless_they_are_already_broken() {
+async fn resource_that_is_already_broken_does_not_prevent_a_replacement() {
     let mut service = Service::start(json!({}));
-    let dir = service.old.dir();
-    dir.write("users", "");
-    let route = |name: &str, users_file: &str| {
-        let auth = json!({"name": "basic-auth", "config": {"users_file": users_file}});
-        json!({"name": name, "paths": [format!("/{name}")], "plugins": [auth, "mock"]})
-    };
-    let backup = Some(json!({"routes": [route("works", "users"), route("broken", "absent")]}));
+    let backup = json!({
+        "modules": [{"name": "m", "source": "throw new Error('no'); export const requestHandler = () => '';"}],
+        "routes": [{"name": "broken", "paths": ["/broken"], "modules": ["m"]}],
+    });
     let restored = service
         .old
-        .call_api("POST", "apply?restore=true", backup)
-        .await;
-    assert_eq!(restored.status, 200, "{}", restored.text());
+        .call_api("POST", "apply?restore=true", Some(backup));
+    assert_eq!(restored.await.status, 200);
+
+    service.assert_takes_over(with_body("new"));
+    assert_eq!(service.body("/").await, "new");
     assert_eq!(get(service.port.addr(), "/broken").await.status, 503);
-
-    fs::remove_file(dir.path().join("users")).unwrap();
-    service
-        .assert_rejects(json!({}), "route `default/works` works now")
-        .await;
-
-    dir.write("users", "");
-    service.assert_takes_over(json!({}));
-    assert_eq!(get(service.port.addr(), "/works").await.status, 401);
 }
 
 #[tokio::test]

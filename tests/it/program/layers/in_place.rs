@@ -97,8 +97,7 @@ async fn global_cache_stays_behind_route_auth() {
     let config = "{version: 1, proxy: {plugins: [cache]}}";
     for builder in [
         gateway_with_stack(app.pipeline().layer(auth_module())),
-        gateway_with_stack(auth_module().layer(router.clone())),
-        gateway_with_stack(BoxCloneSyncService::new(auth_module().layer(router))),
+        gateway_with_stack(auth_module().layer(Pipeline::end(router))),
     ] {
         let builder = builder.config_yaml(config, &[]).global_plugins(true);
         assert_eq!(
@@ -106,6 +105,19 @@ async fn global_cache_stays_behind_route_auth() {
             ONLY_KEY_ADMITTED
         );
         assert_eq!(app.take_calls(), 1, "the second request is a cache hit");
+    }
+}
+
+#[tokio::test]
+async fn global_cache_needs_a_declared_end() {
+    let router = axum::Router::new();
+    for builder in [
+        gateway_with_stack(auth_module().layer(router.clone())),
+        gateway_with_stack(BoxCloneSyncService::new(auth_module().layer(router))),
+    ] {
+        let builder = builder.config_yaml("{version: 1, proxy: {plugins: [cache]}}", &[]);
+        let error = builder.global_plugins(true).build().await.unwrap_err();
+        assert!(error.to_string().contains("`Pipeline::end(…)`"), "{error}");
     }
 }
 

@@ -139,7 +139,6 @@ impl fmt::Debug for Consumers {
 /// The result of a consumer lookup: the consumer and the matching credential.
 #[non_exhaustive]
 #[derive(Clone, Copy)]
-#[doc(alias = "CredentialMatch")]
 pub struct Found<'a> {
     /// The consumer that owns the credential.
     pub consumer: &'a Consumer,

@@ -45,6 +45,19 @@ impl RespondedBy {
     pub(crate) fn gateway() -> Self {
         Self::Named("gateway".into())
     }
+
+    /// Whether the result is the named handler's own, and not one that it has relayed.
+    pub(crate) fn is_handler(&self, name: &str) -> bool {
+        match self {
+            Self::Default => false,
+            Self::Named(own) => **own == *name,
+            Self::Handler(handler) | Self::Replacement(handler) => {
+                let mut own = Vec::new();
+                handler.write_name(true, &mut own);
+                own == name.as_bytes()
+            }
+        }
+    }
 }
 
 /// An error that has become a response. It is empty while an error handler or the retry layer owns

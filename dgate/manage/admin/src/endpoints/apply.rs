@@ -36,6 +36,8 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     };
     let identity = read_identity(&call)?;
     drop(call);
+    let has_listed_order =
+        query.listed_order || identity.as_ref().is_some_and(|it| it.has_listed_order);
     let mut restore = Restore::default();
     if is_backup {
         // This node may have missed a certificate renewal or a newer document during the upload.
@@ -69,7 +71,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
         take: query.take,
         identity: restore.identity.map(Arc::new),
         restore_rules: restore.rules.map(Arc::new),
-        predates_listed_order: is_backup && !query.listed_order,
+        predates_listed_order: is_backup && !has_listed_order,
         part: query.part.map(|part| match part {
             Part::Resources => ledger::Part::Resources,
             Part::Documents => ledger::Part::Documents,

@@ -11,7 +11,7 @@ use dgate_control::{ChangeSet, Control, Options, Rejection};
 use dgate_core::internal::gateway::GatewayLocal;
 use dgate_model::config::{Diagnostic, Node, Span, parse, reportable, text};
 use dgate_model::problem::Warning;
-use dgate_model::resource::{Key, Kind, Spec, State, masks};
+use dgate_model::resource::{Key, Kind, Spec, masks};
 use dgate_snapshot::Snapshot;
 use http::StatusCode;
 use tokio::sync::Semaphore;
@@ -119,28 +119,7 @@ fn validate_resource(
         }
         Err(other) => return Err(other.into()),
     }
-    if kind == Kind::Module {
-        redact_secrets(&mut checked.errors, &control.state(), &key.namespace);
-    }
     Ok(checked)
-}
-
-/// Redacts secret values, because an exception from a module's top-level code may quote its `env`.
-fn redact_secrets(errors: &mut [Finding], state: &State, namespace: &str) {
-    for (key, stored) in state.of_kind(Kind::Secret) {
-        let Spec::Secret(secret) = &stored.spec else {
-            continue;
-        };
-        // A shorter value would match parts of ordinary words.
-        let value = secret.data.as_deref().map(str::trim);
-        if let Some(value) = value.filter(|value| key.namespace == namespace && value.len() >= 4) {
-            for error in &mut *errors {
-                error.detail = error
-                    .detail
-                    .replace(value, &format!("[secret {}]", key.name));
-            }
-        }
-    }
 }
 
 /// Adds a line and column to a compiler error, which carries only a JSON pointer.

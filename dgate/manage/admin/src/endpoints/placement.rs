@@ -23,6 +23,8 @@ enum Function {
     LastHandler,
     /// Responds to every request, so later entries may never run.
     Responder,
+    /// Could change what a guard checks, or respond in its place.
+    Modifier { may_reject: bool },
     /// Any other entry, including an unknown one.
     Other { may_reject: bool },
 }
@@ -32,7 +34,9 @@ impl Function {
         match self {
             Self::Exclusive => false,
             Self::Handler | Self::LastHandler | Self::Responder => true,
-            Self::BeforeAuth { may_reject } | Self::Other { may_reject } => may_reject,
+            Self::BeforeAuth { may_reject }
+            | Self::Modifier { may_reject }
+            | Self::Other { may_reject } => may_reject,
         }
     }
 }
@@ -70,6 +74,13 @@ fn place(new: Function, listed: &[Entry<'_>]) -> PluginPlacement {
         index: listed.len(),
         explanation,
     };
+    let after_guards = || {
+        let mut handlers = listed.iter().rev();
+        let guard = handlers.find(|entry| entry.function == Function::Handler);
+        last(guard.map(|Entry { name, .. }| {
+            format!("last, so it gets only the requests that `{name}` passes on")
+        }))
+    };
     match new {
         Function::Exclusive => last(None),
         Function::BeforeAuth { .. } => {
@@ -85,6 +96,12 @@ fn place(new: Function, listed: &[Entry<'_>]) -> PluginPlacement {
                 None => last(None),
             }
         }
+        Function::Modifier { .. } => {
+            match start_of_tail(listed, &[Function::Responder], &[Function::LastHandler]) {
+                Some(index) => before(index, "so that it also applies if that entry responds"),
+                None => after_guards(),
+            }
+        }
         // These entries may serve content themselves, so they never go before a possible guard.
         Function::Handler | Function::LastHandler | Function::Responder => {
             let passed: &[Function] = if new == Function::Handler {
@@ -92,15 +109,11 @@ fn place(new: Function, listed: &[Entry<'_>]) -> PluginPlacement {
             } else {
                 &[Function::Responder]
             };
-            if let Some(index) = start_of_tail(listed, passed, &[]) {
-                return before(index, "so that it gets the requests first");
+            match start_of_tail(listed, passed, &[]) {
+                Some(index) => before(index, "so that it gets the requests first"),
+                None if new == Function::LastHandler => last(None),
+                None => after_guards(),
             }
-            let mut handlers = listed.iter().filter(|entry| {
-                entry.function == Function::Handler && new != Function::LastHandler
-            });
-            last(handlers.next_back().map(|Entry { name, .. }| {
-                format!("last, so it gets only the requests that `{name}` passes on")
-            }))
         }
     }
 }
@@ -131,11 +144,12 @@ fn native_function(registry: &Registry, name: &str) -> Option<Function> {
         Placement::BeforeAuth => Function::BeforeAuth {
             may_reject: !plugin.is_default(),
         },
+        Placement::AfterGuards => Function::Modifier { may_reject: true },
         Placement::Responder => Function::Responder,
         _ if !plugin.hooks().contains(HookSet::REQUEST_HANDLER) => {
             Function::Other { may_reject: true }
         }
-        _ if plugin.position() == Position::Listed => Function::Handler,
+        _ if plugin.handler_position() == Position::Listed => Function::Handler,
         _ => Function::LastHandler,
     })
 }
@@ -172,7 +186,11 @@ fn function_of_hooks(hooks: &[String], position: Option<&str>) -> Function {
     let may_reject = has("authenticate") || has("request_modifier") || has("request_handler");
     match position {
         Some("before-auth") => Function::BeforeAuth { may_reject },
-        _ if has("authenticate") || !has("request_handler") => Function::Other { may_reject },
+        _ if has("authenticate") => Function::Other { may_reject },
+        _ if !has("request_handler") && (has("request_modifier") || has("error_handler")) => {
+            Function::Modifier { may_reject }
+        }
+        _ if !has("request_handler") => Function::Other { may_reject },
         Some("last") => Function::LastHandler,
         _ => Function::Handler,
     }

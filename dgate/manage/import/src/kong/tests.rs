@@ -256,7 +256,7 @@ targets: [{upstream: pool, target: b, failover: true}]",
         "urls": [{"url": "http://a:80", "weight": 50}, {"url": "http://b:8000", "weight": 100, "backup": true}],
         "load_balancer": {"policy": "hash", "on": "header:X-User"},
         "health_check": {"active": {"path": "/up", "interval": "3s", "unhealthy": 2}},
-        "timeouts": {"attempt": "150s", "request": "300s", "idle": "150s"},
+        "timeouts": {"attempt": "150s", "request": "5m", "idle": "150s"},
     });
     assert_eq!(output.resource("services", "app"), &service);
 }

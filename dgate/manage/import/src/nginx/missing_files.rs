@@ -51,7 +51,9 @@ pub(super) fn has_fixed_path(action: &Action) -> bool {
 pub(super) fn move_path_to_handler(action: &mut Action) {
     let path = action.fields.remove("upstream_path").unwrap_or_default();
     action.handler = Some(format!(
-        "export const requestHandler: RequestHandler = (ctx) => {{
+        "export const position = \"last\";
+
+export const requestHandler: RequestHandler = (ctx) => {{
   const url = new URL(ctx.request.url);
   url.pathname = {path};
   return ctx.next(new Request(url, ctx.request));

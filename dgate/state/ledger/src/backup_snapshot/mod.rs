@@ -1,8 +1,8 @@
 //! A point-in-time snapshot for backups. It contains everything that the
 //! [inventory](super::inventory) lists as backed up.
 
-use super::entry::encode_key;
 use super::inventory::is_excluded_from_backups;
+use super::layout::encode_key;
 use super::record::DocumentRecord;
 use super::removal::Tombstones;
 use super::view::ViewableStore;

@@ -324,7 +324,7 @@ impl Hooks for JsModule {
         false
     }
 
-    fn position(&self) -> Position {
+    fn handler_position(&self) -> Position {
         // The handler of a module without its own only serves assets.
         if self.declares_last() || !self.javascript_hooks().contains(HookSet::REQUEST_HANDLER) {
             return Position::Last;

@@ -231,7 +231,7 @@ impl Answer for ChosenServiceEntry {
             && origin.is_none_or(|origin| may_carry_changed_body(origin, &req))
         {
             return fail(format!(
-                "a plugin of service `{original}` changes the body before the modules run, so the request cannot be sent to another service: remove `service` from the route, and choose it with `ctx.next`"
+                "a plugin of service `{original}` changes the body, so the request cannot be sent to another service: remove `service` from the route, and choose it with `ctx.next`"
             ));
         }
         let depth = Depth::increment(&mut req);

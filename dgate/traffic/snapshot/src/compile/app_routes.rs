@@ -7,7 +7,6 @@
 
 use super::super::extractors::RouteExtractors;
 use super::super::order::{PluginOrder, RouteShape, track_client_credentials};
-use super::super::router::Pattern;
 use super::super::stack;
 use super::likely_mistakes::check_patterns;
 use super::references::ReferencedServices;
@@ -52,24 +51,6 @@ pub(super) struct AppRouteArtifacts {
 }
 
 impl Compiler {
-    /// Adds a route defined in code that bypasses the global plugins. DGate warns about the route
-    /// if any global plugins are configured.
-    #[doc(alias = "add_route")]
-    pub fn own_route(&mut self, pattern: Pattern, pipeline: Pipeline) {
-        self.own_route_matching(Matching::for_path(pattern), pipeline, None);
-    }
-
-    /// Adds a route defined in code. `apply` controls whether global plugins and the `default`
-    /// namespace's plugins run on it.
-    pub fn own_route_with_global_plugins(
-        &mut self,
-        pattern: Pattern,
-        pipeline: Pipeline,
-        apply: bool,
-    ) {
-        self.own_route_matching(Matching::for_path(pattern), pipeline, Some(apply));
-    }
-
     /// Adds a route defined in code. `matching` must contain exactly one path.
     pub fn own_route_matching(
         &mut self,

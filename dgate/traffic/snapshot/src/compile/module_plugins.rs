@@ -83,6 +83,7 @@ impl Compilation<'_> {
         let unused_auth_reason = modules.compiled.unused_authenticate(usage.module()?);
         let reads_consumer = modules.compiled.modifier_reads_consumer(usage.module()?);
         let sets_fields = modules.compiled.modifier_sets_fields(usage.module()?);
+        let may_forward = modules.compiled.handler_may_forward(usage.module()?);
         let schema = match module.plugin_schema() {
             Ok(schema) => schema,
             Err(error) => {
@@ -150,6 +151,7 @@ impl Compilation<'_> {
         );
         settings.declares_position = module.declared_position().is_some();
         settings.must_see_rejections = module.must_see_rejections();
+        settings.handler_never_forwards = !may_forward;
         if module
             .javascript_hooks()
             .contains(dgate_core::HookSet::REQUEST_MODIFIER)

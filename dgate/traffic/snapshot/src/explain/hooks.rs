@@ -168,10 +168,10 @@ impl<'a> StackExplainer<'a> {
                 }
                 None if is_authenticating_module(instance) => {
                     report.notes.extend(credentials_note(instance));
-                    capabilities.authenticators.push(title.clone());
-                    capabilities.add(title, hooks, false, runs_handler);
+                    capabilities.authenticators.push(title);
+                    capabilities.add(entry, hooks, false);
                 }
-                _ => capabilities.add(title, hooks, instance.plugged.layer.is_some(), runs_handler),
+                _ => capabilities.add(entry, hooks, instance.plugged.layer.is_some()),
             }
         }
         for instance in self.overridden(route) {
@@ -187,7 +187,7 @@ impl<'a> StackExplainer<'a> {
                 continue;
             }
             let hooks = self.artifacts.exported_hooks(&route.info.namespace, name);
-            capabilities.add(title, hooks, false, true);
+            capabilities.add(entry, hooks, false);
             report.modules.push(ExplainedHooks {
                 name: name.clone(),
                 origin: "route".to_owned(),
@@ -249,6 +249,7 @@ impl Entry<'_> {
             HandlerMove::AfterAccessControl => "request handlers follow the access control",
             HandlerMove::Declared => "that handler belongs directly before the service",
             HandlerMove::ReplacesService => "that handler takes the place of a service",
+            HandlerMove::FollowsGuard => "an earlier request handler runs there",
             HandlerMove::Setting => "of `request_handlers: last`",
         };
         let position = moved.after;
@@ -280,26 +281,33 @@ pub(super) fn responder_title(route: &CompiledRoute) -> Option<String> {
 struct Capabilities {
     authenticators: Vec<String>,
     request_modifiers: Vec<String>,
-    handlers: Vec<String>,
+    /// With the index of each handler's stage.
+    handlers: Vec<(usize, String)>,
     upstream_selectors: Vec<String>,
 }
 
 impl Capabilities {
-    fn add(&mut self, title: String, hooks: HookSet, is_layer: bool, runs_handler: bool) {
+    fn add(&mut self, entry: Entry<'_>, hooks: HookSet, is_layer: bool) {
+        let title = entry.title();
         if is_layer || hooks.contains(HookSet::REQUEST_MODIFIER) || hooks.contains(HookSet::GUARD) {
             self.request_modifiers.push(title.clone());
         }
         if hooks.contains(HookSet::FETCH_UPSTREAM) {
             self.upstream_selectors.push(title.clone());
         }
-        if runs_handler && hooks.contains(HookSet::REQUEST_HANDLER) {
-            self.handlers.push(title);
+        if entry.reach() == Reach::AllHooks && hooks.contains(HookSet::REQUEST_HANDLER) {
+            let plan = entry.route.order.plan();
+            let stage =
+                plan.first_stage(|stage| stage.entry == entry.position && stage.is_handler());
+            self.handlers.push((stage, title));
         }
     }
 
     /// Adds the notes, and returns the first handler.
     fn report(mut self, report: &mut Explanation) -> Option<String> {
-        let first_handler = (!self.handlers.is_empty()).then(|| self.handlers.remove(0));
+        self.handlers.sort();
+        let mut handlers = self.handlers.into_iter().map(|(_, title)| title);
+        let first_handler = handlers.next();
         for (titles, capability) in [
             (
                 self.authenticators,
@@ -309,7 +317,10 @@ impl Capabilities {
                 self.request_modifiers,
                 "can change the request or respond at run time",
             ),
-            (self.handlers, "can respond if the request is passed on"),
+            (
+                handlers.collect(),
+                "can respond if the request is passed on",
+            ),
             (
                 self.upstream_selectors,
                 "can choose another upstream for each attempt",

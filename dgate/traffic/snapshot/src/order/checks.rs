@@ -187,10 +187,7 @@ pub(crate) struct Checks {
 impl Checks {
     /// Derives the checks from a route's plugins, which must be in execution order.
     pub(crate) fn new(members: &[ChainMember<'_>], plan: &Plan) -> Self {
-        let mut checks = Self {
-            all: Vec::new(),
-            short_circuits: plan.responder().is_some(),
-        };
+        let mut all = Vec::new();
         let mut client = UnauthenticatedClient::default();
         for (position, member) in members.iter().enumerate() {
             let runs = match plan.reach(position) {
@@ -199,7 +196,7 @@ impl Checks {
                 Reach::Skipped => false,
             };
             if runs && let Some(restriction) = client.simulate(member, &members[..position]) {
-                checks.all.push(Check {
+                let check = Check {
                     name: member.name().into(),
                     owner: member.listing.owner,
                     declared: Some(member.declared.clone()),
@@ -208,11 +205,17 @@ impl Checks {
                     controls_access: member.controls_access()
                         || member.is_module() && member.is_opaque,
                     is_declared: member.auth.is_some() || member.controls_access(),
-                });
+                };
+                all.push((plan.first_stage(|stage| stage.entry == position), check));
             }
         }
-        checks.all.shrink_to_fit();
-        checks
+        all.sort_by_key(|(stage, _)| *stage);
+        let mut all: Vec<_> = all.into_iter().map(|(_, check)| check).collect();
+        all.shrink_to_fit();
+        Self {
+            all,
+            short_circuits: plan.responder().is_some(),
+        }
     }
 
     /// Derives the checks from plugins that do not belong to a compiled route, in the order listed.

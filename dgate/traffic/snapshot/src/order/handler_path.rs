@@ -8,6 +8,7 @@ use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, Request, Response};
 use http::Uri;
 use percent_encoding::percent_decode_str;
 use tower_layer::Layer;
+use url::Url;
 
 /// A call variable with the URI that the latest handler has received.
 struct Received(Uri);
@@ -31,15 +32,9 @@ pub(super) fn detect_own_path() -> AuthenticationObserver {
 /// Parsing a URL encodes characters, replaces backslashes and resolves dot segments. None of that
 /// counts, or a client could skip `upstream_path` by its spelling of the path.
 fn is_another_path(received: &str, sent: &str) -> bool {
-    if received == sent {
-        return false;
-    }
-    let received = percent_decode_str(received).decode_utf8_lossy();
-    let is_plain = !received.contains('\\')
-        && !received
-            .split('/')
-            .any(|segment| matches!(segment, "." | ".."));
-    is_plain && received != percent_decode_str(sent).decode_utf8_lossy()
+    let is_sent = |path: &str| percent_decode_str(path).eq(percent_decode_str(sent));
+    !is_sent(received)
+        && !Url::parse(&format!("http://host{received}")).is_ok_and(|url| is_sent(url.path()))
 }
 
 /// Applies `path` to the requests whose path no handler has set.
@@ -72,7 +67,9 @@ mod tests {
 
     #[test]
     fn a_new_spelling_is_no_new_path() {
-        assert!(is_another_path("/a", "/b"));
+        for received in ["/a", "/a%5C", "/a\\", "/./a"] {
+            assert!(is_another_path(received, &format!("/b{received}")));
+        }
         for (received, sent) in [
             ("/a\"b", "/a%22b"),
             ("/a\\b", "/a/b"),

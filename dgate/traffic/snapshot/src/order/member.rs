@@ -58,6 +58,8 @@ pub(crate) struct ConfigSummary {
     pub(crate) declares_position: bool,
     /// Whether that position is `before-auth`.
     pub(crate) must_see_rejections: bool,
+    /// Whether a module's request handler appears never to pass a request on. Only for warnings.
+    pub(crate) handler_never_forwards: bool,
 }
 
 impl ConfigSummary {
@@ -196,7 +198,8 @@ impl<'a> ChainMember<'a> {
     /// Returns whether the plugin has a request handler that may guard the later plugins.
     pub(super) fn is_guard(&self) -> bool {
         let hooks = &self.plugged.hooks;
-        hooks.points().contains(HookSet::REQUEST_HANDLER) && hooks.position() == Position::Listed
+        hooks.points().contains(HookSet::REQUEST_HANDLER)
+            && hooks.handler_position() == Position::Listed
     }
 
     /// Returns whether the plugin authenticates requests, even optionally, or has a rule for

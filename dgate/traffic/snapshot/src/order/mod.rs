@@ -300,8 +300,7 @@ impl PluginOrder {
         }
     }
 
-    /// The names of the modules and custom plugins whose request handlers run elsewhere with
-    /// `request_handlers: last` than without it.
+    /// The names of the entries whose request handlers `request_handlers: last` affects.
     pub fn order_dependent_handlers(&self) -> &[String] {
         self.plan.order_dependent()
     }

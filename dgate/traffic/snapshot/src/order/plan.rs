@@ -27,6 +27,11 @@ pub(super) struct Entry<'a> {
     has_other_hooks: bool,
     /// Whether that layer or those hooks may respond with content.
     may_serve: bool,
+    /// Whether they may do so before they pass the request on.
+    may_respond_early: bool,
+    /// Whether the entry has its own request handler, and not only one for its assets.
+    exports_handler: bool,
+    handles_errors: bool,
     is_transform: bool,
     has_outer_layer: bool,
     /// Set if the entry responds to every request.
@@ -65,6 +70,7 @@ impl<'a> Entry<'a> {
             calls_next: member.calls_next,
             has_other_hooks: member.plugged.layer.is_some() || has_other_hooks(hooks),
             may_serve: is_custom && (member.has_request_hook || may_serve(exported)),
+            may_respond_early: is_custom && member.has_request_hook,
             is_transform: member.declares(&Behavior::WritesForUpstream),
             has_outer_layer: !member.declared.outer.is_empty(),
             responds: member.role.always_responds.then_some(responds),
@@ -83,6 +89,9 @@ impl<'a> Entry<'a> {
             calls_next: false,
             has_other_hooks: has_other_hooks(hooks),
             may_serve: may_serve(exported),
+            may_respond_early: exported.contains(HookSet::REQUEST_MODIFIER),
+            handles_errors: exported.contains(HookSet::ERROR_HANDLER),
+            exports_handler: exported.contains(HookSet::REQUEST_HANDLER),
             is_transform: false,
             has_outer_layer: false,
             responds: None,
@@ -95,11 +104,11 @@ impl<'a> Entry<'a> {
 
     /// Whether the handler may reject requests that later entries would serve.
     fn is_guard(&self) -> bool {
-        self.hooks.position() == Position::Listed
+        self.hooks.handler_position() == Position::Listed
     }
 
     fn watches(&self, handler: &Self) -> bool {
-        self.hooks.position() == Position::AroundHandlers
+        self.hooks.handler_position() == Position::AroundHandlers
             && self.listed_at < handler.listed_at
             && !handler.hooks.never_authenticates()
     }
@@ -175,6 +184,8 @@ pub(crate) enum Move {
     ReplacesService,
     /// The route has `request_handlers: last`.
     Setting,
+    /// An earlier guard runs there.
+    FollowsGuard,
 }
 
 /// A request handler that runs after an entry that is listed later.
@@ -233,7 +244,7 @@ impl Plan {
         Self {
             stages: stages.into(),
             last_start,
-            moved: slots.iter().filter_map(|slot| chain.moved(slot)).collect(),
+            moved: chain.moved(&slots),
             reach: responder.map_or_else(Box::default, |at| chain.reach(&slots, at)),
             responder,
             order_dependent,
@@ -263,7 +274,13 @@ impl Plan {
         self.moved.iter().find(|moved| moved.entry == entry)
     }
 
-    /// The names of the custom handlers whose place depends on `request_handlers`.
+    /// Returns the index of the first matching stage, or else the number of stages.
+    pub(crate) fn first_stage(&self, is_wanted: impl Fn(&Stage) -> bool) -> usize {
+        let index = self.stages.iter().position(is_wanted);
+        index.unwrap_or(self.stages.len())
+    }
+
+    /// The names of the handlers whose effect depends on `request_handlers`.
     pub(super) fn order_dependent(&self) -> &[String] {
         &self.order_dependent
     }
@@ -306,6 +323,7 @@ impl<'a> Chain<'a> {
         let precedes_handlers = |entry: &Entry<'_>| entry.controls_access || entry.is_exclusive;
         let protected = entries[..self.end].iter().rposition(precedes_handlers);
         let mut earliest = protected.unwrap_or(0);
+        let mut last_guard = 0;
         let mut slots = Vec::new();
         for at in listed {
             let entry = &entries[at];
@@ -319,6 +337,8 @@ impl<'a> Chain<'a> {
                 Move::ReplacesService
             } else if order == HandlerOrder::Last {
                 Move::Setting
+            } else if last_guard > earliest {
+                Move::FollowsGuard
             } else {
                 Move::AfterAccessControl
             };
@@ -327,9 +347,13 @@ impl<'a> Chain<'a> {
                 // Rejecting every request is access control too.
                 (_, Some(Responds::WithRejection)) => entries.len(),
                 (Move::AfterAccessControl, _) => earliest,
+                (Move::FollowsGuard, _) => last_guard,
                 (_, Some(_)) if entry.is_guard() => self.end - 1,
                 _ => entries.len(),
             };
+            if entry.is_guard() && entry.exports_handler {
+                last_guard = after;
+            }
             slots.push(Slot {
                 entry: at,
                 after,
@@ -348,12 +372,23 @@ impl<'a> Chain<'a> {
         })
     }
 
-    fn moved(&self, slot: &Slot) -> Option<MovedHandler> {
-        Some(MovedHandler {
-            entry: slot.entry,
-            after: self.overtakers(slot).next_back()?,
-            reason: slot.reason,
-        })
+    /// `slots` are in execution order.
+    fn moved(&self, slots: &[Slot]) -> Box<[MovedHandler]> {
+        let listed_at = |entry: &usize| self.entries[*entry].listed_at;
+        let mut last_listed_handler = None;
+        let mut moved = Vec::new();
+        for slot in slots {
+            let hooks = self.overtakers(slot).next_back();
+            let handler = last_listed_handler.filter(|at| listed_at(at) > listed_at(&slot.entry));
+            moved.extend(hooks.max(handler).map(|after| MovedHandler {
+                entry: slot.entry,
+                after,
+                reason: slot.reason,
+            }));
+            let handlers = last_listed_handler.into_iter().chain([slot.entry]);
+            last_listed_handler = handlers.max_by_key(listed_at);
+        }
+        moved.into()
     }
 
     /// Lists the stages for `slots`, which are in execution order. Also returns the index of the
@@ -378,7 +413,7 @@ impl<'a> Chain<'a> {
         // An early response skips the last handlers, so they also watch no others.
         let all = slots.iter().map(|slot| slot.entry);
         let watchers: Vec<usize> = all
-            .filter(|at| entries[*at].hooks.position() == Position::AroundHandlers)
+            .filter(|at| entries[*at].hooks.handler_position() == Position::AroundHandlers)
             .filter(|_| self.early_response().is_none())
             .collect();
         let watchers_of = |watched: usize| {
@@ -436,14 +471,26 @@ impl<'a> Chain<'a> {
         all.into()
     }
 
-    /// Names the custom handlers of the `listed` slots that would run elsewhere with
-    /// `request_handlers: last`.
+    /// Names the handlers of the `listed` slots that `request_handlers: last` would affect.
     fn order_dependent(&self, listed: &[Slot], has_upstream_path: bool) -> Box<[String]> {
         let entries = self.entries;
         let reaches_service = self.early_response().is_none();
         let is_dependent = |slot: &&Slot| {
             let handler = &entries[slot.entry];
-            if handler.is_built_in || self.is_last(slot) || slot.entry >= self.end {
+            if slot.entry >= self.end {
+                return false;
+            }
+            if handler.is_built_in {
+                // An error handler may format the rejections of `openapi`.
+                let mut inner = entries[..self.end].iter().skip(slot.after + 1);
+                return inner.any(|other| other.handles_errors);
+            }
+            // The setting also lets a guard decide about the redirects of the entries that overtake it.
+            let mut overtakers = self.overtakers(slot);
+            if handler.is_guard() && overtakers.any(|at| entries[at].may_respond_early) {
+                return true;
+            }
+            if self.is_last(slot) {
                 return false;
             }
             let has_later_hooks = (0..self.end).any(|at| {

@@ -7,9 +7,9 @@
 //! plugin that responds to every request, so the plugins after it never run.
 
 use super::member::{ChainMember, ListPosition};
-use super::plan::Plan;
+use super::plan::{Plan, Stage};
 use super::repair::misplacement;
-use dgate_core::hook::HookSet;
+use dgate_core::hook::{HookSet, Position};
 use dgate_core::internal::plugin::{FactDependency, Input};
 use dgate_core::plugin::{Behavior, Effect, Fact};
 use dgate_model::resource::Kind;
@@ -114,6 +114,7 @@ pub(crate) fn find_plugin_problems(
             });
         }
     }
+    problems.extend(check_plugins_after_function(active_plugins, plan));
     if let Some(responder) = active_plugins.last() {
         problems.extend(check_skipped_access_control(responder, skipped));
         problems.extend(
@@ -296,6 +297,39 @@ fn check_unmeasured_usage(
         missing_usage: Some(usage),
         ..PluginProblem::new(member, &input.pointer, &detail)
     })
+}
+
+/// Detects the plugins that run only after a module's request handler that passes no request on.
+fn check_plugins_after_function(
+    active_plugins: &[ChainMember<'_>],
+    plan: &Plan,
+) -> Vec<PluginProblem> {
+    let member = |stage: &Stage| active_plugins.get(stage.entry);
+    let end = plan.first_stage(|stage| {
+        stage.is_handler() && member(stage).is_some_and(|it| it.settings.handler_never_forwards)
+    });
+    let (before, after) = plan.stages().split_at(end);
+    let Some(function) = after.first().and_then(member) else {
+        return Vec::new();
+    };
+    let name = function.name();
+    let detail = format!(
+        "it never runs, because the request handler of `{name}` responds first: list it before `{name}`, or set `request_handlers: last`"
+    );
+    let skipped = after
+        .iter()
+        .filter(|stage| !stage.is_handler() && before.iter().all(|it| it.entry != stage.entry))
+        .filter_map(member)
+        // An outer layer wraps all plugins, and a plugin such as `cache` only prepares its handler.
+        .filter(|it| {
+            it.declared.outer.is_empty() && it.plugged.hooks.handler_position() == Position::Listed
+        });
+    skipped
+        .map(|member| PluginProblem {
+            is_acceptable_on_some_routes: true,
+            ..PluginProblem::new(member, "", &detail)
+        })
+        .collect()
 }
 
 /// Detects an access check that never runs, because an earlier plugin always responds.

@@ -6,10 +6,11 @@ use dgate_core::Pipeline;
 use dgate_core::hook::{HookSet, Hooks, Position};
 use dgate_core::internal::hook::{
     HandlerLayer, ModuleLayer, admitting, overtaken, overtaking, plugin_with_whole_responses,
-    with_whole_responses,
+    with_checked_redirects, with_whole_responses,
 };
 use dgate_core::internal::pipeline::nest_layers;
 use dgate_core::plugin::{AuthenticationObserver, PluginInstance};
+use dgate_model::resource::HandlerOrder;
 use std::sync::Arc;
 use tower_layer::Layer;
 
@@ -38,14 +39,18 @@ impl PluginOrder {
         steps.split_off(steps.len() - self.plan.last_handlers().len())
     }
 
-    fn all_steps(&self) -> Vec<Step<'_>> {
-        let step = |stage: &Stage| Step {
+    fn step(&self, stage: Stage) -> Step<'_> {
+        Step {
             order: self,
-            stage: *stage,
+            stage,
             repeats_ranges: None,
             leads_to_guard: false,
-        };
-        let mut steps: Vec<_> = self.plan.stages().iter().map(step).collect();
+        }
+    }
+
+    fn all_steps(&self) -> Vec<Step<'_>> {
+        let stages = self.plan.stages().iter();
+        let mut steps: Vec<_> = stages.map(|stage| self.step(*stage)).collect();
         // A segment consists of hooks, and then the handlers that directly follow them.
         let is_same_segment =
             |a: &Step<'_>, b: &Step<'_>| !a.stage.is_handler() || b.stage.is_handler();
@@ -99,7 +104,7 @@ impl Layer<Pipeline> for Step<'_> {
             overtakes: Some(guard),
         } = self.stage.part
         {
-            stack = overtaking(self.hooks().name(), self.order.hooks(guard).name(), stack);
+            stack = self.behind_guard(guard, stack);
         }
         if self.leads_to_guard {
             stack = admitting(stack);
@@ -129,11 +134,36 @@ impl Step<'_> {
         matches!(self.stage.part, Part::Handler { is_overtaken, .. } if is_overtaken)
     }
 
+    /// Keeps this entry from serving past `guard`, which it has overtaken.
+    fn behind_guard(&self, guard: usize, mut stack: Pipeline) -> Pipeline {
+        let (entry, guard) = (self.hooks().name(), self.order.hooks(guard).name());
+        let mut cause = format!(
+            "`{entry}` has served a request that the request handler of `{guard}` has not admitted, because that handler runs later: list `{entry}` first if its response is for every client, or else respond in its request handler"
+        );
+        if self.order.handler_order == HandlerOrder::Last {
+            cause += ", or set `request_handlers: listed`";
+            stack = with_checked_redirects(self.overtaken_guards(), stack);
+        }
+        overtaking(&cause, stack)
+    }
+
+    /// The guards that are listed before this entry, in execution order.
+    fn overtaken_guards(&self) -> Vec<HandlerLayer> {
+        let order = self.order;
+        let listed_at = |entry: usize| order.listed_at.get(entry).copied().unwrap_or(entry);
+        let steps = order.plan.stages().iter().map(|stage| order.step(*stage));
+        steps
+            .filter(|step| step.is_overtaken())
+            .filter(|step| listed_at(step.stage.entry) < listed_at(self.stage.entry))
+            .filter_map(|step| step.handler_layer())
+            .collect()
+    }
+
     /// Whether this handler only acts on the call to the service, so that it may be skipped.
     pub(crate) fn is_part_of_service_call(&self) -> bool {
         let hooks = self.hooks();
         let is_watching = matches!(self.stage.part, Part::Handler { neighbors, .. } if neighbors.precedes_handler);
-        hooks.never_authenticates() && hooks.position() != Position::Listed && !is_watching
+        hooks.never_authenticates() && hooks.handler_position() != Position::Listed && !is_watching
     }
 
     /// The layer of a handler stage, without the gateway's layers around it.
@@ -180,9 +210,7 @@ impl Step<'_> {
 
     fn bare(&self, inner: Pipeline) -> Pipeline {
         match (self.handler_layer(), self.plugin()) {
-            (Some(handler), _) if self.is_overtaken() => {
-                overtaken(|inner| handler.layer(inner), inner)
-            }
+            (Some(handler), _) if self.is_overtaken() => overtaken(&handler, inner),
             (Some(handler), _) => handler.layer(inner),
             (None, Some(plugin)) if self.is_module() => {
                 let hooks = plugin.hooks.clone();

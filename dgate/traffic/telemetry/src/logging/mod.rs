@@ -96,7 +96,7 @@ fn start(
         format: config.format,
         terminal: terminal || is_compact,
         is_compact,
-        color: AutoStream::choice(&std::io::stderr()) != ColorChoice::Never,
+        color: terminal && AutoStream::choice(&std::io::stderr()) != ColorChoice::Never,
     };
     let ring = LogRing::default();
     let queue =

@@ -5,6 +5,7 @@
 //! ignored, and time and memory use are linear in the map's size.
 
 use data_encoding::BASE64_NOPAD;
+use serde::Deserialize;
 use swc_sourcemap::vlq::{generate_vlq_segment, parse_vlq_segment};
 use swc_sourcemap::{RawToken, SourceMap};
 
@@ -15,7 +16,7 @@ pub const COMMENT: &str = "//# sourceMappingURL=data:";
 const MAX_NAME: usize = 300;
 
 /// Maximum number of files. A map with more is invalid.
-const MAX_FILES: u32 = 50_000;
+const MAX_FILES: usize = 50_000;
 
 /// The number of entries per delta-encoded block. A lookup finds its block by binary search and
 /// decodes from there.
@@ -50,27 +51,51 @@ struct Entry {
     original: (u32, u32),
 }
 
+/// The fields that a lookup needs. [`SourceMap`] would reject a map for its other fields, and
+/// copy `sourceRoot` into each file name.
+#[derive(Deserialize)]
+struct SourceMapJson {
+    sources: Vec<Option<String>>,
+    mappings: String,
+}
+
+/// An entry's generated line and column, its file, and its original line and column.
+type Numbers = [u32; 5];
+
+/// Returns the entries that have a file, in bundle order.
+fn decode_mappings(mappings: &str, file_count: usize) -> Option<Vec<Numbers>> {
+    let mut entries = Vec::new();
+    let mut last: Numbers = [0; 5];
+    for (line, segments) in (0..).zip(mappings.split(';')) {
+        (last[0], last[1]) = (line, 0);
+        for segment in segments.split(',').filter(|segment| !segment.is_empty()) {
+            let differences = parse_vlq_segment(segment).ok()?;
+            for (value, difference) in last[1..].iter_mut().zip(&differences) {
+                *value = value.checked_add_signed(i32::try_from(*difference).ok()?)?;
+            }
+            match differences.len() {
+                1 => {}
+                4 | 5 if (last[2] as usize) < file_count => entries.push(last),
+                _ => return None,
+            }
+        }
+    }
+    entries.sort_by_key(|entry| (entry[0], entry[1]));
+    Some(entries)
+}
+
 impl Block {
-    fn new(tokens: &[RawToken]) -> Option<Self> {
-        let mut differences = Vec::with_capacity(5 * tokens.len());
+    fn new(entries: &[Numbers]) -> Option<Self> {
+        let mut differences = Vec::with_capacity(5 * entries.len());
         let mut last = [0; 5];
-        for token in tokens {
-            let values = [
-                token.dst_line,
-                token.dst_col,
-                token.src_id,
-                token.src_line,
-                token.src_col,
-            ];
-            for (before, value) in last.iter_mut().zip(values) {
-                // The library wraps a negative position around.
-                let value = i64::from(i32::try_from(value).ok()?);
+        for entry in entries {
+            for (before, value) in last.iter_mut().zip(entry.map(i64::from)) {
                 differences.push(value - std::mem::replace(before, value));
             }
         }
-        let first = tokens.first()?;
+        let first = entries.first()?;
         Some(Self {
-            start: (first.dst_line, first.dst_col),
+            start: (first[0], first[1]),
             differences: generate_vlq_segment(&differences).ok()?.into(),
         })
     }
@@ -100,21 +125,19 @@ impl InlineMap {
         let line = source.trim_end().rsplit('\n').next()?;
         let (_, encoded) = line.strip_prefix(COMMENT)?.split_once(";base64,")?;
         let json = BASE64_NOPAD.decode(encoded.trim_end_matches('=').as_bytes());
-        let mut map = SourceMap::from_slice(&json.ok()?).ok()?;
-        if map.get_source_count() > MAX_FILES {
+        let map: SourceMapJson = serde_json::from_slice(&json.ok()?).ok()?;
+        if map.sources.len() > MAX_FILES {
             return None;
         }
-        // File names are relative to the bundle.
-        map.set_source_root(None::<String>);
-        let files: Vec<_> = map.sources().map(|name| file_name(name)).collect();
+        let entries = decode_mappings(&map.mappings, map.sources.len())?;
+        if entries.is_empty() {
+            return None;
+        }
+        let names = map.sources.into_iter().map(Option::unwrap_or_default);
+        let files: Vec<_> = names.map(|name| file_name(&name)).collect();
         let mut sorted: Vec<_> = (0..files.len()).collect();
         sorted.sort_unstable_by_key(|at| &files[*at]);
-        let mapped = map.tokens().filter(|token| token.has_source());
-        let tokens: Vec<_> = mapped.map(|token| token.get_raw_token()).collect();
-        if tokens.is_empty() {
-            return None;
-        }
-        let blocks = tokens.chunks(ENTRIES_PER_BLOCK).map(Block::new);
+        let blocks = entries.chunks(ENTRIES_PER_BLOCK).map(Block::new);
         Some(Self {
             files,
             sorted,
@@ -248,6 +271,12 @@ mod tests {
         }
         assert!(InlineMap::from_source(&format!("{COMMENT};base64,e30=")).is_none());
         assert!(InlineMap::from_source("a();").is_none());
+    }
+
+    #[test]
+    fn ignores_the_names_of_entries() {
+        let map = map(&["a.ts"], "AAAAK").unwrap();
+        assert_eq!(map.original(1, 1), Some(("a.ts", (1, 1))));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use walkdir::WalkDir;
 
 const MAX_FILE_SIZE: u64 = 1 << 20;
 const MAX_FILES: usize = 1000;
@@ -248,31 +249,26 @@ fn by_name(section: &Value) -> Result<BTreeMap<String, Options>, String> {
 /// Reads a file, or recursively reads a directory's configuration files. Symbolic links to
 /// subdirectories are not followed.
 fn read_tree(path: &Path, contents: &mut BTreeMap<PathBuf, Content>) {
-    let entries = match path.read_dir() {
-        Ok(entries) => entries,
-        Err(error) => {
-            let content = if path.is_dir() {
-                Err(error.to_string())
-            } else {
-                read(path)
-            };
-            contents.insert(path.to_owned(), content);
-            return;
-        }
-    };
-    for entry in entries.flatten() {
+    for entry in WalkDir::new(path) {
         if contents.len() >= MAX_FILES {
-            contents.insert(
-                path.to_owned(),
-                Err(format!("too many files (the limit is {MAX_FILES})")),
-            );
+            let error = format!("too many files (the limit is {MAX_FILES})");
+            contents.insert(path.to_owned(), Err(error));
             return;
         }
-        let inner = entry.path();
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            read_tree(&inner, contents);
-        } else if matches!(Format::from_path(&inner), Some(Format::Yaml | Format::Toml)) {
-            contents.insert(inner.clone(), read(&inner));
+        match entry {
+            Ok(entry) => {
+                let file = entry.path();
+                let has_format =
+                    matches!(Format::from_path(file), Some(Format::Yaml | Format::Toml));
+                if (has_format || entry.depth() == 0) && !file.is_dir() {
+                    contents.insert(file.to_owned(), read(file));
+                }
+            }
+            Err(error) => {
+                let cause = error.io_error().map(ToString::to_string);
+                let file = error.path().unwrap_or(path).to_owned();
+                contents.insert(file, Err(cause.unwrap_or_default()));
+            }
         }
     }
 }

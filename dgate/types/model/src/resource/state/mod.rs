@@ -3,6 +3,7 @@
 
 mod authorship;
 mod canonical_json;
+mod handler_order;
 mod hash;
 mod keys;
 mod owner;
@@ -24,7 +25,7 @@ use time::OffsetDateTime;
 /// The HMAC key for sensitive values in the state hash. It prevents the hash from being used to
 /// guess those values.
 #[derive(Clone, Default)]
-pub struct DigestKey(#[doc(hidden)] pub [u8; 32]);
+pub struct DigestKey(pub [u8; 32]);
 
 impl fmt::Debug for DigestKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -3,6 +3,7 @@
 use dgate_cli::bundler::{extension, is_test};
 use dgate_js::ModuleFile;
 use std::path::{Path, PathBuf};
+use walkdir::{DirEntry, WalkDir};
 
 /// Returns the test files in sorted order. A file that is passed explicitly may have any name.
 pub(super) fn test_files(roots: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
@@ -36,21 +37,20 @@ fn is_test_file(path: &Path) -> bool {
 /// Visits `path` and everything below it, except hidden folders and packages. `visit` also receives
 /// whether a path is a folder.
 pub(super) fn walk(path: &Path, visit: &mut dyn FnMut(&Path, bool)) -> Result<(), String> {
-    let file_error = |error: std::io::Error| format!("{}: {error}", path.display());
-    let is_folder = std::fs::metadata(path).map_err(file_error)?.is_dir();
-    visit(path, is_folder);
-    if !is_folder {
-        return Ok(());
-    }
-    for entry in std::fs::read_dir(path).map_err(file_error)? {
-        let entry = entry.map_err(file_error)?;
-        let kind = entry.file_type().map_err(file_error)?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let is_excluded = kind.is_dir() && (name.starts_with('.') || name == "node_modules");
-        // Does not follow links, because they may form a loop.
-        if !kind.is_symlink() && !is_excluded {
-            walk(&entry.path(), visit)?;
-        }
+    let is_excluded = |entry: &DirEntry| {
+        let name = entry.file_name().to_string_lossy();
+        // A link may form a loop.
+        entry.path_is_symlink()
+            || entry.file_type().is_dir() && (name.starts_with('.') || name == "node_modules")
+    };
+    let entries = WalkDir::new(path).into_iter();
+    for entry in entries.filter_entry(|entry| entry.depth() == 0 || !is_excluded(entry)) {
+        let entry = entry.map_err(|error| {
+            let file = error.path().unwrap_or(path).display();
+            let cause = error.io_error().map(ToString::to_string);
+            format!("{file}: {}", cause.unwrap_or_default())
+        })?;
+        visit(entry.path(), entry.path().is_dir());
     }
     Ok(())
 }
