@@ -82,6 +82,30 @@ async fn remove_applies_to_every_item_of_a_list() {
 }
 
 #[tokio::test]
+async fn remove_supports_wildcards() {
+    for (pointer, before, after) in [
+        (
+            "/u/*/p",
+            r#"{"u":[{"p":1,"a":2},3]}"#,
+            r#"{"u":[{"a":2},3]}"#,
+        ),
+        (
+            "/u/*/p",
+            r#"{"u":{"a":{"p":1},"p":2}}"#,
+            r#"{"u":{"a":{},"p":2}}"#,
+        ),
+        ("/*/*/0", "[[[1,2]],[[3]]]", "[[[2]],[[]]]"),
+        ("/u/*", r#"{"u":[1,2]}"#, r#"{"u":[]}"#),
+        ("/x_*", r#"[{"x_a":1,"x":2}]"#, r#"[{"x":2}]"#),
+    ] {
+        assert_eq!(
+            transformed(remove(pointer), JSON, before.as_bytes()).await,
+            [after; 2]
+        );
+    }
+}
+
+#[tokio::test]
 async fn remove_uses_the_original_positions_of_list_items() {
     for pointers in [&["/0", "/1", "/2/p"][..], &["/2/p", "/0", "/0", "/1"]] {
         let config = json!({"remove": {"json": pointers}});

@@ -113,6 +113,7 @@ pub use values::networks;
 pub use values::origin_pattern;
 pub use values::query;
 pub use values::units;
+pub use values::wildcard;
 use wire::buffer;
 use wire::frames;
 use wire::headers;

@@ -5,7 +5,7 @@
 use crate::RequestTransformConfig;
 use dgate_core::authenticate::{drop_all, is_same_name};
 use dgate_core::transform::{HeaderOperations, is_framing};
-use dgate_core::{Exchange, FieldError, Setup};
+use dgate_core::{Exchange, FieldError, Setup, wildcard};
 use http::{HeaderMap, HeaderName};
 
 /// Removes or overwrites aliases of the configured headers. All names are lowercase.
@@ -15,6 +15,8 @@ pub(crate) struct HeaderAliases {
     /// The names in `remove`. The hyphenated alias is kept, because `remove: [Remote_User]` is
     /// meant to protect `Remote-User`.
     removed: Vec<String>,
+    /// The wildcard patterns in `remove`, with hyphens as their only separators.
+    removed_patterns: Vec<String>,
     /// The names in `replace`. All aliases except the hyphenated one also get the new value.
     replaced: Vec<String>,
     /// Sets the values of `replace`.
@@ -45,7 +47,9 @@ impl HeaderAliases {
             config.placeholders,
             &Setup::default(),
         )?;
+        let patterns = removed.iter().filter(|name| name.contains('*'));
         Ok(Some(Self {
+            removed_patterns: patterns.map(|pattern| hyphenated(pattern)).collect(),
             set,
             removed,
             replaced,
@@ -58,6 +62,7 @@ impl HeaderAliases {
         drop_all(headers, |header| {
             self.is_alias(header, &self.set)
                 || self.is_alias(header, &self.removed) && has_non_hyphen_separator(header)
+                || self.is_alias_of_pattern(header)
         });
         if !self.replaced.is_empty() {
             self.replace(ctx, headers);
@@ -89,10 +94,25 @@ impl HeaderAliases {
     #[inline]
     fn is_alias(&self, header: &HeaderName, names: &[String]) -> bool {
         let alias = header.as_str();
-        names.iter().any(|name| is_same_name(alias, name))
-            && !self.explicit.iter().any(|explicit| explicit == alias)
-            && !is_framing(header)
+        names.iter().any(|name| is_same_name(alias, name)) && self.can_be_alias(header)
     }
+
+    fn is_alias_of_pattern(&self, header: &HeaderName) -> bool {
+        if self.removed_patterns.is_empty() || !has_non_hyphen_separator(header) {
+            return false;
+        }
+        let name = header.as_str().replace(is_separator, "-");
+        let mut patterns = self.removed_patterns.iter();
+        patterns.any(|pattern| wildcard::matches(pattern, &name)) && self.can_be_alias(header)
+    }
+
+    fn can_be_alias(&self, header: &HeaderName) -> bool {
+        !self.explicit.iter().any(|name| name == header.as_str()) && !is_framing(header)
+    }
+}
+
+fn hyphenated(pattern: &str) -> String {
+    pattern.replace(|c| is_separator(c) && c != '*', "-")
 }
 
 fn is_separator(c: char) -> bool {

@@ -116,11 +116,11 @@ impl Default for RequestTransformConfig {
 #[serde(deny_unknown_fields, default)]
 #[schemars(inline)]
 pub struct Removals {
-    /// Names of the headers to remove.
+    /// Names of the headers to remove. `*` is a wildcard, as in `X-Internal-*`.
     pub headers: Vec<String>,
-    /// Names of the query parameters to remove.
+    /// Names of the query parameters to remove. `*` is a wildcard, as in `utm_*`.
     pub query: Vec<String>,
-    /// JSON Pointers to the body fields to remove, such as `/user/password`.
+    /// JSON Pointers to the body fields to remove, such as `/user/password` or `/users/*/password`.
     pub json: Vec<String>,
 }
 

@@ -6,7 +6,7 @@ use crate::query_aliases::QueryAliases;
 use dgate_core::placeholder::Escape;
 use dgate_core::query::{Parameter, parameters};
 use dgate_core::transform::{ParsedOperations, Text};
-use dgate_core::{Exchange, FieldError, Request, Setup, transform_operations};
+use dgate_core::{Exchange, FieldError, Request, Setup, transform_operations, wildcard};
 use form_urlencoded::byte_serialize;
 use std::borrow::Cow;
 
@@ -71,7 +71,8 @@ impl QueryOperations {
             .allowed
             .as_ref()
             .is_none_or(|allowed| allowed.contains(&pair.name));
-        !is_allowed || self.operations.remove.contains(&pair.name)
+        let mut removed = self.operations.remove.iter();
+        !is_allowed || removed.any(|pattern| wildcard::matches(pattern, &pair.name))
     }
 
     /// Whether `set` overwrites a parameter that is not renamed first.

@@ -7,7 +7,7 @@ use dgate_core::authenticate::claims_identity;
 use dgate_core::placeholder::{Escape, Template};
 use dgate_core::plugin::Fact;
 use dgate_core::transform::entry_pointer;
-use dgate_core::{Setup, transform_operations};
+use dgate_core::{Setup, transform_operations, wildcard};
 use http::HeaderName;
 
 /// The headers that every request has when it reaches a plugin.
@@ -31,7 +31,7 @@ fn warn_about_ineffective_settings(config: &RequestTransformConfig, setup: &Setu
     transform_operations!(config.headers).warn("headers", setup);
     transform_operations!(config.query).warn("query", setup);
     transform_operations!(config.json).warn("json", setup);
-    transform_operations!(config.json).warn_about_placeholders(&config.set.json, setup);
+    transform_operations!(config.json).check_written_fields(&config.set.json, setup);
     for name in config.add.headers.keys() {
         if is_always_present(name) && !changes_header(config, name) {
             let detail = format!(
@@ -42,8 +42,9 @@ fn warn_about_ineffective_settings(config: &RequestTransformConfig, setup: &Setu
     }
     for (index, name) in config.keep.query.iter().flatten().enumerate() {
         if name.contains('*') {
-            let detail = format!("`*` in `{name}` is not a wildcard: list each name in `keep`");
-            setup.warn(format!("/keep/query/{index}"), detail);
+            let detail =
+                format!("`*` in `{name}` is a wildcard only in `remove`: list each name in `keep`");
+            setup.warn_outdated(&format!("/keep/query/{index}"), &detail);
         }
     }
 }
@@ -116,7 +117,9 @@ fn is_always_present(name: &str) -> bool {
 /// Whether an operation that runs before `add` removes or overwrites the header.
 fn changes_header(config: &RequestTransformConfig, name: &str) -> bool {
     let is_same = |other: &String| other.eq_ignore_ascii_case(name);
-    config.remove.headers.iter().any(is_same)
+    let lowercase = name.to_ascii_lowercase();
+    let covers = |pattern: &String| wildcard::matches(&pattern.to_ascii_lowercase(), &lowercase);
+    config.remove.headers.iter().any(covers)
         || config.rename.headers.keys().any(is_same)
         || config.replace.headers.keys().any(is_same)
         || config.set.headers.keys().any(is_same)
@@ -138,7 +141,11 @@ fn client_can_send_parameter(config: &RequestTransformConfig, name: &String) -> 
             .query_string
             .as_deref()
             .is_some_and(discards_client_query)
-        && !config.remove.query.contains(name)
+        && !config
+            .remove
+            .query
+            .iter()
+            .any(|pattern| wildcard::matches(pattern, name))
         && !config.rename.query.contains_key(name)
         && !config.replace.query.contains_key(name)
         && !config.set.query.contains_key(name)

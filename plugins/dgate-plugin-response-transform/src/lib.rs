@@ -129,9 +129,9 @@ impl Default for ResponseTransformConfig {
 #[serde(deny_unknown_fields, default)]
 #[schemars(inline)]
 pub struct Removals {
-    /// Names of the headers to remove.
+    /// Names of the headers to remove. `*` is a wildcard, as in `X-Internal-*`.
     pub headers: Vec<String>,
-    /// JSON Pointers to the body fields to remove, such as `/user/password`.
+    /// JSON Pointers to the body fields to remove, such as `/user/password` or `/users/*/password`.
     pub json: Vec<String>,
 }
 
@@ -186,7 +186,7 @@ impl Plugin for ResponseTransform {
     fn new(config: ResponseTransformConfig, setup: &Setup) -> Result<Self, BoxError> {
         transform_operations!(config.headers).warn("headers", setup);
         transform_operations!(config.json).warn("json", setup);
-        transform_operations!(config.json).warn_about_placeholders(&config.set.json, setup);
+        transform_operations!(config.json).check_written_fields(&config.set.json, setup);
         setup.declare("", Behavior::TransformsResponses);
         let headers = transform_operations!(config.headers);
         let headers = HeaderOperations::with_placeholders(headers, config.placeholders, setup)?;

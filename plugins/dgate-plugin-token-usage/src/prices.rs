@@ -6,7 +6,7 @@ use crate::provider_usage::Tokens;
 use dgate_core::condition::{Condition, ConditionFlag};
 use dgate_core::log_limit::LogRateLimit;
 use dgate_core::plugin::CostHook;
-use dgate_core::{BoxError, Exchange, FieldError, Setup};
+use dgate_core::{BoxError, Exchange, FieldError, Setup, wildcard};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::cmp::Reverse;
@@ -113,7 +113,7 @@ impl Prices {
         let (_, price) = self
             .patterns
             .iter()
-            .find(|(pattern, _)| matches(pattern, model))?;
+            .find(|(pattern, _)| wildcard::matches(pattern, model))?;
         Some(price)
     }
 
@@ -194,23 +194,6 @@ fn check(pattern: &str, price: &Price) -> Result<(), FieldError> {
         }
     }
     Ok(())
-}
-
-fn matches(pattern: &str, model: &str) -> bool {
-    let Some((start, after_start)) = pattern.split_once('*') else {
-        return pattern == model;
-    };
-    let Some(mut rest) = model.strip_prefix(start) else {
-        return false;
-    };
-    let (middle, end) = after_start.rsplit_once('*').unwrap_or(("", after_start));
-    for part in middle.split('*') {
-        let Some((_, after_part)) = rest.split_once(part) else {
-            return false;
-        };
-        rest = after_part;
-    }
-    rest.ends_with(end)
 }
 
 #[cfg(test)]

@@ -91,3 +91,23 @@ async fn empty_keep_list_passes_gateway_and_protocol_headers() {
         assert_received_headers(&upstream, row[1].clone());
     }
 }
+
+#[tokio::test]
+async fn wildcard_removes_all_headers_except_the_framing() {
+    let plugins = json!([transform(&json!({"remove": {"headers": ["*"]}}))]);
+    let (gateway, upstream) = start_echo_site(plugins, json!([]));
+    let reply = send(&gateway, "POST /\nX-Team: red\n\nbody").await;
+    assert_eq!(reply.json()["body"], "body");
+    assert_received_headers(&upstream, json!({"x-team": null, "content-length": "4"}));
+}
+
+#[tokio::test]
+async fn rejects_wildcards_that_would_match_nothing() {
+    let rows = json!([
+        [{"keep": {"query": ["page*"]}}, "/keep/query/0", "only in `remove`"],
+        [{"rename": {"headers": {"My-*": "New"}}}, "/rename/headers/My-*", "only in `remove`"],
+        [{"set": {"json": {"/*/a": 1}}}, "/set/json/~1*~1a", "only in `remove`"],
+        [{"remove": {"json": ["/**/a"]}}, "/remove/json/0", "for each level"],
+    ]);
+    assert_diagnostics("request-transform", rows).await;
+}

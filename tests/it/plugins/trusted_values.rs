@@ -152,6 +152,9 @@ async fn handles_underscore_and_dot_spellings_of_header_per_operation() {
         // `remove` covers the spellings with `_` or `.`, but `X_Mail` does not cover `X-Mail`.
         [{"remove": {"headers": ["X-Mail"]}}, ["y_mail: d"]],
         [{"remove": {"headers": ["X_Mail"]}}, ["x-mail: a", "y_mail: d"]],
+        // A wildcard covers these spellings too.
+        [{"remove": {"headers": ["X-M*"]}}, ["y_mail: d"]],
+        [{"remove": {"headers": ["*-Mail"]}}, []],
         // `remove` spares the client's `X_Mail` if `add` or `rename` names it.
         [{"remove": {"headers": ["X-Mail"]}, "add": {"headers": {"X_Mail": "1"}}}, ["x_mail: b", "y_mail: d"]],
         [{"remove": {"headers": ["X-Mail"]}, "rename": {"headers": {"X_Mail": "X-Mail"}}}, ["x-mail: b", "y_mail: d"]],
@@ -172,7 +175,7 @@ async fn handles_underscore_and_dot_spellings_of_header_per_operation() {
 }
 
 #[tokio::test]
-async fn set_removes_the_parameters_that_php_reads_as_the_same_one() {
+async fn set_and_remove_drop_the_parameters_that_php_reads_as_the_same_one() {
     let set = json!({"query": {"is_admin": "0"}});
     // Each case has the settings, the query of the client, and the one that the upstream gets.
     let cases = json!([
@@ -184,8 +187,8 @@ async fn set_removes_the_parameters_that_php_reads_as_the_same_one() {
         [{"set": set, "keep": {"query": ["is.admin"]}}, "is.admin=1", "is.admin=1&is_admin=0"],
         [{"set": {"query": {"f[role]": "a"}}}, "f[page]=2&f[role][]=b&f[role]x=c", "f[page]=2&f%5Brole%5D=a"],
         [{"set": {"query": {"ids[]": "1"}}}, "ids[0]=2&ids[]=3", "ids%5B%5D=1"],
-        // `remove` matches only the exact name.
-        [{"remove": {"query": ["is_admin"]}}, "is_admin=1&is.admin=1", "is.admin=1"],
+        [{"remove": {"query": ["is_admin"]}}, "is_admin=1&is.admin=1&is_admin[]=1&is=1", "is=1"],
+        [{"remove": {"query": ["utm_*", "*_id"]}}, "utm_a=1&utm.b=1&a.id[]=1&utm=1&id=1", "utm=1&id=1"],
     ]);
     for case in cases.as_array().unwrap() {
         let request = format!("GET /?{}", case[1].as_str().unwrap());
@@ -200,7 +203,7 @@ fn json_post(body: &Value) -> String {
 
 /// Go and .NET can read `Role` and `role` as the same field.
 #[tokio::test]
-async fn set_removes_the_fields_that_differ_only_in_case() {
+async fn set_and_remove_drop_the_fields_that_differ_only_in_case() {
     let set = json!({"json": {"/user/role": "guest"}});
     let guest = json!({"role": "guest"});
     // Each case has the settings, the body of the client, and the one that the upstream gets.
@@ -213,8 +216,9 @@ async fn set_removes_the_fields_that_differ_only_in_case() {
         [{"set": set, "add": {"json": {"/User/id": 1}}}, {"User": {"role": "admin"}}, {"user": guest, "User": {"id": 1}}],
         [{"set": set, "rename": {"json": {"/user/Role": "/wish"}}}, {"user": {"Role": 2}}, {"user": guest, "wish": 2}],
         [{"set": {"json": {"/0/role": "guest"}}}, [{"Role": 1}, {"Role": 2}], [guest, {"Role": 2}]],
-        // Other operations match only the exact name.
-        [{"remove": {"json": ["/role"]}}, {"role": 1, "Role": 2}, {"Role": 2}],
+        [{"remove": {"json": ["/role", "/is_*"]}}, {"role": 1, "Role": 2, "IS_ADMIN": 3, "a": 4}, {"a": 4}],
+        [{"remove": {"json": ["/user/role"]}}, {"USER": [{"Role": 1, "a": 2}]}, {"USER": [{"a": 2}]}],
+        [{"remove": {"json": ["/id"]}, "rename": {"json": {"/ID": "/key"}}}, {"id": 1, "ID": 2, "Id": 3}, {"key": 2}],
         // Unlike `set`, `add` accepts a body in which `user` is not an object.
         [{"add": set}, {"user": [1]}, {"user": [1]}],
     ]);

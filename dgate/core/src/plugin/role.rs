@@ -8,6 +8,7 @@ use crate::consumer::Consumers;
 use crate::key::Key;
 use crate::networks::Networks;
 use crate::pipeline::PipelineLayer;
+use crate::wildcard::matches;
 use http::HeaderName;
 use ipnet::IpNet;
 use std::path::PathBuf;
@@ -81,10 +82,6 @@ impl Fact {
 
     /// Returns whether this fact fully covers `other`, taking wildcards into account.
     pub fn includes(&self, other: &Self) -> bool {
-        let matches = |pattern: &str, name: &str| match pattern.strip_suffix('*') {
-            Some(start) => name.starts_with(start),
-            None => name == pattern,
-        };
         match (self, other) {
             (Self::Header(this_name), Self::Header(other)) => {
                 matches(&this_name.to_ascii_lowercase(), &other.to_ascii_lowercase())

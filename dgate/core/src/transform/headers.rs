@@ -2,10 +2,12 @@
 
 use super::text::Text;
 use super::{Operations, ParsedOperations};
+use crate::authenticate::drop_all;
 use crate::exchange::Exchange;
 use crate::hop_by_hop::is_hop_by_hop;
 use crate::placeholder::Escape;
 use crate::plugin::{FieldError, Setup};
+use crate::wildcard;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -166,7 +168,14 @@ impl HeaderOperations {
     /// they do not depend on the headers that it omits.
     fn apply_overwrites(&self, ctx: Option<&Exchange>, headers: &mut HeaderMap) {
         for name in &self.0.remove {
-            headers.remove(name);
+            let pattern = name.as_str();
+            if pattern.contains('*') {
+                drop_all(headers, |header| {
+                    wildcard::matches(pattern, header.as_str()) && !is_framing(header)
+                });
+            } else {
+                headers.remove(name);
+            }
         }
         if !self.0.rename.is_empty() {
             self.rename(headers);

@@ -5,6 +5,7 @@
 
 use super::{Operations, ParsedOperations};
 use crate::plugin::FieldError;
+use crate::wildcard;
 use indexmap::IndexMap;
 use serde::ser::Error as _;
 use serde::{Serialize, Serializer};
@@ -72,9 +73,9 @@ impl JsonOperations {
         Ok(self)
     }
 
-    /// Hardens the operations for client-supplied documents. `set` then also removes fields whose
-    /// names differ only in case, which Go and .NET treat as the same field, and fails if it cannot
-    /// write its value.
+    /// Hardens the operations for client-supplied documents. `remove` and `set` then also remove
+    /// fields whose names differ only in case, which Go and .NET treat as the same field, and `set`
+    /// fails if it cannot write its value.
     pub(super) fn for_requests(mut self) -> Self {
         self.enforces_set = true;
         self
@@ -90,15 +91,16 @@ impl JsonOperations {
     }
 
     /// Applies all operations: remove, rename, replace, set, add, append. The entries of a map run
-    /// in the order of their pointers, but `rename` reads all its sources first. In `remove`, a
-    /// pointer segment that is not an index applies to every item of a list.
+    /// in the order of their pointers, but `rename` reads all its sources first. In `remove`, `*`
+    /// is a wildcard, and a pointer segment that is not an index applies to every item of a list.
     ///
     /// # Errors
     /// The document is not valid JSON.
     pub fn apply(&self, document: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
         let mut root = Node::Raw(serde_json::from_slice(document)?);
+        let named_paths = self.enforces_set.then(|| self.named_paths());
         for segments in &self.operations.remove {
-            root.remove(segments, 0)?;
+            root.remove(segments, 0, named_paths.as_deref())?;
         }
         root.close_gaps();
         if !self.operations.rename.is_empty() {
@@ -170,6 +172,14 @@ impl JsonOperations {
         root.close_gaps();
     }
 
+    /// The paths that the operations other than `remove` read or write.
+    fn named_paths(&self) -> Vec<&[String]> {
+        let mut paths = self.written_paths();
+        let renames = self.operations.rename.iter();
+        paths.extend(renames.map(|(from, _)| from.as_slice()));
+        paths
+    }
+
     /// The paths at which the operations write.
     fn written_paths(&self) -> Vec<&[String]> {
         let all = &self.operations;
@@ -193,8 +203,22 @@ fn cannot_set(segments: &[String]) -> serde_json::Error {
 /// Compares names with Unicode case folding. As in Go, the long s (U+017F) matches `s`, and the
 /// Kelvin sign matches `k`.
 fn is_same_ignoring_case(one: &str, other: &str) -> bool {
-    let fold = |c: char| c.to_lowercase().flat_map(char::to_uppercase);
-    one.chars().flat_map(fold).eq(other.chars().flat_map(fold))
+    fold_case(one).eq(fold_case(other))
+}
+
+fn matches_ignoring_case(pattern: &str, name: &str) -> bool {
+    if !pattern.contains('*') {
+        return is_same_ignoring_case(pattern, name);
+    }
+    let pattern: String = fold_case(pattern).collect();
+    let name: String = fold_case(name).collect();
+    wildcard::matches(&pattern, &name)
+}
+
+fn fold_case(name: &str) -> impl Iterator<Item = char> {
+    name.chars()
+        .flat_map(char::to_lowercase)
+        .flat_map(char::to_uppercase)
 }
 
 /// Returns the remaining segments of the paths that begin with `segment`.
@@ -274,42 +298,61 @@ impl Node {
         }
     }
 
-    /// Removes a field. A segment that is not an index applies to every item of a list.
-    /// `outer_lists` is the number of enclosing lists that were traversed in this way.
-    fn remove(&mut self, segments: &[String], outer_lists: usize) -> Result<(), serde_json::Error> {
+    /// Removes the matching fields. In a list, the segment `*` selects every item, and any other
+    /// segment that is not an index applies to every item. `outer_lists` is the number of enclosing
+    /// lists that were traversed in the latter way.
+    ///
+    /// With `named_paths`, names that differ in case match too, unless they are on such a path.
+    fn remove(
+        &mut self,
+        segments: &[String],
+        outer_lists: usize,
+        named_paths: Option<&[&[String]]>,
+    ) -> Result<(), serde_json::Error> {
         let Some((segment, rest)) = segments.split_first() else {
             return Ok(());
         };
+        let index = parse_index(segment);
+        let selects_items = index.is_some() || segment == "*";
         // A list without objects, such as a list of coordinates, has no field to remove.
-        if matches!(&*self, Self::Raw(raw) if !raw.get().contains('{'))
-            && parse_index(segment).is_none()
-        {
+        if !selects_items && matches!(&*self, Self::Raw(raw) if !raw.get().contains('{')) {
             return Ok(());
         }
+        let named_below = |name: &str| named_paths.map(|paths| paths_below(paths, name));
+        let is_selected = |name: &str| {
+            let is_named = || named_below(name).is_some_and(|paths| !paths.is_empty());
+            let is_variant = || named_paths.is_some() && matches_ignoring_case(segment, name);
+            wildcard::matches(segment, name) || is_variant() && !(rest.is_empty() && is_named())
+        };
         self.parse_shallow();
         match self {
+            Self::Object(fields) if rest.is_empty() => fields.retain(|name, _| !is_selected(name)),
             Self::Object(fields) => {
-                if rest.is_empty() {
-                    fields.shift_remove(segment);
-                } else if let Some(field) = fields.get_mut(segment) {
-                    field.remove(rest, outer_lists)?;
+                for (name, field) in fields.iter_mut().filter(|(name, _)| is_selected(name)) {
+                    field.remove(rest, outer_lists, named_below(name).as_deref())?;
                 }
             }
-            Self::Array(items) => match parse_index(segment) {
-                Some(at) if at >= items.len() => {}
-                Some(at) if rest.is_empty() => items[at] = Self::Gap,
-                Some(at) => items[at].remove(rest, outer_lists)?,
-                None if outer_lists == MAX_NESTED_LISTS => {
-                    return Err(serde_json::Error::custom(format!(
-                        "it has more than {MAX_NESTED_LISTS} levels of nested lists"
-                    )));
-                }
-                None => {
-                    for item in items {
-                        item.remove(segments, outer_lists + 1)?;
+            Self::Array(items) if selects_items => {
+                let selected = index.map_or(0..items.len(), |at| at..at.saturating_add(1));
+                let named_paths = named_below(segment);
+                for item in items.get_mut(selected).into_iter().flatten() {
+                    if rest.is_empty() {
+                        *item = Self::Gap;
+                    } else {
+                        item.remove(rest, outer_lists, named_paths.as_deref())?;
                     }
                 }
-            },
+            }
+            Self::Array(_) if outer_lists == MAX_NESTED_LISTS => {
+                return Err(serde_json::Error::custom(format!(
+                    "it has more than {MAX_NESTED_LISTS} levels of nested lists"
+                )));
+            }
+            Self::Array(items) => {
+                for item in items {
+                    item.remove(segments, outer_lists + 1, named_paths)?;
+                }
+            }
             Self::Raw(_) | Self::Unreadable | Self::Gap => {}
         }
         Ok(())

@@ -40,7 +40,7 @@ use std::collections::BTreeMap;
 /// add `set`, which runs before `add`.
 #[derive(Clone, Copy, Debug)]
 pub struct Operations<'c, V> {
-    /// The names of the headers or fields to remove.
+    /// The names of the headers or fields to remove, in which `*` is a wildcard.
     pub remove: &'c [String],
     /// The headers or fields to rename, mapped to their new names. Any existing value under the new
     /// name is removed.

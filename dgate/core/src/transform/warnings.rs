@@ -1,4 +1,4 @@
-//! Configuration warnings for transform [`Operations`] that are probably mistakes.
+//! Reports transform [`Operations`] that cannot work, or that are probably mistakes.
 
 use super::{Operations, entry_pointer};
 use crate::placeholder::{Escape, Template};
@@ -9,29 +9,28 @@ use std::collections::BTreeMap;
 impl<V> Operations<'_, V> {
     /// Warns about operations that have no effect. `part` is `headers`, `query` or `json`.
     pub fn warn(&self, part: &str, setup: &Setup) {
-        self.warn_of_wildcards(part, setup);
+        self.reject_wildcards(part, setup);
         // JSON is exempt, because removing an array item shifts the next item to the same index.
         if part != "json" {
             self.warn_of_removed(part, setup);
         }
     }
 
-    fn warn_of_wildcards(&self, part: &str, setup: &Setup) {
-        let check = |operation: &str, entry: &str, name: &str| {
-            if name.contains('*') {
-                let detail =
-                    format!("`*` in `{name}` is not a wildcard: list each name in `{operation}`");
-                setup.warn(entry_pointer(operation, part, entry), detail);
-            }
-        };
+    /// Rejects new input with a wildcard that would match nothing.
+    fn reject_wildcards(&self, part: &str, setup: &Setup) {
         for (index, name) in self.remove.iter().enumerate() {
-            check("remove", &index.to_string(), name);
+            if part == "json" && (name.contains("**") || name.contains("[*]")) {
+                let detail = format!(
+                    "the wildcard in `{name}` is not supported: write one `*` for each level, as in `/users/*/password`"
+                );
+                setup.warn_outdated(&entry_pointer("remove", part, &index.to_string()), &detail);
+            }
         }
-        for name in self.rename.keys() {
-            check("rename", name, name);
+        for name in self.rename.keys().filter(|name| name.contains('*')) {
+            reject_wildcard("rename", part, name, setup);
         }
-        for name in self.replace.keys() {
-            check("replace", name, name);
+        for name in self.replace.keys().filter(|name| name.contains('*')) {
+            reject_wildcard("replace", part, name, setup);
         }
     }
 
@@ -59,10 +58,22 @@ impl<V> Operations<'_, V> {
     }
 }
 
+fn reject_wildcard(operation: &str, part: &str, name: &str, setup: &Setup) {
+    let detail =
+        format!("`*` in `{name}` is a wildcard only in `remove`: list each name in `{operation}`");
+    setup.warn_outdated(&entry_pointer(operation, part, name), &detail);
+}
+
 impl Operations<'_, Value> {
-    /// Warns about placeholders in the JSON values of these operations and of `set`, because JSON
-    /// values are sent literally.
-    pub fn warn_about_placeholders(&self, set: &BTreeMap<String, Value>, setup: &Setup) {
+    /// Checks the JSON fields that these operations and `set` write. Their values support no
+    /// placeholders, and their pointers no wildcards.
+    pub fn check_written_fields(&self, set: &BTreeMap<String, Value>, setup: &Setup) {
+        for (operation, values) in [("set", set), ("add", self.add), ("append", self.append)] {
+            let has_wildcard = |field: &&String| field.split('/').any(|segment| segment == "*");
+            for field in values.keys().filter(has_wildcard) {
+                reject_wildcard(operation, "json", field, setup);
+            }
+        }
         for (operation, values) in [
             ("replace", self.replace),
             ("set", set),

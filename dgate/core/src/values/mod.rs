@@ -11,3 +11,4 @@ pub mod networks;
 pub mod origin_pattern;
 pub mod query;
 pub mod units;
+pub mod wildcard;

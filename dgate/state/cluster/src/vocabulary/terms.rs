@@ -21,6 +21,15 @@ const TERMS_OF_3_5: [&str; 4] = [
     "plugin:rate-limit.by=metadata:NAME",
 ];
 
+/// The lists in which `*` is a wildcard. Nodes of release 3.5 read it as part of a name.
+const WILDCARD_TERMS: [&str; 5] = [
+    "plugin:request-transform.remove.headers[]=*",
+    "plugin:request-transform.remove.json[]=*",
+    "plugin:request-transform.remove.query[]=*",
+    "plugin:response-transform.remove.headers[]=*",
+    "plugin:response-transform.remove.json[]=*",
+];
+
 /// The plugins, fields and enum values that a node supports. Each is a *term*:
 ///
 /// | Term | Meaning |
@@ -50,6 +59,7 @@ impl Vocabulary {
             all.add_plugin(&package, plugin.schema());
         }
         all.0.extend(TERMS_OF_3_5.map(str::to_owned));
+        all.0.extend(WILDCARD_TERMS.map(str::to_owned));
         all
     }
 
@@ -117,6 +127,11 @@ impl Vocabulary {
                 }
             }
             Value::String(text) => {
+                let text = if text.contains('*') {
+                    "*"
+                } else {
+                    text.as_str()
+                };
                 used.extend(self.0.get(&format!("{term}={text}")).map(String::as_str));
             }
             _ => {}
