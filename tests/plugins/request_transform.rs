@@ -282,7 +282,7 @@ async fn renames_of_headers_and_parameters_read_all_sources_first() {
             "b=1&b=2&c=3",
         ),
         (json!({"a": "b", "b": "a"}), "b=1&a=2", "a=1&b=2"),
-        (json!({"a": "b", "b": "c"}), "a=1", "c=1"),
+        (json!({"a": "b", "b": "c"}), "a=1", "b=1"),
         (json!({"a": "a"}), "a=1", "a=1"),
     ] {
         let config = json!({"rename": {"headers": renames, "query": renames}});

@@ -83,18 +83,13 @@ impl QueryOperations {
     }
 
     /// Applies `rename`. All source parameters are marked first, so that `{a: b, b: a}` swaps them.
-    /// If a source is missing from the original query, it can match the result of an earlier
-    /// rename.
     fn rename(&self, pairs: &mut Vec<Pair>) {
         let renames = &self.operations.rename;
         for pair in pairs.iter_mut() {
             pair.awaits_rename = renames.iter().any(|(from, _)| *from == pair.name);
         }
         for (from, to) in renames {
-            let was_sent = pairs
-                .iter()
-                .any(|pair| pair.awaits_rename && pair.name == *from);
-            let is_source = |pair: &Pair| pair.name == *from && (pair.awaits_rename || !was_sent);
+            let is_source = |pair: &Pair| pair.awaits_rename && pair.name == *from;
             if !pairs.iter().any(is_source) {
                 continue;
             }

@@ -146,15 +146,15 @@ impl HeaderOperations {
     }
 
     /// Takes all sources before writing any destination, so that no rename overwrites another's
-    /// source. A source that is absent at first may be the result of an earlier rename.
+    /// source or reads another's result.
     fn rename(&self, headers: &mut HeaderMap) {
         let renames = &self.0.rename;
         let sources: SmallVec<[_; 4]> = renames
             .iter()
             .map(|(from, _)| take_values(headers, from))
             .collect();
-        for ((from, to), source) in renames.iter().zip(sources) {
-            let Some(values) = source.or_else(|| take_values(headers, from)) else {
+        for ((_, to), source) in renames.iter().zip(sources) {
+            let Some(values) = source else {
                 continue;
             };
             headers.remove(to);

@@ -141,7 +141,7 @@ impl JsonOperations {
     }
 
     /// Takes all sources before writing any destination, so that no rename overwrites another's
-    /// source. A source that is absent at first may be the result of an earlier rename.
+    /// source or reads another's result.
     fn rename(&self, root: &mut Node) {
         let renames = &self.operations.rename;
         // The pointers are sorted, so the reverse order takes a field before its parent.
@@ -152,8 +152,8 @@ impl JsonOperations {
             .collect();
         sources.reverse();
         let mut written: Vec<&Segments> = Vec::new();
-        for ((from, to), source) in renames.iter().zip(sources) {
-            let Some(node) = source.or_else(|| root.take(from)) else {
+        for ((_, to), source) in renames.iter().zip(sources) {
+            let Some(node) = source else {
                 continue;
             };
             // Fields that earlier renames have moved below the destination must survive.
