@@ -158,12 +158,48 @@ async fn json_bodies() {
 }
 
 #[tokio::test]
-async fn passes_other_bodies_unchanged() {
+async fn transforms_json_of_any_type() {
+    let config = json!({"remove": {"json": ["/a"]}, "max_body": 20});
+    let long_text = "text that is longer than `max_body`";
+    for (body, expected) in [
+        (r#"{"a":1}"#, Ok("{}")),
+        ("\u{feff}\n [{\"a\":1}]", Ok("[{}]")),
+        (long_text, Ok(long_text)),
+        ("[INFO] 12:00 {a}", Ok("[INFO] 12:00 {a}")),
+        (" ", Ok(" ")),
+        // Some parsers accept these.
+        (r#"{"a":1} rest"#, Err(400)),
+        ("{a:1}", Err(400)),
+        ("\0{\0a\0:\x001\0}", Err(400)),
+        (r#"{"a":1,"b":"a long value"}"#, Err(413)),
+    ] {
+        let bytes = body.bytes().map(|byte| Ok::<_, std::io::Error>(vec![byte]));
+        let in_pieces = Body::from_stream(futures_util::stream::iter(bytes));
+        for request in [post("text/plain", body), Request::new(in_pieces)] {
+            let result = transform_request(config.clone(), request).await;
+            let result = result.as_ref().map(|seen| seen.body().as_str());
+            assert_eq!(
+                result.map_err(|error| error.status().as_u16()),
+                expected,
+                "{body}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn json_cannot_pass_as_grpc() {
     let config = json!({"remove": {"json": ["/a"]}});
-    let seen = transform_request(config.clone(), post("text/plain", r#"{"a":1}"#))
-        .await
-        .unwrap();
-    assert_eq!(seen.body(), r#"{"a":1}"#);
+    let message = "\0\0\0\0\x01{";
+    let seen = transform_request(config.clone(), post("application/grpc", message)).await;
+    assert_eq!(seen.unwrap().body(), message);
+    let error = transform_request(config, post("application/grpc", r#"{"a":1}"#)).await;
+    assert_eq!(error.unwrap_err().status(), 400);
+}
+
+#[tokio::test]
+async fn adds_no_body_to_a_request_without_one() {
+    let config = json!({"set": {"json": {"/a": 1}}});
     let seen = transform_request(config, get("/", &[("content-type", "application/json")]))
         .await
         .unwrap();

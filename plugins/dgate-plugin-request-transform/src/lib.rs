@@ -41,7 +41,9 @@ use dgate_core::transform::{BodyTransform, HeaderOperations, JsonOperations};
 use dgate_core::transform_operations;
 use dgate_core::units::Size;
 use dgate_core::upstream::{PassProxyAuthorization, UnsolicitedUpgrade};
-use dgate_core::{BoxError, Error, ErrorKind, Exchange, Flow, Plugin, Request, Setup, plugin};
+use dgate_core::{
+    Body, BoxError, Error, ErrorKind, Exchange, Flow, Plugin, Request, Setup, plugin,
+};
 use header_aliases::HeaderAliases;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Uri, header};
@@ -229,15 +231,11 @@ impl Plugin for RequestTransform {
             method.apply(ctx, &mut req)?;
         }
         let (mut head, mut body) = req.into_parts();
-        if self.body.applies_to(&head.headers) {
-            let limit = ctx
-                .route()
-                .map_or(Some(BODY_TIMEOUT), |route| route.body_timeout);
-            body = with_read_timeout(body_limit::buffered(ctx, body)?, limit);
-        }
         // Transform the body first, because header operations may change the headers that describe
         // it.
-        let body = self.body.apply(&mut head.headers, body).await?.into_body();
+        if !self.body.is_empty() {
+            body = Box::pin(self.transform_body(ctx, &mut head.headers, body)).await?;
+        }
         if let Some(filter) = &self.filter {
             filter.apply(&mut head.headers);
         }
@@ -262,6 +260,26 @@ impl Plugin for RequestTransform {
 }
 
 impl RequestTransform {
+    async fn transform_body(
+        &self,
+        ctx: &Exchange,
+        headers: &mut HeaderMap,
+        mut body: Body,
+    ) -> Result<Body, Error> {
+        let timeout = ctx
+            .route()
+            .map_or(Some(BODY_TIMEOUT), |route| route.body_timeout);
+        if !self
+            .body
+            .applies_to_request(headers, &mut body, timeout)
+            .await?
+        {
+            return Ok(body);
+        }
+        let body = with_read_timeout(body_limit::buffered(ctx, body)?, timeout);
+        self.body.apply_to_request(headers, body).await
+    }
+
     fn target(&self, ctx: &Exchange, uri: Uri) -> Result<Uri, Error> {
         let query = match &self.query_string {
             None => self.query.apply(ctx, uri.query().unwrap_or("")),

@@ -1,12 +1,14 @@
 //! Buffers a JSON body, applies transform operations to it and updates its headers.
 
-use super::JsonOperations;
+use super::{JsonOperations, sniff};
 use crate::body::Body;
 use crate::content::{ContentType, JsonBody};
 use crate::error::{Error, ErrorKind};
+use crate::grpc::Variant;
 use crate::units::Size;
 use http::{HeaderMap, header};
 use http_body::Body as _;
+use std::time::Duration;
 
 /// The result of a transformation.
 #[derive(Debug)]
@@ -66,6 +68,49 @@ impl BodyTransform {
         !self.is_empty() && is_json(headers)
     }
 
+    /// Returns whether a request's body may be JSON, whatever its `Content-Type`. If so, pass it to
+    /// [`Self::apply_to_request`]. This may read the start of the body, which it puts back.
+    ///
+    /// # Errors
+    /// The body fails, or sends nothing for `timeout`.
+    pub async fn applies_to_request(
+        &self,
+        headers: &HeaderMap,
+        body: &mut Body,
+        timeout: Option<Duration>,
+    ) -> Result<bool, Error> {
+        if self.is_empty() || body.is_end_stream() {
+            return Ok(false);
+        }
+        if is_json(headers) || crate::content::is_encoded(headers) {
+            return Ok(true);
+        }
+        if Variant::from_headers(headers) == Some(Variant::Native) {
+            *body = sniff::require_grpc_message(std::mem::take(body));
+            return Ok(false);
+        }
+        sniff::starts_like_json(body, timeout).await
+    }
+
+    /// Like [`Self::apply`], for any `Content-Type`. A body that is neither declared as JSON nor
+    /// valid is left unchanged, provided that it cannot contain a field.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`rewrite`].
+    pub async fn apply_to_request(
+        &self,
+        headers: &mut HeaderMap,
+        body: Body,
+    ) -> Result<Body, Error> {
+        let json = read(headers, body, self.limit, self.too_large, self.invalid).await?;
+        match replace(&self.operations, headers, &json, self.invalid) {
+            Err(_) if !is_json(headers) && !sniff::may_contain_field(json.as_bytes()) => {
+                Ok(json.into_body())
+            }
+            result => result,
+        }
+    }
+
     /// Transforms a JSON body and updates its headers. See [`rewrite`].
     pub fn apply(
         &self,
@@ -108,6 +153,17 @@ pub async fn rewrite(
     if operations.is_empty() || body.is_end_stream() || !is_json(headers) {
         return Ok(Rewritten::Untouched(body));
     }
+    let json = read(headers, body, limit, too_large, invalid).await?;
+    replace(operations, headers, &json, invalid).map(Rewritten::Done)
+}
+
+async fn read(
+    headers: &HeaderMap,
+    body: Body,
+    limit: u64,
+    too_large: ErrorKind,
+    invalid: ErrorKind,
+) -> Result<JsonBody, Error> {
     if crate::content::is_encoded(headers) {
         return Err(Error::new(invalid).with_detail("compressed bodies cannot be transformed"));
     }
@@ -116,9 +172,18 @@ pub async fn rewrite(
             "bodies larger than {limit} bytes cannot be transformed (`max_body` of the plugin)"
         ))
     };
-    let json = JsonBody::read(headers, body, limit)
+    JsonBody::read(headers, body, limit)
         .await?
-        .ok_or_else(too_large)?;
+        .ok_or_else(too_large)
+}
+
+/// Returns the transformed body. The headers change only if that succeeds.
+fn replace(
+    operations: &JsonOperations,
+    headers: &mut HeaderMap,
+    json: &JsonBody,
+    invalid: ErrorKind,
+) -> Result<Body, Error> {
     let output = if json.is_empty() {
         Vec::new()
     } else {
@@ -133,8 +198,10 @@ pub async fn rewrite(
         operations.apply(text.as_bytes()).map_err(|error| {
             let detail = if error.is_data() {
                 format!("the body cannot be transformed: {error}")
-            } else {
+            } else if is_json(headers) {
                 "the body is not valid JSON, although its Content-Type says JSON".to_owned()
+            } else {
+                "the body starts like JSON, but is not valid JSON".to_owned()
             };
             Error::new(invalid).with_detail(detail).with_cause(error)
         })?
@@ -149,5 +216,5 @@ pub async fn rewrite(
     headers.remove(header::TRANSFER_ENCODING);
     headers.insert(header::CONTENT_LENGTH, output.len().into());
     crate::content::remove_digests(headers);
-    Ok(Rewritten::Done(Body::from(output)))
+    Ok(Body::from(output))
 }

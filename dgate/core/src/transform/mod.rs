@@ -22,6 +22,7 @@ mod body;
 mod headers;
 mod json;
 mod length;
+mod sniff;
 mod text;
 mod warnings;
 

@@ -141,11 +141,12 @@ impl<F: FnMut(&PolledFrame, &Body) + Unpin> http_body::Body for Observed<F> {
 /// # }
 /// ```
 pub fn with_read_timeout(body: Body, limit: Option<Duration>) -> Body {
-    with_idle_timeout(body, limit, |limit| {
-        let cause = format!("no request body data received for {limit:?}");
-        Error::from_setting(ErrorKind::RequestTimeout, "the client", cause.clone())
-            .with_cause(cause)
-    })
+    with_idle_timeout(body, limit, read_timeout_error)
+}
+
+pub(crate) fn read_timeout_error(limit: Duration) -> Error {
+    let cause = format!("no request body data received for {limit:?}");
+    Error::from_setting(ErrorKind::RequestTimeout, "the client", cause.clone()).with_cause(cause)
 }
 
 /// Adds an idle timeout to a body. If the reader waits longer than `limit` for a frame, the body

@@ -1,0 +1,126 @@
+//! Detects JSON in a request body whose `Content-Type` says something else. Many servers decode a
+//! body without checking its type, so a client could otherwise avoid a transformation.
+
+use crate::body::{Body, read_timeout_error};
+use crate::error::{Error, ErrorKind};
+use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt;
+use http_body::{Frame, SizeHint};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// A body that starts with more padding than this is treated as JSON.
+const MAX_PADDING: usize = 1024;
+
+/// Reads the start of a body, and puts it back. Returns whether it opens an object or an array.
+pub(super) async fn starts_like_json(
+    body: &mut Body,
+    timeout: Option<Duration>,
+) -> Result<bool, Error> {
+    let mut start = BytesMut::new();
+    let mut trailers = None;
+    let timeout = timeout.unwrap_or(Duration::MAX);
+    let is_json = loop {
+        let frame = tokio::time::timeout(timeout, body.frame()).await;
+        let Some(frame) = frame.map_err(|_| read_timeout_error(timeout))? else {
+            *body = Body::empty();
+            break false;
+        };
+        match frame
+            .map_err(|error| Error::classify(error.into_inner()))?
+            .into_data()
+        {
+            Ok(data) => start.extend_from_slice(&data),
+            Err(frame) => trailers = Some(frame),
+        }
+        if let Some(is_json) = opens_json(&start) {
+            break is_json;
+        }
+    };
+    *body = Body::new(ResumedBody {
+        start: start.freeze(),
+        trailers,
+        rest: std::mem::take(body),
+    });
+    Ok(is_json)
+}
+
+/// Returns `None` while `start` contains only padding: whitespace, a byte order mark, or the null
+/// bytes of UTF-16.
+fn opens_json(start: &[u8]) -> Option<bool> {
+    // Binary formats often begin with a length, in which any byte can follow the null bytes.
+    if start.starts_with(&[0, 0]) {
+        return Some(false);
+    }
+    let is_padding =
+        |byte: &u8| byte.is_ascii_whitespace() || b"\0\xef\xbb\xbf\xfe\xff".contains(byte);
+    match start.iter().find(|byte| !is_padding(byte)) {
+        Some(first) => Some(b"{[".contains(first)),
+        None => (start.len() > MAX_PADDING).then_some(true),
+    }
+}
+
+/// Whether a lenient parser could find a field in a body that is not valid JSON.
+pub(super) fn may_contain_field(body: &[u8]) -> bool {
+    let mut from_brace = body.iter().skip_while(|byte| **byte != b'{');
+    from_brace.any(|byte| *byte == b':')
+}
+
+/// Makes a gRPC body fail unless it starts with a message's compression flag, which JSON never does.
+/// The body is not read ahead, because a streaming client may wait for the server's first message.
+pub(super) fn require_grpc_message(body: Body) -> Body {
+    let mut is_checked = false;
+    let frames = BodyStream::new(body).map(move |frame| {
+        let frame = frame.map_err(|error| Error::classify(error.into_inner()))?;
+        if !is_checked && let Some(flag) = frame.data_ref().and_then(|data| data.first()) {
+            if *flag > 1 {
+                let detail = "the body is not a gRPC message, although its Content-Type says gRPC";
+                return Err(Error::new(ErrorKind::BadRequest).with_detail(detail));
+            }
+            is_checked = true;
+        }
+        Ok(frame)
+    });
+    Body::new(StreamBody::new(frames))
+}
+
+/// The frames that were read ahead, followed by the rest of the body.
+struct ResumedBody {
+    start: Bytes,
+    trailers: Option<Frame<Bytes>>,
+    rest: Body,
+}
+
+impl http_body::Body for ResumedBody {
+    type Data = Bytes;
+    type Error = axum_core::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if !self.start.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.start)))));
+        }
+        if let Some(trailers) = self.trailers.take() {
+            return Poll::Ready(Some(Ok(trailers)));
+        }
+        Pin::new(&mut self.rest).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.start.is_empty() && self.trailers.is_none() && self.rest.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        // HTTP/1.1 can send trailers only without a length.
+        match self.rest.size_hint().exact() {
+            Some(rest) if self.trailers.is_none() => {
+                SizeHint::with_exact(rest.saturating_add(self.start.len() as u64))
+            }
+            _ => SizeHint::default(),
+        }
+    }
+}
