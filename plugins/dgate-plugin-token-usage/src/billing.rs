@@ -140,7 +140,7 @@ impl Bill {
                 .prices
                 .iter()
                 .find_map(|prices| list_price(prices, item));
-            quotes.push(quote.unwrap_or_else(|| self.missing_price()));
+            quotes.push(quote.unwrap_or_else(|| self.quote_unpriced(item)));
         }
         self.charge(&report, &quotes);
     }
@@ -206,7 +206,7 @@ impl Bill {
                 return quote;
             }
         }
-        self.missing_price()
+        self.quote_unpriced(item)
     }
 
     async fn call_hook(&self, hook: &CostHook, item: &BillItem) -> Result<Option<Quote>, BoxError> {
@@ -268,7 +268,21 @@ impl Bill {
         self.prices.iter().find(|prices| prices.has_any())
     }
 
-    fn missing_price(&self) -> Quote {
+    /// Charges a model without a price at the listed price that makes its call most expensive, so
+    /// that a client cannot avoid a budget by choosing such a model.
+    fn quote_unpriced(&self, item: &BillItem) -> Quote {
+        let costs = self
+            .prices
+            .iter()
+            .flat_map(|prices| prices.listed_costs(item.tokens));
+        if let Some(cost) = costs.reduce(f64::max) {
+            let reason = "the model has no price, so the highest listed price applies";
+            return Quote {
+                cost,
+                source: PriceSource::Highest,
+                estimate_reason: Some(reason.to_owned()),
+            };
+        }
         let expects_price = self.first_prices().is_some();
         Quote {
             cost: 0.0,
@@ -291,7 +305,8 @@ impl Bill {
             self.ctx.report_token_usage(usage, self.service.as_deref());
             if let Some(route) = self.ctx.route() {
                 let consumer = self.ctx.identity().map(|identity| identity.name.as_str());
-                let model = model.filter(|_| quote.source != PriceSource::Missing);
+                let is_listed = matches!(quote.source, PriceSource::Known | PriceSource::Estimated);
+                let model = model.filter(|_| is_listed);
                 let usage = item.added.with_cost(added_cost);
                 route.metrics.add_tokens(consumer, model, usage);
             }

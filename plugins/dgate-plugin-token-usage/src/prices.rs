@@ -59,6 +59,9 @@ pub(crate) enum PriceSource {
     Known,
     /// A price with `estimated: true`.
     Estimated,
+    /// The model has no price, so the highest listed one applies.
+    Highest,
+    /// The model has no price, and none is listed.
     Missing,
 }
 
@@ -69,7 +72,7 @@ pub(crate) struct Prices {
     /// The most specific pattern first.
     patterns: Vec<(String, Price)>,
     unpriced: ModelList,
-    /// The models with an `estimated` price.
+    /// The models with an `estimated` price, or with the highest listed one.
     estimated: ModelList,
     hook_failure: ConditionFlag,
     warnings: LogRateLimit,
@@ -117,6 +120,13 @@ impl Prices {
         Some(price)
     }
 
+    /// The cost of `usage` at each listed price.
+    pub(crate) fn listed_costs(&self, usage: Tokens) -> impl Iterator<Item = f64> {
+        self.patterns
+            .iter()
+            .map(move |(_, price)| price.cost(usage))
+    }
+
     /// Whether any model can have a cost.
     pub(crate) fn has_any(&self) -> bool {
         self.hook.is_some() || !self.patterns.is_empty()
@@ -160,7 +170,7 @@ impl Prices {
         model: Option<&str>,
         source: PriceSource,
     ) {
-        if source == PriceSource::Estimated {
+        if matches!(source, PriceSource::Estimated | PriceSource::Highest) {
             self.estimated.add(service, model);
         } else {
             self.estimated.remove(service, model);

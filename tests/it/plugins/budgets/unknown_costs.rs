@@ -157,8 +157,8 @@ async fn hosted_tool_without_price_makes_cost_an_estimate() {
 
 #[tokio::test]
 async fn lists_models_without_price_until_they_have_one() {
-    let site = EchoSite::start(one_price(), Some("if (call.tokens.input > 1) return 1;"));
-    site.call_model("m", 1).await;
+    let site = EchoSite::start(json!({}), Some("if (call.tokens.input > 1) return 1;"));
+    site.call_model("m", 2).await;
     assert_eq!(site.condition("model_unpriced").await, None);
 
     for model in ["first-model", "second\nmodel"] {
@@ -211,4 +211,18 @@ async fn reports_uncounted_calls() {
     let record = site.record(json!({"input_file_id": "a"})).await;
     assert_eq!(record["tokens.uncounted"], true);
     assert!(site.condition("tokens_uncounted").await.is_some());
+}
+
+#[tokio::test]
+async fn charges_highest_listed_price_for_model_without_one() {
+    let prices = json!({"a": {"input": 1, "output": 9}, "b": {"input": 5, "output": 5}});
+    for hook in [None, Some("return undefined;")] {
+        let site = EchoSite::start(prices.clone(), hook);
+        let record = site.call_model("new-model", 1000).await;
+        assert_eq!(record["cost"], 0.005);
+        assert_eq!(record["tokens.estimated"], true);
+        assert_eq!(site.condition("model_unpriced").await, None);
+        let listed = site.condition("model_price_estimated").await.unwrap();
+        assert!(listed.contains("new-model"), "{listed}");
+    }
 }
