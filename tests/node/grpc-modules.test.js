@@ -47,8 +47,24 @@ const READERS = {
     ${report("response.text()")}
   }`,
 };
+/** Changes the status, and deletes a custom field through a second `trailers` object. */
+const EDIT = `const first = response.trailers; response.trailers.delete("x-cost"); first.set("grpc-status", "9");`;
+const EDITORS = {
+  "edit-buffer": modifier(`{ const body = await response.bytes(); ${EDIT} return new Response(body, response); }`),
+  "edit-stream": modifier(
+    `new Response(response.body.pipeThrough(new TransformStream({ flush() { ${EDIT} } })), response)`,
+  ),
+  "edit-clone": modifier(`{ await response.clone().bytes(); ${EDIT} }`),
+  "edit-next": handler(`response.clone().bytes().then(() => { ${EDIT} return response; })`),
+  "edit-unknown": modifier(`{
+    const body = await response.bytes(); ${EDIT}
+    return new Response(body, { headers: { "content-type": "application/grpc" } });
+  }`),
+};
 const SOURCES = {
   ...READERS,
+  ...EDITORS,
+  replace: modifier("{ await response.clone().bytes(); response.trailers = new Headers(); }"),
   unread: modifier(report("null")),
   custom: modifier("Response.json(Object.assign(response, { trailers: 1 }).trailers)"),
   side: withSideCall("response"),
@@ -136,6 +152,19 @@ for (const name of Object.keys(READERS)) {
 
 test("there are no trailers before the body has been read", async () => {
   assert.equal((await call("unread", "0")).body, "[null,null]");
+});
+
+test("the client receives changes to the trailers", async () => {
+  for (const name of Object.keys(EDITORS)) {
+    assert.deepEqual(await call(name, "0"), { body: MESSAGE, status: "9", cost: undefined }, name);
+  }
+  for (const name of ["edit-buffer", "edit-clone"]) {
+    assert.deepEqual(await call(name, "5", "trailers-only"), { body: "", status: "9", cost: undefined }, name);
+  }
+});
+
+test("replacing the trailers fails the call", async () => {
+  assert.deepEqual(await call("replace", "0"), { body: "", status: "13", cost: undefined });
 });
 
 test("a module can assign its own property `trailers`", async () => {

@@ -1,5 +1,5 @@
 //! Appends the `grpc-status` trailers to a gRPC response whose body a module has replaced, and
-//! provides `response.trailers`.
+//! applies changes to `response.trailers`.
 //!
 //! The trailers come from the response that the new one was created from, as in
 //! `new Response(body, response)` or with its `Headers`, so other calls of the same hook cannot
@@ -16,6 +16,7 @@ use dgate_core::grpc::{MESSAGE, STATUS, Variant};
 use dgate_core::{Body, Response};
 use http::{HeaderMap, HeaderName, StatusCode};
 use http_body::{Body as _, Frame};
+use http_body_util::BodyExt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -62,17 +63,18 @@ pub(super) fn add_trailers(
     });
 }
 
-/// Returns the value of `response.trailers`. A call that fails before its first message has a
-/// *trailers-only* response, whose headers are its trailers.
-pub(super) fn visible_trailers(
-    headers: &HeaderMap,
-    received: Option<&BodyTrailers>,
-    is_bodiless: bool,
-) -> Option<HeaderMap> {
-    if let Some(BodyProgress::Ended(trailers)) = received.map(BodyTrailers::progress) {
-        return Some(trailers);
-    }
-    (is_bodiless && headers.contains_key(STATUS)).then(|| headers.clone())
+/// Applies a module's changes to the trailers of a received body. The module has then read a clone
+/// of the body, and forwards the original.
+pub(super) fn apply_edits(source: Option<&BodyTrailers>, body: &mut Body) {
+    let Some(mut edited) = source.and_then(BodyTrailers::edited) else {
+        return;
+    };
+    *body = Body::new(std::mem::take(body).map_frame(move |frame| {
+        if frame.is_trailers() {
+            return Frame::trailers(std::mem::take(&mut edited));
+        }
+        frame
+    }));
 }
 
 /// Builds trailers from the gRPC status in a response's headers, if present.

@@ -42,6 +42,9 @@ pub struct Headers {
     /// The trailers of the gRPC response that these headers were taken from.
     #[qjs(skip_trace)]
     pub(super) trailers: Option<Arc<BodyTrailers>>,
+    /// The trailers that receive each change, if this object is a `response.trailers`.
+    #[qjs(skip_trace)]
+    pub(super) edited_trailers: Option<Arc<BodyTrailers>>,
 }
 
 /// Returns the trailers that belong to `init`, if it is the `Headers` of a gRPC response.
@@ -68,6 +71,33 @@ impl Headers {
         Ok(self.prepare_change(name))
     }
 
+    /// Returns a copy of `name` if its change must be passed to [`Self::update_trailers`].
+    fn trailer_name(&self, name: &HeaderName) -> Option<HeaderName> {
+        self.edited_trailers.is_some().then(|| name.clone())
+    }
+
+    /// Copies the values of one name to the trailers that the response ends with.
+    fn update_trailers(&self, ctx: &Ctx<'_>, name: Option<HeaderName>) -> Result<()> {
+        let (Some(trailers), Some(name)) = (&self.edited_trailers, name) else {
+            return Ok(());
+        };
+        let mut fallback = None;
+        if let Some(call) = &*vm(ctx)?.current.borrow() {
+            fallback = call.grpc_trailers.get().cloned();
+        }
+        let mut is_full = false;
+        trailers.edit(fallback.as_deref(), |map| {
+            map.remove(&name);
+            for value in self.map.get_all(&name) {
+                is_full |= map.try_append(name.clone(), value.clone()).is_err();
+            }
+        });
+        if is_full {
+            return Err(Exception::throw_range(ctx, "too many headers"));
+        }
+        Ok(())
+    }
+
     /// Adds the methods below to the prototype.
     pub(super) fn define_natives(ctx: &Ctx<'_>) -> Result<()> {
         let prototype = Prototype::new::<Self>(ctx)?;
@@ -87,12 +117,14 @@ impl Headers {
         let name = header_name(call.ctx(), &name)?;
         let value = header_value(call.ctx(), &value)?;
         let mut this = this.try_borrow_mut()?;
+        let trailer = this.trailer_name(&name);
         append(
             call.ctx(),
             this.prepare_assignment(call.ctx(), &name)?,
             name,
             value,
         )?;
+        this.update_trailers(call.ctx(), trailer)?;
         Ok(NativeReturn::UNDEFINED)
     }
 
@@ -103,13 +135,13 @@ impl Headers {
         let name = header_name(call.ctx(), &name)?;
         let value = header_value(call.ctx(), &value)?;
         let mut this = this.try_borrow_mut()?;
-        match this
-            .prepare_assignment(call.ctx(), &name)?
-            .try_insert(name, value)
-        {
-            Ok(_) => Ok(NativeReturn::UNDEFINED),
-            Err(_) => Err(Exception::throw_range(call.ctx(), "too many headers")),
+        let trailer = this.trailer_name(&name);
+        let map = this.prepare_assignment(call.ctx(), &name)?;
+        if map.try_insert(name, value).is_err() {
+            return Err(Exception::throw_range(call.ctx(), "too many headers"));
         }
+        this.update_trailers(call.ctx(), trailer)?;
+        Ok(NativeReturn::UNDEFINED)
     }
 
     /// `delete(name)`: removes all values of a name.
@@ -117,7 +149,9 @@ impl Headers {
         let [name] = call.arguments()?;
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
-        this.try_borrow_mut()?.prepare_change(&name).remove(name);
+        let mut this = this.try_borrow_mut()?;
+        this.prepare_change(&name).remove(&name);
+        this.update_trailers(call.ctx(), Some(name))?;
         Ok(NativeReturn::UNDEFINED)
     }
 
@@ -173,6 +207,7 @@ impl Headers {
             original: None,
             version: 0,
             trailers,
+            edited_trailers: None,
         })
     }
 

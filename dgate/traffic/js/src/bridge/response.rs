@@ -13,14 +13,14 @@ use super::read_to_end::ReadAs;
 use super::request::invalid_url_message;
 use super::shared_headers::SharedHeaders;
 use super::{dropped_headers, grpc};
-use crate::engine::grpc_trailers::BodyTrailers;
+use crate::engine::grpc_trailers::{BodyProgress, BodyTrailers};
 use crate::engine::raw;
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::{coerced, text};
 use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::Body;
-use dgate_core::grpc::is_grpc;
+use dgate_core::grpc::{STATUS, is_grpc};
 use http::StatusCode;
 use http::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION,
@@ -163,11 +163,12 @@ impl<'js> Response<'js> {
         headers.has_wrong_length = !keeps_length
             && (bodiless
                 || is_body_absent && headers.content_length().is_some_and(|length| length != "0"));
-        let body = if bodiless {
+        let mut body = if bodiless {
             Body::empty()
         } else {
             self.body.take(ctx)?.into_body(ctx, vm)?
         };
+        grpc::apply_edits(self.trailers.as_deref(), &mut body);
         Ok((status, headers, body))
     }
 
@@ -199,7 +200,9 @@ impl<'js> Response<'js> {
         dropped_headers::check_new_response(vm, status, &headers);
         let is_new_body = !matches!(body, OutgoingBody::Native(_) | OutgoingBody::Decoded(_));
         let mut native_response = message::response(ctx, vm, negotiation, status, headers, body)?;
-        if is_new_body && let Some(call) = &*vm.current.borrow() {
+        if !is_new_body {
+            grpc::apply_edits(trailers.as_deref(), native_response.body_mut());
+        } else if let Some(call) = &*vm.current.borrow() {
             grpc::add_trailers(call, trailers, &mut native_response);
         }
         Ok(native_response)
@@ -580,19 +583,33 @@ impl<'js> Response<'js> {
     #[qjs(get, rename = "trailers", configurable)]
     pub fn get_trailers(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
         self.follow_trailers();
-        let received = self.trailers.as_deref();
-        match self
-            .headers
-            .with(|headers| grpc::visible_trailers(headers, received, self.body.is_null()))
-        {
-            Some(trailers) => headers_object(&ctx, trailers).map(Class::into_value),
-            None => Ok(Value::new_null(ctx)),
+        let progress = self.trailers.as_deref().map(BodyTrailers::progress);
+        if let Some(BodyProgress::Ended(trailers)) = progress {
+            let object = headers_object(&ctx, trailers)?;
+            object
+                .try_borrow_mut()?
+                .edited_trailers
+                .clone_from(&self.trailers);
+            return Ok(object.into_value());
         }
+        // A call that fails before its first message has a *trailers-only* response, whose headers
+        // are its trailers.
+        if self.body.is_null() && self.headers.with(|headers| headers.contains_key(STATUS)) {
+            return Ok(self.headers.object(&ctx)?.clone().into_value());
+        }
+        Ok(Value::new_null(ctx))
     }
 
-    /// `trailers = …`: lets a module shadow the built-in property.
+    /// `trailers = …`: lets a module shadow the built-in property, except with a value that it may
+    /// expect a gRPC client to receive.
     #[qjs(set, rename = "trailers")]
     pub fn set_trailers(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
+        if value.is_object() && self.headers.with(is_grpc) {
+            return Err(Exception::throw_type(
+                value.ctx(),
+                "the trailers of a gRPC response cannot be replaced: read the body, and then call `set` or `delete` on `response.trailers`",
+            ));
+        }
         let property = Property::from(value).writable().enumerable().configurable();
         this.0.prop("trailers", property)
     }

@@ -4,11 +4,15 @@
 use dgate_core::grpc::STATUS;
 use http::HeaderMap;
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The trailers of one received body. The body shares them with its `Response`, and with each
 /// `Response` that is created from that one.
 #[derive(Default)]
-pub(crate) struct BodyTrailers(Mutex<BodyProgress>);
+pub(crate) struct BodyTrailers {
+    progress: Mutex<BodyProgress>,
+    is_edited: AtomicBool,
+}
 
 /// How much of a body has been received.
 #[derive(Clone, Default)]
@@ -22,11 +26,43 @@ pub(crate) enum BodyProgress {
 
 impl BodyTrailers {
     pub(crate) fn set(&self, progress: BodyProgress) {
-        *self.0.lock() = progress;
+        *self.progress.lock() = progress;
     }
 
     pub(crate) fn progress(&self) -> BodyProgress {
-        self.0.lock().clone()
+        self.progress.lock().clone()
+    }
+
+    /// Changes the trailers of a body that has ended, and their copy in `fallback`.
+    pub(crate) fn edit(
+        &self,
+        fallback: Option<&FallbackTrailers>,
+        edit: impl FnOnce(&mut HeaderMap),
+    ) {
+        let BodyProgress::Ended(before) = self.progress() else {
+            return;
+        };
+        let mut after = before.clone();
+        edit(&mut after);
+        if let Some(fallback) = fallback
+            && let Some((_, selected)) = &mut *fallback.0.lock()
+            && *selected == before
+        {
+            selected.clone_from(&after);
+        }
+        self.set(BodyProgress::Ended(after));
+        self.is_edited.store(true, Relaxed);
+    }
+
+    /// Returns the trailers if a module has changed them.
+    pub(crate) fn edited(&self) -> Option<HeaderMap> {
+        if !self.is_edited.load(Relaxed) {
+            return None;
+        }
+        match self.progress() {
+            BodyProgress::Ended(trailers) => Some(trailers),
+            BodyProgress::Unread | BodyProgress::Started => None,
+        }
     }
 }
 

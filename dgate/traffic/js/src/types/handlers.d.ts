@@ -59,7 +59,7 @@ interface Request {
 interface Response {
   /**
    * The trailers of a gRPC response, such as `grpc-status`. They follow the last message, so this is null until the
-   * body has been read to its end. It stays null if the response has no trailers.
+   * body has been read to its end. It stays null if the response has no trailers. The client receives your changes.
    */
   readonly trailers: Headers | null;
 }
