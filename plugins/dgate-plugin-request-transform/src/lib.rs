@@ -40,7 +40,7 @@ use dgate_core::plugin::{CacheRole, Fact, Placement};
 use dgate_core::transform::{BodyTransform, HeaderOperations, JsonOperations};
 use dgate_core::transform_operations;
 use dgate_core::units::Size;
-use dgate_core::upstream::{PassProxyAuthorization, UnsolicitedUpgrade};
+use dgate_core::upstream::{AssignedHost, PassProxyAuthorization, UnsolicitedUpgrade};
 use dgate_core::{
     Body, BoxError, Error, ErrorKind, Exchange, Flow, Plugin, Request, Setup, plugin,
 };
@@ -166,6 +166,8 @@ pub struct RequestTransform {
     offers_websocket: bool,
     /// Whether `set` supplies `Proxy-Authorization`. A client's value is never forwarded.
     sets_proxy_authorization: bool,
+    /// Whether an operation can write `Host`.
+    writes_host: bool,
     credential_source: Option<CredentialSource>,
     body: BodyTransform,
 }
@@ -209,6 +211,7 @@ impl Plugin for RequestTransform {
         Ok(Self {
             sets_proxy_authorization: set_names
                 .any(|name| name.eq_ignore_ascii_case("proxy-authorization")),
+            writes_host: writes_host(&config),
             credential_source: effects::credential_source(&config),
             method: config.method,
             filter,
@@ -243,6 +246,11 @@ impl Plugin for RequestTransform {
             aliases.apply(ctx, &mut head.headers);
         }
         self.headers.apply_for(ctx, &mut head.headers, false);
+        if self.writes_host
+            && let Some(host) = head.headers.get(header::HOST)
+        {
+            ctx.set_call_var(AssignedHost(host.clone()));
+        }
         if self.sets_proxy_authorization {
             ctx.set_call_var(PassProxyAuthorization);
         }
@@ -300,6 +308,19 @@ impl RequestTransform {
         parts.path_and_query = Some(target);
         Uri::from_parts(parts).map_err(|e| too_long(e.into()))
     }
+}
+
+/// `add` and `append` count only if `remove` deletes the client's `Host` first.
+fn writes_host(config: &RequestTransformConfig) -> bool {
+    let written = config
+        .set
+        .headers
+        .keys()
+        .chain(config.replace.headers.keys());
+    let mut names = written
+        .chain(config.rename.headers.values())
+        .chain(&config.remove.headers);
+    names.any(|name| name.eq_ignore_ascii_case("host"))
 }
 
 fn offer_websocket(ctx: &Exchange, headers: &mut HeaderMap) {

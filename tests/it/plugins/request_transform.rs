@@ -111,3 +111,24 @@ async fn rejects_wildcards_that_would_match_nothing() {
     ]);
     assert_diagnostics("request-transform", rows).await;
 }
+
+#[tokio::test]
+async fn upstream_receives_the_configured_host() {
+    let host = json!({"headers": {"Host": "shop.internal"}});
+    for (config, is_sent) in [
+        (json!({"set": host}), true),
+        (json!({"replace": host}), true),
+        (json!({"remove": {"headers": ["host"]}, "add": host}), true),
+        (json!({"add": host}), false),
+    ] {
+        let (gateway, upstream) = start_echo_site(json!([transform(&config)]), json!([]));
+        assert_responses(&gateway, json!([["GET /", 200]])).await;
+        let endpoint = upstream.url().replace("http://", "");
+        let expected = if is_sent {
+            "shop.internal"
+        } else {
+            endpoint.as_str()
+        };
+        assert_received_headers(&upstream, json!({"host": expected}));
+    }
+}

@@ -53,6 +53,7 @@ pub use endpoint::{
     LoadBalancerConfig, PassiveConfig, StickyCookieConfig, StickySameSite,
 };
 pub use fetcher::Fetcher;
+pub use forward::AssignedHost;
 pub use forward::PassProxyAuthorization;
 pub use forward::UnsolicitedUpgrade;
 pub use hop::{Via, join_cookies};

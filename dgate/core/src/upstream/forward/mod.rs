@@ -13,7 +13,7 @@ pub(super) use advice::PreserveHostHint;
 pub use assigned::{AssignedHeader, HeaderSetter};
 pub use cookies::CookieRules;
 pub use hidden_client::ClientHeaders;
-pub use request::{PassProxyAuthorization, UnsolicitedUpgrade};
+pub use request::{AssignedHost, PassProxyAuthorization, UnsolicitedUpgrade};
 
 use super::endpoint::Attempt;
 use super::hop::{self, ViaName};

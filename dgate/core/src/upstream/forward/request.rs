@@ -27,6 +27,11 @@ pub struct UnsolicitedUpgrade;
 #[derive(Clone, Copy, Debug)]
 pub struct PassProxyAuthorization;
 
+/// A `Host` header that is forwarded even without `preserve_host`. A plugin that sets the header
+/// passes the same value to [`Exchange::set_call_var`].
+#[derive(Clone, Debug)]
+pub struct AssignedHost(pub HeaderValue);
+
 /// Builds the path and query to send to `target`.
 pub(super) fn path(
     call: &Call,
@@ -62,7 +67,9 @@ pub(super) fn outgoing(
     let mut hop_headers: SmallVec<[HeaderName; 6]> = SmallVec::new();
     for (name, value) in &headers {
         match *name {
-            header::HOST if rules.preserve_host => host = Some(value.clone()),
+            header::HOST if rules.preserve_host || is_assigned_host(ctx, value) => {
+                host = Some(value.clone())
+            }
             header::VIA if rules.via.get().is_in_via(value) => {
                 return Err(loop_error());
             }
@@ -145,6 +152,11 @@ pub(super) fn outgoing(
         has_connection_auth,
         has_split_cookies: cookie_lines > 1,
     })
+}
+
+fn is_assigned_host(ctx: &Exchange, value: &HeaderValue) -> bool {
+    ctx.call_var::<AssignedHost>()
+        .is_some_and(|host| host.0 == *value)
 }
 
 fn may_upgrade(ctx: &Exchange) -> bool {
