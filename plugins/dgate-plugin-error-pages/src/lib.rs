@@ -47,9 +47,10 @@ pub struct ErrorPagesConfig {
     /// Also replaces error responses from the upstream.
     #[serde(default)]
     pub upstream: bool,
-    /// Replaces placeholders such as `{request.id}` in `body` and `Location`.
+    /// Replaces placeholders such as `{request.id}` in `body` and `Location`. By default, only in
+    /// `Location`.
     #[serde(default)]
-    pub placeholders: bool,
+    pub placeholders: Option<bool>,
 }
 
 impl ErrorPagesConfig {
@@ -86,7 +87,7 @@ impl Plugin for ErrorPagesLayer {
 
     fn new(config: ErrorPagesConfig, setup: &Setup) -> Result<Self, BoxError> {
         let has_text = |page: &Page| page.body.is_some() || page.location().is_some();
-        if config.placeholders && !config.pages.values().any(has_text) {
+        if config.placeholders == Some(true) && !config.pages.values().any(has_text) {
             let detail = "`placeholders` has no effect on a `file`: put the text into `body`";
             setup.warn("/placeholders", detail);
         }

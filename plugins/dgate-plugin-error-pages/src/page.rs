@@ -105,7 +105,7 @@ impl PreparedPage {
     pub(crate) fn new(
         page: Page,
         pointer: &str,
-        placeholders: bool,
+        placeholders: Option<bool>,
         setup: &Setup,
     ) -> Result<Self, FieldError> {
         let field_pointer = |field: &str| format!("{pointer}/{field}");
@@ -115,7 +115,13 @@ impl PreparedPage {
         }
         let has_location = page.location().is_some();
         let url = page.location().unwrap_or_default();
-        let location = setup.template(placeholders, &field_pointer("headers"), url, Escape::Url)?;
+        let expands_location = placeholders.unwrap_or(true);
+        let location = setup.template(
+            expands_location,
+            &field_pointer("headers"),
+            url,
+            Escape::Url,
+        )?;
         let has_configured_type = page.content_type.is_some();
         let content_type = page.content_type.unwrap_or_else(|| match &page.file {
             // Omit the charset, because it would override an encoding declared inside the file.
@@ -137,7 +143,7 @@ impl PreparedPage {
             }
             (None, Some(body), None) => {
                 let template = setup.template(
-                    placeholders,
+                    placeholders == Some(true),
                     &field_pointer("body"),
                     &body,
                     Escape::from_content_type(&content_type),

@@ -81,12 +81,11 @@ struct Fields {
     /// The key to limit by: `client_ip` (the /64 network for IPv6), `consumer`, `metadata:NAME`
     /// (consumers with the same value in that field share a limit), `header:NAME`, `route` or
     /// `global` (one limit for all requests). Requests without the consumer or header are limited
-    /// by IP address. Default `client_ip`.
-    #[serde(default)]
-    by: Key,
+    /// by IP address. By default, `consumer` if `limit_from` is set, and otherwise `client_ip`.
+    by: Option<Key>,
     /// With `node`, each gateway has its own counter. With `cluster`, all gateways in a cluster, or
     /// with the same `counters` server, share one counter. By default, `cluster` if `period` is
-    /// set, and otherwise `node`.
+    /// set or `count` is `tokens` or `cost`, and otherwise `node`.
     scope: Option<Scope>,
     /// Status code for throttled requests. Default 429.
     #[serde(default = "too_many")]
@@ -146,10 +145,15 @@ impl Amount {
 
 impl From<Fields> for RateLimitConfig {
     fn from(fields: Fields) -> Self {
-        let default_scope = if fields.period.is_some() {
+        let default_scope = if fields.period.is_some() || fields.count != Count::Requests {
             Scope::Cluster
         } else {
             Scope::Node
+        };
+        let default_key = if fields.limit_from.is_some() {
+            Key::Consumer
+        } else {
+            Key::ClientIp
         };
         Self {
             limit: fields.limit.to_nonzero_u32(),
@@ -158,7 +162,7 @@ impl From<Fields> for RateLimitConfig {
             enforce: fields.enforce,
             has_explicit_window: fields.window.is_some(),
             burst: fields.burst.map(Amount::to_nonzero_u32),
-            by: fields.by,
+            by: fields.by.unwrap_or(default_key),
             scope: fields.scope.unwrap_or(default_scope),
             status: fields.status,
             legacy_headers: fields.legacy_headers,
@@ -412,5 +416,30 @@ impl RateLimitConfig {
             return Ok(());
         };
         Err(FieldError::new("/reserve", detail))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn defaults_depend_on_what_is_limited() {
+        for (mut fields, by, scope) in [
+            (json!({}), Key::ClientIp, Scope::Node),
+            (json!({"limit_from": "plan"}), Key::Consumer, Scope::Node),
+            (json!({"count": "tokens"}), Key::ClientIp, Scope::Cluster),
+            (json!({"count": "cost"}), Key::ClientIp, Scope::Cluster),
+            (
+                json!({"count": "cost", "scope": "node"}),
+                Key::ClientIp,
+                Scope::Node,
+            ),
+        ] {
+            fields["limit"] = json!(1);
+            let config: RateLimitConfig = serde_json::from_value(fields).unwrap();
+            assert_eq!((config.by, config.scope), (by, scope));
+        }
     }
 }

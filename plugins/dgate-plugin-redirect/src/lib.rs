@@ -37,9 +37,13 @@ pub struct RedirectConfig {
     #[serde(default = "default_status")]
     #[schemars(extend("enum" = [301, 302, 303, 307, 308]))]
     pub status: u16,
-    /// Replaces placeholders such as `{request.uri}` in `location`.
-    #[serde(default)]
+    /// Replaces placeholders such as `{request.uri}` in `location`. Default true.
+    #[serde(default = "enabled")]
     pub placeholders: bool,
+}
+
+fn enabled() -> bool {
+    true
 }
 
 fn default_status() -> u16 {
@@ -52,7 +56,7 @@ impl RedirectConfig {
         Self {
             location: location.into(),
             status: default_status(),
-            placeholders: false,
+            placeholders: true,
         }
     }
 }

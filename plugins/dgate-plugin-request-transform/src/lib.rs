@@ -90,6 +90,7 @@ pub struct RequestTransformConfig {
     /// 1MiB.
     pub max_body: Size,
     /// Replaces placeholders such as `{client.ip}` in the values of headers and query parameters.
+    /// Default true.
     pub placeholders: bool,
 }
 
@@ -107,7 +108,7 @@ impl Default for RequestTransformConfig {
             query_string: None,
             offer_websocket: false,
             max_body: Size::mib(1),
-            placeholders: false,
+            placeholders: true,
         }
     }
 }

@@ -76,8 +76,8 @@ pub struct ResponseTransformConfig {
     /// responses when no route matches.
     pub errors: bool,
     /// Replaces placeholders such as `{client.ip}` in the values of headers, `replace_urls` and
-    /// `replace_text`.
-    pub placeholders: bool,
+    /// `replace_text`. By default, not in `replace_text`.
+    pub placeholders: Option<bool>,
     /// Changes only responses with these statuses.
     pub statuses: Vec<Statuses>,
     /// Changes only responses with these media types. Each may contain one `*` wildcard.
@@ -110,7 +110,7 @@ impl Default for ResponseTransformConfig {
             append: Values::default(),
             max_body: Size::mib(1),
             errors: false,
-            placeholders: false,
+            placeholders: None,
             statuses: Vec::new(),
             content_types: Vec::new(),
             from_files: None,
@@ -188,9 +188,11 @@ impl Plugin for ResponseTransform {
         transform_operations!(config.json).warn("json", setup);
         transform_operations!(config.json).check_written_fields(&config.set.json, setup);
         setup.declare("", Behavior::TransformsResponses);
+        let expands_headers = config.placeholders.unwrap_or(true);
+        let expands_text = config.placeholders == Some(true);
         let headers = transform_operations!(config.headers);
-        let headers = HeaderOperations::with_placeholders(headers, config.placeholders, setup)?;
-        let headers = headers.with_set(&config.set.headers, config.placeholders, setup)?;
+        let headers = HeaderOperations::with_placeholders(headers, expands_headers, setup)?;
+        let headers = headers.with_set(&config.set.headers, expands_headers, setup)?;
         let json = JsonOperations::new(transform_operations!(config.json))?;
         let json = json.with_set(&config.set.json)?;
         let body = BodyTransform::for_responses(json, config.max_body);
@@ -200,10 +202,9 @@ impl Plugin for ResponseTransform {
         }
         validate(&config)?;
         let urls = config.replace_urls.iter().enumerate();
-        let urls = urls.map(|(at, rule)| UrlRule::new(rule, at, config.placeholders, setup));
+        let urls = urls.map(|(at, rule)| UrlRule::new(rule, at, expands_headers, setup));
         let text_rules = config.replace_text.iter().enumerate();
-        let text_rules =
-            text_rules.map(|(at, rule)| TextRule::new(rule, at, config.placeholders, setup));
+        let text_rules = text_rules.map(|(at, rule)| TextRule::new(rule, at, expands_text, setup));
         let plugin = Self(Arc::new(Transforms {
             headers,
             overwritten_headers: overwritten_headers(&config),

@@ -418,3 +418,60 @@ fn check_names_affected_routes_without_a_setting() {
         "{output:?}"
     );
 }
+
+/// A route that relies on each default that release 4.0 has changed.
+fn route_with_defaults(name: &str) -> Value {
+    let budget = json!({"count": "tokens", "limit": 100, "limit_from": "plan"});
+    let plugins = json!([
+        {"name": "token-usage"},
+        {"name": "key-auth", "config": {"anonymous": "guest"}},
+        {"name": "rate-limit", "config": budget},
+        {"name": "mock", "config": {"headers": {"X-Ip": "{client.ip}"}}},
+    ]);
+    let route = route(name, json!({"max_body": "1GiB", "plugins": plugins}));
+    bundle(json!({"routes": [route], "consumers": [{"name": "guest"}]}))
+}
+
+async fn assert_defaults(gateway: &TestGateway, name: &str, is_older: bool) {
+    let route = read(gateway, &format!("route/default/{name}")).await;
+    let budget = &route["plugins"][2]["config"];
+    let reply = get(gateway.addr(), &format!("/{name}")).await;
+    let actual = json!([reply.header("x-ip"), budget["by"], budget["scope"]]);
+    let expected = if is_older {
+        json!(["{client.ip}", "client_ip", "node"])
+    } else {
+        json!(["127.0.0.1", null, null])
+    };
+    assert_eq!(actual, expected);
+}
+
+#[tokio::test]
+async fn older_data_keeps_its_defaults_until_it_is_edited() {
+    let (storage, revisions) = older_storage([route_with_defaults("r")]).await;
+    let gateway = storage.serve();
+    assert_defaults(&gateway, "r", true).await;
+    stop(gateway);
+    let gateway = storage.serve();
+    let migrated = read(&gateway, "revision").await["revision"].take();
+    assert_eq!(
+        gateway.apply(route_with_defaults("r")).await["revision"],
+        migrated
+    );
+    assert_defaults(&gateway, "r", true).await;
+
+    let mut edited = route_with_defaults("r");
+    edited["routes"][0]["tags"] = json!(["edited"]);
+    gateway.apply(edited).await;
+    assert_defaults(&gateway, "r", false).await;
+    send(&gateway, "POST", "rollback", json!({"to": revisions[0]})).await;
+    assert_defaults(&gateway, "r", true).await;
+
+    send(
+        &gateway,
+        "POST",
+        "apply?restore=true",
+        route_with_defaults("restored"),
+    )
+    .await;
+    assert_defaults(&gateway, "restored", true).await;
+}

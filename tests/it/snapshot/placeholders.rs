@@ -374,17 +374,50 @@ async fn expands_original_request_values_in_responses() {
 }
 
 #[tokio::test]
-async fn keeps_strings_literal_unless_enabled() {
+async fn expands_headers_queries_and_locations_by_default() {
+    let upstream = TestUpstream::echo();
+    let text = "{client.ip}";
+    let headers = json!({"X-Text": text});
+    let request = json!({"set": {"headers": headers, "query": {"a": text}}});
+    let mut bundle = proxy_to(upstream.url());
+    bundle["routes"] = json!([
+        {"name": "mock", "paths": ["/mock"], "plugins": [{"name": "mock", "config": {"headers": headers, "body": text}}]},
+        {"name": "old", "paths": ["/old/{name}"], "plugins": [{"name": "redirect", "config": {"location": "/new/{name}"}}]},
+        {"name": "up", "paths": ["/up"], "service": "svc", "plugins": [
+            {"name": "request-transform", "config": request},
+            {"name": "response-transform", "config": {"set": {"headers": headers}}},
+        ]},
+    ]);
+    let config = json!({"proxy": {"response_headers": {"X-Proxy": text}}});
+    let gateway = TestGateway::configured(bundle, config);
+    let mock = send_to_url(gateway.addr(), "/mock", "").await;
+    assert_eq!(mock.text(), text);
+    let redirect = send_to_url(gateway.addr(), "/old/a", "").await;
+    assert_eq!(redirect.header("location"), Some("/new/a"));
+    let response = send_to_url(gateway.addr(), "/up", "").await;
+    let received = upstream.requests().pop().unwrap();
+    assert_eq!(received.uri.query(), Some("a=127.0.0.1"));
+    let actual = [
+        mock.header("x-text"),
+        response.header("x-text"),
+        response.header("x-proxy"),
+        received.header("x-text"),
+    ];
+    assert_eq!(actual, [Some("127.0.0.1"); 4]);
+}
+
+#[tokio::test]
+async fn keeps_strings_literal_when_disabled() {
     let upstream = TestUpstream::echo();
     let text = r#"{client.ip} {name} {client.contry} {{client.ip}} {"a":{"b":{}}}"#;
-    let add = json!({"add": {"headers": {"X-Text": text}}});
+    let add = json!({"placeholders": false, "add": {"headers": {"X-Text": text}}});
     let mut bundle = proxy_to(upstream.url());
     bundle["routes"] = json!([
         {"name": "mock", "paths": ["/mock/{name}"], "plugins": [{"name": "mock", "config": {"body": text}}]},
         {"name": "up", "paths": ["/{name}"], "service": "svc",
          "plugins": [{"name": "request-transform", "config": add}, {"name": "response-transform", "config": add}]},
     ]);
-    let config = json!({"proxy": {"response_headers": {"X-Proxy": text}}});
+    let config = json!({"proxy": {"placeholders": false, "response_headers": {"X-Proxy": text}}});
     let gateway = TestGateway::configured(bundle, config);
     assert_eq!(
         send_to_url(gateway.addr(), "/mock/ann", "").await.text(),
@@ -434,7 +467,8 @@ async fn warns_about_placeholder_when_disabled() {
         ("/{id}", true),
         ("/{other}{}", false),
     ] {
-        for (name, config, _) in placeholder_locations(text) {
+        for (name, mut config, _) in placeholder_locations(text) {
+            config["placeholders"] = false.into();
             let route = json!({"paths": ["/{id}"], "plugins": [{"name": name, "config": config}]});
             let response = try_apply_routes(&gateway, &[route]).await;
             let warned = response.text().contains("set `placeholders: true`");

@@ -5,6 +5,7 @@
 //! noncharacters.
 
 use dgate_core::placeholder::{Escape, Template};
+use dgate_model::config::PluginUse;
 use serde_json::{Value, json};
 
 /// Marks the start of a variable name. The markers are written as `${` and `}`, whereas a literal
@@ -68,6 +69,11 @@ pub(super) fn escape_plugins(resource: &mut Value) -> bool {
                 );
                 needs_secret = true;
             }
+        }
+        // Without `placeholders: true`, the strings are literal.
+        let name = plugin["name"].as_str().unwrap_or_default().to_owned();
+        if let Some(config) = plugin.get_mut("config") {
+            PluginUse::pin_older_defaults(&name, config);
         }
     }
     needs_secret

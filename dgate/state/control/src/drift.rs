@@ -29,6 +29,14 @@ impl Drift {
         {
             fields.retain(|name| name != "request_handlers");
         }
+        // What the migration of older data has pinned is no drift either.
+        if let Some(fields) = fields.as_mut().filter(|fields| !fields.is_empty())
+            && let Some(actual) = actual
+            && let Some(pinned) = declared.with_older_defaults()
+        {
+            let differing = pinned.differing_fields(actual);
+            fields.retain(|name| differing.contains(name));
+        }
         if fields.as_ref().is_some_and(Vec::is_empty) {
             return None;
         }

@@ -25,7 +25,7 @@ impl FileResource {
         if let Some(stored) = current.get(&self.key) {
             spec.retain_omitted_sensitive(&stored.spec);
         }
-        current.retain_handler_order(&mut spec);
+        current.retain_migrated_settings(&mut spec);
         spec
     }
 }

@@ -5,6 +5,8 @@
 //! therefore gets `request_handlers: last` wherever the order makes a difference: once for the
 //! stored state, and again whenever a restore or a rollback brings older resources back. Until the
 //! stored state is migrated, `last` is its default.
+//!
+//! The same steps pin the other defaults that have changed (`Spec::pin_older_defaults`).
 
 use super::checks::check_module_sizes;
 use super::preload::without_documents;
@@ -51,7 +53,8 @@ impl Control {
         let keys = order_dependent(&state, &snapshot, |order| order.is_none());
         let change = ChangeSet {
             author: "dgate".to_owned(),
-            message: "keep the order of request handlers from before release 4.0".to_owned(),
+            message: "keep the order of request handlers and the defaults from before release 4.0"
+                .to_owned(),
             ..ChangeSet::default()
         };
         let options = Options {
@@ -80,6 +83,11 @@ impl Control {
         };
         if current.listed_order_since().is_none() {
             return Ok(Preloaded::default());
+        }
+        for op in &mut entry.change.ops {
+            if let Op::Put(spec, _) | Op::Restore(spec) = op {
+                spec.pin_older_defaults();
+            }
         }
         let planned = self.ledger.plan_on(&current, without_documents(entry))?;
         let next = planned.configuration().unwrap_or(&current);

@@ -162,7 +162,7 @@ impl Control {
             let needs_warning = match current.get(&item.key).filter(|stored| stored.revision > 0) {
                 Some(stored) if parts.fields || parts.sensitive => {
                     let mut declared = item.spec.clone();
-                    current.retain_handler_order(&mut declared);
+                    current.retain_migrated_settings(&mut declared);
                     stored.spec != declared
                 }
                 None if parts.fields && parts.sensitive => {

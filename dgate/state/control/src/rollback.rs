@@ -166,6 +166,12 @@ impl Control {
             {
                 after.default_to_handlers_last();
             }
+            if is_older
+                && !current.has_older_defaults()
+                && let Some(after) = &mut changed.after
+            {
+                after.pin_older_defaults();
+            }
             let has_same_owner = stored.is_none_or(|stored| stored.owner() == owner_after.name());
             let is_same =
                 has_same_owner && stored.map(|stored| &stored.spec) == changed.after.as_ref();

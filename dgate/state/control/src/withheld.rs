@@ -111,7 +111,9 @@ impl Control {
                     };
                     let found = orders.iter().find_map(|order| {
                         spec.set_request_handlers(*order);
-                        let mut digests = current.keys().versions(&spec);
+                        let pinned = spec.with_older_defaults();
+                        let forms = [&spec].into_iter().chain(&pinned);
+                        let mut digests = forms.flat_map(|form| current.keys().versions(form));
                         digests.find_map(|version| versions.get(&version))
                     });
                     matching_writes.extend(found.map(|rollout| (*item, *rollout)));

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Sets `request_handlers: last` on the live resources and in the rollouts' candidates, and makes
-/// `listed` the default. No route behaves differently, so the rollouts continue.
+/// `listed` the default. The other defaults that have changed are pinned too. No route behaves differently, so the rollouts continue.
 pub(super) fn plan(
     current: &State,
     mut entry: Entry,
@@ -28,15 +28,22 @@ pub(super) fn plan(
     }
     let keys = migration.keys.iter().map(|text| decode_key(text));
     let keys: BTreeSet<Key> = keys.collect::<Result<_, _>>().map_err(LedgerError::from)?;
-    for stored in keys.iter().filter_map(|key| current.get(key)) {
-        let mut spec = stored.spec.clone();
-        spec.default_to_handlers_last();
-        entry.change.ops.push(Op::Restore(Box::new(spec)));
+    let mut migrated_keys = Vec::new();
+    for (key, stored) in current.all() {
+        let mut migrated = stored.spec.with_older_defaults();
+        if keys.contains(key) {
+            let spec = migrated.get_or_insert_with(|| stored.spec.clone());
+            spec.default_to_handlers_last();
+        }
+        if let Some(spec) = migrated {
+            entry.change.ops.push(Op::Restore(Box::new(spec)));
+            migrated_keys.push(key);
+        }
     }
     let mut planned = plan::plan(current, entry, Deletions::Checked, has_documents)?;
     let next = planned.next_state.get_or_insert_with(|| current.clone());
     // The resources still show their last edit, and preconditions on its revision still hold.
-    for key in &keys {
+    for key in migrated_keys {
         if let Some(before) = current.get(key).filter(|stored| stored.revision > 0)
             && let Some(after) = next.get(key)
         {
@@ -50,8 +57,11 @@ pub(super) fn plan(
     next.set_listed_order_since(current.listed_order_since().or(Some(next.revision())));
     for rollout in current.active_rollouts() {
         let mut specs = rollout.candidate.0.to_vec();
-        for spec in specs.iter_mut().filter(|spec| keys.contains(&spec.key())) {
-            spec.default_to_handlers_last();
+        for spec in &mut specs {
+            spec.pin_older_defaults();
+            if keys.contains(&spec.key()) {
+                spec.default_to_handlers_last();
+            }
         }
         next.put_rollout(Rollout {
             candidate: Specs(specs.into()),

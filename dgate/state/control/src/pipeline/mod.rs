@@ -211,7 +211,7 @@ impl Attempt<'_> {
                 if let Some(stored) = current.get(&key) {
                     spec.retain_omitted_sensitive(&stored.spec);
                 }
-                current.retain_handler_order(&mut spec);
+                current.retain_migrated_settings(&mut spec);
                 let edit = edits.entry(key.namespace).or_default();
                 edit.puts.push((spec, pointer.clone()));
             } else {

@@ -36,7 +36,7 @@ impl Plan<'_> {
         let has_only_name = is_reference(spec);
         if !self.writes_namespace(&namespace.name) {
             let mut written = spec.clone();
-            self.current.retain_handler_order(&mut written);
+            self.current.retain_migrated_settings(&mut written);
             return has_only_name || stored.spec == written;
         }
         let Some(applying_owner) = self.options.owner.as_deref() else {

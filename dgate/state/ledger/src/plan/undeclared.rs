@@ -185,7 +185,7 @@ impl Plan<'_> {
     /// contents are kept.
     fn reset_default_namespace(&mut self, key: Key) {
         let mut empty = Stored::placeholder("default").spec;
-        self.current.retain_handler_order(&mut empty);
+        self.current.retain_migrated_settings(&mut empty);
         if self.next.put(empty, self.now) {
             self.changes.push(Change { op: "update", key });
         }

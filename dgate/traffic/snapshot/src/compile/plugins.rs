@@ -350,6 +350,13 @@ impl Compilation<'_> {
         if self.has_too_many_plugins(owner, uses.len()) {
             return Vec::new();
         }
+        let mut uses = Cow::Borrowed(uses);
+        if owner.is_some() && self.state.has_older_defaults() {
+            for usage in uses.to_mut() {
+                PluginUse::pin_older_defaults(&usage.name, &mut usage.config);
+            }
+        }
+        let uses = &*uses;
         let mut instances = Vec::with_capacity(uses.len());
         let mut setup = Cow::Borrowed(setup);
         for (index, declared) in uses.iter().enumerate() {

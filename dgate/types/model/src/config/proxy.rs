@@ -196,7 +196,7 @@ impl Default for ProxyConfig {
             drain_delay: None,
             shutdown_timeout: Self::SHUTDOWN_TIMEOUT,
             response_headers: BTreeMap::new(),
-            placeholders: false,
+            placeholders: true,
         }
     }
 }

@@ -36,6 +36,12 @@ impl Spec {
 }
 
 impl State {
+    /// Keeps what the migration of older data has added to a resource, if a new version omits it.
+    pub fn retain_migrated_settings(&self, spec: &mut Spec) {
+        self.retain_handler_order(spec);
+        self.retain_older_defaults(spec);
+    }
+
     /// Copies a stored `request_handlers: last` to a new version that omits the setting. A resource
     /// that a rollout creates has its stored version in the candidate.
     pub fn retain_handler_order(&self, spec: &mut Spec) {

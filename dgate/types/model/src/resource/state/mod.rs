@@ -6,6 +6,7 @@ mod canonical_json;
 mod handler_order;
 mod hash;
 mod keys;
+mod older_defaults;
 mod owner;
 mod rollouts;
 
