@@ -298,6 +298,7 @@ fn names_utf_16_without_a_byte_order_mark() {
     let route = json!({"name": "all", "paths": ["/**"], "plugins": [{"name": "basic-auth", "config": {"users_file": "users"}}, "mock"]});
     let config = json!({"version": 1, "resources": {"routes": [route]}});
     let dir = TestDir::new().file("users", &text);
-    let output = dir.file("dgate.yaml", &config.to_string()).run(&["check"]);
+    let dir = dir.file("dgate.yaml", &config.to_string());
+    let output = dir.run(&["check", "dgate.yaml"]);
     assert!(format!("{output:?}").contains("UTF-16"), "{output:?}");
 }

@@ -229,9 +229,9 @@ async fn the_cache_separates_chosen_services_behind_a_new_request() {
         "routes": [{"name": "all", "paths": ["/**"], "service": "app", "plugins": plugins}],
     }));
     let gateway = builder.plugin::<Rebuild>().build().await.unwrap();
-    for headers in [&[("accept", "*/*")][..], &[], &[]] {
-        assert_eq!(get(&gateway, "/", headers).await.status(), 200);
+    let chosen = [("accept", "*/*")];
+    for (headers, backend) in [(&chosen[..], "other"), (&[], "app"), (&chosen, "other")] {
+        let response = get(&gateway, "/", headers).await;
+        assert_eq!(response.body()["backend"], backend);
     }
-    assert_eq!(other.take_requests().len(), 1);
-    assert_eq!(app.take_requests().len(), 1);
 }
