@@ -43,7 +43,7 @@ async fn protects_every_spelling_of_path() {
     let (upstream, gateway) = start_proxy(
         "",
         json!([
-            {"name": "all", "paths": ["/**"]},
+            {"name": "all", "paths": ["/**"], "tags": ["opens:key"]},
             {"name": "user", "paths": ["/users/{id}"]},
             blocked_route("admin", "/admin/**"),
             blocked_route("key", "/users/root/key"),
@@ -227,4 +227,85 @@ async fn rejects_only_paths_that_could_escape_public_route_to_protected_catch_al
     ] {
         assert_eq!(forwarded_path(&gateway, target).await, target);
     }
+}
+
+#[tokio::test]
+async fn rejects_another_letter_case_of_a_protected_path() {
+    // The protected path, a request that differs from it only in case, and an unrelated one.
+    for (protected, other_case, unrelated) in [
+        ("/admin/**", "/Admin/users", "/About/Team"),
+        ("/admin/**", "/%41DMIN", "/Administrator"),
+        ("/admin/**", "/Admin%2Fusers", "/About%2FTeam"),
+        ("/admin/**", "/Admin;v=1/users", "/About;v=1"),
+        ("/admin/**", "/Admin/../x", "/About/../x"),
+        ("/Admin/**", "/admin/users", "/about"),
+        ("/api/{id}/keys", "/api/Ab/Keys", "/api/Ab/Name"),
+        ("/münchen/**", "/M%C3%9CNCHEN/x", "/K%C3%96LN"),
+        ("/Report-{id}.pdf", "/report-7.PDF", "/Report-7.txt"),
+        ("/{page:admin|staff}", "/Staff", "/Stuff"),
+        (r"/{*file:.+\.sql}", "/a/dump.SQL", "/a/dump.TXT"),
+        ("~^/admin/", "/ADMIN/x", "/ADMINS"),
+        ("~^/Admin/", "/admin/x", "/admins"),
+    ] {
+        let (_upstream, gateway) = start_proxy(
+            "",
+            json!([
+                {"name": "all", "paths": ["/**"], "tags": ["opens:*"]},
+                blocked_route("protected", protected),
+                blocked_route("other", "~^/other/"),
+            ]),
+        );
+        let status = forwarded_path(&gateway, other_case).await;
+        assert_eq!(status, 400, "{other_case}");
+        assert_eq!(forwarded_path(&gateway, unrelated).await, unrelated);
+    }
+}
+
+#[tokio::test]
+async fn letter_case_matters_only_if_a_stricter_route_would_win() {
+    let mut exact = blocked_route("slash", "/panel/");
+    exact["trailing_slash"] = "redirect".into();
+    let limit = json!({"name": "rate-limit", "config": {"limit": 100}});
+    let (_upstream, gateway) = start_proxy(
+        "",
+        json!([
+            {"name": "all", "paths": ["/**"], "tags": ["opens:*"]},
+            {"name": "limited", "paths": ["/shop/**"], "plugins": [limit]},
+            {"name": "public", "paths": ["/api/docs/**", "/Files/**", "/static/**"]},
+            blocked_route("api", "/api/**"),
+            blocked_route("draft", "/api/docs/draft/**"),
+            blocked_route("files", "/files/**"),
+            blocked_route("private", "/files/private/**"),
+            blocked_route("tenant", "/{tenant}/admin/**"),
+            exact,
+        ]),
+    );
+    for path in ["/Shop/x", "/api/docs/X", "/Files/x", "/static/Admin/x"] {
+        assert_eq!(forwarded_path(&gateway, path).await, path);
+    }
+    for (path, status) in [
+        ("/api/docs/Draft", 400),
+        ("/Files/private/x", 400),
+        ("/FILES/x", 400),
+        ("/Panel", 400),
+        // Both routes have the same check.
+        ("/files/Private", 403),
+    ] {
+        assert_eq!(forwarded_path(&gateway, path).await, status, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn letter_case_follows_changes_of_the_routes() {
+    let filler = (0..8).map(|n| json!({"name": format!("r{n}"), "paths": [format!("/r{n}")]}));
+    let mut routes = vec![json!({"name": "all", "paths": ["/**"]})];
+    routes.extend(filler);
+    let (_upstream, gateway) = start_proxy("", routes.into());
+    let mut admin = blocked_route("admin", "/Admin/**");
+    admin["service"] = "app".into();
+    gateway.apply(json!({"routes": [admin]})).await;
+    assert_eq!(forwarded_path(&gateway, "/admin").await, 400);
+    admin["plugins"] = json!([]);
+    gateway.apply(json!({"routes": [admin]})).await;
+    assert_eq!(forwarded_path(&gateway, "/admin").await, "/admin");
 }

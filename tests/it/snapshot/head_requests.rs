@@ -1,19 +1,24 @@
-//! Tests that a `GET` route serves `HEAD` requests that no other route accepts.
+//! Tests that a `GET` route serves `HEAD` requests.
 
 use super::RouteTable;
 use super::hosts::assert_routing;
 use serde_json::json;
 
 #[tokio::test]
-async fn falls_back_from_head_to_get_route() {
+async fn routes_head_like_get() {
     let get = json!({"paths": ["/a"], "methods": ["GET"]});
+    let exact = json!({"paths": ["/a"], "methods": ["GET"], "exact_methods": true});
     assert_routing(json!([
         [{"get": get, "post": {"paths": ["/form"], "methods": ["POST"]}}, {"HEAD /a": "get", "HEAD /form": 405, "HEAD /b": 404}],
-        // Any route that accepts `HEAD` wins over the fallback, even with a less specific path.
-        [{"get": get, "head": {"paths": ["/**"], "methods": ["HEAD"]}}, {"HEAD /a": "head"}],
-        [{"get": get, "all": "/**"}, {"HEAD /a": "all", "/a": "get"}],
+        [{"get": get, "all": "/**"}, {"HEAD /a": "get", "HEAD /b": "all"}],
+        [{"get": get, "read": {"paths": ["/**"], "methods": ["GET", "HEAD"]}}, {"HEAD /a": "get"}],
+        [{"get": get, "same": "/a"}, {"HEAD /a": "get", "POST /a": "same"}],
+        // A route for `HEAD` wins if the paths are equal.
+        [{"get": get, "head": {"paths": ["/a"], "methods": ["HEAD"]}}, {"HEAD /a": "head", "/a": "get"}],
+        [{"exact": exact, "all": "/**"}, {"HEAD /a": "all", "/a": "exact"}],
+        [{"exact": exact}, {"HEAD /a": 405}],
         [{"both": {"paths": ["/a"], "methods": ["GET", "HEAD"]}, "all": "/**"}, {"HEAD /a": "both"}],
-        // The fallback also works with hosts and regular expressions.
+        // It also works with hosts and regular expressions.
         [{"regex": {"hosts": ["a.test"], "paths": ["~^/a"], "methods": ["GET"]}}, {"HEAD a.test/a": "regex", "HEAD b.test/a": 404}],
     ]))
     .await;

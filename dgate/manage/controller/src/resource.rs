@@ -29,6 +29,9 @@ pub(crate) const SESSION_ZONE: &str = "session_zone";
 pub(crate) const PLUGIN_PATH_PRIORITY: &str = "plugin_path_priority";
 pub(crate) const INFLIGHT_ZONE: &str = "inflight_zone";
 
+/// The field that keeps a route for GET from matching HEAD.
+pub(crate) const EXACT_METHODS: &str = "exact_methods";
+
 /// The kinds that a controller writes.
 pub(crate) const KINDS: [Kind; 7] = [
     Kind::Secret,
@@ -45,11 +48,12 @@ pub(crate) const KINDS: [Kind; 7] = [
 const READABLE_LENGTH: usize = 51;
 const DIGEST_BYTES: usize = 6;
 
-const MATCH_FIELDS: [&str; 10] = [
+const MATCH_FIELDS: [&str; 11] = [
     "hosts",
     "paths",
     "ports",
     "methods",
+    EXACT_METHODS,
     "headers",
     "query",
     "query_string",

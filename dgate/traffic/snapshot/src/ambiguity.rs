@@ -6,6 +6,7 @@
 //! | the client sends | result | reason |
 //! | --- | --- | --- |
 //! | `/admin%2Fx`, `/admin;v=1/x`, `/x/..;/admin` | 400 | some servers read `/admin/x` or `/admin` |
+//! | `/Admin/x` | 400 | Express and ASP.NET ignore letter case |
 //! | `/admin/../x` | 400 | in S3 keys, dots are normal names |
 //! | `/a%2Fb`, `/a;v=1`, `/a/../b` | forwarded unchanged | the same route matches all interpretations |
 //!
@@ -13,12 +14,16 @@
 //! to a different route with plugins or modules that the selected route lacks.
 //!
 //! Most paths contain none of these sequences (see [`path::is_plain`]) and skip this check.
+//!
+//! Uppercase letters are common, so `check_letter_case` is narrower: the other route must have an
+//! access check that the selected route lacks. A namespace without access checks skips it.
 
 use super::CompiledRoute;
+use super::order::Checks;
 use super::router::Match;
 use super::table::{Lookup, Table};
 use dgate_core::{Error, ErrorKind};
-use dgate_model::resource::{Route, Service, Spec, Stored};
+use dgate_model::resource::{Route, Service, Spec, Stored, TrailingSlash};
 use dgate_pattern::interpretation::{self, SLASH};
 use dgate_pattern::path;
 use std::sync::Arc;
@@ -185,7 +190,130 @@ pub(super) fn check(
     Ok(dots)
 }
 
+/// Counts a namespace's routes with access checks, to decide which paths need [`check_letter_case`].
+#[derive(Clone, Copy, Default)]
+pub(super) struct CheckedRoutes {
+    all: isize,
+    /// The routes that a lowercase path may miss because of its case.
+    with_uppercase: isize,
+}
+
+impl CheckedRoutes {
+    pub(super) fn new<'r>(routes: impl Iterator<Item = &'r CompiledRoute>) -> Self {
+        let mut counts = Self::default();
+        for route in routes {
+            counts.update(None, Some(route));
+        }
+        counts
+    }
+
+    /// Replaces a version of a route.
+    pub(super) fn update(&mut self, old: Option<&CompiledRoute>, new: Option<&CompiledRoute>) {
+        for (route, change) in [(old, -1), (new, 1)] {
+            let Some(route) =
+                route.filter(|route| route.has_check_missing_from(&Checks::default()))
+            else {
+                continue;
+            };
+            self.all += change;
+            if route
+                .info
+                .paths
+                .iter()
+                .any(|text| path::may_have_uppercase(text))
+            {
+                self.with_uppercase += change;
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_empty(self) -> bool {
+        self.all == 0
+    }
+}
+
+/// Checks each interpretation of a path against the routes that it misses only by letter case.
+///
+/// # Errors
+/// Such a route would take precedence, and has an access check that the `selected` route lacks.
+#[inline(never)]
+pub(super) fn check_letter_case<'t>(
+    table: &'t Table,
+    raw_path: &str,
+    is_plain: bool,
+    lookup: &Lookup<'_>,
+    selected: &Match<'t, '_, Arc<CompiledRoute>>,
+) -> Result<(), Error> {
+    if table.checked_routes.with_uppercase == 0 && !path::may_have_uppercase(raw_path) {
+        return Ok(());
+    }
+    let route = table.redirect_target(selected.value());
+    let is_stricter =
+        |other: &Arc<CompiledRoute>| table.redirect_target(other).is_stricter_than(route);
+    let mut other = table.find_ignoring_case(lookup, lookup.path, Some(selected), &is_stricter);
+    if !is_plain {
+        let alternatives = interpretation::alternatives(lookup.path);
+        let paths = alternatives.map(|flags| interpretation::interpret(lookup.path, flags).path);
+        let literal = path::has_dot_segments(raw_path)
+            .then(|| interpretation::normalize_keeping_dots(raw_path));
+        // `check` judges the route that an interpretation matches as it is spelled.
+        other = other.or_else(|| {
+            paths.chain(literal).find_map(|path| {
+                let exact = table.find(lookup, &path).ok();
+                table.find_ignoring_case(lookup, &path, exact.as_ref(), &is_stricter)
+            })
+        });
+    }
+    let Some(other) = other else {
+        return Ok(());
+    };
+    let reason = format!(
+        "some servers ignore letter case, and the path then goes to route `{}` in namespace `{}`",
+        other.info.name, other.info.namespace
+    );
+    Err(ambiguous_path_error("check its letter case", reason))
+}
+
+impl Table {
+    /// Returns the route to which a `trailing_slash` redirect leads, or else `route` itself.
+    fn redirect_target<'t>(&'t self, route: &'t CompiledRoute) -> &'t CompiledRoute {
+        let is_redirect = route.redirect.is_none()
+            && route
+                .spec()
+                .is_some_and(|spec| spec.trailing_slash == TrailingSlash::Redirect);
+        if !is_redirect {
+            return route;
+        }
+        self.declared
+            .get(&*route.info.name)
+            .map_or(route, Arc::as_ref)
+    }
+}
+
 impl CompiledRoute {
+    /// The checks of a route that does not compile are unknown.
+    fn has_check_missing_from(&self, other: &Checks) -> bool {
+        let has_service = self.info.service.is_some();
+        self.is_unavailable
+            || self
+                .order
+                .checks()
+                .has_check_missing_from(other, has_service)
+    }
+
+    /// Returns whether this route has an access check that `other` lacks.
+    fn is_stricter_than(&self, other: &Self) -> bool {
+        // The variables of a module may name the role that it requires.
+        let has_other_variables = || {
+            let variables = self.spec().map(|spec| &spec.module_env);
+            variables.is_some_and(|variables| !variables.is_empty())
+                && variables != other.spec().map(|spec| &spec.module_env)
+                && self.has_check_missing_from(&Checks::default())
+        };
+        self.has_check_missing_from(other.order.checks()) || has_other_variables()
+    }
+
     fn is_no_stricter_than(&self, other: &Self) -> bool {
         if self.is_unavailable {
             return false;

@@ -98,7 +98,7 @@ use dgate_core::{Error, ErrorKind, Exchange, Pipeline, Request};
 use dgate_model::problem::Warning;
 use dgate_model::resource::TrailingSlash;
 use dgate_pattern::interpretation;
-use http::{HeaderName, HeaderValue, Method, Uri, header};
+use http::{HeaderName, HeaderValue, Uri, header};
 use order::PluginOrder;
 use router::Methods;
 use split::Split;
@@ -305,10 +305,6 @@ pub enum Resolved {
 
 /// The error for [`Resolved::MethodNotAllowed`].
 pub fn method_not_allowed_error(methods: &Methods) -> Error {
-    let mut methods = methods.clone();
-    if methods.contains(&Method::GET) {
-        methods.insert(Method::HEAD);
-    }
     let allow = methods.allow_header();
     let error = Error::new(ErrorKind::MethodNotAllowed)
         .with_detail(format!("this path takes {allow}"))
@@ -510,7 +506,11 @@ impl Site {
         let found = match self.table.preflight(&lookup) {
             Some(found) => found,
             None => match self.table.find(&lookup, lookup.path) {
-                Ok(found) => found,
+                Ok(found) if self.table.checked_routes.is_empty() => found,
+                Ok(found) => {
+                    ambiguity::check_letter_case(&self.table, raw_path, is_plain, &lookup, &found)?;
+                    found
+                }
                 Err(allow) if allow.is_empty() => return Ok((Resolved::NotFound, None)),
                 Err(allow) => return Ok((Resolved::MethodNotAllowed(allow), None)),
             },

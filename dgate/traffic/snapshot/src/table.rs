@@ -1,5 +1,6 @@
-//! A namespace's routing table, including the special rules for HEAD requests and CORS preflights.
+//! A namespace's routing table, including the special rules for CORS preflights.
 
+use super::ambiguity::CheckedRoutes;
 use super::consumers::ConsumerVersion;
 use super::route_index::RouteIndex;
 use super::router::{Conditions, HostRouter, Match, Methods};
@@ -21,6 +22,7 @@ pub(super) struct Table {
     /// The routes of the configuration, by name.
     pub(super) declared: SharedMap<Arc<str>, Arc<CompiledRoute>>,
     pub(super) index: RouteIndex,
+    pub(super) checked_routes: CheckedRoutes,
     /// The routes defined in code.
     pub(super) app_routes: Vec<Arc<CompiledRoute>>,
     /// The namespace and global exclusive plugins, which apply to errors when no route matches.
@@ -176,7 +178,8 @@ impl Table {
         path: &'p str,
     ) -> Result<RouteMatch<'t, 'p>, Methods> {
         let predicate = |conditions: Option<&Conditions>, _: &_| request.meets(conditions);
-        self.search(request.host, request.method, path, &predicate)
+        self.router
+            .search(request.host, request.method, path, &predicate)
     }
 
     /// Whether a route matches a request, even if another one takes precedence.
@@ -184,7 +187,8 @@ impl Table {
         let is_this_route = |conditions: Option<&Conditions>, other: &_| {
             Arc::ptr_eq(other, route) && request.meets(conditions)
         };
-        self.search(request.host, request.method, request.path, &is_this_route)
+        self.router
+            .search(request.host, request.method, request.path, &is_this_route)
             .is_ok()
     }
 
@@ -208,7 +212,8 @@ impl Table {
                 lookup.may_meet(conditions, certain)
                     && (route.handles_preflights() || lookup.meets(conditions))
             };
-            self.search(lookup.host, &method, lookup.path, &predicate)
+            self.router
+                .search(lookup.host, &method, lookup.path, &predicate)
                 .ok()
         };
         let found = search(true).or_else(|| search(false))?;
@@ -218,21 +223,19 @@ impl Table {
         Some(found)
     }
 
-    /// Searches the router. A HEAD request that no route accepts falls back to the GET route.
-    #[inline]
-    pub(super) fn search<'t, 'p>(
+    /// Finds a route that satisfies `predicate`, and that would take the request at `path` from
+    /// `selected` if letter case were ignored.
+    pub(super) fn find_ignoring_case<'t>(
         &'t self,
-        host: &str,
-        method: &Method,
-        path: &'p str,
-        predicate: &impl Fn(Option<&Conditions>, &Arc<CompiledRoute>) -> bool,
-    ) -> Result<RouteMatch<'t, 'p>, Methods> {
-        let found = self.router.search(host, method, path, predicate);
-        match &found {
-            Err(allow) if method == Method::HEAD && allow.contains(&Method::GET) => {
-                self.router.search(host, &Method::GET, path, predicate)
-            }
-            _ => found,
-        }
+        request: &Lookup<'_>,
+        path: &str,
+        selected: Option<&RouteMatch<'t, '_>>,
+        predicate: &dyn Fn(&Arc<CompiledRoute>) -> bool,
+    ) -> Option<&'t Arc<CompiledRoute>> {
+        let predicate = |conditions: Option<&Conditions>, route: &Arc<CompiledRoute>| {
+            predicate(route) && request.meets(conditions)
+        };
+        self.router
+            .search_ignoring_case(request.host, request.method, path, selected, &predicate)
     }
 }

@@ -86,6 +86,24 @@ pub fn decode(segment: &str) -> Cow<'_, str> {
     }
 }
 
+/// Returns a key that is equal for segments that differ only in letter case. `%C3%9C` (`Ü`) and
+/// `%C3%BC` (`ü`) have the same key.
+pub fn fold_case(segment: &str) -> Cow<'_, str> {
+    if !may_have_uppercase(segment) {
+        return Cow::Borrowed(segment);
+    }
+    // Converting to uppercase first makes `ı` equal to `i`, as in Java and .NET.
+    let upper = decode(segment).replace('İ', "I").to_uppercase();
+    Cow::Owned(upper.chars().flat_map(char::to_lowercase).collect())
+}
+
+/// Returns `false` if [`fold_case`] leaves the text unchanged.
+#[inline]
+pub fn may_have_uppercase(text: &str) -> bool {
+    text.bytes()
+        .any(|byte| byte.is_ascii_uppercase() || byte == b'%' || !byte.is_ascii())
+}
+
 /// Maps `part`, a slice of the normalized path `normal`, back to the original path `original`,
 /// which must not contain dot segments.
 pub fn as_sent<'s>(original: &'s str, normal: &str, part: &str) -> Option<&'s str> {

@@ -5,11 +5,12 @@
 //! cannot bypass `~^/admin/.*$`.
 
 use std::borrow::Cow;
+use std::sync::OnceLock;
 
 use regex::bytes::{Regex, RegexBuilder, RegexSet, RegexSetBuilder};
 
 use super::matcher::{PatternError, REGEX_SIZE, regex_error};
-use super::path::decode_escape;
+use super::path::{decode_escape, may_have_uppercase};
 
 /// A compiled regex. Equality compares the source.
 #[derive(Debug, Clone)]
@@ -18,6 +19,9 @@ pub struct PathRegex {
     /// The indexes of the capture groups that are parameters. If this is empty, the whole input is
     /// the parameter.
     groups: Vec<usize>,
+    may_have_uppercase: bool,
+    /// Compiled on first use, because only routes with access checks need it.
+    ignoring_case: OnceLock<Option<Box<Regex>>>,
 }
 
 impl PartialEq for PathRegex {
@@ -29,13 +33,22 @@ impl PartialEq for PathRegex {
 impl Eq for PathRegex {}
 
 impl PathRegex {
+    fn new(regex: Regex, groups: Vec<usize>) -> Self {
+        Self {
+            may_have_uppercase: may_have_uppercase(regex.as_str()),
+            regex,
+            groups,
+            ignoring_case: OnceLock::new(),
+        }
+    }
+
     /// Compiles a regex that may match anywhere in a path. Named groups become parameters. `column`
     /// is the regex's position in the pattern, for errors.
     pub(super) fn unanchored(text: &str, column: usize) -> Result<Self, PatternError> {
         let regex = compile(&source(text, column)?, column)?;
         let names = regex.capture_names().enumerate();
         let groups = names.filter_map(|(at, name)| name.map(|_| at)).collect();
-        Ok(Self { regex, groups })
+        Ok(Self::new(regex, groups))
     }
 
     /// Compiles a regex for a whole segment or the rest of a path. Parameters lie between the
@@ -67,7 +80,7 @@ impl PathRegex {
         let names = regex.capture_names().enumerate();
         let groups = names.filter(|(_, name)| name.is_some_and(|name| name.starts_with("dgate_")));
         let groups = groups.map(|(at, _)| at).collect();
-        Ok(Self { regex, groups })
+        Ok(Self::new(regex, groups))
     }
 
     /// Compiles several regexes into one automaton. Returns `None` if it would be too large.
@@ -95,6 +108,25 @@ impl PathRegex {
 
     pub fn is_match(&self, subject: &RegexInput<'_>) -> bool {
         self.regex.is_match(&subject.bytes)
+    }
+
+    /// Returns `false` if matching a lowercase path is the same as ignoring case.
+    pub fn may_have_uppercase(&self) -> bool {
+        self.may_have_uppercase
+    }
+
+    /// Like [`Self::is_match`], but ignores the case of ASCII letters.
+    pub fn is_match_ignoring_case(&self, subject: &RegexInput<'_>) -> bool {
+        if self.is_match(subject) {
+            return true;
+        }
+        let regex = self.ignoring_case.get_or_init(|| {
+            let source = format!("(?i){}", self.as_str());
+            compile(&source, 0).ok().map(Box::new)
+        });
+        regex
+            .as_ref()
+            .is_some_and(|regex| regex.is_match(&subject.bytes))
     }
 
     /// Returns the parameter values, still percent-encoded. A group that did not participate in the

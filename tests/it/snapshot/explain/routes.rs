@@ -193,7 +193,7 @@ async fn notes_get_route_that_serves_head() {
     let gateway = TestGateway::start(with_routes(json!([route])));
     let report = explain(&gateway, json!({"method": "HEAD", "url": "/api/orders/7"})).await;
     assert_eq!(report["route"]["name"], "orders");
-    assert_note(&report, "the GET route");
+    assert_note(&report, "because it lists GET");
 }
 
 #[tokio::test]

@@ -398,6 +398,7 @@ impl<'a> RouteVersion<'a> {
             && old.paths == new.paths
             && old.trailing_slash == new.trailing_slash
             && old.methods == new.methods
+            && old.exact_methods == new.exact_methods
             && old.headers == new.headers
             && old.query == new.query
             && old.query_string == new.query_string

@@ -101,7 +101,10 @@ impl Probe {
         let is_route =
             |_: Option<&Conditions>, other: &Arc<CompiledRoute>| std::ptr::eq(route, &**other);
         let mut parameters = Vec::new();
-        if let Ok(found) = table.search(&self.host, &self.method, &self.path, &is_route) {
+        if let Ok(found) = table
+            .router
+            .search(&self.host, &self.method, &self.path, &is_route)
+        {
             for (name, value) in found.params() {
                 parameters.push((name.to_owned(), value.to_owned()));
             }
@@ -115,7 +118,9 @@ impl Probe {
         predicate: &dyn Fn(Option<&Conditions>, &Arc<CompiledRoute>) -> bool,
     ) -> Option<&'t CompiledRoute> {
         let path = dgate_pattern::path::normalize(&self.path);
-        let found = table.search(&self.host, &self.method, &path, &predicate);
+        let found = table
+            .router
+            .search(&self.host, &self.method, &path, &predicate);
         Some(found.ok()?.value())
     }
 }

@@ -18,6 +18,7 @@ pub struct Matching {
     pub hosts: Vec<DomainPattern>,
     pub(super) paths: Vec<Pattern>,
     pub methods: Methods,
+    has_exact_methods: bool,
     matchers: Matchers,
     query_string: Option<Matcher>,
     pub audience: Arc<Audience>,
@@ -32,6 +33,7 @@ impl Matching {
             hosts: Vec::new(),
             paths: vec![path],
             methods: Methods::all(),
+            has_exact_methods: false,
             matchers: Matchers::default(),
             query_string: None,
             audience: Arc::default(),
@@ -63,6 +65,10 @@ impl Matching {
         name: &str,
         route: &Arc<CompiledRoute>,
     ) -> Vec<ScopedEntry<Arc<CompiledRoute>>> {
+        let mut methods = self.methods.clone();
+        if !self.has_exact_methods {
+            methods = methods.with_implied_head();
+        }
         let declared = self.paths.iter().map(|pattern| (pattern.clone(), route));
         let slash_variants = self
             .slash_variants()
@@ -73,7 +79,7 @@ impl Matching {
                 name: name.to_owned(),
                 pattern,
                 priority: self.priority,
-                methods: self.methods.clone(),
+                methods: methods.clone(),
                 matchers: self.matchers.clone(),
                 query_string: self.query_string.clone(),
                 value: route.clone(),
@@ -177,6 +183,7 @@ impl Compilation<'_> {
             hosts,
             paths,
             methods,
+            has_exact_methods: spec.exact_methods,
             matchers,
             query_string,
             audience: Arc::new(audience),

@@ -1,6 +1,7 @@
 //! Builds each namespace's routing table, incrementally where possible.
 
 use super::super::Table;
+use super::super::ambiguity::CheckedRoutes;
 use super::super::order::PluginOrder;
 use super::super::router::HostRouter;
 use super::plugin_paths::PluginPaths;
@@ -119,7 +120,12 @@ impl Compilation<'_> {
         let mut index = previous
             .map(|table| table.index.clone())
             .unwrap_or_default();
+        let mut checked_routes = previous.map_or_else(
+            || CheckedRoutes::new(app_routes.iter().map(|(_, route)| &**route)),
+            |table| table.checked_routes,
+        );
         for (name, old, new) in changed {
+            checked_routes.update(old.map(|old| &*old.route), new.map(|new| &*new.route));
             index.update(old.map(|old| &*old.route), new.map(|new| &*new.route));
             match new {
                 Some(new) => declared.insert(name.clone(), new.route.clone()),
@@ -172,6 +178,7 @@ impl Compilation<'_> {
             router,
             declared,
             index,
+            checked_routes,
             app_routes: app_routes.collect(),
             exclusive_plugins,
             outer,

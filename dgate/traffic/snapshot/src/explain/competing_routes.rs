@@ -1,7 +1,7 @@
 //! Explains route selection: reports the chosen route, and why other matching or nearly matching
 //! routes were not chosen.
 
-use super::super::router::{Audience, Candidate, Methods, Pattern, port_list};
+use super::super::router::{Audience, Candidate, Pattern, port_list};
 use super::super::table::Table;
 use super::super::{CompiledRoute, Snapshot};
 use super::{similar, source_from_tags};
@@ -229,7 +229,7 @@ impl<'a> CompetingRoutes<'a> {
             self.method == Method::HEAD && !w.methods.contains(&Method::HEAD)
         };
         if self.winner.as_ref().is_some_and(is_head) {
-            let note = "no matching route accepts HEAD, so the GET route handles the request";
+            let note = "the route accepts HEAD, because it lists GET";
             report.notes.push(note.to_owned());
         }
         let rank = |(mismatches, route): &(usize, OtherRoute)| {
@@ -294,7 +294,7 @@ impl<'a> CompetingRoutes<'a> {
             let detail = format!("it is only for {}", format_hosts(entry.value, pattern));
             mismatches.push((Reason::Host, detail));
         }
-        if !self.accepts_method(entry.methods) {
+        if !entry.methods.accepts(&self.method) {
             let detail = format!("it accepts only {}", entry.methods.allow_header());
             mismatches.push((Reason::Method, detail));
         }
@@ -358,12 +358,6 @@ impl<'a> CompetingRoutes<'a> {
             mismatches.push((Reason::Client, detail));
         }
         mismatches
-    }
-
-    fn accepts_method(&self, methods: &Methods) -> bool {
-        let accepts_head = |winner: &RouteCandidate<'_>| winner.methods.contains(&Method::HEAD);
-        let as_get = self.method == Method::HEAD && !self.winner.as_ref().is_some_and(accepts_head);
-        methods.contains(&self.method) || as_get && methods.contains(&Method::GET)
     }
 
     fn meets(&self, matchers: &Matchers) -> bool {
@@ -459,6 +453,9 @@ fn explain_lower_precedence(loser: &RouteCandidate<'_>, winner: &RouteCandidate<
         }
         _ if loser.methods.is_all() && !winner.methods.is_all() => {
             format!("route `{name}` lists its methods explicitly")
+        }
+        _ if winner.methods.has_separate_head() && !loser.methods.has_separate_head() => {
+            format!("route `{name}` lists HEAD")
         }
         _ if path.contains("{*") && loser.path.ends_with("**") => {
             format!("`{path}` is more specific")

@@ -165,6 +165,18 @@ impl Check {
             .is_some_and(|(anonymous_consumer, rule)| !rule.allows(&anonymous_consumer.groups))
     }
 
+    /// Returns whether the check may keep a client from the route's content. A request handler on a
+    /// route without a service is that content.
+    fn may_reject(&self, has_service: bool) -> bool {
+        let declared = self.declared.as_ref();
+        match self.restriction {
+            _ if self.controls_access => true,
+            Restriction::None => declared.is_some_and(|all| all.role.address_rule.is_some()),
+            Restriction::Module => has_service,
+            _ => true,
+        }
+    }
+
     /// Returns whether this check rejects every client that `other` rejects.
     fn is_as_strict_as(&self, other: &Self) -> bool {
         if let Some(this) = self.group_rule()
@@ -292,6 +304,13 @@ impl Checks {
             Restriction::AnonymousGroups(anonymous_consumer)
             | Restriction::AnonymousRoutes(anonymous_consumer) => Some(anonymous_consumer.as_str()),
             _ => None,
+        })
+    }
+
+    /// Returns whether a check may reject requests, and `other` has no equally strict counterpart.
+    pub(crate) fn has_check_missing_from(&self, other: &Self, has_service: bool) -> bool {
+        self.iter().any(|check| {
+            check.may_reject(has_service) && !other.iter().any(|other| other.is_as_strict_as(check))
         })
     }
 

@@ -12,6 +12,7 @@ use dgate_core::internal::buckets::Buckets;
 use http::Method;
 use smallvec::SmallVec;
 
+use super::ignoring_case::SearchIgnoringCase;
 use super::trie::{Edit, Route, Trie};
 use super::{Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Match, Methods, Pattern, hash};
 use dgate_pattern::host::{DomainPattern, Kind, normalize_host};
@@ -219,6 +220,27 @@ impl<T> HostRouter<T> {
             }
         }
         best.ok_or(allow)
+    }
+
+    /// Returns the route that satisfies `predicate` and would take precedence over `selected`, the
+    /// result of [`Self::search`], if letter case were ignored.
+    pub(crate) fn search_ignoring_case<'r>(
+        &'r self,
+        host: &str,
+        method: &Method,
+        path: &str,
+        selected: Option<&Match<'r, '_, T>>,
+        predicate: &dyn Fn(Option<&Conditions>, &T) -> bool,
+    ) -> Option<&'r T> {
+        let predicate = |route: &Route<T>| {
+            route.methods.accepts(method) && predicate(route.conditions.as_deref(), &route.value)
+        };
+        let mut search = SearchIgnoringCase::new(selected.map(|found| found.route), &predicate);
+        for host in self.matching(&normalize_host(host)) {
+            search.search(&host.trie, path);
+        }
+        search.search(&self.any_host, path);
+        search.finish()
     }
 
     /// The patterns that match a host, in the order of precedence.

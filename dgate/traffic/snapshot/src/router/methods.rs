@@ -25,6 +25,8 @@ pub struct Methods {
     all: bool,
     /// Bit *n* represents `STANDARD[n]`.
     standard: u16,
+    /// The bits of the methods that a route accepts although it does not list them.
+    implied: u16,
     /// Sorted, without standard methods.
     others: Vec<Method>,
 }
@@ -58,6 +60,25 @@ impl Methods {
             }
     }
 
+    /// Makes a route that lists `GET` accept `HEAD` too (RFC 9110 §9.3.2).
+    pub(crate) fn with_implied_head(mut self) -> Self {
+        if self.contains(&Method::GET) {
+            self.implied = bit(&Method::HEAD);
+        }
+        self
+    }
+
+    /// Whether the set contains or implies a method.
+    #[inline]
+    pub(crate) fn accepts(&self, method: &Method) -> bool {
+        self.contains(method) || self.implied & bit(method) != 0
+    }
+
+    /// Whether the set lists `HEAD` without `GET`.
+    pub(crate) fn has_separate_head(&self) -> bool {
+        self.contains(&Method::HEAD) && !self.contains(&Method::GET)
+    }
+
     /// Adds a method.
     pub fn insert(&mut self, method: Method) {
         match bit(&method) {
@@ -76,7 +97,7 @@ impl Methods {
     /// Adds the methods of another set.
     pub fn extend_from(&mut self, other: &Self) {
         self.all |= other.all;
-        self.standard |= other.standard;
+        self.standard |= other.standard | other.implied;
         for method in &other.others {
             self.insert(method.clone());
         }

@@ -7,7 +7,8 @@
 //! 2. The kind of path: literal paths, then `~regex` (longest first), then all others.
 //! 3. Segment by segment: `users`, `{a}-{b}` (most literal characters first), `{id:regex}`, `{id}`,
 //!    `*`, `{*rest:regex}`, `{*rest}`, `**`.
-//! 4. For equal paths: more conditions, explicit methods, `{*rest}` before `**`, then the name.
+//! 4. For equal paths: more conditions, explicit methods (`HEAD` before `GET`), `{*rest}` before
+//!    `**`, then the name.
 //!
 //! Repeated slashes count as one, except in the rest of a path, which is kept as sent.
 //!
@@ -24,6 +25,7 @@
 mod candidates;
 mod conditions;
 mod hosts;
+mod ignoring_case;
 mod methods;
 mod near;
 mod search;

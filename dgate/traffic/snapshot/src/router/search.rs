@@ -206,7 +206,7 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         if !(self.predicate)(route) {
             return false;
         }
-        let accepts = route.methods.contains(self.method);
+        let accepts = route.methods.accepts(self.method);
         if !accepts {
             self.allow.extend_from(&route.methods);
         }
@@ -224,7 +224,7 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
 
 /// The next segment, and the path after the slash that follows it.
 #[inline]
-fn split_segment(path: &str) -> (&str, Option<&str>) {
+pub(super) fn split_segment(path: &str) -> (&str, Option<&str>) {
     let path = trim_leading_slashes(path);
     // Segments are too short to benefit from the vectorized search in `str::find`.
     match path.bytes().position(|byte| byte == b'/') {
@@ -234,7 +234,7 @@ fn split_segment(path: &str) -> (&str, Option<&str>) {
 }
 
 #[inline]
-fn trim_leading_slashes(mut path: &str) -> &str {
+pub(super) fn trim_leading_slashes(mut path: &str) -> &str {
     while let Some(remaining) = path.strip_prefix('/') {
         path = remaining;
     }

@@ -8,8 +8,10 @@ use std::sync::{Arc, LazyLock};
 
 use dgate_core::internal::buckets::Buckets;
 use regex::bytes::RegexSet;
+use smallvec::SmallVec;
 
 use super::{Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Methods, Pattern, hash};
+use dgate_pattern::path::fold_case;
 use dgate_pattern::path_regex::PathRegex;
 use dgate_pattern::route::{MixedSegment, Rest, Segment};
 
@@ -28,12 +30,17 @@ pub(super) struct Trie<T> {
 /// Routes sorted by precedence.
 type Routes<T> = Box<[Arc<Route<T>>]>;
 
+/// The nodes whose paths differ only in letter case.
+pub(super) type Nodes<'r, T> = SmallVec<[&'r Node<T>; 2]>;
+
 /// The possible continuations of a path, in the order in which they are checked.
 #[derive(Debug, Clone)]
 pub(super) struct Node<T> {
     /// The static segment that leads here.
     literal: Box<str>,
     statics: Buckets<Arc<Self>>,
+    /// The literals in `statics` that [`fold_case`] changes, grouped by the hash of its result.
+    spellings: Buckets<Arc<[Box<str>]>>,
     pub(super) mixed: Box<[(MixedSegment, Arc<Self>)]>,
     pub(super) parameter: Option<Arc<Self>>,
     pub(super) star: Option<Arc<Self>>,
@@ -179,6 +186,7 @@ impl<T> Node<T> {
         Self {
             literal: literal.into(),
             statics: Buckets::default(),
+            spellings: Buckets::default(),
             mixed: Box::default(),
             parameter: None,
             star: None,
@@ -196,6 +204,40 @@ impl<T> Node<T> {
         }
         self.statics
             .find(hash(segment), |child| *child.literal == *segment)
+    }
+
+    /// Appends the children for a static segment in any letter case, beginning with the exact one.
+    /// `folded` is the result of [`fold_case`].
+    pub(super) fn add_children_ignoring_case<'r>(
+        &'r self,
+        segment: &str,
+        folded: &str,
+        children: &mut Nodes<'r, T>,
+    ) {
+        children.extend(self.child(segment).map(Arc::as_ref));
+        let spellings = self.spellings.find(hash(folded), |_| true);
+        let spellings = spellings.into_iter().flat_map(|all| all.iter());
+        for other in spellings.map(|other| &**other).chain([folded]) {
+            if other != segment {
+                children.extend(self.child(other).map(Arc::as_ref));
+            }
+        }
+    }
+
+    /// Updates `spellings` after the child for `literal` has changed.
+    fn update_spellings(&mut self, literal: &str) {
+        let folded = fold_case(literal);
+        if folded == literal {
+            return;
+        }
+        let key = hash(&folded);
+        let known = self.spellings.find(key, |_| true);
+        let mut all = known.map_or_else(Vec::new, |all| all.to_vec());
+        all.retain(|other| **other != *literal);
+        all.extend(self.child(literal).map(|_| Box::from(literal)));
+        all.sort_unstable();
+        let all = (!all.is_empty()).then(|| Arc::from(all));
+        self.spellings.set(key, |_| true, all);
     }
 
     /// Whether a path can continue only with a static segment.
@@ -286,6 +328,7 @@ impl<T: Clone> Node<T> {
                 |existing| *existing.literal == *literal,
                 child,
             );
+            self.update_spellings(literal);
         }
         let mut children = std::mem::take(&mut self.mixed).into_vec();
         for (segment, edits) in mixed {
@@ -419,6 +462,7 @@ impl<T> Route<T> {
                 route.regex.as_ref().map(|regex| regex.as_str().len()),
                 route.conditions().count(),
                 !route.methods.is_all(),
+                route.methods.has_separate_head(),
             ));
             (descending, route.rest, route.has_repeated_slashes)
         };

@@ -39,9 +39,12 @@ pub struct Route {
     /// `strict`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trailing_slash: TrailingSlash,
-    /// HTTP methods that the route matches. Default: all.
+    /// HTTP methods that the route matches. `GET` includes `HEAD`. Default: all.
     #[serde(default, skip_serializing_if = "is_default")]
     pub methods: Vec<String>,
+    /// Matches `HEAD` only if `methods` lists it, as in Gateway API and Kong.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub exact_methods: bool,
     /// Required headers: an exact value or `/regex/`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub headers: BTreeMap<String, String>,

@@ -86,6 +86,22 @@ impl MixedSegment {
         matched
     }
 
+    /// Returns whether a segment matches if letter case is ignored.
+    pub fn is_match_ignoring_case(&self, segment: &str) -> bool {
+        if let Some(regex) = &self.regex {
+            return regex.is_match_ignoring_case(&RegexInput::new(segment));
+        }
+        let literals = self.literals.iter();
+        let folded = Self {
+            literals: literals
+                .map(|text| path::fold_case(text).into_owned())
+                .collect(),
+            regex: None,
+            regex_parameter_count: 0,
+        };
+        folded.capture(&path::fold_case(segment), &mut SmallVec::new())
+    }
+
     fn try_capture<'p>(&self, segment: &'p str, values: &mut SmallVec<[&'p str; 4]>) -> Option<()> {
         if let Some(regex) = &self.regex {
             let subject = RegexInput::new(segment);

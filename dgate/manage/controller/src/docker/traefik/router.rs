@@ -15,7 +15,7 @@ use super::rewrite::{MODULE, Step};
 use super::rule;
 use crate::docker::application::Translation;
 use crate::resource::{
-    Resource, ResourceKey, fixed_status, literal, module_plugin, plugin, strings_mut,
+    EXACT_METHODS, Resource, ResourceKey, fixed_status, literal, module_plugin, plugin, strings_mut,
 };
 use dgate_model::resource::Kind;
 use serde_json::{Value, json};
@@ -208,8 +208,7 @@ impl<'r> Router<'r> {
                 self.definitions.budget.check()?;
             }
             if !alternative.methods.is_empty() {
-                // Without a fallback route, the gateway would respond to other methods with 405 and
-                // treat HEAD as GET.
+                // Without a fallback route, the gateway would respond to other methods with 405.
                 let others = Alternative {
                     methods: Vec::new(),
                     ..alternative.clone()
@@ -445,6 +444,10 @@ impl<'r> Router<'r> {
                 identity[name] = condition.clone();
                 fields[name] = condition;
             }
+        }
+        let lists = |method: &str| alternative.methods.iter().any(|listed| listed == method);
+        if lists("GET") && !lists("HEAD") {
+            fields[EXACT_METHODS] = true.into();
         }
         let application = self.definitions.application;
         let key = application.key(Kind::Route, self.name, &identity);

@@ -74,6 +74,13 @@ async fn an_unmatched_method_falls_through_to_broader_routes_or_404() {
 }
 
 #[tokio::test]
+async fn a_match_for_get_excludes_head() {
+    let mut fixture = Fixture::new().await;
+    fixture.route("web", &list(&[rule("a", "{method: GET}", "")]));
+    fixture.expect(&[("/", "a"), ("HEAD /", "404")]).await;
+}
+
+#[tokio::test]
 async fn a_new_route_changes_no_other() {
     let mut fixture = Fixture::new().await;
     fixture.route(

@@ -14,7 +14,7 @@ use super::view::StoreView;
 use crate::kubernetes::objects::{Object, ObjectKey, Spec};
 use crate::kubernetes::store::{Store, Topic};
 use crate::resource::{
-    PLUGIN_PATH_PRIORITY, Resource, ResourceKey, SourceId, fingerprint, input_tag,
+    EXACT_METHODS, PLUGIN_PATH_PRIORITY, Resource, ResourceKey, SourceId, fingerprint, input_tag,
 };
 use dgate_model::resource::Kind;
 use dgate_model::tls::{ServerCertificate, TlsError};
@@ -388,6 +388,9 @@ impl<'s> TranslationBuilder<'s> {
             handler
         };
         handler.write_to(&mut fields);
+        if matcher.conditions.method.as_deref() == Some("GET") {
+            fields[EXACT_METHODS] = true.into();
+        }
         if !handler.filters.is_empty() {
             fields[PLUGIN_PATH_PRIORITY] = highest_priority(matcher.host.rank).into();
         }

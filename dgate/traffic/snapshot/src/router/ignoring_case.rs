@@ -1,0 +1,139 @@
+//! Looks up a request as a router that ignores letter case would, such as that of Express. This
+//! only detects [ambiguous paths](crate::ambiguity), and never selects a request's route.
+//!
+//! The order of precedence is that of `search`. Nodes whose paths differ only in case are visited
+//! together, so `/api/admin/**` precedes `/Api/**`. Among equal patterns, the exact spelling wins.
+
+use super::search::{split_segment, trim_leading_slashes};
+use super::trie::{Node, Nodes, Route, Trie};
+use dgate_pattern::path::fold_case;
+use dgate_pattern::path_regex::RegexInput;
+use dgate_pattern::route::Rest;
+use std::sync::Arc;
+
+/// The state of one lookup, which spans the tries of all matching hosts.
+pub(super) struct SearchIgnoringCase<'r, 's, T> {
+    /// The route that the path matches as it is spelled. It need not satisfy `predicate`.
+    selected: Option<&'r Route<T>>,
+    predicate: &'s dyn Fn(&Route<T>) -> bool,
+    /// The best route so far.
+    found: Option<&'r Route<T>>,
+}
+
+impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
+    pub(super) fn new(
+        selected: Option<&'r Route<T>>,
+        predicate: &'s dyn Fn(&Route<T>) -> bool,
+    ) -> Self {
+        Self {
+            selected,
+            predicate,
+            found: None,
+        }
+    }
+
+    /// Returns the value of the best route, unless that is the selected one.
+    pub(super) fn finish(self) -> Option<&'r T> {
+        let other = self.found.filter(|route| !self.is_selected(route))?;
+        Some(&other.value)
+    }
+
+    /// Searches the next trie in the order of precedence.
+    pub(super) fn search(&mut self, trie: &'r Trie<T>, path: &str) {
+        let earlier_priority = self.priority();
+        self.walk(&[&trie.root], path.strip_prefix('/'));
+        if trie.regex_routes.is_empty() {
+            return;
+        }
+        // A regex wins a tie, except against a literal path or a more specific host.
+        let to_beat = self.found.map(|route| {
+            let wins_ties = route.is_fixed || Some(route.priority) == earlier_priority;
+            (route.priority, wins_ties)
+        });
+        let subject = RegexInput::new(path);
+        let lowercase = subject.bytes.to_ascii_lowercase();
+        let matches = trie.set.as_ref().map(|set| set.matches(&lowercase));
+        for (at, route) in trie.regex_routes.iter().enumerate() {
+            if to_beat > Some((route.priority, false)) {
+                return;
+            }
+            let Some(regex) = &route.regex else { continue };
+            let may_match =
+                regex.may_have_uppercase() || matches.as_ref().is_none_or(|all| all.matched(at));
+            if self.is_selected(route)
+                || may_match && (self.predicate)(route) && regex.is_match_ignoring_case(&subject)
+            {
+                self.found = Some(route);
+                return;
+            }
+        }
+    }
+
+    fn walk(&mut self, nodes: &[&'r Node<T>], remaining: Option<&str>) {
+        if nodes.iter().all(|node| node.priority <= self.priority()) {
+            return;
+        }
+        if let Some(path) = remaining {
+            self.walk_children(nodes, path);
+        } else {
+            for node in nodes {
+                self.try_routes(&node.terminal_routes, "");
+            }
+        }
+        let tail = trim_leading_slashes(remaining.unwrap_or_default());
+        for node in nodes {
+            self.try_routes(&node.catch_all_routes, tail);
+        }
+    }
+
+    fn walk_children(&mut self, nodes: &[&'r Node<T>], path: &str) {
+        let (segment, remaining) = split_segment(path);
+        let folded = fold_case(segment);
+        let mut statics = Nodes::new();
+        for node in nodes {
+            node.add_children_ignoring_case(segment, &folded, &mut statics);
+        }
+        self.walk(&statics, remaining);
+        if segment.is_empty() {
+            return;
+        }
+        for (mixed, child) in nodes.iter().flat_map(|node| &node.mixed) {
+            if mixed.is_match_ignoring_case(segment) {
+                self.walk(&[&**child], remaining);
+            }
+        }
+        let parameters = nodes.iter().filter_map(|node| node.parameter.as_deref());
+        self.walk(&parameters.collect::<Nodes<'r, T>>(), remaining);
+        let stars = nodes.iter().filter_map(|node| node.star.as_deref());
+        self.walk(&stars.collect::<Nodes<'r, T>>(), remaining);
+    }
+
+    /// Selects the first matching route that outranks the current result.
+    fn try_routes(&mut self, routes: &'r [Arc<Route<T>>], tail: &str) {
+        for route in routes {
+            if Some(route.priority) <= self.priority() {
+                return;
+            }
+            let matches = || {
+                let regex = route.regex.as_ref();
+                (route.rest != Some(Rest::Named) || !tail.is_empty())
+                    && (self.predicate)(route)
+                    && regex
+                        .is_none_or(|regex| regex.is_match_ignoring_case(&RegexInput::new(tail)))
+            };
+            if self.is_selected(route) || matches() {
+                self.found = Some(route);
+                return;
+            }
+        }
+    }
+
+    fn is_selected(&self, route: &Route<T>) -> bool {
+        self.selected
+            .is_some_and(|selected| std::ptr::eq(selected, route))
+    }
+
+    fn priority(&self) -> Option<i32> {
+        self.found.map(|route| route.priority)
+    }
+}
