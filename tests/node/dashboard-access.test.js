@@ -11,6 +11,8 @@ const ADMIN = { name: "admin", paths: ["/admin/**"], service: "app", plugins: ["
 const API = { name: "api", paths: ["/api"], service: "app", plugins: ["key-auth"] };
 
 const apply = (routes) => (gateway) => gateway.api("POST", "apply", { services: [APP], routes });
+/** New input cannot create a bypass, but a backup can contain one. */
+const restore = (routes) => (gateway) => gateway.api("POST", "apply?restore=true", { services: [APP], routes });
 const press = (scope, name) => scope.getByRole("button", { name, exact: true }).click();
 const visit = (page, view) => page.evaluate((view) => location.assign(view), view);
 const see = (scope, text) => scope.getByText(text).first().waitFor();
@@ -18,7 +20,7 @@ const row = (page, name) => page.getByRole("row").filter({ has: page.getByRole("
 
 test("the list has the access of routes and streams, also on a phone", async (t) => {
   async function prepare(gateway) {
-    await apply([SITE, API])(gateway);
+    await restore([SITE, API])(gateway);
     const services = [{ name: "pg", urls: ["tcp://127.0.0.1:10"] }];
     const streams = [{ name: "db", ports: [5432], service: "pg", clients: ["10.0.0.0/8"] }];
     await gateway.api("POST", "apply", { services, streams });
@@ -40,7 +42,7 @@ test("the list has the access of routes and streams, also on a phone", async (t)
 });
 
 test("the overview and both routes show a side door, and an explanation shows the access", async (t) => {
-  const { page } = await dashboard(t, { prepare: apply([SITE, API]) });
+  const { page } = await dashboard(t, { prepare: restore([SITE, API]) });
   await see(page, "1 authentication bypass found");
   await page.getByRole("link", { name: "Show the routes" }).click();
   await page.getByRole("link", { name: "api", exact: true }).click();
@@ -66,13 +68,13 @@ test("the editor warns while a person types, and before it saves", async (t) => 
   assert.equal(await page.getByRole("alert").count(), 0);
 });
 
-test("a save warns of a side door that its preview could not know", async (t) => {
+test("a save is rejected for a bypass that its preview could not know", async (t) => {
   const { gateway, page } = await dashboard(t, { prepare: apply([]), at: "#/resources/new?kind=route" });
   await press(page, "Save…");
   await page.getByRole("dialog").waitFor();
   await apply([API])(gateway);
   await press(page.getByRole("dialog"), "Create");
-  await see(page.getByRole("alert"), "opens:api");
+  await see(page, "opens:api");
 });
 
 test("a deletion warns, also for a route of the configuration file", async (t) => {
@@ -91,10 +93,10 @@ test("an undo warns", async (t) => {
   await see(page.getByRole("dialog"), "opens:admin");
 });
 
-test("a new application warns if its host outranks a login", async (t) => {
+test("a new application is rejected if its host outranks a protected route", async (t) => {
   const { page } = await dashboard(t, { prepare: apply([ADMIN]), at: "#/resources/application" });
   await page.getByLabel("Host", { exact: true }).fill("wiki.test");
   await page.getByLabel("Upstream", { exact: true }).fill(APP.urls[0]);
   await press(page, "Review…");
-  await see(page.getByRole("dialog"), "opens:admin");
+  await see(page, "opens:admin");
 });

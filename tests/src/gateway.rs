@@ -157,6 +157,14 @@ impl TestGateway {
         response.json()
     }
 
+    /// Like [`Self::apply`], but as a restore, which accepts what is an error in new input.
+    pub async fn restore(&self, bundle: Value) -> Value {
+        let path = "/api/v1/apply?restore=true&listed_order=true";
+        let response = self.admin("POST", path, Some(bundle)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.json()
+    }
+
     /// Starts a graceful shutdown that takes at most `limit`. Use [`wait`](Self::wait) to wait for
     /// it.
     pub fn drain(&mut self, limit: Duration) {

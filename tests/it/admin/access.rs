@@ -21,9 +21,15 @@ fn app_bundle(routes: Vec<Value>) -> Value {
 }
 
 /// Only `/api` requires authentication, so its subpaths match the public route.
-fn gateway_with_auth_bypass() -> TestGateway {
+fn bundle_with_auth_bypass() -> Value {
     let api = app_route("api", "/api", &["key-auth"]);
-    TestGateway::start(app_bundle(vec![api, app_route("site", "/**", &[])]))
+    app_bundle(vec![api, app_route("site", "/**", &[])])
+}
+
+async fn gateway_with_auth_bypass() -> TestGateway {
+    let gateway = TestGateway::start(json!({}));
+    gateway.restore(bundle_with_auth_bypass()).await;
+    gateway
 }
 
 async fn get_json(gateway: &TestGateway, path: &str) -> Value {
@@ -34,7 +40,7 @@ async fn get_json(gateway: &TestGateway, path: &str) -> Value {
 
 #[tokio::test]
 async fn paginates_access_report() {
-    let gateway = gateway_with_auth_bypass();
+    let gateway = gateway_with_auth_bypass().await;
     let database = json!({"name": "db", "urls": ["tcp://127.0.0.1:10"]});
     let stream = json!({"name": "api", "ports": [5432], "service": "db"});
     let stream_resources = json!({"services": [database], "streams": [stream]});
@@ -63,14 +69,14 @@ async fn paginates_access_report() {
 
 #[tokio::test]
 async fn filters_access_report_by_namespace() {
-    let gateway = gateway_with_auth_bypass();
+    let gateway = gateway_with_auth_bypass().await;
     let other = get_json(&gateway, "access?namespace=other").await;
     assert_eq!(other["items"], json!([]));
 }
 
 #[tokio::test]
 async fn accepts_cursor_for_route_defined_in_code() {
-    let gateway = gateway_with_auth_bypass();
+    let gateway = gateway_with_auth_bypass().await;
     // A route that is defined in code is named after its method and path, here `GET /api/**`.
     let page = get_json(&gateway, "access?cursor=route/default/GET%20/api/**").await;
     assert_eq!(page["items"][0]["key"], "default/api");
@@ -78,7 +84,7 @@ async fn accepts_cursor_for_route_defined_in_code() {
 
 #[tokio::test]
 async fn rejects_invalid_queries() {
-    let gateway = gateway_with_auth_bypass();
+    let gateway = gateway_with_auth_bypass().await;
     for query in [
         // The cursor has no kind.
         "cursor=default/api",
@@ -109,7 +115,7 @@ async fn lists_auth_plugins_without_their_secrets() {
 
 #[tokio::test]
 async fn bypass_degrades_health() {
-    let gateway = gateway_with_auth_bypass();
+    let gateway = gateway_with_auth_bypass().await;
     let status = call(gateway.admin_addr(), "GET", "/api/v1/status", &[], None).await;
     let status = status.json();
     let mut problems = status["problems"].as_array().unwrap().iter();
@@ -124,7 +130,7 @@ async fn bypass_degrades_health() {
 
 #[tokio::test]
 async fn search_includes_access() {
-    let gateway = gateway_with_auth_bypass();
+    let gateway = gateway_with_auth_bypass().await;
     let report = get_json(&gateway, "access").await;
     let site_access = &report["items"][1];
     let results = get_json(&gateway, "search?q=site").await;
@@ -133,7 +139,7 @@ async fn search_includes_access() {
 
 #[tokio::test]
 async fn references_include_access_of_routes_and_bypasses_of_protected_routes() {
-    let gateway = gateway_with_auth_bypass();
+    let gateway = gateway_with_auth_bypass().await;
     let report = get_json(&gateway, "access").await;
     let site_access = &report["items"][1];
 
@@ -177,4 +183,49 @@ async fn truncates_warning_headers_of_deletion() {
     assert!(shown[0].contains("opens:guard"), "{headers:?}");
     let omitted = format!("omitted {} of", warning_count - shown.len());
     assert!(last.contains(&omitted), "{last}");
+}
+
+#[tokio::test]
+async fn rejects_a_new_bypass_unless_it_has_the_tag() {
+    let gateway = TestGateway::start(json!({}));
+    let mut resources = bundle_with_auth_bypass();
+    for path in [
+        "/api/v1/apply",
+        "/api/v1/apply?dry_run=true",
+        "/api/v1/apply?owner=git",
+    ] {
+        let reply = gateway.admin("POST", path, Some(resources.clone())).await;
+        assert_eq!(reply.status, 422, "{}", reply.text());
+        let error = &reply.json()["errors"][0];
+        assert_eq!(error["code"], "side_door");
+        assert_eq!(error["pointer"], "/routes/1");
+        assert!(error["detail"].as_str().unwrap().contains("opens:api"));
+    }
+    resources["routes"][1]["tags"] = json!(["opens:api"]);
+    gateway.apply(resources).await;
+
+    let untagged = Some(bundle_with_auth_bypass());
+    let reply = gateway.admin("POST", "/api/v1/apply", untagged).await;
+    assert_eq!(reply.status, 422, "{}", reply.text());
+}
+
+#[tokio::test]
+async fn a_stored_bypass_blocks_no_other_change() {
+    let gateway = gateway_with_auth_bypass().await;
+    let mut resources = bundle_with_auth_bypass();
+    resources["routes"][1]["max_body"] = "1MiB".into();
+    resources["routes"][0]["tags"] = json!(["edited"]);
+    gateway.apply(resources).await;
+}
+
+#[tokio::test]
+async fn rejects_a_deletion_that_uncovers_a_bypass() {
+    let gateway = TestGateway::start(app_bundle(vec![
+        app_route("api", "/api", &["key-auth"]),
+        app_route("below", "/api/**", &["key-auth"]),
+        app_route("site", "/**", &[]),
+    ]));
+    let path = "/api/v1/route/default/below";
+    let reply = gateway.admin("DELETE", path, None).await;
+    assert_eq!(reply.status, 422, "{}", reply.text());
 }

@@ -23,7 +23,16 @@ fn routes_yaml(routes: &[&str]) -> String {
 fn gateway_with(routes: &[&str]) -> (Process, TestDir) {
     let gateway = Process::start(json!({}));
     let dir = client(&gateway).file("live.yaml", &routes_yaml(routes));
-    assert_succeeds(&dir, &["apply", "-f", "live.yaml"]);
+    if !routes.contains(&API) {
+        assert_succeeds(&dir, &["apply", "-f", "live.yaml"]);
+        return (gateway, dir);
+    }
+    // New input cannot create a bypass, but a controller's change can.
+    let tree = dgate::config::parse(&routes_yaml(routes), dgate::config::Format::Yaml).unwrap();
+    let path = "apply?owner=controller&part=changes";
+    let request = gateway.call_api("POST", path, Some(tree.to_json()));
+    let reply = tokio::runtime::Runtime::new().unwrap().block_on(request);
+    assert_eq!(reply.status, 200, "{}", reply.text());
     (gateway, dir)
 }
 
@@ -107,17 +116,13 @@ fn explain_shows_access() {
 }
 
 #[test]
-fn bypass_alone_does_not_fail_status() {
+fn bypass_fails_status() {
     let (_gateway, dir) = gateway_with(&[SITE, API]);
-    let text = assert_succeeds(&dir, &["status", "--exit-code"]);
+    let text = assert_exit_code(dir.run(&["status", "--exit-code"]), 3).stdout;
     assert!(
         text.starts_with("1 problem: 1 authentication bypass"),
         "{text}"
     );
-    // Another problem does fail it: this domain redirects to HTTPS, which has no listener.
-    let redirect = ["patterns=a.test", "redirect_https=true"];
-    assert_succeeds(&dir, &[&["put", "domain", "a"], &redirect[..]].concat());
-    assert_exit_code(dir.run(&["status", "--exit-code"]), 3);
 }
 
 #[test]
@@ -128,14 +133,36 @@ fn finds_bypass_in_bundle_or_config_file() {
         "config.yaml",
         &format!("version: 1\nresources:\n  {indented}"),
     );
-    // The warning points to the route `site`.
-    for (file, expected_line) in [("a.yaml", 4), ("config.yaml", 6)] {
-        let report = json_output(&dir, &["check", file]);
-        let warning = &report["warnings"][0];
-        assert_eq!(warning["line"], expected_line, "{report}");
-        assert!(warning["detail"].as_str().unwrap().contains("opens:api"));
+    // The error points to the route `site`.
+    for (file, position) in [("a.yaml", "a.yaml:4:"), ("config.yaml", "config.yaml:6:")] {
+        let errors = assert_exit_code(dir.run(&["check", file]), 78).stderr;
+        assert!(
+            errors.starts_with(position) && errors.contains("opens:api"),
+            "{errors}"
+        );
         assert_exit_code(dir.run(&["access", file, "--exit-code"]), 3);
     }
+}
+
+#[test]
+fn serve_rejects_a_file_with_a_new_bypass() {
+    let resources = routes_yaml(&[API, SITE]).replace('\n', "\n  ");
+    let listeners = "proxy: { listen: '127.0.0.1:0' }\nadmin: { listen: '127.0.0.1:0' }";
+    let config = format!("version: 1\n{listeners}\nresources:\n  {resources}");
+    let dir = TestDir::new().file("config.yaml", &config);
+    let output = assert_exit_code(dir.run(&["serve", "-c", "config.yaml"]), 78);
+    assert!(output.stderr.contains("opens:api"), "{output:?}");
+}
+
+#[test]
+fn import_tags_a_bypass_of_the_source() {
+    let source = "server { listen 80; location / { proxy_pass http://127.0.0.1:9; }
+        location = /api { allow 10.0.0.0/8; deny all; proxy_pass http://127.0.0.1:9; } }";
+    let dir = TestDir::new().file("nginx.conf", source);
+    let output = assert_exit_code(dir.run(&["import", "nginx.conf"]), 0);
+    assert!(output.stderr.contains("has the tag `opens:"), "{output:?}");
+    dir.write("imported.yaml", &output.stdout);
+    assert_succeeds(&dir, &["check", "imported.yaml"]);
 }
 
 #[test]
@@ -178,7 +205,7 @@ fn audit_counts_global_plugins_of_config_file() {
     let items = json_output(&dir, &["access", "config.yaml", "all"]);
     assert_eq!(items[1]["access"], "login");
 
-    // `check` warns about `site` only if it does not know the global plugin.
+    // `check` rejects `site` only if it does not know the global plugin.
     let without_config = dir.run(&["check", "all"]).stderr;
     assert!(without_config.contains("b.yaml:1:"), "{without_config}");
     let with_config = dir.run(&["check", "config.yaml", "all"]).stderr;
@@ -273,7 +300,7 @@ fn every_command_warns_when_removing_auth() {
 }
 
 #[test]
-fn deploy_warns_when_exposing_route() {
+fn deploy_rejects_a_bypass() {
     let (_gateway, dir) = gateway_with(&[ADMIN]);
     let dir = dir
         .file("wrangler.toml", "name = 'shop'\nmain = 'shop.js'\n")
@@ -285,8 +312,8 @@ fn deploy_warns_when_exposing_route() {
     // The protected route now runs the module, which the next deployment serves on all paths.
     let protect = ["service:=null", "modules=shop"];
     assert_succeeds(&dir, &[&["patch", "route", "admin"], &protect[..]].concat());
-    assert_warns_of_exposure(&dir, &["deploy", "--route", "shop.test", "--dry-run"], 0);
-    assert_warns_of_exposure(&dir, &["deploy", "--route", "shop.test"], 0);
+    assert_warns_of_exposure(&dir, &["deploy", "--route", "shop.test", "--dry-run"], 78);
+    assert_warns_of_exposure(&dir, &["deploy", "--route", "shop.test"], 78);
 }
 
 #[test]

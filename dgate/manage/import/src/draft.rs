@@ -183,6 +183,11 @@ impl Draft {
         resources.map(|resource| &resource.fields)
     }
 
+    pub(super) fn all_mut(&mut self, kind: Kind) -> Vec<&mut Value> {
+        let resources = self.resources.get_mut(&kind).into_iter().flatten();
+        resources.map(|resource| &mut resource.fields).collect()
+    }
+
     /// Groups the source positions of all warnings by message and severity.
     fn warning_positions(&self) -> WarningPositions<'_> {
         let resources = self.resources.values().flatten();
@@ -254,6 +259,17 @@ impl Draft {
         out.text
             .replace(VARIABLE_START, "${")
             .replace(VARIABLE_END, "}")
+    }
+}
+
+/// Sets a route's `methods` for a source in which GET does not include HEAD.
+pub(super) fn set_exact_methods(route: &mut Value, methods: &[String]) {
+    let lists = |method: &str| methods.iter().any(|listed| listed == method);
+    if !methods.is_empty() {
+        route["methods"] = json!(methods);
+    }
+    if lists("GET") && !lists("HEAD") {
+        route["exact_methods"] = json!(true);
     }
 }
 

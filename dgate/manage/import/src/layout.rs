@@ -16,7 +16,7 @@ const MAX_ALIASED_BYTES: usize = 200_000;
 const MAX_KEY_BYTES: usize = 1000;
 
 /// The fields written first: identity, match conditions and destination. `plugins` is always last.
-const FIRST_FIELDS: [&str; 14] = [
+const FIRST_FIELDS: [&str; 15] = [
     "name",
     "root",
     "listen",
@@ -25,6 +25,7 @@ const FIRST_FIELDS: [&str; 14] = [
     "ports",
     "paths",
     "methods",
+    "exact_methods",
     "headers",
     "query",
     "query_string",

@@ -15,6 +15,7 @@ mod nginx;
 mod old;
 mod openapi;
 mod other_formats;
+mod output;
 mod regex;
 
 use dgate_cli::INVALID;
@@ -24,8 +25,10 @@ use dgate_cli::print_error;
 use dgate_cli::translate::OldVersion;
 use dgate_cli::translate::TranslationWarnings;
 use dgate_model::StartError;
-use dgate_model::config::{self, ConfigError, Node, escape_variables, to_yaml};
+use dgate_model::config::{self, ConfigError, Node, escape_variables};
 use dgate_model::input::{Diagnostic, DiagnosticKind};
+use dgate_model::problem::AccessFinding;
+use output::Output;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -69,6 +72,14 @@ pub struct Import {
     ca_cert: Option<PathBuf>,
 }
 
+/// The findings for an output without other errors.
+pub struct CheckedOutput {
+    /// One line for each warning.
+    pub warnings: Vec<String>,
+    /// The authentication bypasses, which need an `opens:` tag.
+    pub bypasses: Vec<AccessFinding>,
+}
+
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Format {
     Nginx,
@@ -86,10 +97,10 @@ impl Format {
 
 impl Import {
     /// Runs the import. `check` validates the output like `dgate check`, given a file name and
-    /// content, and returns warnings on success.
+    /// content.
     pub fn run(
         self,
-        check: impl Fn(&Path, &[u8]) -> Result<Vec<String>, Vec<StartError>>,
+        check: impl Fn(&Path, &[u8]) -> Result<CheckedOutput, Vec<StartError>>,
     ) -> ExitCode {
         let mut notes = TranslationWarnings::default();
         let url = self.source.to_str().filter(|text| text.contains("://"));
@@ -105,7 +116,7 @@ impl Import {
             }
             Some(url) => self
                 .gateway(url, &mut notes)
-                .map(|bundle| to_yaml(&bundle))
+                .map(Output::Json)
                 .map_err(|error| error.report()),
             None => self.file(&mut notes).map_err(|error| {
                 eprintln!("{error}");
@@ -113,15 +124,24 @@ impl Import {
                 ExitCode::from(INVALID)
             }),
         };
-        let text = match translated {
-            Ok(text) => text,
+        let mut output = match translated {
+            Ok(output) => output,
             Err(code) => return code,
         };
-        notes.print();
         // Relative paths resolve against the source file's directory.
         let base = url.map_or(self.source.as_path(), |_| Path::new(""));
         let file = base.with_file_name("<output>");
-        let check_result = check(&file, text.as_bytes());
+        let mut text = output.to_yaml();
+        let mut check_result = check(&file, text.as_bytes());
+        if let Ok(CheckedOutput { bypasses, .. }) = &check_result
+            && !bypasses.is_empty()
+        {
+            output.allow_bypasses(bypasses, &mut notes);
+            text = output.to_yaml();
+            check_result = check(&file, text.as_bytes());
+        }
+        notes.print();
+        let check_result = check_result.map(|checked| checked.warnings);
         let is_valid = check_result.is_ok();
         let is_usable = check_result
             .as_ref()
@@ -150,7 +170,7 @@ impl Import {
         }
     }
 
-    fn file(&self, notes: &mut TranslationWarnings) -> Result<String, String> {
+    fn file(&self, notes: &mut TranslationWarnings) -> Result<Output, String> {
         let path = &self.source;
         let bytes = config::read_file(path).map_err(|error| error.to_string())?;
         let tree = config::parse_file(path, &bytes).map_err(|error| error.to_string());
@@ -188,7 +208,7 @@ impl Import {
             }
         };
         draft.report(notes);
-        Ok(draft.to_yaml())
+        Ok(Output::Draft(draft))
     }
 
     fn has_options_for_openapi(&self) -> bool {
@@ -200,7 +220,7 @@ impl Import {
         bytes: &[u8],
         tree: &Node,
         notes: &mut TranslationWarnings,
-    ) -> Result<String, String> {
+    ) -> Result<Output, String> {
         let json = old::with_text_headers(tree, &String::from_utf8_lossy(bytes));
         let translated = match self.from {
             Some(Format::Dgate1) => old::file(&json, Some(OldVersion::One), notes),
@@ -209,7 +229,7 @@ impl Import {
             _ => Err(UNKNOWN_FORMAT.into()),
         };
         match translated {
-            Ok(new) => Ok(to_yaml(&new)),
+            Ok(new) => Ok(Output::Json(new)),
             Err(error) => Err(format!("{}: {}", self.source.display(), sanitize(&error))),
         }
     }

@@ -7,7 +7,7 @@
 //! | The change adds | New input | An admin's rollback | An admin's restore |
 //! | --- | --- | --- | --- |
 //! | an error, or a working route's use of a broken resource | rejected | rejected | rejected if a working route would fail |
-//! | an outdated value, or a route to the open Admin API | rejected | a warning | a warning |
+//! | an outdated value, an authentication bypass, or a route to the open Admin API | rejected | a warning | a warning |
 
 use super::writer::{CompileOutcome, Writer};
 use super::{Control, rollout};
@@ -35,11 +35,12 @@ impl Control {
             check_local_paths(planned, &writer.compiled, snapshot)?;
             check_module_plugins(writer, planned, &current, snapshot)?;
         }
+        super::exposure::check(writer, planned, &current, &outcome)?;
         Ok(outcome)
     }
 
-    /// Like [`Self::compile_change`] for a change of `current`, without the checks of permissions
-    /// and edited modules.
+    /// Like [`Self::compile_change`] for a change of `current`, without the checks of permissions,
+    /// edited modules and authentication bypasses.
     pub(super) fn compile_on(
         &self,
         writer: &Writer,

@@ -2,40 +2,110 @@
 //! authentication, for example through a new public route to a protected service.
 //!
 //! `dgate-snapshot` finds these exposures (its API calls them *openings*) by comparing the compiled
-//! configurations before and after the change. They never cause the change to be rejected.
+//! configurations before and after the change. New input that creates an authentication bypass is
+//! rejected. A controller only gets the warning, because it must serve what its source declares,
+//! and one team's route must not block the changes of the others.
 
-use super::log;
+use super::checks::located_rejection;
 use super::writer::{CompileOutcome, Writer};
-use dgate_ledger::PlannedChange;
-use dgate_model::problem::Warning;
+use super::{Control, log};
+use dgate_ledger::{PlannedChange, Rejection};
+use dgate_model::input::DiagnosticKind;
+use dgate_model::problem::{AccessFinding, CompileReason, Problem, Warning};
+use dgate_model::resource::{Key, Kind, State};
 use dgate_snapshot::{ExposureFindings, Snapshot};
+use std::collections::BTreeSet;
 
 /// The maximum number of exposure warnings in a change's result or in the startup log.
 const MAX_EXPOSURE_WARNINGS: usize = 100;
 
-/// Adds warnings to `planned` for the exposures that the change introduces.
-pub(super) fn warn(writer: &Writer, planned: &mut PlannedChange, outcome: &CompileOutcome) {
-    // The first snapshot has no predecessor to compare with. Its bypasses are logged at startup.
-    if let CompileOutcome::Compiled(snapshot, _) = outcome
-        && writer.has_compiled
-    {
-        let mut exposures = snapshot.exposures_since(&writer.compiled);
-        // Drop exposures in namespaces that the change's author cannot access, so that they neither
-        // count towards the warning limit nor appear in the total.
-        exposures.all.retain(|exposure| {
-            let mut namespaces = exposure
-                .other_namespace()
-                .into_iter()
-                .chain([&*exposure.warning.key.namespace]);
-            namespaces.all(|namespace| planned.may_access(namespace))
-        });
-        exposures
-            .notes
-            .retain(|note| planned.may_access(&note.key.namespace));
-        planned.warnings.extend(capped_warnings(&exposures));
-        exposures.all.truncate(MAX_EXPOSURE_WARNINGS);
-        planned.openings = exposures.all;
+impl Control {
+    /// Accepts changes that create authentication bypasses. For a gateway that serves nothing, and
+    /// is only built to be audited.
+    pub fn allow_bypasses(&self) {
+        self.writer.lock().allows_bypasses = true;
     }
+}
+
+/// Like [`warn`], but rejects new input that creates an authentication bypass.
+pub(super) fn check(
+    writer: &Writer,
+    planned: &mut PlannedChange,
+    current: &State,
+    outcome: &CompileOutcome,
+) -> Result<(), Rejection> {
+    let CompileOutcome::Compiled(snapshot, compiler) = outcome else {
+        return Ok(());
+    };
+    let mut bypasses = warn(writer, planned, outcome);
+    if !planned.is_new_input() || planned.is_from_controller() || writer.allows_bypasses {
+        return Ok(());
+    }
+    let all = || snapshot.auth_bypasses().all.iter();
+    if !writer.has_compiled && all().any(AccessFinding::is_error) {
+        // The earlier global plugins are unknown at startup, so the stored state gets the new ones.
+        let compiler = compiler.as_deref().unwrap_or(&writer.compiler);
+        let stored = compiler.compile_for(CompileReason::Stored, current, Some(snapshot.as_ref()));
+        let known = stored.auth_bypasses();
+        let pairs = known.all.iter();
+        let pairs: BTreeSet<_> = pairs.map(|old| (&old.warning.key, &old.around)).collect();
+        let added = all().filter(|new| {
+            new.is_error() && known.is_complete && !pairs.contains(&(&new.warning.key, &new.around))
+        });
+        bypasses = added.take(MAX_EXPOSURE_WARNINGS).cloned().collect();
+    }
+    if bypasses.is_empty() {
+        return Ok(());
+    }
+    let problems = bypasses.iter().map(bypass_problem).collect();
+    Err(located_rejection(planned, problems))
+}
+
+/// The error is located at the protected route if the input lacks the public one.
+fn bypass_problem(bypass: &AccessFinding) -> Problem {
+    let Warning { key, detail } = &bypass.warning;
+    let own_namespace = (&*key.namespace, &*bypass.around);
+    let (namespace, name) = bypass.around.split_once('/').unwrap_or(own_namespace);
+    Problem {
+        other: Some(Key::new(Kind::Route, namespace, name)),
+        diagnostic_kind: DiagnosticKind::AuthBypass,
+        ..Problem::invalid(key, "", detail)
+    }
+}
+
+/// Adds warnings to `planned` for the exposures that the change introduces. Returns the first of
+/// those that are errors in new input.
+pub(super) fn warn(
+    writer: &Writer,
+    planned: &mut PlannedChange,
+    outcome: &CompileOutcome,
+) -> Vec<AccessFinding> {
+    let CompileOutcome::Compiled(snapshot, _) = outcome else {
+        return Vec::new();
+    };
+    // The first snapshot has no predecessor to compare with. Its bypasses are logged at startup.
+    if !writer.has_compiled {
+        return Vec::new();
+    }
+    let mut exposures = snapshot.exposures_since(&writer.compiled);
+    // Drop exposures in namespaces that the change's author cannot access, so that they neither
+    // block the change, nor count towards the warning limit, nor appear in the total.
+    exposures.all.retain(|exposure| {
+        let mut namespaces = exposure
+            .other_namespace()
+            .into_iter()
+            .chain([&*exposure.warning.key.namespace]);
+        namespaces.all(|namespace| planned.may_access(namespace))
+    });
+    exposures
+        .notes
+        .retain(|note| planned.may_access(&note.key.namespace));
+    planned.warnings.extend(capped_warnings(&exposures));
+    let errors = exposures.all.iter().filter(|exposure| exposure.is_error());
+    let errors = errors.take(MAX_EXPOSURE_WARNINGS).cloned().collect();
+    exposures.all.truncate(MAX_EXPOSURE_WARNINGS);
+    planned.openings = exposures.all;
+    errors
 }
 
 /// Logs all authentication bypasses in a compiled configuration. Called at startup.

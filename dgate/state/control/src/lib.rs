@@ -248,7 +248,6 @@ impl Control {
         let mut writer = self.writer.lock();
         let mut planned = self.ledger.plan(entry)?;
         let outcome = self.compile_change(&writer, &mut planned, globals, deletes)?;
-        exposure::warn(&writer, &mut planned, &outcome);
         budgets::warn(&writer, &mut planned, &outcome);
         self.warn_of_stream_ports(&mut planned);
         self.warn_of_trace_samples(&mut planned);

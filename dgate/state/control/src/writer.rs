@@ -17,6 +17,8 @@ pub(super) struct Writer {
     pub(super) compiled: Arc<Snapshot>,
     /// False while `compiled` is still the initial empty snapshot.
     pub(super) has_compiled: bool,
+    /// See [`Control::allow_bypasses`](super::Control::allow_bypasses).
+    pub(super) allows_bypasses: bool,
     sequence: u64,
 }
 
@@ -43,6 +45,7 @@ impl Writer {
             compiler,
             compiled,
             has_compiled: false,
+            allows_bypasses: false,
             sequence: 0,
         }
     }

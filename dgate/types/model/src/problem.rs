@@ -93,6 +93,8 @@ pub struct AccessFinding {
     pub method: Option<String>,
     /// The URL of that request, if one can be built.
     pub url: Option<String>,
+    /// Whether the public route or stream comes from a Kubernetes object, and so cannot get a tag.
+    pub is_from_kubernetes: bool,
 }
 
 impl AccessFinding {
@@ -101,6 +103,12 @@ impl AccessFinding {
     pub const AUTH_BYPASS: &'static str = "side_door";
     /// A change made a protected route public. Reported only for that change.
     pub const OPENED: &'static str = "opened";
+
+    /// Whether new input with this finding is rejected. The `opens:` tag is the only way to allow a
+    /// bypass, so a resource that cannot get one is exempt.
+    pub fn is_error(&self) -> bool {
+        self.code == Self::AUTH_BYPASS && !self.is_from_kubernetes
+    }
 
     /// Returns the protected route's namespace if it differs from the public route's. Viewing the
     /// finding requires access to both.

@@ -55,7 +55,9 @@ async fn hides_cross_team_bypass_from_both_teams() {
         "routes": [route],
         "streams": [{"namespace": "shop", "name": "tunnel", "ports": [5432], "service": "raw"}],
     });
-    teams.assert_allowed("ops", "POST apply", bundle).await;
+    teams
+        .assert_allowed("ops", "POST apply?restore=true", bundle)
+        .await;
 
     // An admin sees the bypass, but neither team sees the other's resource.
     let payroll_references = "references/route?key=blog/payroll";

@@ -155,7 +155,7 @@ async fn warns_about_rule_that_bypasses_auth() {
 
     // Adding authentication to the route causes the warnings, although the module is unchanged.
     bundle["routes"][1]["plugins"] = json!(["key-auth"]);
-    let warnings = gateway.apply(bundle.clone()).await["warnings"].to_string();
+    let warnings = gateway.restore(bundle.clone()).await["warnings"].to_string();
     for expected_warning in [
         "`/report /private/report 200` of `_redirects` serves /private/report at /report on route `site`",
         "`/open/* /:splat 200` of `_redirects` serves /private/report at /open/private/report",

@@ -31,7 +31,7 @@ async fn call_router_twice(req: Request, next: Next) -> Response {
 
 /// A gateway behind [`call_router_twice`]. Ann has access to `orders` and `invoices` only.
 async fn gateway_that_routes_twice(app: &Backend, tenant: &Backend) -> DGate {
-    let resources = json!({
+    let mut resources = json!({
         "consumers": [{"name": "ann", "routes": ["orders", "invoices"], "credentials": [{"key": ANN.1}]}],
         "modules": [
             {"name": "deny", "source": "export default { fetch: () => new Response('', { status: 401 }) }"},
@@ -56,6 +56,10 @@ async fn gateway_that_routes_twice(app: &Backend, tenant: &Backend) -> DGate {
             {"name": "tenant", "paths": ["/tenant"], "service": "tenant", "plugins": ["module/tenant"]},
         ],
     });
+    // `app` and `internal` share a backend, so the public routes bypass `require_auth`.
+    for route in resources["routes"].as_array_mut().unwrap() {
+        route["tags"] = json!(["opens:internal"]);
+    }
     let builder = configured(resources).layer(dgate::layer::axum(from_fn(call_router_twice)));
     builder.build().await.unwrap()
 }

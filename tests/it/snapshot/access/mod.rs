@@ -61,12 +61,22 @@ impl AccessFixture {
         bundle
     }
 
-    /// Replaces the configuration, and returns the response of the Admin API.
+    /// Replaces the configuration, and returns the response of the Admin API. Asserts that new input
+    /// is rejected exactly if it creates a bypass, which is then restored as if from a backup. A
+    /// resource that comes from Kubernetes is exempt.
     async fn try_set(&self, bundle: Value) -> Reply {
         let bundle = Some(self.with_defaults(bundle));
-        self.gateway
-            .admin("POST", "/api/v1/apply?prune=true", bundle)
-            .await
+        let path = "/api/v1/apply?prune=true";
+        let reply = self.gateway.admin("POST", path, bundle.clone()).await;
+        let is_exempt = reply.text().contains(" comes from ");
+        if is_exempt || !reply.text().contains("side_door") {
+            return reply;
+        }
+        assert_eq!(reply.status, 422, "{}", reply.text());
+        let path = format!("{path}&restore=true&listed_order=true");
+        let restored = self.gateway.admin("POST", &path, bundle).await;
+        assert!(restored.text().contains("side_door"), "{}", restored.text());
+        restored
     }
 
     /// Replaces the configuration, and returns the warnings about access.

@@ -89,6 +89,8 @@ pub struct Builder {
     pub(super) start_kind: StartKind,
     /// The address at which the Admin API will listen, if it has no authentication.
     pub(crate) open_admin: Option<std::net::SocketAddr>,
+    /// Whether the caller audits the gateway itself, and never serves it.
+    pub(crate) allows_bypasses: bool,
     /// Retains the modules that a rehearsal has compiled.
     #[cfg(feature = "js")]
     pub(super) rehearsed_engine: Option<dgate_js::Engine>,
@@ -729,6 +731,9 @@ impl Builder {
         )?;
         let control = Control::open_inactive(compiler, ledger);
         control.set_open_admin(self.open_admin);
+        if self.allows_bypasses {
+            control.allow_bypasses();
+        }
         #[cfg(feature = "js")]
         stores.connect(control.snapshot());
         let stored_revision = control.state().revision();

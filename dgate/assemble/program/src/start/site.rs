@@ -13,6 +13,7 @@ use dgate_acme::is_loopback;
 use dgate_control::{Applied, ChangeSet, Control, Options};
 use dgate_model::StartError;
 use dgate_model::config::{ConfigError, Diagnostic, Node, Span, Value};
+use dgate_model::input::DiagnosticKind;
 use dgate_model::resource::{Key, Kind, Spec, State, read_bundle};
 use dgate_model::site::{AUTHOR, DEFAULT, KINDS, NAME, TAG, find_in_default_namespace};
 use dgate_pattern::host::DomainPattern;
@@ -22,6 +23,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::net::TcpSocket;
 
 const LOG_TARGET: &str = "dgate::start::site";
+
+/// The result of [`count_bypasses`] for a bundle that is rejected as an authentication bypass.
+const REJECTED: usize = usize::MAX;
 
 /// The unvalidated command-line flags.
 #[derive(Clone)]
@@ -220,15 +224,14 @@ impl Site {
             alternative["routes"][0]["priority"] =
                 json!(lowest_priority(&state, serving_namespace).saturating_sub(1));
         }
+        let remaining = count_bypasses(control, &alternative).ok();
         // Keep the normal plan if the lower priority prevents no bypass.
-        if !has_custom_guard
-            && count_bypasses(control, &alternative).is_ok_and(|count| count >= bypasses)
-        {
+        if !has_custom_guard && bypasses != REJECTED && remaining >= Some(bypasses) {
             return Ok(Some((namespace, bundle)));
         }
         let replaces_unrelated_domain =
             serving_namespace != namespace && exists(Kind::Domain, serving_namespace);
-        if replaces_unrelated_domain {
+        if replaces_unrelated_domain || remaining == Some(REJECTED) {
             return Ok(None);
         }
         Ok(Some((serving_namespace, alternative)))
@@ -361,13 +364,22 @@ fn apply_bundle(
         .map_err(|rejection| rejection.into_start_error(None))
 }
 
-/// The number of access control bypasses that writing a bundle would create.
+/// The number of exposures that writing a bundle would create, or [`REJECTED`].
 fn count_bypasses(control: &Control, bundle: &Json) -> Result<usize, StartError> {
     let options = Options {
         dry_run: true,
         ..Options::default()
     };
-    Ok(apply_bundle(control, bundle, &options)?.openings.len())
+    match apply_bundle(control, bundle, &options) {
+        Err(StartError::Config(ConfigError::Invalid { problems, .. }))
+            if problems
+                .iter()
+                .all(|problem| problem.diagnostic.kind == DiagnosticKind::AuthBypass) =>
+        {
+            Ok(REJECTED)
+        }
+        result => Ok(result?.openings.len()),
+    }
 }
 
 fn lowest_priority(state: &State, namespace: &str) -> i32 {

@@ -1,6 +1,4 @@
-//! Reports authentication bypasses: public routes to the destination of a protected route. The
-//! warning does not fail `dgate status --exit-code`, because an upgrade can find bypasses in a
-//! configuration that has not changed.
+//! Reports authentication bypasses: public routes to the destination of a protected route.
 
 use super::{Components, format_count};
 use crate::auth::Caller;

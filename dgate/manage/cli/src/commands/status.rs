@@ -22,8 +22,7 @@ const EXIT_UNHEALTHY: u8 = 3;
 /// Arguments of `dgate status`.
 #[derive(clap::Args)]
 pub struct Status {
-    /// Exit with code 3 if there is a problem, other than authentication bypasses and nodes without
-    /// `admin.auth`
+    /// Exit with code 3 if there is a problem, other than nodes without `admin.auth`
     #[arg(long)]
     exit_code: bool,
     #[command(flatten)]

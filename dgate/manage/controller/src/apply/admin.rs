@@ -4,12 +4,12 @@ use super::consumers::ConsumerLimits;
 use super::hold::StoredResource;
 use crate::resource::{KINDS, NAMESPACE, ResourceKey};
 use dgate_api::endpoints::{
-    APPLY, LIST_RESOURCES, LIST_REVISIONS, PATCH_RESOURCE, REPORT_PROBLEMS, STATUS,
+    APPLY, LIST_ACCESS, LIST_RESOURCES, LIST_REVISIONS, PATCH_RESOURCE, REPORT_PROBLEMS, STATUS,
 };
 use dgate_api::line::RequestLine;
 use dgate_api::messages::{
-    Applied, ApplyQuery, ClusterSummary, InputError, ListQuery, OpenListener, OwnerProblems, Page,
-    Part, Problem, RevisionsQuery,
+    AccessItem, AccessQuery, Applied, ApplyQuery, ChangeWarning, ClusterSummary, InputError,
+    ListQuery, OpenListener, OwnerProblems, Page, Part, Problem, RevisionsQuery,
 };
 use dgate_cli::commands::{Api, ApiResponse, Connection};
 use dgate_model::input::DiagnosticKind;
@@ -145,6 +145,25 @@ impl Admin {
             }
         }
         Ok(keys)
+    }
+
+    /// Lists the authentication bypasses in the namespace of the controller's resources.
+    pub(super) async fn list_bypasses(&self) -> Result<Vec<ChangeWarning>, String> {
+        let mut bypasses = Vec::new();
+        let mut query = AccessQuery {
+            namespace: Some(NAMESPACE.to_owned()),
+            limit: Some(PAGE_SIZE),
+            cursor: None,
+        };
+        loop {
+            let response = self.call(LIST_ACCESS.line_with_query(&query), None).await?;
+            let page: Page<AccessItem> = read(response, "read the access audit of the gateway")?;
+            bypasses.extend(page.items.into_iter().flat_map(|item| item.warnings));
+            query.cursor = page.next;
+            if query.cursor.is_none() {
+                return Ok(bypasses);
+            }
+        }
     }
 
     pub(super) async fn has_owned_route(&self) -> Result<bool, String> {

@@ -47,6 +47,10 @@ pub(crate) struct Applier {
     /// `None` if the gateway's contents are unknown.
     observed: Option<GatewayState>,
     retried_at: Instant,
+    /// When to read the gateway's access audit. The response to a change reports only the bypasses
+    /// that it creates, and not those that it removes or that existed before.
+    audit_due: Option<Instant>,
+    audited_at: Option<Instant>,
     changes: u64,
     rejected_changes: u64,
 }
@@ -81,6 +85,8 @@ impl Applier {
             plan: Plan::default(),
             observed: None,
             retried_at: Instant::now(),
+            audit_due: None,
+            audited_at: None,
             changes: 0,
             rejected_changes: 0,
         }
@@ -126,8 +132,7 @@ impl Applier {
             return Ok(());
         };
         observed.observe(self.admin.revision().await?, observed.revision)?;
-        let count = u32::try_from(self.plan.len()).unwrap_or(u32::MAX);
-        let interval = MAX_RESYNC_INTERVAL.min(RESYNC_INTERVAL_PER_RESOURCE * count);
+        let interval = self.resync_interval();
         let needs_resync =
             observed.has_external_changes && observed.listed_at.elapsed() >= interval;
         let should_retry =
@@ -152,12 +157,36 @@ impl Applier {
         };
         while !self.try_change(&mut observed).await? {}
         self.observed = Some(observed);
+        if self
+            .audit_due
+            .take_if(|due| *due <= Instant::now())
+            .is_some()
+        {
+            self.audited_at = Some(Instant::now());
+            match self.admin.list_bypasses().await {
+                Ok(bypasses) => self.plan.set_bypasses(&bypasses),
+                // The routes are served, and only their statuses may be stale.
+                Err(cause) => tracing::warn!("{cause}"),
+            }
+        }
         Ok(())
+    }
+
+    fn resync_interval(&self) -> Duration {
+        let count = u32::try_from(self.plan.len()).unwrap_or(u32::MAX);
+        MAX_RESYNC_INTERVAL.min(RESYNC_INTERVAL_PER_RESOURCE * count)
+    }
+
+    /// An audit reads all routes, so it is limited like a resync.
+    fn schedule_audit(&mut self) {
+        let earliest = self.audited_at.map(|at| at + self.resync_interval());
+        self.audit_due = earliest.or_else(|| Some(Instant::now()));
     }
 
     async fn list(&mut self) -> Result<GatewayState, String> {
         let revision = self.admin.revision().await?;
         self.plan.reset_stored(self.admin.list_owned().await?);
+        self.schedule_audit();
         Ok(GatewayState {
             revision,
             has_external_changes: false,
@@ -187,6 +216,9 @@ impl Applier {
                 let unrevoked = change.retained(Kind::Consumer, &applied.warnings);
                 change.deletions.retain(|key| !unrevoked.contains(key));
                 self.plan.accept(change, applied.warnings);
+                if self.plan.has_bypasses() {
+                    self.schedule_audit();
+                }
                 for service in retained {
                     self.admin.remove_endpoints(&service).await?;
                 }
@@ -271,8 +303,14 @@ impl Applier {
             .plan
             .warnings(key)
             .iter()
+            .chain(self.bypasses(key))
             .map(|text| format!("the gateway warns: {text}"));
         problem.into_iter().chain(warnings)
+    }
+
+    /// Describes the authentication bypasses in which a route or stream is either side.
+    pub(crate) fn bypasses(&self, key: &ResourceKey) -> impl Iterator<Item = &String> + use<'_> {
+        self.plan.bypasses(key)
     }
 
     /// Returns the resources whose rejection reason or warnings changed since the last call.

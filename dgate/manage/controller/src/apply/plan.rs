@@ -15,7 +15,7 @@ use dgate_api::messages::{ChangeWarning, InputError};
 use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
 use dgate_model::problem::AccessFinding;
 use dgate_model::resource::Kind;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 /// Why the gateway rejected a resource, remembered until the resource changes.
@@ -47,6 +47,8 @@ pub(super) struct Plan {
     rejections: HashMap<ResourceKey, Rejection>,
     revocations: HashMap<ResourceKey, Revocation>,
     warnings: HashMap<ResourceKey, Vec<String>>,
+    /// The authentication bypasses, under the keys of both the public and the protected side.
+    bypasses: HashMap<ResourceKey, BTreeSet<String>>,
     /// The only resources that can differ, unless `needs_full_diff` is set.
     dirty: HashSet<ResourceKey>,
     needs_full_diff: bool,
@@ -272,6 +274,14 @@ impl Plan {
         let Some(key) = ResourceKey::parse(&warning.kind, &warning.key) else {
             return;
         };
+        if warning.code.as_deref() == Some(AccessFinding::AUTH_BYPASS) {
+            for side in sides(&warning) {
+                let known = self.bypasses.entry(side.clone()).or_default();
+                known.insert(warning.detail.clone());
+                self.status_changes.insert(side);
+            }
+            return;
+        }
         // The controller's source lists all credentials, so a removal is intended.
         if warning.detail.starts_with(REVOKED_CREDENTIALS) {
             return;
@@ -392,6 +402,28 @@ impl Plan {
         self.warnings.get(key).map_or(&[], Vec::as_slice)
     }
 
+    pub(super) fn bypasses(&self, key: &ResourceKey) -> impl Iterator<Item = &String> + use<'_> {
+        self.bypasses.get(key).into_iter().flatten()
+    }
+
+    pub(super) fn has_bypasses(&self) -> bool {
+        !self.bypasses.is_empty()
+    }
+
+    /// Replaces the known bypasses with the result of the gateway's audit.
+    pub(super) fn set_bypasses(&mut self, all: &[ChangeWarning]) {
+        let earlier = std::mem::take(&mut self.bypasses);
+        for bypass in all {
+            for side in sides(bypass) {
+                let known = self.bypasses.entry(side).or_default();
+                known.insert(bypass.detail.clone());
+            }
+        }
+        let keys = earlier.keys().chain(self.bypasses.keys());
+        let changed = keys.filter(|key| earlier.get(*key) != self.bypasses.get(*key));
+        self.status_changes.extend(changed.cloned());
+    }
+
     pub(super) fn take_status_changes(&mut self) -> HashSet<ResourceKey> {
         std::mem::take(&mut self.status_changes)
     }
@@ -431,6 +463,16 @@ impl Plan {
             self.needs_full_diff = true;
         }
     }
+}
+
+/// Returns the public route or stream of a bypass, and the route that it bypasses.
+fn sides(bypass: &ChangeWarning) -> impl Iterator<Item = ResourceKey> + use<> {
+    let public = ResourceKey::parse(&bypass.kind, &bypass.key);
+    let protected = bypass.around.as_deref().map(|name| ResourceKey {
+        kind: Kind::Route,
+        name: name.into(),
+    });
+    public.into_iter().chain(protected)
 }
 
 #[cfg(test)]

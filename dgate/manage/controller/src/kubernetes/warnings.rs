@@ -9,6 +9,24 @@ use std::collections::BTreeSet;
 const WITHHELD_REJECTION: &str = "the cause may involve another namespace: check the status of this object's Filters, \
     or ask the operator, who can see the cause in the controller's log";
 
+const WITHHELD_BYPASS: &str = "unauthenticated clients can bypass a protected route, and the details may involve another \
+    namespace: ask the operator, who can see them with `dgate access`";
+
+/// Describes an authentication bypass through or around one of the object's routes or streams.
+pub(super) fn bypass<'a>(
+    translator: &Translator,
+    applier: &'a Applier,
+    key: &ObjectKey,
+) -> Option<&'a str> {
+    let translation = translator.translation(key)?;
+    let mut resources = translation.keys();
+    let detail = resources.find_map(|resource| applier.bypasses(resource).next())?;
+    if is_confined(applier, key, translation, detail) {
+        return Some(detail);
+    }
+    Some(WITHHELD_BYPASS)
+}
+
 /// Returns why the gateway rejected one of the object's resources, or has not revoked a credential.
 pub(super) fn rejection<'a>(
     translator: &Translator,
@@ -76,6 +94,10 @@ pub(super) fn for_object(
             warnings.insert(format!(
                 "the gateway rejected one of its resources, and {WITHHELD_REJECTION}"
             ));
+        }
+        let mut bypasses = applier.bypasses(resource);
+        if bypasses.any(|detail| !is_confined(applier, key, translation, detail)) {
+            warnings.insert(WITHHELD_BYPASS.to_owned());
         }
         for message in applier.messages(resource) {
             if !is_confined(applier, key, translation, &message) {

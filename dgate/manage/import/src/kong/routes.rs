@@ -16,7 +16,7 @@ use super::precedence::{self, Entry, TooManyOverlaps};
 use super::rules::{self, Conditions, PathRule, ROUTE_FIELDS};
 use super::services::{Service, Services};
 use super::{expression, set_list, streams};
-use crate::draft::{Draft, ImportWarning, Kind};
+use crate::draft::{Draft, ImportWarning, Kind, set_exact_methods};
 use crate::regex;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -445,7 +445,7 @@ fn with_protocol_checks(entries: Vec<Entry>, sources: &BTreeMap<usize, SourceRou
 }
 
 /// Returns whether a catch-all 404 route is needed. Without one, DGate would respond to unmatched
-/// methods with 405 and route HEAD like GET.
+/// methods with 405.
 fn needs_fallback(entries: &[Entry]) -> bool {
     entries
         .iter()
@@ -500,7 +500,7 @@ fn match_fields(part: &Entry) -> Value {
         fields["paths"] = json!(part.variant.patterns);
     }
     set_list(&mut fields, "hosts", &conditions.hosts);
-    set_list(&mut fields, "methods", &conditions.methods);
+    set_exact_methods(&mut fields, &conditions.methods);
     set_list(&mut fields, "clients", &conditions.clients);
     for (name, map) in [
         ("headers", &conditions.headers),

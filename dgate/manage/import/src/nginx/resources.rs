@@ -7,7 +7,7 @@ use super::hosts::Host;
 use super::paths::Paths;
 use super::precedence::Route;
 use super::{networks, placement, units};
-use crate::draft::{Draft, Kind};
+use crate::draft::{Draft, Kind, set_exact_methods};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -240,9 +240,7 @@ fn matching_fields(route: &Route) -> Value {
     if route.priority > 0 {
         fields["priority"] = json!(route.priority);
     }
-    if !selection.methods.is_empty() {
-        fields["methods"] = json!(selection.methods);
-    }
+    set_exact_methods(&mut fields, &selection.methods);
     if !selection.clients.is_empty() {
         fields["clients"] = json!(networks::to_strings(&selection.clients));
     }

@@ -83,6 +83,12 @@ impl PlannedChange {
         self.entry.options.owner.is_some()
     }
 
+    /// Whether the change has only the differences of its owner's resources, as a controller sends
+    /// them.
+    pub fn is_from_controller(&self) -> bool {
+        self.has_owner() && self.entry.options.part == Some(Part::Changes)
+    }
+
     /// Returns whether the author may access resources in `namespace`.
     pub fn may_access(&self, namespace: &str) -> bool {
         let scope = self.entry.options.scope.as_ref();

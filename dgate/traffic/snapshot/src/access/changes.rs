@@ -53,7 +53,7 @@ impl Snapshot {
             change.find_bypasses(&mut findings);
         }
         find_for_streams(old, self, &changes, &mut findings);
-        find_new_aliases(old, self, &changes, &mut findings);
+        find_for_require_auth(old, self, &changes, &mut findings);
         for change in &changes {
             if let Some(before) = change.old {
                 require_auth::find_narrowed(before, change.new, &mut findings);
@@ -213,7 +213,6 @@ impl<'a> Change<'a> {
         for route in self.affected_routes(Some(self.new)) {
             let before = self.old_route(route.name());
             require_auth::find_unsatisfiable(&route, before.as_ref(), findings);
-            require_auth::find_stripped_prefixes(&route, findings);
             for part in route.skipped_parts() {
                 findings.note(route.key(), not_analyzed_message(&route, &part));
             }
@@ -455,7 +454,7 @@ fn find_moved_request(
 
 /// Reports new bypasses of `require_auth`. Scans all routes only if a service with that setting has
 /// changed.
-fn find_new_aliases(
+fn find_for_require_auth(
     old: &Snapshot,
     new: &Snapshot,
     changes: &[Change<'_>],
@@ -465,17 +464,17 @@ fn find_new_aliases(
     let mut now = Findings::default();
     if require_auth::is_unchanged(old, new) {
         for change in changes {
-            require_auth::find_aliases(old, change.affected_routes(change.old), &mut before);
-            require_auth::find_aliases(new, change.affected_routes(Some(change.new)), &mut now);
+            require_auth::find_bypasses(old, change.affected_routes(change.old), &mut before);
+            require_auth::find_bypasses(new, change.affected_routes(Some(change.new)), &mut now);
         }
     } else {
-        require_auth::find_aliases(
+        require_auth::find_bypasses(
             old,
             old.all_versions()
                 .flat_map(NamespaceVersion::route_versions),
             &mut before,
         );
-        require_auth::find_aliases(
+        require_auth::find_bypasses(
             new,
             new.all_versions()
                 .flat_map(NamespaceVersion::route_versions),

@@ -85,6 +85,7 @@ impl Findings {
             around: bypassed.clone(),
             method: finding.method,
             url: finding.url,
+            is_from_kubernetes: kubernetes_source(finding.tags).is_some(),
         };
         self.by_pair
             .entry((key, bypassed))

@@ -64,10 +64,9 @@ impl Snapshot {
                     .flat_map(|version| version.route_versions())
             };
             streams::find_bypasses(self, routes(), &mut findings);
-            require_auth::find_aliases(self, routes(), &mut findings);
+            require_auth::find_bypasses(self, routes(), &mut findings);
             for route in routes() {
                 require_auth::find_unsatisfiable(&route, None, &mut findings);
-                require_auth::find_stripped_prefixes(&route, &mut findings);
             }
             findings.finish()
         })

@@ -1,6 +1,6 @@
 //! Audits a service's `require_auth` setting, which rejects unauthenticated requests for the listed
-//! upstream path prefixes. Reports bypasses through another service with the same address, changes
-//! that narrow the setting, and routes that cannot satisfy it.
+//! upstream path prefixes. Reports bypasses through a rewrite or through another service with the
+//! same address, changes that narrow the setting, and routes that cannot satisfy it.
 //!
 //! Findings are confirmed with a `Probe`, a generated sample request. A `RouteVersion` is a route
 //! in either the live configuration or a rollout's candidate, and a `Destination` is a service,
@@ -13,6 +13,7 @@ use super::samples::PathSamples;
 use super::version::{NamespaceVersion, Probe};
 use crate::Snapshot;
 use crate::destination::{Address, Destination};
+use crate::router::Pattern;
 use dgate_core::Upstream;
 use dgate_model::problem::AccessFinding;
 use dgate_model::resource::Key;
@@ -27,9 +28,9 @@ pub(super) fn is_unchanged(old: &Snapshot, new: &Snapshot) -> bool {
         && pairs.all(|((old_key, old), (new_key, new))| old_key == new_key && old.is_same(new))
 }
 
-/// Reports public routes that bypass `require_auth` through an alias: a second service that points
-/// to the same host and port.
-pub(super) fn find_aliases<'a>(
+/// Reports public routes that bypass `require_auth` by rewriting a listed prefix, or through an
+/// alias: a second service that points to the same host and port.
+pub(super) fn find_bypasses<'a>(
     snapshot: &Snapshot,
     routes: impl Iterator<Item = RouteVersion<'a>>,
     findings: &mut Findings,
@@ -48,6 +49,7 @@ pub(super) fn find_aliases<'a>(
         }
     }
     for route in routes.filter(|route| !route.level.is_protected()) {
+        find_rewritten_prefixes(&route, findings);
         for alias in &route.route.destinations {
             let endpoints = alias.endpoints().iter();
             let same_address = endpoints.filter_map(|endpoint| by_address.get(&endpoint.address));
@@ -211,8 +213,8 @@ fn find_covered_request(
     })
 }
 
-/// Returns request paths that may map to the service's protected prefixes. Uppercase variants are
-/// included because they do not match the routes that protect those prefixes.
+/// Returns request paths that may map to the service's protected prefixes. Variants with a format
+/// suffix are included because they do not match the routes that protect those prefixes.
 fn sample_requests(
     route: &RouteVersion<'_>,
     destination: &Destination,
@@ -221,7 +223,7 @@ fn sample_requests(
     let mut requests = Vec::new();
     for prefix in service.auth_prefixes() {
         let prefix = prefix.trim_end_matches(['*', '/']);
-        for prefix in [prefix.to_owned(), prefix.to_ascii_uppercase()] {
+        for prefix in [prefix.to_owned(), format!("{prefix}.json")] {
             let Some(protected_paths) = PathSamples::new(&format!("{prefix}/**")) else {
                 continue;
             };
@@ -282,33 +284,65 @@ pub(super) fn find_unsatisfiable(
     }
 }
 
-/// Warns if `require_auth` lists a prefix as the client sends it, although `strip_path` changes the
-/// path before the check.
-pub(super) fn find_stripped_prefixes(route: &RouteVersion<'_>, findings: &mut Findings) {
-    if !route.spec.strip_path || route.level.is_protected() {
+/// Reports a prefix that `require_auth` lists as the client sends it, although the route changes
+/// the path before the check.
+fn find_rewritten_prefixes(route: &RouteVersion<'_>, findings: &mut Findings) {
+    if !route.route.rewrites_paths() {
         return;
     }
+    let field = if route.spec.strip_path {
+        "strip_path"
+    } else {
+        "upstream_path"
+    };
     for service in &route.route.destinations {
         for prefix in service.auth_prefixes() {
-            let Some(rest) = route
-                .route
-                .strip_route_prefix(prefix.trim_end_matches(['*', '/']))
-            else {
-                continue;
-            };
-            let forwarded = if rest.is_empty() { "/" } else { rest };
-            if service.requires_auth_for(forwarded) {
-                continue;
-            }
-            let detail = format!(
-                "{}`{prefix}` is public although `require_auth` of service `{}` lists it, because `strip_path` \
-                 forwards it as `{forwarded}`: list `{forwarded}`, the path that the upstream receives",
-                route.version.message_prefix(),
-                service.name()
+            let requests = requests_for_prefix(route, prefix.trim_end_matches(['*', '/']));
+            let probe = route.overlap(route).find(&requests, |probe| {
+                route.forwarded_path(probe).is_some()
+                    && route.admits(probe)
+                    && !route.is_rejected_by(service, probe)
+            });
+            let Some(probe) = probe else { continue };
+            let forwarded = route.forwarded_path(&probe).filter(|path| !path.is_empty());
+            let problem = format!(
+                "`{prefix}` is public although `require_auth` of service `{}` lists it, because `{field}` of route `{}` forwards {} as `{}`",
+                service.name(),
+                route.name(),
+                route.version.describe_request(&probe),
+                forwarded.as_deref().unwrap_or("/")
             );
-            findings.note(route.key(), detail);
+            let bypassed = service.name().to_owned();
+            let remedy = "list the prefix that the upstream receives";
+            findings.add(Finding {
+                code: AccessFinding::AUTH_BYPASS,
+                ..route.exposure_finding(bypassed, Some(&probe), problem, remedy)
+            });
         }
     }
+}
+
+/// Returns the request paths that the author of `prefix` would expect it to protect on a route that
+/// rewrites paths.
+fn requests_for_prefix(route: &RouteVersion<'_>, prefix: &str) -> Vec<String> {
+    let template = route.spec.upstream_path.as_ref();
+    let is_constant = template.is_some_and(|template| !template.contains('{'));
+    let mut requests = Vec::new();
+    for prefix in [prefix.to_owned(), prefix.to_ascii_lowercase()] {
+        let mut literals = route.paths().iter().map(Pattern::literal_prefix);
+        // A fallback to one page, such as `/index.html`, serves nothing from below the prefix.
+        if is_constant && !literals.any(|literal| literal == prefix) {
+            continue;
+        }
+        requests.extend(["", "/x", ".json"].map(|suffix| format!("{prefix}{suffix}")));
+        if route.spec.strip_path
+            && let Some(below) = PathSamples::new(&format!("{prefix}/**"))
+        {
+            let paths = route.samples().iter();
+            requests.extend(paths.flat_map(|samples| samples.common_paths(&below)));
+        }
+    }
+    requests
 }
 
 /// The prefixes that `require_auth` protects on a route, as clients send them. A prefix is omitted

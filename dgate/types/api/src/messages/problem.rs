@@ -75,13 +75,14 @@ pub struct MissingResource {
 const MISSING_RESOURCE: &str = "missing_resource";
 
 /// The other values of [`InputError::code`].
-const CODES: [(&str, DiagnosticKind); 6] = [
+const CODES: [(&str, DiagnosticKind); 7] = [
     ("unknown_field", DiagnosticKind::UnknownField),
     ("missing_import", DiagnosticKind::MissingImport),
     ("missing_handler", DiagnosticKind::MissingHandler),
     ("change_too_large", DiagnosticKind::ChangeTooLarge),
     ("older_node", DiagnosticKind::OlderNode),
     ("misplaced_site", DiagnosticKind::MisplacedSite),
+    ("side_door", DiagnosticKind::AuthBypass),
 ];
 
 impl InputError {

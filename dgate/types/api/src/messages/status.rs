@@ -2,7 +2,6 @@
 //! by later releases.
 
 use super::figures::{Shortened, WindowFigures};
-use dgate_model::problem::AccessFinding;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -95,9 +94,8 @@ pub struct StatusProblem {
     pub summary: String,
     /// The cause, which may have several lines.
     pub detail: Option<String>,
-    /// A stable identifier, such as `connection_limit`. The warnings `side_door` (authentication
-    /// bypasses) and `open_admin` (nodes without `admin.auth`) do not fail
-    /// `dgate status --exit-code`.
+    /// A stable identifier, such as `connection_limit`. The warning `open_admin` (nodes without
+    /// `admin.auth`) does not fail `dgate status --exit-code`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub code: Option<String>,
@@ -109,10 +107,7 @@ impl StatusProblem {
     /// Whether `dgate status --exit-code` ignores this problem, so that upgrading an unchanged
     /// gateway does not trigger monitoring alerts.
     pub fn is_advisory(&self) -> bool {
-        matches!(
-            self.code.as_deref(),
-            Some(AccessFinding::AUTH_BYPASS | Self::OPEN_ADMIN)
-        )
+        self.code.as_deref() == Some(Self::OPEN_ADMIN)
     }
 }
 

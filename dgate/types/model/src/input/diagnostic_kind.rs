@@ -25,6 +25,8 @@ pub enum DiagnosticKind {
     WrongFileType,
     /// A change looks for the site of `dgate serve --domain` in a namespace that does not have it.
     MisplacedSite,
+    /// A change creates an authentication bypass.
+    AuthBypass,
 }
 
 impl DiagnosticKind {

@@ -210,24 +210,31 @@ fn rewriting_route() -> Value {
 }
 
 #[tokio::test]
-async fn warns_about_prefix_that_includes_stripped_part() {
+async fn prefix_as_the_client_sends_it_is_a_bypass() {
     let fixture = AccessFixture::new();
+    let fallback = public_route("public", "/**", json!({"upstream_path": "/index.html"}));
+    let one_page = public_route("public", "/shop/admin", json!({"upstream_path": "/admin"}));
 
-    // A prefix applies to the forwarded path, so `/shop/admin` is probably a mistake for `/admin`.
-    // Only routes with `strip_path` get this warning.
-    for (route, prefix, warns) in [
-        (stripping_route(), "/admin", false),
-        (stripping_route(), "/shop/admin", true),
-        (rewriting_route(), "/v2/admin/**", false),
-        (rewriting_route(), "/v1/admin", false),
+    // A prefix applies to the forwarded path, so `/shop/admin` is a mistake for `/admin`.
+    for (route, prefixes, is_bypass) in [
+        (stripping_route(), json!(["/admin"]), false),
+        (stripping_route(), json!(["/shop/admin"]), true),
+        (stripping_route(), json!(["/shop/**"]), true),
+        (stripping_route(), json!(["/shop/admin", "/admin"]), false),
+        (rewriting_route(), json!(["/v2/admin/**"]), false),
+        (rewriting_route(), json!(["/v1/admin"]), false),
+        (rewriting_route(), json!(["/shop/admin"]), true),
+        (one_page, json!(["/shop/admin"]), true),
+        (fallback, json!(["/admin"]), false),
     ] {
-        let bundle = fixture.with_require_auth(json!([prefix]), json!([route]));
-        let text = fixture.try_set(bundle).await.text();
-        assert_eq!(
-            text.contains("forwards it as `/admin`"),
-            warns,
-            "{prefix}: {text}"
-        );
+        fixture.reset().await;
+        let bundle = fixture.with_require_auth(prefixes, json!([route]));
+        let warnings = fixture.set(bundle.clone()).await;
+        let expected = Vec::from_iter(is_bypass.then_some("side_door public around app"));
+        assert_eq!(summarize(&warnings), expected, "{bundle}");
+        for warning in &warnings {
+            assert_eq!(fixture.send_example(warning).await.status, 200);
+        }
     }
 }
 

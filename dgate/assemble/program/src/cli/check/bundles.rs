@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use super::{Findings, auth_bypasses, public, snapshot_warnings};
+use super::{Audit, Findings, public, snapshot_warnings};
 use crate::start::Builder;
 use dgate_control::{ChangeSet, Options};
 use dgate_gateway::Gateway;
@@ -28,13 +28,14 @@ pub(super) fn check(
 }
 
 fn check_joined(
-    builder: Builder,
+    mut builder: Builder,
     mut joined: JoinedBundle,
     target_gateway: Option<Gateway>,
 ) -> Result<Findings, StartError> {
     #[cfg(feature = "js")]
     let bundler_warnings =
         crate::cli::project::bundle_modules(&mut joined.bundle, &mut joined.files)?;
+    builder.allows_bypasses = true;
     let gateway = builder.build_now()?;
     let plugins = gateway.control().registry();
     let schema_of = |name: &str| plugins.get(name).map(|plugin| plugin.schema());
@@ -72,13 +73,13 @@ fn check_joined(
         target_gateway.filter(|target_gateway| apply_resources(target_gateway, &joined));
     let has_global_plugins = target_gateway.is_some();
     let gateway = target_gateway.unwrap_or(gateway);
-    let bypasses = auth_bypasses(&gateway, &joined.bundle);
+    let Audit { errors, notes } = Audit::new(&gateway, &joined.bundle);
+    let problems: Vec<_> = errors.iter().map(|error| joined.problem(error)).collect();
     Ok(Findings {
         warnings: lines,
-        auth_bypasses: bypasses
-            .iter()
-            .map(|bypass| joined.format_error(bypass))
-            .collect(),
+        audit_notes: notes.iter().map(|note| joined.format_error(note)).collect(),
+        bypass_error: (!problems.is_empty())
+            .then(|| ConfigError::from_problems(None, problems).into()),
         gateway: Some(gateway),
         has_global_plugins,
     })

@@ -6,12 +6,15 @@ use crate::start::warnings::{bundling_hint, unused_storage};
 use dgate_cli::INVALID;
 use dgate_cli::commands::ReportFormat;
 use dgate_gateway::Gateway;
+use dgate_import::CheckedOutput;
 use dgate_model::StartError;
 use dgate_model::config::joined::{
     BundleReader, expand_folders, has_bundle, has_resources, has_settings, resource_key,
 };
-use dgate_model::config::{self, AdminConfig, Diagnostic, Environment, Node, Span, Value};
-use dgate_model::problem::AccessFinding;
+use dgate_model::config::{
+    self, AdminConfig, ConfigError, Diagnostic, Environment, Node, Span, Value,
+};
+use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind};
 use dgate_store::seal::is_backup;
 #[cfg(feature = "js")]
@@ -58,7 +61,11 @@ pub(super) struct Check {
 #[derive(Default)]
 struct Findings {
     warnings: Warnings,
-    auth_bypasses: Warnings,
+    /// The warnings of the access audit.
+    audit_notes: Warnings,
+    /// The authentication bypasses. They are kept apart from other errors, because `dgate access`
+    /// must list the routes regardless.
+    bypass_error: Option<StartError>,
     /// The gateway built from the files. `None` when checking a module.
     gateway: Option<Gateway>,
     /// Whether `gateway` includes a configuration file's `proxy.plugins`.
@@ -71,7 +78,7 @@ struct Report {
     /// Whether the results are only collected, and not printed.
     is_silent: bool,
     errors: Vec<String>,
-    /// Includes authentication bypass warnings unless `is_silent` is set.
+    /// Includes the warnings of the access audit unless `is_silent` is set.
     warnings: Warnings,
     /// The configuration files among the files that are checked together.
     configuration_files: Vec<PathBuf>,
@@ -84,11 +91,15 @@ impl Report {
     /// Records and prints the result for `name`. `kind` is an optional suffix describing the file
     /// type.
     fn add(&mut self, name: &Path, kind: &str, result: Result<Findings, Vec<StartError>>) {
+        let result = result.and_then(|mut findings| match findings.bypass_error.take() {
+            Some(error) if !self.is_silent => Err(vec![error]),
+            _ => Ok(findings),
+        });
         match result {
             Ok(findings) => {
                 let mut warnings = findings.warnings;
                 if !self.is_silent {
-                    warnings.extend(findings.auth_bypasses);
+                    warnings.extend(findings.audit_notes);
                     warnings.iter().for_each(|warning| eprintln!("{warning}"));
                     if let Some(gateway) = &findings.gateway {
                         print_order_notes(name, gateway);
@@ -231,7 +242,8 @@ fn read_merged_files<'e>(
             if let Ok(findings) = &mut checked {
                 configured = findings.gateway.take();
                 // Other files may add or remove bypasses, so only the combined check reports them.
-                findings.auth_bypasses.clear();
+                findings.audit_notes.clear();
+                findings.bypass_error = None;
             }
             report.configuration_files.push(file.clone());
             // The file's resources may be invalid until the overlays are applied.
@@ -250,13 +262,13 @@ fn read_merged_files<'e>(
     })
 }
 
-/// Checks an in-memory configuration or bundle and returns its warnings. Paths in it are resolved
-/// relative to `file`.
+/// Checks an in-memory configuration or bundle and returns its warnings and authentication
+/// bypasses. Paths in it are resolved relative to `file`.
 pub(super) fn in_memory(
     builder: &Builder,
     file: &Path,
     bytes: &[u8],
-) -> Result<Warnings, Vec<StartError>> {
+) -> Result<CheckedOutput, Vec<StartError>> {
     let environment = Environment::from_env();
     let checked = if has_bundle(file, bytes) {
         let mut reader = BundleReader::new(&environment);
@@ -265,7 +277,16 @@ pub(super) fn in_memory(
     } else {
         check_config(builder.for_check(), file, bytes, &environment).map_err(|error| vec![error])
     };
-    checked.map(|findings| [findings.warnings, findings.auth_bypasses].concat())
+    let findings = checked?;
+    let mut bypasses = Vec::new();
+    if let Some(gateway) = &findings.gateway {
+        let snapshot = gateway.control().snapshot().load_full();
+        bypasses.clone_from(&snapshot.auth_bypasses().all);
+    }
+    Ok(CheckedOutput {
+        warnings: [findings.warnings, findings.audit_notes].concat(),
+        bypasses,
+    })
 }
 
 /// One line per warning.
@@ -345,14 +366,17 @@ fn check_config(
     loaded.config.cluster = None;
     let admin = loaded.config.admin.clone();
     builder.open_admin = admin.unauthenticated_address();
+    builder.allows_bypasses = true;
     let gateway = builder.loaded(loaded).build_now()?;
     warnings.extend(snapshot_warnings(&gateway, &tree, &admin));
     let name = file.display().to_string();
     let lines =
         |all: Vec<Diagnostic>| -> Warnings { all.iter().map(|item| item.render(&name)).collect() };
+    let Audit { errors, notes } = Audit::new(&gateway, &tree);
     Ok(Findings {
         warnings: lines(warnings),
-        auth_bypasses: lines(auth_bypasses(&gateway, &tree)),
+        audit_notes: lines(notes),
+        bypass_error: (!errors.is_empty()).then(|| ConfigError::invalid(Some(file), errors).into()),
         gateway: Some(gateway),
         has_global_plugins: true,
     })
@@ -421,29 +445,40 @@ fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec
     diagnostics.collect()
 }
 
-/// Returns a warning for each authentication bypass, located at the public route or stream in
-/// `file`.
-fn auth_bypasses(gateway: &Gateway, file: &Node) -> Vec<Diagnostic> {
-    let snapshot = gateway.control().snapshot().load_full();
-    let audit = snapshot.auth_bypasses();
-    let pointers = pointers(file);
-    let mut diagnostics = Vec::new();
-    let bypasses = audit
-        .all
-        .iter()
-        .map(|AccessFinding { warning, .. }| warning);
-    for warning in bypasses.chain(&audit.notes) {
-        let text = format!("warning: {}: {}", warning.key, warning.detail);
-        diagnostics.push(match pointers.get(&warning.key) {
-            Some(resource) => file.diagnose(resource, text),
-            None => Diagnostic::new("", Span::NONE, text),
-        });
+/// The findings of the access audit, each located at the public route or stream.
+struct Audit {
+    errors: Vec<Diagnostic>,
+    notes: Vec<Diagnostic>,
+}
+
+impl Audit {
+    fn new(gateway: &Gateway, file: &Node) -> Self {
+        let snapshot = gateway.control().snapshot().load_full();
+        let audit = snapshot.auth_bypasses();
+        let pointers = pointers(file);
+        let locate = |label: &str, warning: &Warning| {
+            let text = format!("{label}{}: {}", warning.key, warning.detail);
+            match pointers.get(&warning.key) {
+                Some(resource) => file.diagnose(resource, text),
+                None => Diagnostic::new("", Span::NONE, text),
+            }
+        };
+        let mut errors = Vec::new();
+        let mut notes = Vec::new();
+        for bypass in &audit.all {
+            if bypass.is_error() {
+                errors.push(locate("", &bypass.warning));
+            } else {
+                notes.push(locate("warning: ", &bypass.warning));
+            }
+        }
+        notes.extend(audit.notes.iter().map(|note| locate("warning: ", note)));
+        if !audit.is_complete {
+            let text = "the audit stopped after finding too many authentication bypasses: fix these, and check again";
+            errors.push(Diagnostic::new("", Span::NONE, text));
+        }
+        Self { errors, notes }
     }
-    if !audit.is_complete {
-        let text = "warning: the audit stopped after finding too many authentication bypasses: fix these, and check again";
-        diagnostics.push(Diagnostic::new("", Span::NONE, text));
-    }
-    diagnostics
 }
 
 /// The JSON pointers of the resources in a configuration file or a bundle.

@@ -13,7 +13,7 @@ use super::settings::CONTROLLER_NAME;
 use super::store::Store;
 use super::translate::verdict::{ConditionError, FilterStatus, ObjectStatus, RouteStatus};
 use super::translate::{Relation, Translator, WaitingChange};
-use super::warnings::failed_revocation;
+use super::warnings::{bypass, failed_revocation};
 use crate::apply::Applier;
 use k8s_openapi::jiff::Timestamp;
 use serde::Deserialize;
@@ -26,6 +26,9 @@ const MAX_MESSAGE: usize = 1000;
 
 /// True while an object's changes wait for a watch that is behind.
 const PAUSED: &str = "dgate.io/Paused";
+
+/// True while a public route reaches what a protected route serves. Both have the condition.
+const BYPASS: &str = "dgate.io/AuthenticationBypass";
 
 /// Converts one object's translation result into Kubernetes status JSON.
 pub(super) struct StatusWriter<'w> {
@@ -177,6 +180,7 @@ impl StatusWriter<'_> {
             }
             None => {}
         }
+        let bypass = bypass(self.translator, self.applier, self.key);
         let mut entries = ParentStatuses::new(&current["parents"], "parentRef");
         for parent in &status.parents {
             let previous = entries.previous(&parent.reference);
@@ -196,7 +200,12 @@ impl StatusWriter<'_> {
             if let (None, Some(error)) = (&rejection, &unsupported_feature) {
                 conditions.push(self.explicit_condition("PartiallyInvalid", true, error, previous));
             }
-            let conditions = merge_conditions(previous, conditions, &["PartiallyInvalid", PAUSED]);
+            if let (None, Some(message)) = (&rejection, bypass) {
+                let cause = ConditionError::new("PublicRoute", message);
+                conditions.push(self.explicit_condition(BYPASS, true, &cause, previous));
+            }
+            let conditions =
+                merge_conditions(previous, conditions, &["PartiallyInvalid", PAUSED, BYPASS]);
             entries.add(&parent.reference, conditions);
         }
         let others: Vec<_> = status.other_parents.iter().map(reference_json).collect();

@@ -74,6 +74,32 @@ async fn a_filter_applies_to_its_gateway_route_or_rule() {
 }
 
 #[tokio::test]
+async fn a_bypass_is_served_and_reported_in_the_status_of_both_routes() {
+    let mut fixture = Fixture::new().await;
+    fixture.route_for("web", "[]", &list(&[rule("a", &prefix("/admin"), "")]));
+    put(&mut fixture, "mine", ROUTE, "plugins: [key-auth]");
+    // A route with a hostname takes precedence.
+    fixture.route("open", &list(&[rule("a", "", "")]));
+    fixture.expect(&[("/admin", "a")]).await;
+    let conditions = |fixture: &Fixture, name| fixture.conditions(name, "/parents/0");
+    let reported = "Accepted ResolvedRefs dgate.io/AuthenticationBypass";
+    assert_eq!(conditions(&fixture, "HTTPRoute open"), reported);
+    assert_eq!(conditions(&fixture, "HTTPRoute web"), reported);
+    fixture.assert_warning("HTTPRoute open", "unauthenticated clients reach");
+
+    // The response to this change says nothing about the bypass, so the next audit clears it.
+    fixture.delete("HTTPRoute open");
+    let cleared = async {
+        while conditions(&fixture, "HTTPRoute web") != "Accepted ResolvedRefs" {
+            fixture.sync().await;
+            tokio::task::yield_now().await;
+        }
+    };
+    let deadline = dgate_tests::client::DEADLINE;
+    tokio::time::timeout(deadline, cleared).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_filter_for_one_listener_leaves_the_others_alone() {
     let mut fixture = Fixture::new().await;
     fixture.listeners(
