@@ -253,7 +253,9 @@ pub(crate) fn fixed_status(status: u16) -> Value {
     plugin("mock", json!({"status": status, "body": body}))
 }
 
-pub(crate) fn plugin(name: &str, config: Value) -> Value {
+pub(crate) fn plugin(name: &str, mut config: Value) -> Value {
+    // Translated strings are literal, unless the translation enables `placeholders`.
+    PluginUse::pin_older_defaults(name, &mut config);
     json!({"name": name, "config": config})
 }
 
