@@ -326,7 +326,7 @@ impl Plan<'_> {
         }
         let is_restore = self.options.restore_rules.is_some() || self.options.identity.is_some();
         if !is_restore && !self.options.removes_handler_order {
-            self.current.retain_handler_order(&mut spec);
+            self.current.retain_migrated_settings(&mut spec);
         }
         self.put_resource(spec, pointer, ownership)
     }

@@ -44,7 +44,7 @@ impl State {
 
     /// Copies a stored `request_handlers: last` to a new version that omits the setting. A resource
     /// that a rollout creates has its stored version in the candidate.
-    pub fn retain_handler_order(&self, spec: &mut Spec) {
+    fn retain_handler_order(&self, spec: &mut Spec) {
         let key = spec.key();
         let has_setting = matches!(key.kind, Kind::Namespace | Kind::Service | Kind::Route);
         if !has_setting || spec.request_handlers().is_some() {
