@@ -19,13 +19,14 @@ const headers = { host: "site.test" };
 
 const withAddress = (ip: string) => ({ status: { loadBalancer: { ingress: [{ ip }] } } });
 
-const print = () =>
+const print = (...flags: string[]) =>
   run(join(dirname(binary), "dgate-controller"), [
     "kubernetes",
     "--ingress-nginx",
     "--print",
     "--namespaces=legacy",
     `--kubeconfig=${kubeconfig}`,
+    ...flags,
   ]);
 
 /** Does the work of DNS and of DGate's load balancer. */
@@ -96,7 +97,8 @@ export async function moveFromNginx(step) {
     });
     await assert.rejects(print(), /configuration-snippet.*`block-cidrs`.*would refuse requests.*legacy\/site/s);
     await site.change("ingresses", "site", { metadata: { annotations: { [snippet]: "add_header X-Moved yes;" } } });
-    assert.match(await print(), /x-moved/);
+    await assert.rejects(print(), /would be lost/);
+    assert.match(await print("--nginx-moved=block-cidrs"), /x-moved/);
   });
 
   await step("serves beside nginx with the role editor, and writes nothing", async () => {

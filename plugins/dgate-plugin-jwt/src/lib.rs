@@ -60,12 +60,12 @@ pub struct JwtConfig {
     /// `issuer` is accepted. Otherwise, tokens are verified against consumers' `jwt` credentials.
     #[schemars(length(min = 1))]
     pub jwks_uri: Option<String>,
-    /// Required value of the `iss` claim when `jwks_uri` is set. If unset, tokens from any issuer
-    /// that shares the key set are accepted.
+    /// Expected value of the `iss` claim. Required with `jwks_uri`. `"*"` accepts any issuer that
+    /// shares the key set, and tokens without `iss`.
     #[schemars(length(min = 1))]
     pub issuer: Option<String>,
-    /// Accepted values of the `aud` claim. An empty list accepts any audience, including tokens
-    /// issued for other applications.
+    /// Accepted values of the `aud` claim. Required with `jwks_uri`. `["*"]` accepts any audience,
+    /// including tokens issued for other applications.
     pub audiences: Vec<String>,
     /// Accepted signature algorithms. An empty list accepts each key's own algorithm. With
     /// `jwks_uri`, `HS…` is never accepted.
@@ -122,6 +122,36 @@ impl Default for JwtConfig {
 }
 
 const KEY_CLAIM: &str = "iss";
+
+/// The value of `issuer`, or the only item of `audiences`, that disables the check.
+const ANY: &str = "*";
+
+impl JwtConfig {
+    /// Reports the checks that are omitted for a provider's tokens, and then removes the checks that
+    /// are explicitly disabled.
+    fn with_explicit_checks(mut self, setup: &Setup) -> Self {
+        if self.jwks_uri.is_some() {
+            if self.issuer.is_none() {
+                let detail = "`jwks_uri` has no `issuer`, so the tokens of the provider's other tenants may be accepted: \
+                              set `issuer` to your tokens' `iss` claim, or to \"*\" for any issuer";
+                setup.warn_outdated("/issuer", detail);
+            }
+            if self.audiences.is_empty() {
+                let detail = "`jwks_uri` has no `audiences`, so tokens for other applications are accepted: set \
+                              `audiences` to your tokens' `aud` claim, or to [\"*\"] for any audience";
+                setup.warn_outdated("/audiences", detail);
+            }
+            self.issuer.take_if(|issuer| *issuer == ANY);
+        }
+        if self.audiences == [ANY] {
+            self.audiences.clear();
+        } else if self.audiences.iter().any(|audience| audience == ANY) {
+            let detail = "`*` accepts any audience only as the single item of `audiences`: remove it, or the other items";
+            setup.warn_outdated("/audiences", detail);
+        }
+        self
+    }
+}
 
 /// The `jwt` plugin, which authenticates requests with JSON Web Tokens.
 pub struct Jwt {
@@ -218,6 +248,7 @@ impl Plugin for Jwt {
     type Config = JwtConfig;
 
     fn new(config: JwtConfig, setup: &Setup) -> Result<Self, BoxError> {
+        let config = config.with_explicit_checks(setup);
         if config.jwks_uri.is_none() && config.refresh != JwtConfig::default().refresh {
             let detail = "`refresh` has no effect without `jwks_uri`: remove it";
             setup.warn("/refresh", detail);
@@ -241,19 +272,6 @@ impl Plugin for Jwt {
             }
         }));
         setup.provides(Fact::Consumer);
-        if config.jwks_uri.is_some() && config.issuer.is_none() {
-            let detail = "`jwks_uri` has no `issuer`: if the provider signs for other customers with the same keys, their \
-                          tokens are accepted too; set `issuer` to your tokens' `iss` claim";
-            setup.warn("/jwks_uri", detail);
-        }
-        if config.jwks_uri.is_some()
-            && config.resource_metadata.is_some()
-            && config.audiences.is_empty()
-        {
-            let detail = "`resource_metadata` has no `audiences`, so tokens that were issued for other applications are \
-                          accepted too: set `audiences` to the `resource` of the metadata";
-            setup.warn("/resource_metadata", detail);
-        }
         if !config.scopes.is_empty() {
             setup.declare("/scopes", Behavior::RejectsWith(StatusCode::FORBIDDEN));
         }

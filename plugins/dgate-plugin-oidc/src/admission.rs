@@ -17,11 +17,14 @@ pub(crate) struct EmailAllowlist(HashSet<String>);
 impl EmailAllowlist {
     pub(crate) fn parse(list: &[String]) -> Result<Self, FieldError> {
         let mut allowed = HashSet::new();
+        if list == ["*"] {
+            return Ok(Self(allowed));
+        }
         for (index, text) in list.iter().enumerate() {
             if !is_valid_entry(text) {
                 return Err(FieldError::new(
                     format!("/emails/{index}"),
-                    "expected `ann@example.com` or `*@example.com`",
+                    "expected `ann@example.com` or `*@example.com`, or `*` as the only item",
                 ));
             }
             allowed.insert(text.trim_start_matches('*').to_ascii_lowercase());

@@ -1,6 +1,6 @@
 //! Configuration for the `oidc` plugin, and validation that its schema cannot express.
 
-use dgate_core::plugin::Sensitive;
+use dgate_core::plugin::{Behavior, Sensitive};
 use dgate_core::units::Duration;
 use dgate_core::{FieldError, Setup};
 use http::Uri;
@@ -16,16 +16,31 @@ pub(crate) const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 pub(crate) const GOOGLE: &str = "https://accounts.google.com";
 
 /// Providers with public sign-up.
-const OPEN_ISSUERS: [&str; 9] = [
+const OPEN_ISSUERS: &[&str] = &[
     GOOGLE,
+    "https://access.line.me",
+    "https://api.login.yahoo.com",
     "https://appleid.apple.com",
     "https://codeberg.org",
+    "https://discord.com",
+    "https://gitea.com",
     "https://gitlab.com",
     "https://huggingface.co",
+    "https://id.twitch.tv/oauth2",
+    "https://identity.xero.com",
+    "https://kauth.kakao.com",
+    "https://login.live.com",
     "https://login.microsoftonline.com/9188040d-6c67-4c5b-b112-36a304b66dad/v2.0",
+    "https://login.microsoftonline.com/common/v2.0",
     "https://login.microsoftonline.com/consumers/v2.0",
+    "https://login.microsoftonline.com/organizations/v2.0",
+    "https://login.salesforce.com",
+    "https://orcid.org",
     "https://slack.com",
+    "https://www.dropbox.com",
+    "https://www.facebook.com",
     "https://www.linkedin.com/oauth",
+    "https://www.paypal.com",
 ];
 
 /// A session must outlast the redirect that follows the login.
@@ -65,8 +80,8 @@ pub struct OidcConfig {
     /// The scopes to request. Some providers require `offline_access` to issue refresh tokens.
     #[serde(default = "scopes")]
     pub scopes: Vec<String>,
-    /// Allowlist of verified email addresses, such as `ann@example.com` or `*@example.com`. If
-    /// unset, anyone with an account at the provider is allowed.
+    /// Allowlist of verified email addresses, such as `ann@example.com` or `*@example.com`.
+    /// `["*"]` allows every account. A provider with public sign-up requires this field or an `acl`.
     #[serde(default)]
     pub emails: Vec<String>,
     /// Maximum session lifetime. Users must then log in again, even if their tokens were refreshed.
@@ -227,6 +242,10 @@ impl OidcConfig {
         self.client_secret = self
             .client_secret
             .map(|secret| secret.trim_end_matches(['\r', '\n']).to_owned());
+        let is_issuer = |issuer: &&str| issuer.eq_ignore_ascii_case(&self.issuer);
+        if self.emails.is_empty() && OPEN_ISSUERS.iter().any(is_issuer) {
+            setup.declare("/issuer", Behavior::AdmitsPublicAccounts);
+        }
         self.warn_about_likely_mistakes(setup);
         Ok(self)
     }
@@ -285,10 +304,6 @@ impl OidcConfig {
         if self.logout_url.is_some() && self.after_logout.is_some() {
             let detail = "`after_logout` has no effect with `logout_url`: put the target into the query of that URL";
             setup.warn("/after_logout", detail);
-        }
-        if self.emails.is_empty() && OPEN_ISSUERS.contains(&&*self.issuer) {
-            let detail = "anybody can get an account at this provider and sign in: list the allowed addresses in `emails`";
-            setup.warn("/issuer", detail);
         }
         if self
             .parameters

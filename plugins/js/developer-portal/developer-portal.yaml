@@ -72,8 +72,8 @@ routes:
     plugins:
       - csrf
       - name: oidc
-        # Anyone who can log in at the provider can sign up. `emails` restricts that.
         config:
+          emails: ["*"] # anyone who can log in at the provider can sign up
           issuer: "${OIDC_ISSUER:?the URL of your OpenID provider}"
           client_id: "${OIDC_CLIENT_ID:?the client ID from your OpenID provider}"
           client_secret: "${secret:developer-portal-login}"

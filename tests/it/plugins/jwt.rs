@@ -268,7 +268,7 @@ async fn passes_issuer_user_to_later_plugins() {
     let (issuer, _) = start_issuer(vec![signer.jwk("k1"), signer.jwk("k2")]);
     let mut bundle = jwt_bundle(
         &upstream,
-        json!({"jwks_uri": issuer.url(), "issuer": "provider"}),
+        json!({"jwks_uri": issuer.url(), "issuer": "provider", "audiences": ["api"]}),
     );
     let later_plugins = [
         json!({"name": "acl", "config": {"allow": ["staff"]}}),
@@ -296,7 +296,7 @@ async fn asks_issuer_for_uncompressed_keys() {
     let upstream = TestUpstream::echo();
     let signer = Signer::new();
     let (issuer, _) = start_issuer(vec![signer.jwk("k1")]);
-    let config = json!({"jwks_uri": issuer.url(), "issuer": "provider"});
+    let config = json!({"jwks_uri": issuer.url(), "issuer": "provider", "audiences": ["api"]});
     let gateway = TestGateway::start(jwt_bundle(&upstream, config));
 
     send_bearer(&gateway, &signer.token(Some("k1"), "provider")).await;
@@ -335,7 +335,7 @@ async fn reads_compressed_key_sets_up_to_the_size_limit() {
             let response = Response::builder().header("content-encoding", coding);
             std::future::ready(response.body(Body::from(body.clone())).unwrap())
         });
-        let config = json!({"jwks_uri": issuer.url(), "issuer": "provider"});
+        let config = json!({"jwks_uri": issuer.url(), "issuer": "provider", "audiences": ["api"]});
         let gateway = TestGateway::start(jwt_bundle(&upstream, config));
         let response = send_bearer(&gateway, &signer.token(Some("k1"), "provider")).await;
         assert_eq!(response.status, status, "{coding}");
@@ -347,7 +347,7 @@ async fn responds_503_without_disclosing_url_when_issuer_is_unreachable() {
     let upstream = TestUpstream::echo();
     let closed = dgate_tests::upstream::ClosedPort::new();
     let url = format!("http://{}/keys", closed.addr());
-    let config = json!({"jwks_uri": url, "issuer": "provider"});
+    let config = json!({"jwks_uri": url, "issuer": "provider", "audiences": ["api"]});
     let gateway = TestGateway::start(jwt_bundle(&upstream, config));
     let response = send_bearer(&gateway, &Signer::new().token(Some("k"), "provider")).await;
     assert_eq!(response.status, 503);
@@ -538,7 +538,7 @@ async fn does_not_cache_response_to_request_whose_token_was_removed() {
     let upstream = super::header_driven_upstream();
     let signer = Signer::new();
     let (provider, _) = start_issuer(vec![signer.jwk("k1")]);
-    let config = json!({"jwks_uri": provider.url(), "cookie_names": ["t"], "query_names": ["t"]});
+    let config = json!({"jwks_uri": provider.url(), "issuer": "*", "audiences": ["api"], "cookie_names": ["t"], "query_names": ["t"]});
     let mut bundle = jwt_bundle(&upstream, config.clone());
     bundle["namespaces"][0]["plugins"] = json!(["cache", {"name": "jwt", "config": config}]);
     bundle["services"][0]["require_auth"] = true.into();

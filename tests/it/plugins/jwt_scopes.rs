@@ -85,7 +85,7 @@ async fn lists_required_scopes_in_401() {
 }
 
 #[tokio::test]
-async fn rejects_scope_with_space_and_warns_about_missing_audiences() {
+async fn rejects_scope_with_space_and_missing_audiences() {
     let gateway = start();
     let any_audience = json!({"jwks_uri": "http://127.0.0.1:9/keys", "issuer": "them", "resource_metadata": METADATA});
     for (config, status, expected) in [
@@ -94,7 +94,7 @@ async fn rejects_scope_with_space_and_warns_about_missing_audiences() {
             422,
             "one scope in each item",
         ),
-        (any_audience, 200, "has no `audiences`"),
+        (any_audience, 422, "has no `audiences`"),
     ] {
         let bundle = Some(resources(config));
         let reply = gateway.admin("POST", "/api/v1/apply", bundle).await;

@@ -1,10 +1,10 @@
-//! Tests of `jwt` with a `jwks_uri` but no `issuer`.
+//! Tests of `jwt` with a `jwks_uri`, whose `issuer` or `audiences` is `*` or omitted.
 
 use super::{assert_received_headers, start_echo_site};
-use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::TestDir;
-use dgate_tests::tables::{assert_responses, send};
-use dgate_tests::upstream::{ClosedPort, TestUpstream};
+use dgate_tests::fixtures::proxy_with_plugins;
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::tables::{assert_diagnostics, assert_responses, send};
+use dgate_tests::upstream::TestUpstream;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, encode};
 use rcgen::KeyPair;
@@ -35,7 +35,7 @@ fn start_provider() -> (KeyPair, TestUpstream) {
 }
 
 fn jwt_without_issuer(provider: &TestUpstream) -> Value {
-    json!({"name": "jwt", "config": {"jwks_uri": provider.url(), "audiences": ["api"]}})
+    json!({"name": "jwt", "config": {"jwks_uri": provider.url(), "issuer": "*", "audiences": ["api"]}})
 }
 
 #[tokio::test]
@@ -92,16 +92,41 @@ async fn requires_issuer_claim_once_issuer_is_configured() {
     assert_responses(&gateway, rows).await;
 }
 
-#[test]
-fn check_warns_about_jwt_without_an_issuer() {
-    let closed = ClosedPort::new();
-    let url = format!("http://{}", closed.addr());
-    let mut bundle = proxy_to(&url);
-    bundle["routes"][0]["plugins"] = json!([{"name": "jwt", "config": {"jwks_uri": url}}]);
-    let config = json!({"version": 1, "resources": bundle}).to_string();
-    let output = TestDir::new()
-        .file("dgate.yaml", &config)
-        .run(&["check", "dgate.yaml"]);
-    assert_eq!(output.code, Some(0), "{output:?}");
-    assert!(output.stderr.contains("has no `issuer`"), "{output:?}");
+#[tokio::test]
+async fn requires_an_issuer_and_audiences() {
+    let url = "http://127.0.0.1:9/keys";
+    let rows = json!([
+        [{"jwks_uri": url, "audiences": ["api"]}, "/issuer", "has no `issuer`"],
+        [{"jwks_uri": url, "issuer": "one"}, "/audiences", "has no `audiences`"],
+        [{"jwks_uri": url, "issuer": "one", "audiences": []}, "/audiences", "has no `audiences`"],
+        [{"jwks_uri": url, "issuer": "one", "audiences": ["api", "*"]}, "/audiences", "single item"],
+    ]);
+    assert_diagnostics("jwt", rows).await;
+}
+
+#[tokio::test]
+async fn accepts_any_token_after_an_opt_out_or_with_stored_settings() {
+    let (key, provider) = start_provider();
+    let upstream = TestUpstream::echo();
+    let url = provider.url();
+    for (path, config) in [
+        (
+            "/api/v1/apply",
+            json!({"jwks_uri": url, "issuer": "*", "audiences": ["*"]}),
+        ),
+        ("/api/v1/apply?restore=true", json!({"jwks_uri": url})),
+    ] {
+        let gateway = TestGateway::start(json!({}));
+        let bundle = proxy_with_plugins(upstream.url(), json!([{"name": "jwt", "config": config}]));
+        let reply = gateway.admin("POST", path, Some(bundle)).await;
+        assert_eq!(reply.status, 200, "{}", reply.text());
+        let rows = json!([
+            [
+                bearer_request(&key, &json!({"iss": "two", "aud": "other"})),
+                200
+            ],
+            [bearer_request(&key, &json!({"aud": null})), 200],
+        ]);
+        assert_responses(&gateway, rows).await;
+    }
 }

@@ -133,7 +133,7 @@ spec:
                       metadata: { type: object, x-kubernetes-preserve-unknown-fields: true }
                       disabled: { type: boolean }
                 onlyOwnConsumers:
-                  description: Whether the Filter's authentication plugins accept only the Filter's consumers.
+                  description: Whether the Filter's authentication plugins accept only the Filter's consumers. True by default for a Gateway's Filter with consumers.
                   type: boolean
                 backend:
                   description: Settings for the backends, as on a service of the gateway.

@@ -118,6 +118,27 @@ fn rejects_invalid_public_key_in_config() {
 }
 
 #[test]
+fn a_providers_key_needs_an_audience_and_grants() {
+    let pem = rcgen::KeyPair::generate().unwrap().public_key_pem();
+    let grants = json!([{"claim": "sub", "value": "ops"}]);
+    for (field, key) in [
+        ("jwks_url", "http://127.0.0.1:9/keys"),
+        ("public_key", pem.as_str()),
+    ] {
+        for missing in ["audience", "grants"] {
+            let mut auth = json!({"type": "jwt", "algorithm": "ES256", field: key, "audience": "dgate", "grants": grants});
+            auth.as_object_mut().unwrap().remove(missing);
+            let config = json!({"version": 1, "admin": {"auth": auth}});
+            let dir = TestDir::new().file("dgate.json", &config.to_string());
+            let output = dir.run(&["check", "dgate.json"]);
+            assert_eq!(output.code, Some(78), "{output:?}");
+            let expected = format!("`{missing}` is missing");
+            assert!(output.stderr.contains(&expected), "{output:?}");
+        }
+    }
+}
+
+#[test]
 fn serialized_config_hides_secrets() {
     let config = json!({"version": 1, "admin": {"auth": {"type": "key", "keys": [{"name": "a", "key": KEY}]}}});
     let config = dgate_model::config::Config::from_node(&Node::from_json(&config)).unwrap();

@@ -92,20 +92,27 @@ async fn rejects_critical_token_headers() {
 async fn does_not_use_public_keys_as_shared_secrets() {
     let pair = KeyPair::generate().unwrap();
     let pem = pair.public_key_pem();
-    let api = TestAdmin::with_auth(
-        json!({"type": "jwt", "algorithm": "ES256", "public_key": pem.clone()}),
-    )
-    .await;
+    let api = admin_with_provider("public_key", &pem).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
     assert_eq!(
-        api.status_with_bearer(&token(Algorithm::ES256, None, &key, json!({})))
-            .await,
+        api.status_with_bearer(&token(
+            Algorithm::ES256,
+            None,
+            &key,
+            json!({"aud": "dgate"})
+        ))
+        .await,
         200
     );
 
     // Algorithm confusion: anyone can sign an HS256 token with the public key.
     let public_key_as_secret = EncodingKey::from_secret(pem.as_bytes());
-    let forged = token(Algorithm::HS256, None, &public_key_as_secret, json!({}));
+    let forged = token(
+        Algorithm::HS256,
+        None,
+        &public_key_as_secret,
+        json!({"aud": "dgate"}),
+    );
     assert_eq!(api.status_with_bearer(&forged).await, 401);
 }
 
@@ -114,10 +121,9 @@ async fn accepts_certificate_as_public_key() {
     let pair = KeyPair::generate().unwrap();
     let params = rcgen::CertificateParams::new(["issuer.test".to_owned()]).unwrap();
     let pem = params.self_signed(&pair).unwrap().pem();
-    let api =
-        TestAdmin::with_auth(json!({"type": "jwt", "algorithm": "ES256", "public_key": pem})).await;
+    let api = admin_with_provider("public_key", &pem).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
-    let token = token(Algorithm::ES256, None, &key, json!({}));
+    let token = token(Algorithm::ES256, None, &key, json!({"aud": "dgate"}));
     assert_eq!(api.status_with_bearer(&token).await, 200);
 }
 
@@ -147,7 +153,30 @@ fn issuer(kid: &str, pair: &KeyPair) -> TestUpstream {
 
 async fn admin_with_jwks_of(issuer: &TestUpstream) -> TestAdmin {
     let url = format!("{}/.well-known/jwks.json?v=1", issuer.url());
-    TestAdmin::with_auth(json!({"type": "jwt", "algorithm": "ES256", "jwks_url": url})).await
+    admin_with_provider("jwks_url", &url).await
+}
+
+/// Starts an Admin API whose admin is `ops`. `key_field` names the source of the provider's key.
+async fn admin_with_provider(key_field: &str, value: &str) -> TestAdmin {
+    let grants = json!([{"claim": "sub", "value": "ops", "role": "admin"}]);
+    let config = json!({"type": "jwt", "algorithm": "ES256", key_field: value, "audience": "dgate", "grants": grants});
+    TestAdmin::with_auth(config).await
+}
+
+#[tokio::test]
+async fn rejects_tokens_of_other_applications_and_users() {
+    let pair = KeyPair::generate().unwrap();
+    let issuer = issuer("k1", &pair);
+    let api = admin_with_jwks_of(&issuer).await;
+    let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
+    for (claims, status) in [
+        (json!({"aud": "dgate"}), 200),
+        (json!({"aud": "shop"}), 401),
+        (json!({"aud": "dgate", "sub": "customer"}), 403),
+    ] {
+        let signed = token(Algorithm::ES256, Some("k1"), &key, claims);
+        assert_eq!(api.status_with_bearer(&signed).await, status);
+    }
 }
 
 #[tokio::test]
@@ -156,7 +185,7 @@ async fn does_not_refetch_jwks_for_each_unknown_key() {
     let issuer = issuer("k1", &pair);
     let api = admin_with_jwks_of(&issuer).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
-    let sign = |kid| token(Algorithm::ES256, kid, &key, json!({}));
+    let sign = |kid| token(Algorithm::ES256, kid, &key, json!({"aud": "dgate"}));
 
     // The first token triggers the fetch. Tokens without a key ID use the cached key too.
     assert_eq!(api.status_with_bearer(&sign(Some("k1"))).await, 200);
@@ -173,7 +202,7 @@ async fn requests_jwks_uncompressed_at_configured_url() {
     let issuer = issuer("k1", &pair);
     let api = admin_with_jwks_of(&issuer).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
-    let signed = token(Algorithm::ES256, Some("k1"), &key, json!({}));
+    let signed = token(Algorithm::ES256, Some("k1"), &key, json!({"aud": "dgate"}));
     assert_eq!(api.status_with_bearer(&signed).await, 200);
 
     let fetches = issuer.requests();
@@ -186,13 +215,11 @@ async fn requests_jwks_uncompressed_at_configured_url() {
 async fn returns_503_when_jwks_is_unavailable() {
     let pair = KeyPair::generate().unwrap();
     // Nothing listens on port 9.
-    let config =
-        json!({"type": "jwt", "algorithm": "ES256", "jwks_url": "http://127.0.0.1:9/keys"});
-    let api = TestAdmin::with_auth(config).await;
+    let api = admin_with_provider("jwks_url", "http://127.0.0.1:9/keys").await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
     let value = format!(
         "Bearer {}",
-        token(Algorithm::ES256, Some("k"), &key, json!({}))
+        token(Algorithm::ES256, Some("k"), &key, json!({"aud": "dgate"}))
     );
     let rejected = api.get(&[("Authorization", &value)]).await;
     assert_problem(&rejected, 503, "auth_unavailable");

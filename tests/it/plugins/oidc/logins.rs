@@ -385,11 +385,6 @@ async fn rejects_invalid_configurations() {
         [config_with("parameters", json!({"max_age": "5m"})), null, "a number of seconds"],
         [config_with("session", json!("1s")), "/session", "at least 5s"],
         [config_with("path", json!("auth/{id}")), "/path", "expected a path"],
-        [
-            config_with("issuer", json!("https://accounts.google.com/")),
-            null,
-            "anybody can get an account"
-        ],
     ]);
     assert_diagnostics("oidc", rows).await;
 }

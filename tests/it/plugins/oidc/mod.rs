@@ -10,6 +10,7 @@ mod logins;
 mod logouts;
 mod provider;
 mod providers;
+mod public_providers;
 mod sessions;
 mod settings;
 mod stateless;

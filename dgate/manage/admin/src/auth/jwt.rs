@@ -23,8 +23,8 @@ const MAX_NAME_BYTES: usize = 256;
 /// Verifies bearer tokens and maps their claims to grants.
 pub(crate) struct JwtAuth {
     issuer: Issuer,
-    /// Each grant with the claim that it requires. With `None`, every valid token gets the `admin`
-    /// role.
+    /// Each grant with the claim that it requires. With `None`, which needs a shared secret, every
+    /// valid token gets the `admin` role.
     grants: Option<Vec<(AdminGrant, Grant)>>,
 }
 
@@ -65,6 +65,9 @@ impl JwtAuth {
                 ));
             }
         };
+        if let Some(detail) = missing_restrictions(config) {
+            return Err(Diagnostic::new("/admin/auth", Span::NONE, detail));
+        }
         let conditions = config.grants.clone();
         let grants = conditions.map(|all| all.into_iter().zip(grants).collect());
         Ok(Self { issuer, grants })
@@ -97,6 +100,28 @@ impl JwtAuth {
         let matching = matching.map(|(_, grant)| grant.clone());
         Ok(Caller::new(&name, matching.collect()))
     }
+}
+
+/// Describes what is missing for a public key. Such a key usually belongs to an identity provider,
+/// which also signs the tokens of other applications and of users who are not administrators.
+fn missing_restrictions(config: &Jwt) -> Option<String> {
+    if config.secret.is_some() {
+        return None;
+    }
+    let mut problems = Vec::new();
+    if config.audience.is_none() {
+        problems.push(
+            "`audience` is missing, so tokens for other applications would be accepted: set it to \
+             the `aud` claim of this gateway's tokens",
+        );
+    }
+    if config.grants.is_none() {
+        problems.push(
+            "`grants` is missing, so every user of the provider would be an admin: add a grant \
+             such as `{claim: groups, value: platform, role: admin}`",
+        );
+    }
+    (!problems.is_empty()).then(|| problems.join("; "))
 }
 
 /// Whether a token carries the claim that a grant requires. The literal name is tried before a

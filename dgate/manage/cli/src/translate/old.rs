@@ -246,6 +246,11 @@ fn finish_service(new: &mut Value, location: &str, notes: &mut TranslationWarnin
         ),
         None => {}
     }
+    // DGate 1 ignored `tlsSkipVerify` for these URLs.
+    let urls = one_or_many(&new["urls"]);
+    if !urls.is_empty() && urls.iter().all(|url| text(url).starts_with("http://")) {
+        take(new, "tls");
+    }
     // Raise `max`, because its default would cap a base delay above one second.
     let base = new["retry"]["backoff"]["base"].clone();
     if serde_json::from_value::<Duration>(base.clone())

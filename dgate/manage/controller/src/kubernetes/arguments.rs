@@ -54,6 +54,15 @@ pub(crate) struct Arguments {
     /// found by the ingress-nginx chart's labels
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = parse_config_map, requires = "ingress_nginx")]
     pub(super) nginx_configmap: Option<ObjectKey>,
+    /// The settings of that ConfigMap that you have moved to DGate. --print exits with 1 for any
+    /// other setting that restricts access
+    #[arg(
+        long,
+        value_name = "SETTING,…",
+        value_delimiter = ',',
+        requires = "ingress_nginx"
+    )]
+    pub(super) nginx_moved: Vec<String>,
     /// Do not send Strict-Transport-Security for ingress-nginx classes
     #[arg(long)]
     no_hsts: bool,

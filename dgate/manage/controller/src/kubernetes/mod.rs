@@ -138,16 +138,22 @@ async fn run_once(
     if let Some(cause) = read_failure {
         return Err(cause);
     }
+    let mut errors = Vec::new();
     if is_print_mode && arguments.ingress_nginx {
-        nginx_config_map::report(client, arguments.nginx_configmap.as_ref()).await;
+        let key = arguments.nginx_configmap.as_ref();
+        let result = nginx_config_map::check(client, key, &arguments.nginx_moved).await;
+        errors.extend(result.err());
     }
     if is_print_mode && !failing.is_empty() {
-        return Err(format!(
+        errors.push(format!(
             "these objects would refuse requests, for the reasons above: {}",
             failing.join(", ")
         ));
     }
-    Ok(())
+    if errors.is_empty() {
+        return Ok(());
+    }
+    Err(errors.join("; "))
 }
 
 async fn receive_once(state: &mut State, updates: &mut Receiver<Update>) -> Result<(), String> {

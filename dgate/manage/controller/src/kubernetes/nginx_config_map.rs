@@ -7,6 +7,7 @@ use super::objects::{ObjectKey, ObjectKind, key_from_metadata};
 use super::warnings;
 use kube::api::{DynamicObject, ListParams};
 use kube::{Api, Client};
+use std::collections::BTreeSet;
 
 /// The label selector for the ingress-nginx chart and its RKE2 variant.
 const CHART_LABELS: &str = "app.kubernetes.io/name in (ingress-nginx,rke2-ingress-nginx)";
@@ -14,19 +15,34 @@ const CHART_LABELS: &str = "app.kubernetes.io/name in (ingress-nginx,rke2-ingres
 const UNCHECKED: &str =
     "so its global restrictions are not checked: name it with --nginx-configmap NAMESPACE/NAME";
 
-pub(super) async fn report(client: Client, explicit_key: Option<&ObjectKey>) {
-    match find(client, explicit_key).await {
-        Ok(found) if found.is_empty() => {
-            let location = explicit_key
-                .map(|key| format!(" at {}/{}", key.namespace, key.name))
-                .unwrap_or_default();
-            tracing::warn!("found no ConfigMap of ingress-nginx{location}, {UNCHECKED}");
+/// Logs the settings, except for those in `moved`. Fails if an access restriction would be lost, or
+/// if that is unknown.
+pub(super) async fn check(
+    client: Client,
+    explicit_key: Option<&ObjectKey>,
+    moved: &[String],
+) -> Result<(), String> {
+    let found = find(client, explicit_key).await.map_err(|error| {
+        format!("cannot read the ConfigMap of ingress-nginx ({error}), {UNCHECKED}")
+    })?;
+    if found.is_empty() {
+        if let Some(key) = explicit_key {
+            return Err(format!("{key} does not exist, {UNCHECKED}"));
         }
-        Ok(found) => found.iter().for_each(report_settings),
-        Err(error) => {
-            tracing::warn!("cannot read the ConfigMap of ingress-nginx ({error}), {UNCHECKED}")
-        }
+        tracing::warn!("found no ConfigMap of ingress-nginx, {UNCHECKED}");
     }
+    let mut lost = BTreeSet::new();
+    for config_map in &found {
+        lost.extend(report_settings(config_map, moved));
+    }
+    if lost.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "global restrictions of ingress-nginx would be lost: move them as described above, and \
+         confirm that with --nginx-moved {}",
+        Vec::from_iter(lost).join(",")
+    ))
 }
 
 async fn find(
@@ -46,16 +62,23 @@ async fn find(
     )
 }
 
-/// Logs the settings to migrate. Values are omitted because a snippet or URL can contain a
-/// password.
-fn report_settings(config_map: &DynamicObject) {
+/// Logs the settings to migrate, and returns those that restrict access. Values are omitted because
+/// a snippet or URL can contain a password.
+fn report_settings<'c>(config_map: &'c DynamicObject, moved: &[String]) -> Vec<&'c str> {
     let key = key_from_metadata(ObjectKind::ConfigMap, &config_map.metadata);
     let mut count = 0;
+    let mut restrictions = Vec::new();
     let mut others = Vec::new();
     for (name, value) in config_map.data["data"].as_object().into_iter().flatten() {
+        if moved.contains(name) {
+            continue;
+        }
         if let Some(advice) = advice(name, value.as_str().unwrap_or_default().trim()) {
             warnings::log(&key, &format!("DGate does not apply `{name}`, {advice}"));
             count += 1;
+            if restriction_advice(name).is_some() {
+                restrictions.push(name.as_str());
+            }
         } else {
             others.push(name.as_str());
         }
@@ -67,6 +90,26 @@ fn report_settings(config_map: &DynamicObject) {
         );
     }
     tracing::info!("{key}: settings to move before DGate gets traffic: {count}");
+    restrictions
+}
+
+/// Describes the replacement of a setting that restricts access. Returns `None` for other settings.
+fn restriction_advice(name: &str) -> Option<&'static str> {
+    Some(match name {
+        _ if name.starts_with("global-auth-") => {
+            "which restricts access: add `forward-auth` to `proxy.plugins`, or `auth-url` to each Ingress"
+        }
+        _ if name.ends_with("-source-range") || name == "block-cidrs" => {
+            "which restricts access: add `ip-restriction` to `proxy.plugins`"
+        }
+        _ if name.starts_with("block-") || name.ends_with("-snippet") => {
+            "which may restrict access: replace it with `proxy.plugins` or a Filter"
+        }
+        _ if name.contains("modsecurity") => {
+            "which restricts access: put a web application firewall in front of DGate"
+        }
+        _ => return None,
+    })
 }
 
 /// Describes a setting's effect and its DGate replacement. Returns `None` if the setting can be
@@ -80,18 +123,6 @@ fn advice(name: &str, value: &str) -> Option<&'static str> {
             "and sends `max-age=31536000; includeSubDomains`: for another value, set Strict-Transport-Security in `proxy.response_headers`"
         }
         _ if is_off => return None,
-        _ if name.starts_with("global-auth-") => {
-            "which restricts access: add `forward-auth` to `proxy.plugins`, or `auth-url` to each Ingress"
-        }
-        _ if name.ends_with("-source-range") || name == "block-cidrs" => {
-            "which restricts access: add `ip-restriction` to `proxy.plugins`"
-        }
-        _ if name.starts_with("block-") || name.ends_with("-snippet") => {
-            "which may restrict access: replace it with `proxy.plugins` or a Filter"
-        }
-        _ if name.contains("modsecurity") => {
-            "which restricts access: put a web application firewall in front of DGate"
-        }
         "use-proxy-protocol"
         | "use-forwarded-headers"
         | "enable-real-ip"
@@ -121,7 +152,7 @@ fn advice(name: &str, value: &str) -> Option<&'static str> {
         _ if name.parse::<u16>().is_ok() => {
             "which forwards a port: use a TCPRoute. UDP is not supported"
         }
-        _ => return None,
+        _ => return restriction_advice(name),
     })
 }
 

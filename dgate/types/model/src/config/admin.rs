@@ -232,14 +232,14 @@ pub struct Jwt {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = "^https?://", "x-expect" = "an http:// or https:// URL"))]
     pub jwks_url: Option<String>,
-    /// Required value of the `aud` claim. By default, any audience is accepted.
+    /// Required value of the `aud` claim. Optional only with `secret`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audience: Option<String>,
     /// Required value of the `iss` claim. By default, any issuer is accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
     /// Maps claims to roles. A token receives every matching grant, and gets 403 if none matches.
-    /// By default, every token has the `admin` role.
+    /// Optional only with `secret`, where every token has the `admin` role by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub grants: Option<Vec<AdminGrant>>,

@@ -34,7 +34,7 @@ fn bearer_header() -> String {
 }
 
 fn jwt_plugin(url: &str) -> Value {
-    json!({"name": "jwt", "config": {"jwks_uri": url, "issuer": "us"}})
+    json!({"name": "jwt", "config": {"jwks_uri": url, "issuer": "us", "audiences": ["*"]}})
 }
 
 /// Runs `dgate logs` as `ops` against this Admin API.

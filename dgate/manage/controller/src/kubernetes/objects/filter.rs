@@ -26,8 +26,9 @@ pub(crate) struct Filter {
     pub(crate) plugins: Vec<Value>,
     pub(crate) modules: Vec<FilterModule>,
     pub(crate) consumers: Vec<FilterConsumer>,
-    /// Whether the Filter's authentication plugins reject all other consumers.
-    pub(crate) only_own_consumers: bool,
+    /// Whether the Filter's authentication plugins reject all other consumers. Defaults to `true`
+    /// for a Gateway's Filter that has such plugins and lists `consumers`.
+    pub(crate) only_own_consumers: Option<bool>,
     /// Fields of the gateway's services.
     pub(crate) backend: Map<String, Value>,
     /// Why the spec cannot be parsed. The Filter then has no other field than `target_refs`.
@@ -39,11 +40,41 @@ impl Filter {
     /// Parses a spec. An invalid one keeps the targets that it seems to name, so that they can fail
     /// closed.
     pub(super) fn from_spec(spec: &Value) -> Self {
-        Self::deserialize(spec).unwrap_or_else(|error| Self {
+        let mut filter = Self::deserialize(spec).unwrap_or_else(|error| Self {
             target_refs: likely_targets(spec),
             parse_error: Some(error.to_string()),
             ..Self::default()
-        })
+        });
+        // An empty list counts too, so that removing the last consumer does not admit others.
+        if spec["consumers"].is_array() && filter.targets_listeners() && filter.looks_up_consumers()
+        {
+            filter.only_own_consumers.get_or_insert(true);
+        }
+        filter
+    }
+
+    fn targets_listeners(&self) -> bool {
+        let mut kinds = self
+            .target_refs
+            .iter()
+            .filter_map(TargetReference::supported_kind);
+        kinds.any(|kind| kind.has_listeners())
+    }
+
+    fn looks_up_consumers(&self) -> bool {
+        PLUGINS_WITH_CONSUMERS
+            .iter()
+            .any(|name| self.has_plugin(name))
+    }
+
+    pub(crate) fn has_plugin(&self, name: &str) -> bool {
+        self.plugins
+            .iter()
+            .any(|entry| plugin_name(entry) == Some(name))
+    }
+
+    pub(crate) fn accepts_only_own_consumers(&self) -> bool {
+        self.only_own_consumers == Some(true)
     }
 
     /// Checks that the spec was parsed, and that it can apply to its targets.
@@ -63,8 +94,7 @@ impl Filter {
             };
             return Err(format!("spec.targetRefs[{index}]: {cause}"));
         }
-        let mut names = self.plugins.iter().filter_map(plugin_name);
-        if self.only_own_consumers && !names.any(|name| PLUGINS_WITH_CONSUMERS.contains(&name)) {
+        if self.accepts_only_own_consumers() && !self.looks_up_consumers() {
             return Err(format!(
                 "spec.onlyOwnConsumers applies only to this Filter's plugins: add one of {} to `spec.plugins`",
                 PLUGINS_WITH_CONSUMERS.join(", ")

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 /// Lists the Filters of an Ingress.
 pub(crate) const FILTERS: &str = "dgate.io/filters";
 
-/// Only annotations containing one of these substrings are retained. The others can include a copy
-/// of the entire object.
+/// Only restrictions and annotations containing one of these substrings are retained. The others can
+/// include a copy of the entire object.
 const READ_ANNOTATIONS: [&str; 7] = [
     "ingress",
     "dgate.io/",
@@ -37,9 +37,37 @@ const FOREIGN_RESTRICTIONS: [&str; 15] = [
     "tls.options",
 ];
 
+/// The ingress-nginx annotations that enable a restriction, without their prefix.
+const NGINX_RESTRICTIONS: [&str; 13] = [
+    "allowlist-source-range",
+    "auth-secret",
+    "auth-snippet",
+    "auth-tls-secret",
+    "auth-url",
+    "configuration-snippet",
+    "denylist-source-range",
+    "enable-modsecurity",
+    "enable-owasp-core-rules",
+    "modsecurity-snippet",
+    "server-snippet",
+    "stream-snippet",
+    "whitelist-source-range",
+];
+
+/// Substrings of the annotation prefixes of controllers that share names with ingress-nginx.
+const FOREIGN_PREFIXES: [&str; 5] = ["alb.", "apisix", "haproxy", "nginx.org", "traefik"];
+
+/// Returns the unprefixed name if an annotation is a restriction of ingress-nginx, whose flag
+/// `--annotations-prefix` allows any prefix.
+pub(crate) fn nginx_restriction(name: &str) -> Option<&str> {
+    let (prefix, unprefixed_name) = name.split_once('/')?;
+    let is_foreign = FOREIGN_PREFIXES.iter().any(|part| prefix.contains(part));
+    (!is_foreign && NGINX_RESTRICTIONS.contains(&unprefixed_name)).then_some(unprefixed_name)
+}
+
 /// Whether an annotation is meant for DGate or another gateway.
 pub(super) fn is_for_a_gateway(name: &str) -> bool {
-    READ_ANNOTATIONS.iter().any(|part| name.contains(part))
+    READ_ANNOTATIONS.iter().any(|part| name.contains(part)) || nginx_restriction(name).is_some()
 }
 
 pub(crate) fn is_foreign_restriction(name: &str, value: &str) -> bool {

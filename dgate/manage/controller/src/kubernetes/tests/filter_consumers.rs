@@ -89,7 +89,7 @@ async fn a_key_must_be_unique_only_in_its_namespace() {
 async fn consumers_of_a_gateways_filter_are_valid_wherever_it_applies() {
     let mut fixture = two_teams().await;
     fixture.secret("blog/ann", &[("key", "blog-key")]);
-    protect_gateway(&mut fixture, "");
+    protect_gateway(&mut fixture, "onlyOwnConsumers: false");
     fixture
         .expect(&[
             ("/blog | apikey: partner-key", "blog/posts"),
@@ -105,12 +105,12 @@ async fn consumers_of_a_gateways_filter_are_valid_wherever_it_applies() {
 }
 
 #[tokio::test]
-async fn a_filter_can_accept_only_its_own_consumers() {
+async fn a_gateways_filter_accepts_only_its_own_consumers() {
     let mut fixture = two_teams().await;
     let operators = "consumers: [{name: zoe, credentials: [{key: zoe-key}]}]";
     fixture.gateway.apply_manually(operators).await;
     fixture.secret("blog/ann", &[("key", "blog-key")]);
-    protect_gateway(&mut fixture, "onlyOwnConsumers: true");
+    protect_gateway(&mut fixture, "");
     fixture
         .expect(&[
             ("/blog | apikey: partner-key", "blog/posts"),
@@ -131,6 +131,35 @@ async fn a_filter_can_accept_only_its_own_consumers() {
     fixture.put("Filter unused", "{onlyOwnConsumers: true}");
     fixture.sync().await;
     fixture.assert_warning("Filter unused", "applies only to this Filter's plugins");
+}
+
+#[tokio::test]
+async fn a_team_cannot_issue_keys_if_the_gateways_owner_manages_consumers() {
+    let target = "targetRefs: [{kind: Gateway, name: edge}]";
+    let acl = "{name: acl, config: {allow: [partners]}}";
+    for (gate, other, expected) in [
+        ("plugins: [key-auth]", "", "blog/posts"),
+        ("plugins: [key-auth], consumers: []", "", "401"),
+        ("plugins: [key-auth]", "consumers: [{name: acme}]", "401"),
+        (format!("plugins: [key-auth, {acl}]").as_str(), "", "401"),
+        (
+            "plugins: [key-auth]",
+            format!("plugins: [{acl}]").as_str(),
+            "401",
+        ),
+        (
+            format!("plugins: [key-auth, {acl}], onlyOwnConsumers: false").as_str(),
+            "",
+            "blog/posts",
+        ),
+    ] {
+        let mut fixture = two_teams().await;
+        let own = "{name: eve, groups: [partners], credentials: [{key: own}]}";
+        put_consumers(&mut fixture, "Filter blog/mine", &[own]);
+        fixture.put("Filter gate", &format!("{{{target}, {gate}}}"));
+        fixture.put("Filter other", &format!("{{{target}, {other}}}"));
+        fixture.expect(&[("/blog | apikey: own", expected)]).await;
+    }
 }
 
 #[tokio::test]

@@ -69,12 +69,25 @@ async fn filters_on_a_service_close_its_routes() {
 }
 
 #[tokio::test]
-async fn an_allow_list_with_another_prefix_causes_a_warning() {
+async fn a_restriction_with_another_prefix_closes_an_ingress() {
     let mut fixture = Fixture::new().await;
-    let annotations = "{ingress.kubernetes.io/whitelist-source-range: 192.0.2.0/24}";
-    fixture.nginx("web", annotations, &["Prefix / a"]);
-    fixture.expect(&[("/", "a")]).await;
-    fixture.assert_warning("Ingress web", "--annotations-prefix");
+    for name in [
+        "ingress.kubernetes.io/whitelist-source-range",
+        "example.com/allowlist-source-range",
+        "example.com/auth-url",
+    ] {
+        fixture.nginx("web", &format!("{{{name}: value}}"), &["Prefix / a"]);
+        fixture.expect(&[("/", "500")]).await;
+        fixture.assert_warning("Ingress web", "--annotations-prefix");
+    }
+    for annotations in [
+        "{example.com/denylist-source-range: 192.0.2.0/24, denylist-source-range: 192.0.2.0/24}",
+        "{example.com/enable-modsecurity: 'false'}",
+        "{haproxy-ingress.github.io/auth-url: value}",
+    ] {
+        fixture.nginx("web", annotations, &["Prefix / a"]);
+        fixture.expect(&[("/", "a")]).await;
+    }
 }
 
 #[tokio::test]

@@ -46,10 +46,10 @@ fn content(path: &str) -> Value {
 }
 
 async fn print(server: &TestUpstream) -> Result<(), String> {
-    print_with(json!({"server": server.url()})).await
+    print_with(json!({"server": server.url()}), &[]).await
 }
 
-async fn print_with(cluster: Value) -> Result<(), String> {
+async fn print_with(cluster: Value, flags: &[&str]) -> Result<(), String> {
     let kubeconfig = json!({
         "clusters": [{"name": "test", "cluster": cluster}],
         "contexts": [{"name": "test", "context": {"cluster": "test"}}],
@@ -58,7 +58,8 @@ async fn print_with(cluster: Value) -> Result<(), String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, kubeconfig.to_string()).unwrap();
     let words = "dgate-controller kubernetes --print --ingress-nginx --classes=dgate --kubeconfig";
-    let command_line = CommandLine::parse_from(words.split(' ').chain(file.path().to_str()));
+    let words = words.split(' ').chain(file.path().to_str());
+    let command_line = CommandLine::parse_from(words.chain(flags.iter().copied()));
     let Command::Kubernetes(arguments) = command_line.command else {
         unreachable!()
     };
@@ -142,9 +143,40 @@ async fn honors_retry_after() {
 async fn connects_through_the_proxy_in_the_kubeconfig() {
     let proxy = RawUpstream::with_response("HTTP/1.1 403 Forbidden\r\n\r\n");
     let cluster = json!({"server": "http://api.test:6443", "proxy-url": proxy.addr().to_string()});
-    assert!(print_with(cluster).await.is_err());
+    assert!(print_with(cluster, &[]).await.is_err());
     assert!(
         (0..proxy.connections())
             .any(|index| proxy.received(index).starts_with(b"CONNECT api.test:6443 "))
     );
+}
+
+#[tokio::test]
+async fn fails_until_each_global_restriction_is_moved() {
+    let server = TestUpstream::with(|request| {
+        let mut body = content(request.path());
+        if request.path().contains("rke2-ingress-nginx") {
+            let data = json!({"whitelist-source-range": "192.0.2.0/24", "block-cidrs": "192.0.2.1", "hsts": "false"});
+            body["items"] =
+                json!([{"metadata": {"namespace": "nginx", "name": "settings"}, "data": data}]);
+        }
+        std::future::ready(Response::new(body.to_string()))
+    });
+    let cluster = json!({"server": server.url()});
+    let partly = print_with(cluster.clone(), &["--nginx-moved=block-cidrs"]).await;
+    assert!(partly.unwrap_err().ends_with("whitelist-source-range"));
+    let all = ["--nginx-moved=block-cidrs,whitelist-source-range"];
+    assert_eq!(print_with(cluster, &all).await, Ok(()));
+}
+
+#[tokio::test]
+async fn fails_if_the_global_restrictions_cannot_be_read() {
+    let server = api_server(|path, _| {
+        if path.contains("rke2-ingress-nginx") {
+            403
+        } else {
+            200
+        }
+    });
+    let error = print(&server).await.unwrap_err();
+    assert!(error.contains("cannot read the ConfigMap"), "{error}");
 }

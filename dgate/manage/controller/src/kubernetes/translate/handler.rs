@@ -24,8 +24,8 @@ pub(super) struct RouteHandler {
     pub(super) inherited_cors: Option<Value>,
     /// The service fields that Filters set for the route's backends.
     pub(super) backend_settings: Map<String, Value>,
-    /// The Filters in other namespaces whose consumers are valid on the route, because they target
-    /// its listeners.
+    /// The Filters in other namespaces that target the route's listeners, and declare consumers or
+    /// check groups. Their consumers are valid on the route.
     pub(super) listener_filters: Vec<ObjectKey>,
     /// The consumers of Filters that plugins refer to by name.
     pub(super) named_consumers: Vec<ResourceKey>,

@@ -120,7 +120,7 @@ pub(super) fn may_restrict(filter: &Filter) -> bool {
         })
     };
     filter.parse_error.is_some()
-        || filter.only_own_consumers
+        || filter.accepts_only_own_consumers()
         || !filter.modules.is_empty()
         || !filter.plugins.iter().all(is_harmless)
 }

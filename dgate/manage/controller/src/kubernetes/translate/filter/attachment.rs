@@ -60,7 +60,7 @@ pub(in crate::kubernetes::translate) fn attach(
     Ok(())
 }
 
-/// Records the Filters of other namespaces whose consumers are valid on the route.
+/// Records the Filters of other namespaces that declare consumers for the route, or check groups.
 fn add_listener_filters(
     builder: &TranslationBuilder<'_>,
     policies: &[Policy],
@@ -72,7 +72,7 @@ fn add_listener_filters(
             && policy.filter.namespace != builder.key.namespace
             && !handler.listener_filters.contains(&policy.filter)
             && let Some(Spec::Filter(filter)) = builder.view.spec(&policy.filter)
-            && !filter.consumers.is_empty()
+            && (!filter.consumers.is_empty() || filter.has_plugin("acl"))
         {
             // A frozen route must not keep accepting the consumers of a Filter that has left it.
             builder.view.record_parent_version(&policy.filter);

@@ -158,8 +158,8 @@ impl HookTranslator<'_> {
                 None => other_consumer = Some(name.clone()),
             }
         }
-        if other_consumer.is_some() && self.filter.only_own_consumers {
-            return Err("with `spec.onlyOwnConsumers`, `anonymous` must be the `name` of an item of `spec.consumers`".to_owned());
+        if other_consumer.is_some() && self.filter.accepts_only_own_consumers() {
+            return Err("`anonymous` must be the `name` of an item of `spec.consumers`, unless `spec.onlyOwnConsumers` is `false`".to_owned());
         }
         // The gateway would reject the whole route. Instead, its clients need credentials.
         if let Some(name) = &other_consumer
@@ -198,9 +198,9 @@ impl HookTranslator<'_> {
             let needs_scope = anonymous.is_some_and(|name| {
                 consumers::is_in_namespace(self.key, name) || name.contains(SECRET_START)
             });
-            return needs_scope.then(|| scopes::for_route(self.key, std::iter::empty()));
+            return needs_scope.then(|| scopes::for_route(Some(self.key), std::iter::empty()));
         };
-        if self.filter.only_own_consumers {
+        if self.filter.accepts_only_own_consumers() {
             return Some(vec![scopes::of_filter(self.key)]);
         }
         // A team must not give its clients the identity of a Gateway's consumer.
@@ -212,7 +212,13 @@ impl HookTranslator<'_> {
         };
         let listener_filters = self.handler.listener_filters.iter();
         let accepted = listener_filters.filter(|filter| !is_impersonated(filter));
-        Some(scopes::for_route(route, accepted))
+        // If the Gateway's owner declares consumers or checks groups, even in another Filter, a team
+        // must not issue its own credentials for the Gateway's plugins.
+        let excludes_team = self.filter.only_own_consumers.is_none()
+            && route.namespace != self.key.namespace
+            && !self.handler.listener_filters.is_empty();
+        let team = (!excludes_team).then_some(route);
+        Some(scopes::for_route(team, accepted))
     }
 
     /// Makes the route depend on the consumer of this Filter that has this name, if there is one.

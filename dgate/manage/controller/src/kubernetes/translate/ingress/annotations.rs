@@ -3,7 +3,7 @@
 
 use super::class::Class;
 use crate::kubernetes::objects::ingress::{Ingress, NGINX_PREFIX};
-use crate::kubernetes::objects::restrictions::is_foreign_restriction;
+use crate::kubernetes::objects::restrictions::{is_foreign_restriction, nginx_restriction};
 use crate::kubernetes::translate::translation::TranslationBuilder;
 
 pub(super) use crate::kubernetes::objects::restrictions::FILTERS;
@@ -176,10 +176,10 @@ pub(super) fn check(
             None if name.starts_with("dgate.io/") => true,
             // ingress-nginx ignores the annotations of other controllers too.
             None if class == Class::DGate && is_foreign_restriction(name, value) => true,
-            None if has_other_prefix(name) => {
-                builder.warn(format!(
-                    "the annotation `{name}` is ignored, and may restrict access: if ingress-nginx \
-                     runs with `--annotations-prefix`, change the prefix to `{NGINX_PREFIX}`"
+            None if is_lost_with_other_prefix(ingress, name, value) => {
+                errors.push(format!(
+                    "the annotation `{name}` may restrict access: if ingress-nginx runs with \
+                     `--annotations-prefix`, add it with the prefix `{NGINX_PREFIX}`, and otherwise remove it"
                 ));
                 continue;
             }
@@ -212,14 +212,11 @@ pub(super) fn restricts_access(ingress: &Ingress) -> bool {
         || ingress.annotations.contains_key(FILTERS)
 }
 
-/// Whether an annotation has the name of an ingress-nginx restriction after another prefix, such as
-/// the older `ingress.kubernetes.io/`.
-fn has_other_prefix(name: &str) -> bool {
-    name.rsplit_once('/').is_some_and(|(_, unprefixed_name)| {
-        let is_known = VALUE_ANNOTATIONS.contains(&unprefixed_name)
-            || RESTRICTING_FLAGS.contains(&unprefixed_name);
-        is_known && (may_restrict(unprefixed_name) || unprefixed_name.ends_with("-source-range"))
-    })
+/// Whether an ingress-nginx restriction is set only with another prefix, such as the older
+/// `ingress.kubernetes.io/`.
+fn is_lost_with_other_prefix(ingress: &Ingress, name: &str, value: &str) -> bool {
+    let is_disabled = matches!(value.trim(), "false" | "off");
+    !is_disabled && nginx_restriction(name).is_some_and(|name| ingress.nginx(name).is_none())
 }
 
 fn may_restrict(name: &str) -> bool {
