@@ -2,7 +2,7 @@
 
 use crate::remote::RemotePage;
 use bytes::Bytes;
-use dgate_core::content::file_media_type;
+use dgate_core::content::{file_media_type, is_private_file};
 use dgate_core::placeholder::{Escape, Template};
 use dgate_core::plugin::WatchedFile;
 use dgate_core::transform::{HeaderOperations, Operations};
@@ -11,7 +11,8 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Headers that describe the original body and must be removed with it.
 const BODY_HEADERS: [&str; 14] = [
@@ -97,8 +98,21 @@ pub(crate) struct PreparedPage {
 enum Content {
     Text(Bytes),
     Template(Template),
-    File(WatchedFile<Bytes>),
+    /// The content is `None` if the file is private.
+    File(WatchedFile<Option<Bytes>>),
     Remote(RemotePage),
+}
+
+fn watch_file(pointer: &str, file: &Path, setup: &Setup) -> WatchedFile<Option<Bytes>> {
+    let path = setup.path(file);
+    if is_private_file(&path) {
+        let detail =
+            "the gateway never serves its configuration, keys or storage: choose another file";
+        setup.warn_outdated(pointer, detail);
+    }
+    setup.file(pointer, file, move |bytes, _| {
+        (!is_private_file(&path)).then(|| bytes.into())
+    })
 }
 
 impl PreparedPage {
@@ -139,7 +153,7 @@ impl PreparedPage {
                 )
             }
             (Some(file), None, None) => {
-                Content::File(setup.file(&field_pointer("file"), file, |bytes, _| bytes.into()))
+                Content::File(watch_file(&field_pointer("file"), &file, setup))
             }
             (None, Some(body), None) => {
                 let template = setup.template(
@@ -261,10 +275,10 @@ impl PreparedPage {
             Content::Template(template) => template.render(ctx)?.into(),
             Content::File(file) => {
                 file.refresh().await;
-                let Some(content) = file.get() else {
+                let Some(content) = file.get().and_then(Arc::unwrap_or_clone) else {
                     return Ok(None);
                 };
-                Bytes::clone(&content)
+                content
             }
             Content::Remote(remote) => return Ok(remote.fetch(ctx, fetch_headers, error).await),
         };

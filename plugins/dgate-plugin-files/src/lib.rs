@@ -18,6 +18,7 @@
 //! # Ok(()) }
 //! ```
 
+mod aliases;
 mod body;
 mod conditions;
 mod downloads;
@@ -243,6 +244,7 @@ impl Plugin for Files {
             .map(|text| RedirectOrigin::new(text, setup));
         if download_prefix.is_none() {
             setup.serves_folder(&config.root);
+            setup.declare("", Behavior::LooksUpRoutes);
         }
         let tags = setup.shared(|| Ok(EtagCache::new()))?;
         let plugin = Self {
@@ -274,15 +276,24 @@ impl Plugin for Files {
         if let Some(prefix) = &self.download_prefix {
             return Box::pin(self.download(ctx, prefix, req, next)).await;
         }
-        let (head, body) = req.into_parts();
-        let path = upstream_path(ctx, head.uri.path());
+        let path = upstream_path(ctx, req.uri().path());
         let name = decode_name(path);
+        let has_slash = path.ends_with('/');
         let has_service = route_has_service(ctx);
-        let lookup = if self.needs_lookup(&head.method, has_service) {
-            self.resolve(name.as_deref(), path.ends_with('/')).await?
+        let mut lookup = if self.needs_lookup(req.method(), has_service) {
+            self.resolve(name.as_deref(), has_slash).await?
         } else {
             Lookup::Missing
         };
+        if let Lookup::File(found) | Lookup::Folder(found) = &lookup
+            && let Some(name) = &name
+        {
+            let aliases = self.aliases(&found.name, name);
+            if !aliases.is_empty() && aliases::is_protected(ctx, &req, name, &aliases) {
+                lookup = Lookup::Missing;
+            }
+        }
+        let (head, body) = req.into_parts();
         let exists = match self.select_action(lookup, ctx, &head) {
             Action::Serve(found) => return Ok(self.respond(found, head).await?),
             Action::RedirectToFolder => return Ok(self.redirect_to_folder(ctx, head)?),
@@ -295,6 +306,7 @@ impl Plugin for Files {
             Action::Forward { exists } => exists,
         };
         let rejects_method = exists || self.rejects_method_for_missing_file(&head.method);
+        let path = upstream_path(ctx, head.uri.path());
         let fallback = self.fallback_for(&head, path, name.as_deref(), has_service);
         let fallback_request = fallback.map(|file| (file, head.clone()));
         match next
@@ -440,13 +452,6 @@ impl Files {
                 ),
             );
         };
-        if setup
-            .path(".")
-            .canonicalize()
-            .is_ok_and(|folder| folder.starts_with(&canonical))
-        {
-            setup.warn("/root", "`root` contains the gateway's directory, so clients can read its configuration and keys: move the public files to a separate directory");
-        }
         if let Some(name) = self
             .fallback
             .as_ref()

@@ -2,6 +2,7 @@
 
 use crate::names::sanitize_path;
 use crate::root::Root;
+use dgate_core::content::is_private_resolved;
 use dgate_core::placeholder::escape_html;
 use dgate_core::{Body, Response};
 use http::{HeaderValue, header};
@@ -58,17 +59,21 @@ fn page(root: &Path, folder: &str, path: &str) -> io::Result<String> {
     Ok(page)
 }
 
-/// Returns `None` for hidden files, devices and symbolic links that point outside the root.
+/// Returns `None` for hidden and private files, devices and symbolic links that point outside the root.
 fn item(root: &Path, entry: &DirEntry) -> Option<Item> {
     let name = sanitize_path(entry.file_name().to_str()?)?;
-    let mut kind = entry.file_type().ok()?;
-    if kind.is_symlink() {
+    let mut metadata = entry.metadata().ok()?;
+    if metadata.is_symlink() {
         let target = entry.path().canonicalize().ok()?;
-        if !target.starts_with(root) {
+        if !target.starts_with(root) || is_private_resolved(&target, None) {
             return None;
         }
-        kind = target.metadata().ok()?.file_type();
+        metadata = target.metadata().ok()?;
     }
+    if is_private_resolved(&entry.path(), Some(&metadata)) {
+        return None;
+    }
+    let kind = metadata.file_type();
     let is_file = kind.is_file();
     (is_file || kind.is_dir()).then_some(Item { is_file, name })
 }

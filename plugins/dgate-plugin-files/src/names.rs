@@ -37,6 +37,15 @@ impl NamePattern {
         }
         sanitize_path(&path)
     }
+
+    /// The inverse of [`Self::apply`]: the requested name that leads to `file`.
+    pub(crate) fn requested_name<'f>(&self, file: &'f str) -> Option<&'f str> {
+        let name = file.strip_suffix(&self.suffix)?;
+        match self.folder.trim_matches('/') {
+            "" => Some(name),
+            folder => name.strip_prefix(folder)?.strip_prefix('/'),
+        }
+    }
 }
 
 impl Candidate {

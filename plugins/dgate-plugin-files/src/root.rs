@@ -1,4 +1,5 @@
-//! Opens files inside the document root, and prevents escapes through symbolic links.
+//! Opens files inside the document root, and prevents escapes through symbolic links. The
+//! gateway's own [private files](dgate_core::content::keep_private) count as missing.
 //!
 //! Worker threads must not block on disk I/O, but a handoff to another thread costs more than the
 //! whole request. On Linux, paths in the kernel's lookup cache are therefore opened inline, and all
@@ -7,11 +8,12 @@
 //! Each request opens its file again. A cached descriptor or copy could be stale, even after a
 //! `stat` on NFS.
 
+use dgate_core::content::is_private_resolved;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use std::fs::{File, Metadata};
 use std::io;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 /// `NONBLOCK` prevents `open` from hanging on a named pipe that has no writer.
@@ -23,7 +25,44 @@ const FLAGS: OFlags = OFlags::RDONLY
 /// The document root. Its path is resolved for each file, because deployments may swap a symbolic
 /// link.
 #[derive(Clone, Debug)]
-pub(crate) struct Root(Arc<Path>);
+pub(crate) struct Root {
+    path: Arc<Path>,
+    /// The absolute path without dot segments, which is canonical unless `path` contains a link.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
+    absolute: Arc<Path>,
+}
+
+/// An open file or folder, with its absolute paths.
+struct Located {
+    file: File,
+    /// The requested name below the canonical root.
+    requested: PathBuf,
+    /// The canonical path, if the name may contain a symbolic link.
+    target: Option<PathBuf>,
+}
+
+impl Located {
+    fn into_entry(self) -> io::Result<Entry> {
+        let Self {
+            file,
+            requested,
+            target,
+        } = self;
+        let metadata = file.metadata()?;
+        if is_private_resolved(&requested, Some(&metadata))
+            || target.is_some_and(|target| is_private_resolved(&target, None))
+        {
+            return Ok(Entry::Missing);
+        }
+        if metadata.is_dir() {
+            return Ok(Entry::Folder);
+        }
+        if !metadata.is_file() {
+            return Ok(Entry::Missing);
+        }
+        Ok(Entry::File(Arc::new(OpenFile { file, metadata })))
+    }
+}
 
 /// An open file.
 pub(crate) struct OpenFile {
@@ -40,36 +79,41 @@ pub(crate) struct FoundFile {
 pub(crate) enum Entry {
     File(Arc<OpenFile>),
     Folder,
-    /// A missing file, a device, a pipe or a symbolic link that points outside the root.
+    /// A missing or private file, a device, a pipe or a symbolic link that points outside the root.
     Missing,
 }
 
 impl Root {
     pub(crate) fn new(path: impl Into<Arc<Path>>) -> Self {
-        Self(path.into())
+        let path: Arc<Path> = path.into();
+        let mut absolute = PathBuf::new();
+        for component in std::path::absolute(&path).unwrap_or_default().components() {
+            if component == Component::ParentDir {
+                absolute.pop();
+            } else {
+                absolute.push(component);
+            }
+        }
+        let absolute = absolute.into();
+        Self { path, absolute }
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
     /// Opens a relative path without dot segments.
     pub(crate) async fn open(&self, name: &str) -> io::Result<Entry> {
-        let opened = match open_cached(&self.0, name) {
+        let opened = match open_cached(self, name) {
             Some(opened) => opened,
             None => {
-                let root = self.0.clone();
+                let root = self.path.clone();
                 let name = name.to_owned();
                 tokio::task::spawn_blocking(move || open_blocking(&root, &name)).await?
             }
         };
         use io::ErrorKind::{InvalidFilename, NotADirectory, NotFound};
-        match opened.and_then(|file| Ok((file.metadata()?, file))) {
-            Ok((metadata, file)) if metadata.is_file() => {
-                Ok(Entry::File(Arc::new(OpenFile { file, metadata })))
-            }
-            Ok((metadata, _)) if metadata.is_dir() => Ok(Entry::Folder),
-            Ok(_) => Ok(Entry::Missing),
+        match opened.and_then(Located::into_entry) {
             Err(error) if matches!(error.kind(), NotFound | NotADirectory | InvalidFilename) => {
                 Ok(Entry::Missing)
             }
@@ -81,7 +125,7 @@ impl Root {
             {
                 Ok(Entry::Missing)
             }
-            Err(error) => Err(error),
+            result => result,
         }
     }
 }
@@ -89,54 +133,75 @@ impl Root {
 /// Opens a file without blocking. Returns `None` if the kernel's lookup cache cannot resolve the
 /// path.
 #[cfg(target_os = "linux")]
-fn open_cached(root: &Path, name: &str) -> Option<io::Result<File>> {
+fn open_cached(root: &Root, name: &str) -> Option<io::Result<Located>> {
     use rustix::fs::{CWD, ResolveFlags, openat2};
-    const CACHED: ResolveFlags = ResolveFlags::CACHED;
     // A path without links and dot segments stays below the root.
-    let opened = match openat2(
-        CWD,
-        root.join(name),
-        FLAGS,
-        Mode::empty(),
-        CACHED | ResolveFlags::NO_SYMLINKS,
-    ) {
-        Err(Errno::LOOP) => openat2(
-            CWD,
-            root,
-            OFlags::PATH | OFlags::CLOEXEC,
-            Mode::empty(),
-            CACHED,
-        )
-        .and_then(|folder| {
-            let name = if name.is_empty() { "." } else { name };
-            openat2(
-                folder,
-                name,
-                FLAGS,
-                Mode::empty(),
-                CACHED | ResolveFlags::BENEATH,
-            )
-        }),
-        opened => opened,
+    let flags = ResolveFlags::CACHED | ResolveFlags::NO_SYMLINKS;
+    let opened = match openat2(CWD, root.path.join(name), FLAGS, Mode::empty(), flags) {
+        Ok(file) => Ok(Some(Located {
+            file: file.into(),
+            requested: root.absolute.join(name),
+            target: None,
+        })),
+        Err(Errno::LOOP) => open_cached_with_links(&root.path, name),
+        Err(error) => Err(error),
     };
     match opened {
-        Ok(file) => Some(Ok(file.into())),
+        Ok(located) => located.map(Ok),
         Err(Errno::NOENT) => Some(Err(Errno::NOENT.into())),
         Err(_) => None,
     }
 }
 
+/// Returns `None` if `/proc` is not mounted, so that the canonical paths are unknown.
+#[cfg(target_os = "linux")]
+fn open_cached_with_links(root: &Path, name: &str) -> Result<Option<Located>, Errno> {
+    use rustix::fs::{CWD, ResolveFlags, openat2};
+    use std::os::fd::{AsRawFd, OwnedFd};
+    const CACHED: ResolveFlags = ResolveFlags::CACHED;
+    let path_of =
+        |open: &OwnedFd| std::fs::read_link(format!("/proc/self/fd/{}", open.as_raw_fd()));
+    let folder = openat2(
+        CWD,
+        root,
+        OFlags::PATH | OFlags::CLOEXEC,
+        Mode::empty(),
+        CACHED,
+    )?;
+    let relative = if name.is_empty() { "." } else { name };
+    let file = openat2(
+        &folder,
+        relative,
+        FLAGS,
+        Mode::empty(),
+        CACHED | ResolveFlags::BENEATH,
+    )?;
+    let (Ok(canonical_root), Ok(target)) = (path_of(&folder), path_of(&file)) else {
+        return Ok(None);
+    };
+    Ok(Some(Located {
+        file: file.into(),
+        requested: canonical_root.join(name),
+        target: Some(target),
+    }))
+}
+
 #[cfg(not(target_os = "linux"))]
-fn open_cached(_: &Path, _: &str) -> Option<io::Result<File>> {
+fn open_cached(_: &Root, _: &str) -> Option<io::Result<Located>> {
     None
 }
 
-fn open_blocking(root: &Path, name: &str) -> io::Result<File> {
+fn open_blocking(root: &Path, name: &str) -> io::Result<Located> {
     let root = root.canonicalize()?;
     let real = root.join(name).canonicalize()?;
     if !real.starts_with(&root) {
         return Err(io::ErrorKind::NotFound.into());
     }
     // `NOFOLLOW` guards against the file being replaced by a symbolic link after the check.
-    Ok(rustix::fs::open(real, FLAGS | OFlags::NOFOLLOW, Mode::empty())?.into())
+    let file = rustix::fs::open(&real, FLAGS | OFlags::NOFOLLOW, Mode::empty())?;
+    Ok(Located {
+        file: file.into(),
+        requested: root.join(name),
+        target: Some(real),
+    })
 }

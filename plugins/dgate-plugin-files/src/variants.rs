@@ -8,6 +8,13 @@ use std::sync::Arc;
 /// Content codings and their file extensions. Among equal weights, the first one wins.
 const CODINGS: [(&str, &str); 3] = [("zstd", ".zst"), ("br", ".br"), ("gzip", ".gz")];
 
+/// Returns the name of the file that `name` may be a precompressed variant of.
+pub(crate) fn uncompressed_name(name: &str) -> Option<&str> {
+    CODINGS
+        .iter()
+        .find_map(|(_, extension)| name.strip_suffix(extension))
+}
+
 pub(crate) struct Variant {
     pub(crate) coding: &'static str,
     pub(crate) file: Arc<OpenFile>,

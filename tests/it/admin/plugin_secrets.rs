@@ -318,22 +318,14 @@ async fn rejects_ambiguous_mask() {
 }
 
 #[tokio::test]
-async fn warns_about_mask_without_stored_value() {
+async fn rejects_mask_without_stored_value() {
     let gateway = start_with_vault();
     let basic_auth = |users: &str| json!({"name": "basic-auth", "config": {"users": users}});
     let masked = vault(json!({"label": MASK, "token": MASK, "keys": [MASK, "hush-new", MASK]}));
-    let written = put_route_plugins(&gateway, json!([masked, basic_auth(MASK)]), 200).await;
-    // One warning each for `token`, the two keys and `users`. `label` is not sensitive.
-    let warnings = written["warnings"].to_string();
-    assert_eq!(warnings.matches("no stored value").count(), 4, "{warnings}");
-
-    // The masked values are dropped. `users` becomes empty instead, because without that field the
-    // namespace's consumers could authenticate.
-    let without_masks = vault(json!({"label": MASK, "keys": ["hush-new"]}));
-    assert_eq!(
-        stored_plugins(&gateway),
-        json!([without_masks, basic_auth("")])
-    );
+    let rejected = put_route_plugins(&gateway, json!([masked, basic_auth(MASK)]), 422).await;
+    // One error each for `token`, the two keys and `users`. `label` is not sensitive.
+    let errors = rejected["errors"].to_string();
+    assert_eq!(errors.matches("no stored value").count(), 4, "{errors}");
 }
 
 #[tokio::test]
@@ -407,4 +399,58 @@ async fn rejects_unix_socket_in_plugin_url() {
         let rejected = put_route_plugins(&gateway, json!([vault(json!({"url": url}))]), 422).await;
         assert_eq!(pointers(&rejected), ["/plugins/0/config/url"]);
     }
+}
+
+/// Whether a file below `path` contains `text`.
+fn is_on_disk(path: &std::path::Path, text: &str) -> bool {
+    let Ok(mut entries) = path.read_dir() else {
+        let bytes = std::fs::read(path).unwrap_or_default();
+        return String::from_utf8_lossy(&bytes).contains(text);
+    };
+    entries.any(|entry| is_on_disk(&entry.unwrap().path(), text))
+}
+
+#[tokio::test]
+async fn values_stay_sealed_and_masked_after_schema_is_removed_during_restart() {
+    let config = |schema: &str| {
+        let hook = "export const requestHandler = (ctx) => new Response(ctx.config.token);";
+        let module = json!({"name": "m", "source": format!("{schema}{hook}")});
+        let json = json!({
+            "version": 1, "log": {"format": "json"}, "storage": {"path": "data"},
+            "admin": {"listen": "127.0.0.1:0"}, "proxy": {"listen": "127.0.0.1:0"},
+            "resources": {"modules": [module]},
+        });
+        json.to_string()
+    };
+    let schema =
+        "export const configSchema = { properties: { token: { writeOnly: true }, note: {} } };";
+    let gateway = TestDir::new()
+        .file("dgate.yaml", &config(schema))
+        .serve(&[]);
+    let entry = json!({"name": "module/m", "config": {"token": "hush-token", "note": "visible"}});
+    let large_secret = "hush-client".repeat(500);
+    let oidc =
+        json!({"issuer": "http://127.0.0.1:9", "client_id": "app", "client_secret": large_secret});
+    let routes = json!({"routes": [
+        {"name": "module", "paths": ["/module"], "plugins": [entry]},
+        {"name": "login", "paths": ["/found-on-disk"], "plugins": [{"name": "oidc", "config": oidc}, "mock"]},
+    ]});
+    let applied = gateway.call_api("POST", "apply", Some(routes)).await;
+    assert_eq!(applied.status, 200, "{}", applied.text());
+
+    let dir = gateway.kill();
+    assert!(is_on_disk(&dir.path().join("data"), "found-on-disk"));
+    assert!(!is_on_disk(&dir.path().join("data"), "hush"));
+
+    let gateway = dir.file("dgate.yaml", &config("")).serve(&[]);
+    let revision = format!("revision/{}", applied.json()["revision"]);
+    for path in ["route/default/module", "export", revision.as_str()] {
+        let text = gateway.call_api("GET", path, None).await.text();
+        assert!(!text.contains("hush") && text.contains("visible"), "{text}");
+    }
+    let export = gateway.call_api("GET", "export", None).await.json();
+    let applied = gateway.call_api("POST", "apply", Some(export)).await;
+    assert_eq!(applied.json()["changes"], json!([]));
+    let reply = dgate_tests::gateway::call(gateway.addr(), "GET", "/module", &[], None).await;
+    assert_eq!(reply.text(), "hush-token");
 }

@@ -155,7 +155,7 @@ fn bundle_with_tls_service(url: &str) -> Value {
 
 #[test]
 fn warns_about_unlikely_values() {
-    let acl = json!([{"name": "acl", "config": {"deny": ["a - b"]}}, {"name": "mock"}]);
+    let acl = json!([{"name": "acl", "config": {"allow": ["a - b"]}}, {"name": "mock"}]);
     let consumer = json!({"consumers": [{"name": "c", "groups": ["a - b"]}]});
     for (bundle, expected_text) in [
         // `a - b` results from a YAML list item that is indented too far.
@@ -176,13 +176,9 @@ fn warns_about_unlikely_values() {
         ),
         (
             bundle_with_route_field("plugins", acl),
-            "plugin `acl`: item 1 of `deny` is one item",
+            "plugin `acl`: item 1 of `allow` is one item",
         ),
         (consumer, "is one item"),
-        (
-            bundle_with_tls_service("http://a.test"),
-            "`tls` has no effect",
-        ),
         (
             bundle_with_tls_service("https://a.test/,https://b.test"),
             "is one endpoint",

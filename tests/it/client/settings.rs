@@ -363,7 +363,8 @@ fn assert_only_admin_sees_key_change_without_values(
 }
 
 fn assert_diff_fails_on_removed_authentication(gateway: &Process, dir: &TestDir, config: &Value) {
-    let output = assert_exit_code(diff_config(gateway, dir, config, ADMIN_KEY, &[]), 4);
+    let output = diff_config(gateway, dir, config, ADMIN_KEY, &["--show-variables"]);
+    let output = assert_exit_code(output, 4);
     assert_mentions(
         &output.stdout,
         &["proxy.plugins", LIMIT, "node.id (needs a restart)"],
@@ -374,6 +375,7 @@ fn assert_diff_fails_on_removed_authentication(gateway: &Process, dir: &TestDir,
 fn assert_diff_can_hide_values_of_variables(gateway: &Process, dir: &TestDir, config: &Value) {
     for (key, options) in [
         (VIEWER_KEY, &[][..]),
+        (ADMIN_KEY, &[][..]),
         (ADMIN_KEY, &["--hide-variables"][..]),
     ] {
         let shown = assert_exit_code(diff_config(gateway, dir, config, key, options), 4).stdout;
@@ -467,7 +469,9 @@ async fn restore_stops_on_missing_global_plugins() {
     config["proxy"]["plugins"] = json!([]);
     let new = start_gateway(TestDir::new(), &config);
     let dir = with_passphrase(&new);
-    let restore = ["restore", &backup, "--fail-on-open"];
+    let restore = ["restore", &backup];
+    assert_fails(&dir, &["apply", "-f", &backup], 1, &["--allow-open"]);
+    assert_succeeds(&dir, &["restore", &backup, "--allow-open", "--dry-run"]);
     assert_fails(
         &dir,
         &restore,
@@ -506,4 +510,43 @@ fn restore_reports_different_settings_without_secrets() {
         !snippet.contains("<hidden>") && !message.contains("hush"),
         "{message}"
     );
+}
+
+#[test]
+fn configuration_file_needs_its_protecting_global_plugins() {
+    let allow = |network: &str| json!({"name": "ip-restriction", "config": {"allow": [network]}});
+    let mut running = with_admin_keys(config());
+    running["proxy"]["plugins"] = json!([allow("10.0.0.0/8")]);
+    let gateway = start_gateway(TestDir::new(), &running);
+    let dir = client(&gateway);
+    let run = |plugins: Value, command: &str, key: &str| {
+        let mut file = config();
+        file["proxy"]["plugins"] = plugins;
+        file["resources"]["routes"][0]["tags"] = json!(["edited"]);
+        dir.write("other.yaml", &file.to_string());
+        let args: Vec<_> = command
+            .split(' ')
+            .chain(["-f", "other.yaml", "--key", key])
+            .collect();
+        dir.run(&args)
+    };
+    for plugins in [json!(["key-auth"]), json!([allow("10.1.0.0/16")])] {
+        for (command, code) in [
+            ("apply", 1),
+            ("rollout start", 1),
+            ("diff --fail-on-open", 4),
+        ] {
+            let output = assert_exit_code(run(plugins.clone(), command, ADMIN_KEY), code);
+            assert_mentions(&output.stderr, &["may become public"]);
+        }
+    }
+    assert_exit_code(
+        run(json!(["key-auth"]), "diff --fail-on-open", VIEWER_KEY),
+        4,
+    );
+
+    // `compress` protects nothing.
+    let present = json!(["compress", allow("10.0.0.0/8")]);
+    assert_exit_code(run(present.clone(), "diff --fail-on-open", VIEWER_KEY), 0);
+    assert_exit_code(run(present, "apply", ADMIN_KEY), 0);
 }

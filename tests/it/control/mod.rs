@@ -15,6 +15,7 @@ mod incremental;
 mod large;
 mod modules;
 mod outdated;
+mod protections;
 #[cfg(target_os = "linux")]
 mod releases;
 mod restart;

@@ -24,6 +24,7 @@ mod error_pages;
 mod fault_injection;
 mod files;
 mod files_downloads;
+mod files_private;
 mod forward_auth;
 mod hmac_auth;
 mod htpasswd;

@@ -20,6 +20,12 @@ pub struct RouteContract {
     pub logins: Vec<Login>,
     /// The statuses of the errors that the gateway is known to send. A module may send others.
     pub error_statuses: BTreeSet<StatusCode>,
+    /// Whether the route has an access check that the current request's route lacks, so that the
+    /// request must not receive this route's content. False if the route also matches the request's
+    /// own path, because the request's route is then a deliberate exception.
+    pub is_stricter: bool,
+    /// Whether a plugin of the route [serves a directory](super::Setup::serves_folder).
+    pub serves_folder: bool,
 }
 
 type FindContract =

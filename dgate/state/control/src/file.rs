@@ -107,10 +107,8 @@ impl Control {
             // Replace masks (placeholders for redacted values) with the stored values before
             // comparing. A mask without a stored value is left in place, so that the write reports
             // it.
-            if let Ok(Some(filled)) = self.without_masks(&spec, &pointer, state)
-                && filled.missing.is_empty()
-            {
-                spec = filled.spec;
+            if let Ok(Some(filled)) = self.without_masks(&spec, &pointer, state) {
+                spec = filled;
             }
             let digest = self.comparable_digest(state, &key, bundle.at(&pointer))?;
             items.push(FileResource {

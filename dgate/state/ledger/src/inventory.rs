@@ -14,6 +14,9 @@ pub const USAGE_FOLDS: &str = "dgate.usage.folds";
 /// The plugin record collection that stores the IDs under which nodes write their usage.
 pub const USAGE_WRITERS: &str = "dgate.usage.writers";
 
+/// The plugin record collection that lists the settings that modules have marked as `writeOnly`.
+pub const SENSITIVE_SETTINGS: &str = "dgate.sensitive";
+
 /// The plugin record collection that lists the documents that a restore must not bring back.
 pub(super) const DELETION_RECORDS: &str = "dgate.deletions";
 
@@ -71,6 +74,7 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
     (MetaField("listed_order_since"), BackedUp),
     (MetaField("format"), NODE),
     (MetaField("migrating"), NODE),
+    (MetaField("has_sealed_plugins"), NODE),
     (MetaField("swept_until"), NODE),
     (MetaField("unconfirmed_time"), NODE),
     (MetaField("declared"), OWN_FILE),
@@ -116,6 +120,7 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
         Excluded("a new gateway must get every document of the backup that it restores"),
     ),
     (Records("rate-limit"), BackedUp),
+    (Records(SENSITIVE_SETTINGS), BackedUp),
     (Records(USAGE_RECORDS), BackedUp),
     (Records(USAGE_FOLDS), BackedUp),
     (

@@ -12,12 +12,15 @@ use super::record::Record;
 use super::revisions::ChangeRecord;
 use super::sources::Sources;
 use super::{Ledger, LedgerError, layout, to_bytes};
+use dgate_core::Registry;
+use dgate_model::resource::Key;
 use dgate_store::Batch;
+use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::ledger::migrate";
 
-/// Converts a stored record, or returns `None` to leave it unchanged.
-type Convert = fn(&[u8], &mut Sources<'_>) -> Option<Vec<u8>>;
+/// Converts a resource's record, and returns whether it has changed.
+type Convert<'a> = &'a dyn Fn(&Key, &mut Record, &mut Sources<'_>) -> bool;
 
 impl Ledger {
     pub(super) fn migrate(&self) -> Result<(), LedgerError> {
@@ -57,8 +60,7 @@ impl Ledger {
         batch.put(layout::META, to_bytes(&inner.meta));
         self.store.write(batch)?;
 
-        self.convert_records(layout::CHANGES, migrated_change)?;
-        self.convert_records(layout::RESOURCES, migrated_resource)?;
+        self.convert_all(&|_, record, sources| sources.extract_embedded(record))?;
 
         inner.meta.migrating = false;
         let mut batch = Batch::new();
@@ -67,8 +69,38 @@ impl Ledger {
         Ok(self.store.sync()?)
     }
 
+    /// Encrypts the sensitive fields of these plugins from now on, and those that an earlier release
+    /// has stored in plaintext. The format stays the same.
+    pub fn seal_plugin_configs(&self, registry: Arc<Registry>) {
+        let mut inner = self.inner.lock();
+        if !self.codec.set_registry(registry) || inner.meta.has_sealed_plugins {
+            return;
+        }
+        match self.convert_all(&|key, record, _| self.codec.seal_plugins(key, record)) {
+            // The next commit stores the flag.
+            Ok(()) => inner.meta.has_sealed_plugins = true,
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "the encryption of stored plugin settings is incomplete, and continues at the next startup");
+            }
+        }
+    }
+
+    fn convert_all(&self, convert: Convert<'_>) -> Result<(), LedgerError> {
+        self.convert_records(layout::CHANGES, |_, bytes, sources| {
+            migrated_change(bytes, sources, convert)
+        })?;
+        self.convert_records(layout::RESOURCES, |store_key, bytes, sources| {
+            migrated_resource(&layout::resource_key(store_key)?, bytes, sources, convert)
+        })
+    }
+
     /// Converts the records with a prefix in pages, because the history may not fit in memory.
-    fn convert_records(&self, prefix: &str, convert: Convert) -> Result<(), LedgerError> {
+    /// `convert` gets a key and its record, and returns `None` to leave the record unchanged.
+    fn convert_records(
+        &self,
+        prefix: &str,
+        convert: impl Fn(&[u8], &[u8], &mut Sources<'_>) -> Option<Vec<u8>>,
+    ) -> Result<(), LedgerError> {
         let end = layout::prefix_end(prefix.as_bytes());
         let mut next = Some(prefix.as_bytes().to_vec());
         while let Some(from) = next {
@@ -76,7 +108,7 @@ impl Ledger {
             let mut sources = Sources::new(&*self.store);
             let mut batch = Batch::new();
             for (key, record) in page.records {
-                if let Some(migrated) = convert(&record, &mut sources) {
+                if let Some(migrated) = convert(&key, &record, &mut sources) {
                     batch.put(key, migrated);
                 }
             }
@@ -93,17 +125,27 @@ impl Ledger {
 }
 
 /// Converts a resource record. A corrupt record is skipped here and reported when it is loaded.
-fn migrated_resource(bytes: &[u8], sources: &mut Sources<'_>) -> Option<Vec<u8>> {
+fn migrated_resource(
+    key: &Key,
+    bytes: &[u8],
+    sources: &mut Sources<'_>,
+    convert: Convert<'_>,
+) -> Option<Vec<u8>> {
     let mut record: Record = serde_json::from_slice(bytes).ok()?;
-    let has_changed = sources.extract_embedded(&mut record);
+    let has_changed = convert(key, &mut record, sources);
     has_changed.then(|| to_bytes(&record))
 }
 
-fn migrated_change(bytes: &[u8], sources: &mut Sources<'_>) -> Option<Vec<u8>> {
+fn migrated_change(
+    bytes: &[u8],
+    sources: &mut Sources<'_>,
+    convert: Convert<'_>,
+) -> Option<Vec<u8>> {
     let mut change: ChangeRecord = serde_json::from_slice(bytes).ok()?;
+    let key = change.change.key.clone();
     let mut has_changed = false;
     for record in change.records_mut() {
-        has_changed |= sources.extract_embedded(record);
+        has_changed |= convert(&key, record, sources);
     }
     has_changed.then(|| to_bytes(&change))
 }

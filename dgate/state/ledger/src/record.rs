@@ -2,15 +2,21 @@
 //!
 //! Sensitive fields are sealed (encrypted) before they are written and opened (decrypted) after
 //! they are read. Without a sealer, they are stored in plaintext.
+//!
+//! A plugin's `config` is sealed as a whole if it may contain a sensitive field. Earlier releases
+//! can read such records, because they open every pointer in `sealed`.
 
 use super::{FormerFile, Unreadable, layout};
+use dgate_core::Registry;
+use dgate_model::resource::masks::marked_fields;
 use dgate_model::resource::{FileDigest, Key, ManualChange, Owner, Ownership, Spec, Stored};
 #[cfg(feature = "seal")]
 use dgate_store::Sealer;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, OnceLock};
 use time::OffsetDateTime;
 
 /// Encrypts and decrypts the sensitive fields of stored records.
@@ -18,6 +24,8 @@ use time::OffsetDateTime;
 pub struct Codec {
     #[cfg(feature = "seal")]
     sealer: Option<Sealer>,
+    /// The plugins, whose schemas mark the sensitive fields. Set only if there is a sealer.
+    registry: OnceLock<AssertUnwindSafe<Arc<Registry>>>,
 }
 
 /// The ledger's metadata: its format version, sequence numbers and keys.
@@ -28,6 +36,9 @@ pub(super) struct Meta {
     /// Set while some records still have an older format.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) migrating: bool,
+    /// Whether the plugin configurations that earlier releases stored have been sealed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_sealed_plugins: bool,
     /// The last revision.
     pub(super) revision: u64,
     /// The last changeset, even if it created no revision.
@@ -101,7 +112,55 @@ impl Codec {
     pub fn sealed(sealer: Sealer) -> Self {
         Self {
             sealer: Some(sealer),
+            registry: OnceLock::new(),
         }
+    }
+
+    /// Enables [`Self::seal_plugins`]. Returns `false` if the codec does not encrypt.
+    pub(super) fn set_registry(&self, registry: Arc<Registry>) -> bool {
+        #[cfg(feature = "seal")]
+        if self.sealer.is_some() {
+            self.registry.get_or_init(|| AssertUnwindSafe(registry));
+            return true;
+        }
+        drop(registry);
+        false
+    }
+
+    /// Seals each plugin configuration in a record that may contain a sensitive field. Returns
+    /// whether the record has changed.
+    pub(super) fn seal_plugins(&self, key: &Key, record: &mut Record) -> bool {
+        let Some(registry) = self.registry.get() else {
+            return false;
+        };
+        let Some(Json::Array(plugins)) = record.spec.get_mut("plugins") else {
+            return false;
+        };
+        let count_before = record.sealed.len();
+        for (index, plugin) in plugins.iter_mut().enumerate() {
+            let config = &plugin["config"];
+            if config.as_object().is_none_or(Map::is_empty) {
+                continue;
+            }
+            // The registry lacks the schemas of modules, which change with their code.
+            let entry = registry.get(plugin["name"].as_str().unwrap_or_default());
+            if entry.is_some_and(|entry| marked_fields(entry.schema(), config).is_empty()) {
+                continue;
+            }
+            let pointer = format!("/plugins/{index}/config");
+            // An older record may store a large setting separately, which needs its place in `spec`.
+            if record
+                .values
+                .keys()
+                .any(|large| large.starts_with(&pointer))
+            {
+                continue;
+            }
+            let plain = plugin["config"].take().to_string();
+            let text = self.seal(&seal_context(key, &pointer), &plain);
+            record.sealed.insert(pointer, text.into());
+        }
+        record.sealed.len() > count_before
     }
 
     /// Encrypts a value and binds it to `context`.
@@ -154,7 +213,7 @@ impl Codec {
             let text = self.seal(&context, &value.to_string());
             sealed.insert(pointer.to_owned(), text.into());
         }
-        Record {
+        let mut record = Record {
             revision: stored.revision,
             created_at: stored.created_at,
             updated_at: stored.updated_at,
@@ -166,7 +225,9 @@ impl Codec {
             owner: stored.owner.clone(),
             updated_by: stored.updated_by.clone(),
             manual_changes: stored.manual_changes.to_vec(),
-        }
+        };
+        self.seal_plugins(&stored.spec.key(), &mut record);
+        record
     }
 
     /// Decrypts and deserializes the resource in a record.

@@ -169,6 +169,7 @@ impl Settings {
     /// Like [`Self::new`], but also loads the GeoIP databases. `source` is the configuration file,
     /// for error messages.
     pub fn read(config: &Config, base: &Path, source: Option<&Path>) -> Result<Self, ConfigError> {
+        config.keep_files_private(base);
         let geoip = Geoip::read(config, base, source)?.map(Arc::new);
         Ok(Self {
             geoip,

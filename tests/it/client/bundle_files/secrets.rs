@@ -1,19 +1,11 @@
-//! Tests of `diff --hide-variables`, and of sensitive fields whose variables are not set.
+//! Tests of how `diff` hides variables, and of sensitive fields whose variables are not set.
 
 use super::*;
 
 /// All output of a diff that hides variables, as a table and as JSON.
 fn masked_diff_output(dir: &TestDir, exit_code: i32) -> [String; 2] {
     ["table", "json"].map(|format| {
-        let args = [
-            "diff",
-            "--hide-variables",
-            "--prune",
-            "-f",
-            "a.yaml",
-            "-o",
-            format,
-        ];
+        let args = ["diff", "--prune", "-f", "a.yaml", "-o", format];
         let output = assert_exit_code(dir.run(&args), exit_code);
         output.stdout + &output.stderr
     })
@@ -48,8 +40,10 @@ fn diff_hides_both_sides_of_changed_value() {
         }
     }
 
-    // Without the flag, the diff shows the value.
-    assert!(assert_succeeds(&dir, &["diff", "-f", "a.yaml"]).contains("new-token"));
+    let dry_run = ["apply", "--dry-run", "-o", "json", "-f", "a.yaml"];
+    assert!(!assert_succeeds(&dir, &dry_run).contains("-token"));
+    let shown = assert_succeeds(&dir, &["diff", "--show-variables", "-f", "a.yaml"]);
+    assert!(shown.contains("new-token"));
 }
 
 #[test]

@@ -140,6 +140,7 @@ fn load_ledger(
     let sealer = Sealer::load(key_file.as_deref(), env_key.as_deref(), &path)
         .map_err(|e| open_error(&path, e.to_string()))?;
     if let Some(new_key_file) = sealer.created_key_file() {
+        dgate_core::content::keep_private(new_key_file);
         tracing::info!(target: LOG_TARGET, path = %new_key_file.display(), "created an encryption key for sensitive fields: keep a copy of it elsewhere");
     }
     Ledger::open(store, Codec::sealed(sealer), config.history)

@@ -9,7 +9,7 @@ use clap::ValueHint;
 use serde_json::Value;
 
 use super::backup::Passphrase;
-use super::backup_settings;
+use super::backup_settings::{self, OnMissingSettings};
 use super::bundle::{FileArgs, MergedBundle, ReadPurpose};
 use super::changes;
 use super::failure::{Failure, ignore_closed_output};
@@ -176,8 +176,12 @@ pub(super) fn send_and_report(
         client.connection.open()?
     };
     let accepted = send(&api, operation, &merged, query)?;
-    drop(merged);
-    let applied = WithRawJson::<Applied>::new(accepted.json())?;
+    let mask = merged.into_mask();
+    let mut response = accepted.json();
+    if let Some(mask) = mask {
+        mask.response(&mut response);
+    }
+    let applied = WithRawJson::<Applied>::new(response)?;
     warn(&applied.json);
     let success_message = format!("revision {}", applied.revision);
     let show = || {
@@ -263,12 +267,17 @@ impl Apply {
         // modules.
         let wait = |limit| Wait::for_gateway(&client.connection, limit);
         let wait = self.wait.map(wait).transpose()?;
-        let merged = self
-            .input
-            .read(program, client, OPERATION, ReadPurpose::Apply)?;
-        if merged.is_restore() {
-            let fail_on_open = false;
-            backup_settings::check(&client.connection.open()?, &merged, *dry_run, fail_on_open)?;
+        let purpose = ReadPurpose::Apply { dry_run: *dry_run };
+        let merged = self.input.read(program, client, OPERATION, purpose)?;
+        if merged.is_restore() || !merged.global_plugins().is_empty() {
+            let api = client.connection.open()?;
+            backup_settings::check(
+                &api,
+                &merged,
+                OPERATION,
+                *dry_run,
+                OnMissingSettings::Protect,
+            )?;
         }
         if self.rollout {
             let message = message.as_deref();
@@ -311,10 +320,13 @@ pub struct Restore {
     /// or deleted after the backup
     #[arg(long, value_name = "NAMESPACE/COLLECTION[/ID]")]
     overwrite: Option<String>,
-    /// Fail without changes if this gateway lacks global plugins or other access control settings
-    /// of the backed-up one
+    /// Fail without changes if any access control setting of the backed-up gateway differs, and not
+    /// only a global plugin that protects the routes
     #[arg(long)]
     fail_on_open: bool,
+    /// Restore even if this gateway lacks the global plugins that protected the routes
+    #[arg(long, conflicts_with = "fail_on_open")]
+    allow_open: bool,
     /// Wait up to this long, such as 60s, for the gateway to start and for all cluster nodes to
     /// apply the change
     #[arg(long, value_name = "DURATION")]
@@ -341,12 +353,15 @@ impl Restore {
             operation,
             ReadPurpose::Restore,
         )?;
-        backup_settings::check(
-            &connection.open()?,
-            &merged,
-            self.options.dry_run,
-            self.fail_on_open,
-        )?;
+        let policy = if self.fail_on_open {
+            OnMissingSettings::Fail
+        } else if self.allow_open {
+            OnMissingSettings::Allow
+        } else {
+            OnMissingSettings::Protect
+        };
+        let api = connection.open()?;
+        backup_settings::check(&api, &merged, operation, self.options.dry_run, policy)?;
         let query = ApplyQuery {
             dry_run: self.options.dry_run,
             message: self.options.message.clone(),

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::bundle::MergedBundle;
 use super::failure::Failure;
+use super::global_plugins;
 use super::http::Api;
 use super::output::note;
 use super::received::parse;
@@ -94,35 +95,52 @@ fn is_only_stricter(difference: &Difference<'_>) -> bool {
     is_within(difference.name, "admin") && !is_explicit(difference.after)
 }
 
-/// Compares the settings and, on a terminal, prompts for confirmation if access control would be
-/// weaker. Non-interactive runs only print warnings unless `fail_on_open` is set.
+/// What a restore does if the target gateway lacks access control settings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnMissingSettings {
+    /// Only warns.
+    Allow,
+    /// Prompts for confirmation on a terminal. Otherwise fails if a global plugin that protects the
+    /// routes is missing, and warns of other settings.
+    Protect,
+    /// Fails for any such setting, and if the settings cannot be compared.
+    Fail,
+}
+
+/// Compares the settings of a backup, or the global plugins of a configuration file, with those of
+/// the gateway.
 pub(super) fn check(
     api: &Api,
     merged: &MergedBundle,
+    operation: &str,
     dry_run: bool,
-    fail_on_open: bool,
+    policy: OnMissingSettings,
 ) -> Result<(), Failure> {
-    let cause = match compare(api, merged) {
-        Protection::Missing if fail_on_open || !dry_run && user_declines() => {
-            "this gateway lacks access control settings of the backed-up gateway"
-        }
-        Protection::Unknown if fail_on_open => {
+    let can_prompt = !dry_run && io::stdin().is_terminal() && io::stderr().is_terminal();
+    let lacks_settings = "this gateway lacks access control settings of the backed-up gateway";
+    let cause = match (compare(api, merged), policy) {
+        (_, OnMissingSettings::Allow) => return Ok(()),
+        (Protection::Missing, OnMissingSettings::Fail) => lacks_settings,
+        (Protection::Unknown, OnMissingSettings::Fail) => {
             "--fail-on-open needs the role `admin`, a reachable gateway, and a backup from version 3.3 or later"
         }
-        _ => return Ok(()),
+        (Protection::Missing, _) if can_prompt => {
+            if user_confirms() {
+                return Ok(());
+            }
+            lacks_settings
+        }
+        _ => return global_plugins::require(api, merged, operation),
     };
-    Err(Failure::new("restore", cause, "nothing was changed").with_code("settings_differ"))
+    Err(Failure::new(operation, cause, "nothing was changed").with_code("settings_differ"))
 }
 
-fn user_declines() -> bool {
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return false;
-    }
+fn user_confirms() -> bool {
     eprint!("Access control settings differ. Publish the routes anyway? [y/N] ");
     let mut reply = String::new();
     // A read error leaves the reply empty, which declines.
     let _ = io::stdin().read_line(&mut reply);
-    !matches!(reply.trim().to_lowercase().as_str(), "y" | "yes")
+    matches!(reply.trim().to_lowercase().as_str(), "y" | "yes")
 }
 
 fn value_of(setting: Option<&Setting>) -> &Value {

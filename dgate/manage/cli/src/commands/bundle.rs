@@ -45,8 +45,8 @@ pub(super) struct FileArgs {
 /// The operation that the files are read for.
 #[derive(Clone, Copy)]
 pub(super) enum ReadPurpose {
-    /// A change, or its dry run.
-    Apply,
+    /// A change. Its dry run hides the values of variables.
+    Apply { dry_run: bool },
     /// Like `Apply`, but the files must be backups.
     Restore,
     /// A comparison, which omits sensitive fields that reference unset variables.
@@ -66,6 +66,8 @@ pub(super) struct MergedBundle {
     pub(super) backup_settings: Option<Json>,
     is_restore: bool,
     mask: Option<Mask>,
+    /// The server settings in a configuration file that use variables.
+    pub(super) settings_with_variables: Vec<String>,
 }
 
 /// Returns the path to report for an input, mapping `-` to `stdin`.
@@ -198,7 +200,8 @@ impl FileArgs {
             }
         }
         let (unset, masks_variables) = match purpose {
-            ReadPurpose::Apply | ReadPurpose::Restore => (OnUnsetVariable::Reject, false),
+            ReadPurpose::Apply { dry_run } => (OnUnsetVariable::Reject, dry_run),
+            ReadPurpose::Restore => (OnUnsetVariable::Reject, false),
             ReadPurpose::Diff { hide_variables } => (OnUnsetVariable::Omit, hide_variables),
         };
         let gateway = GatewayLookup::new(program, connection, operation);
@@ -400,6 +403,9 @@ impl MergedBundle {
         let joined = gateway.finish(reader, OnUnsetVariable::Reject)?;
         let mut merged = Self::new(joined, hide_variables);
         merged.json[ServerSettings::FIELD] = settings.to_json();
+        let items = ServerSettings::new(&config, &dgate_core::Registry::default()).items;
+        let with_variables = items.into_iter().filter(|item| !item.variables.is_empty());
+        merged.settings_with_variables = with_variables.map(|item| item.name).collect();
         // The gateway's errors and warnings can quote the configuration of a global plugin.
         if let Some(mask) = &mut merged.mask {
             mask.add_variables_from(global_plugins, &environment);
@@ -437,6 +443,7 @@ impl MergedBundle {
             backup_settings: None,
             is_restore: false,
             mask: hide_variables.then(|| Mask::new(&joined)),
+            settings_with_variables: Vec::new(),
             joined,
         }
     }
@@ -474,6 +481,11 @@ impl MergedBundle {
         self.joined.has_get_output && self.joined.count() == 1
     }
 
+    /// The entries of `proxy.plugins` in the configuration files.
+    pub(super) fn global_plugins(&self) -> &[Json] {
+        &self.joined.global_plugins
+    }
+
     /// Whether one of the files is a backup.
     pub(super) fn is_restore(&self) -> bool {
         self.is_restore
@@ -493,7 +505,7 @@ impl MergedBundle {
             .unwrap_or_else(|| self.joined.format_error(&error))
     }
 
-    /// Redacts variable values in a message if `--hide-variables` is set.
+    /// Redacts variable values in a message, if they are hidden.
     pub(super) fn mask_text(&self, text: &str) -> String {
         let hidden = self.mask.as_ref().map(|mask| mask.text(text));
         hidden.unwrap_or_else(|| text.to_owned())
@@ -501,25 +513,14 @@ impl MergedBundle {
 
     /// Removes the values of variables from the response to a dry run, if they are hidden.
     pub(super) fn mask_response(&self, response: &mut Json) {
-        let Some(mask) = &self.mask else { return };
-        if let Some(Json::Array(changes)) = response.get_mut("changes") {
-            changes.iter_mut().for_each(|change| mask.change(change));
+        if let Some(mask) = &self.mask {
+            mask.response(response);
         }
-        if let Some(Json::Array(settings)) = response.get_mut("settings") {
-            for setting in settings.iter_mut().filter_map(Json::as_object_mut) {
-                setting.remove("before");
-                setting.remove("after");
-            }
-        }
-        let mut pending: Vec<_> = response.get_mut("warnings").into_iter().collect();
-        while let Some(value) = pending.pop() {
-            match value {
-                Json::String(text) => *text = mask.text(text),
-                Json::Array(items) => pending.extend(items),
-                Json::Object(fields) => pending.extend(fields.values_mut()),
-                _ => {}
-            }
-        }
+    }
+
+    /// Frees the bundle, and returns the mask if there are variables to hide.
+    pub(super) fn into_mask(self) -> Option<Mask> {
+        self.mask.filter(|mask| !mask.is_empty())
     }
 }
 

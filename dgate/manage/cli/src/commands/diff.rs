@@ -11,12 +11,14 @@ use super::apply::{BundleFiles, send};
 use super::backup_settings::{self, Protection};
 use super::bundle::{MergedBundle, ReadPurpose};
 use super::failure::{Failure, ignore_closed_output};
+use super::http::Api;
 use super::output::{Colors, OutputFormat, note, sanitize};
 use super::received::parse;
+use super::settings::fetch;
 use super::table::array_items;
 use super::write_response::{metadata, warn};
-use super::{Client, changes, parts};
-use dgate_api::messages::{ApplyQuery, SettingChange};
+use super::{Client, changes, global_plugins, parts};
+use dgate_api::messages::{ApplyQuery, ServerSettings, SettingChange};
 use dgate_model::problem::AccessFinding;
 
 const OPERATION: &str = "diff";
@@ -38,8 +40,11 @@ pub struct Diff {
     #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath,
         conflicts_with_all = ["files", "overlays", "owner", "prune", "bypass_document_validation"])]
     config: Option<PathBuf>,
-    /// Show `${NAME}` instead of a variable's old and new values, to keep them out of shared logs
+    /// Show the old and new values of variables instead of `${NAME}`; do not use this in shared logs
     #[arg(long)]
+    show_variables: bool,
+    /// Show `${NAME}` instead of a variable's values, which is the default
+    #[arg(long, conflicts_with = "show_variables")]
     hide_variables: bool,
     /// Exit with code 3 if there are differences
     #[arg(long)]
@@ -55,7 +60,7 @@ pub struct Diff {
 impl Diff {
     pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
         let client = &self.client;
-        let hide_variables = self.hide_variables;
+        let hide_variables = self.hide_variables || !self.show_variables;
         let merged = match &self.config {
             None => self.input.read(
                 program,
@@ -77,7 +82,15 @@ impl Diff {
             ..self.input.query(&merged)
         };
         let api = client.connection.open()?;
-        let lacks_protection = backup_settings::compare(&api, &merged) == Protection::Missing;
+        let mut lacks_protection = backup_settings::compare(&api, &merged) == Protection::Missing;
+        // A reload sets the global plugins too.
+        if !lacks_protection
+            && !query.reload
+            && let Some(cause) = global_plugins::missing(&api, &merged, OPERATION)?
+        {
+            note(&format!("warning: {}", merged.mask_text(&cause)));
+            lacks_protection = true;
+        }
         let accepted_bundle = send(&api, OPERATION, &merged, &query);
         let accepted_bundle = accepted_bundle.map_err(|failure| {
             if hide_variables {
@@ -93,6 +106,9 @@ impl Diff {
         let weakens_access =
             lacks_protection || !loosened.is_empty() || has_exposure_warning(&response);
         merged.mask_response(&mut response);
+        if hide_variables {
+            hide_settings(&api, &merged, &mut response);
+        }
         warn(&response);
         for name in &loosened {
             note(&format!(
@@ -125,6 +141,32 @@ impl Diff {
             Ok(ExitCode::from(EXIT_DIFFERENT))
         } else {
             Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+/// Removes the values of the settings that use a variable, in the file or on the gateway.
+fn hide_settings(api: &Api, merged: &MergedBundle, response: &mut Value) {
+    let Some(Value::Array(changes)) = response.get_mut("settings") else {
+        return;
+    };
+    let current = fetch(api).and_then(|json| parse::<ServerSettings>(&json));
+    for change in changes {
+        let name = change["name"].as_str().unwrap_or_default();
+        let was_literal = current.as_ref().is_ok_and(|current| {
+            current
+                .get(name)
+                .is_none_or(|setting| setting.variables.is_empty())
+        });
+        let is_literal = !merged
+            .settings_with_variables
+            .iter()
+            .any(|known| known == name);
+        if !(was_literal && is_literal)
+            && let Some(fields) = change.as_object_mut()
+        {
+            fields.remove("before");
+            fields.remove("after");
         }
     }
 }

@@ -5,13 +5,11 @@
 //! `name=text` is converted to the type in the field's schema. If that is not a string, the text
 //! may be a number, `true` or `false`, or a list with commas.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde_json::{Map, Value};
 
 use super::failure::Failure;
-use super::output::note;
 use dgate_model::config::text::read_argument;
 use dgate_model::config::{items as item_schema, openapi, schema_at, types as allowed_types};
 use dgate_model::input::Node;
@@ -31,23 +29,31 @@ pub(super) fn set(body: &mut Value, fields: &[String], schema: &Value) -> Result
             return Err(Failure::usage(operation, cause, HINT));
         }
     }
-    warn_of_repeated(fields.iter());
-    Ok(())
+    reject_repeated(fields.iter())
 }
 
-/// Warns of arguments such as `deny=a deny=b`, which look like a list.
-pub(super) fn warn_of_repeated<'a>(fields: impl Iterator<Item = &'a String>) {
-    for name in repeated_names(fields) {
-        note(&format!(
-            "warning: field `{name}` is given more than once, and only its last value counts: write a list as `{name}=a,b`"
-        ));
+/// Rejects arguments such as `deny=a deny=b`, which look like a list but would lose a value.
+pub(super) fn reject_repeated<'a>(fields: impl Iterator<Item = &'a String>) -> Result<(), Failure> {
+    let Some(name) = repeated_name(fields) else {
+        return Ok(());
+    };
+    let cause = "it is given more than once, so only its last value would count";
+    let hint = format!("give it once; write a list as `{name}=a,b`");
+    Err(Failure::usage(format!("field `{name}`"), cause, &hint))
+}
+
+/// Returns the name of a field that replaces an earlier argument's value, or a part of it.
+fn repeated_name<'a>(fields: impl Iterator<Item = &'a String>) -> Option<&'a str> {
+    let mut earlier: Vec<Vec<String>> = Vec::new();
+    for field in fields {
+        let name = field_name(field);
+        let path = split_name(name);
+        if earlier.iter().any(|other| other.starts_with(&path)) {
+            return Some(name);
+        }
+        earlier.push(path);
     }
-}
-
-fn repeated_names<'a>(fields: impl Iterator<Item = &'a String>) -> BTreeSet<&'a str> {
-    let mut seen = BTreeSet::new();
-    let names = fields.map(|field| field_name(field));
-    names.filter(|name| !seen.insert(*name)).collect()
+    None
 }
 
 /// Converts a string to the type of the field `name`. A leading `@` is not interpreted.
@@ -330,7 +336,10 @@ mod tests {
     #[test]
     fn finds_repeated_fields() {
         let fields = ["deny=a", "t.a=1", "t.b=1", "deny:=[]", "deny=c"].map(str::to_owned);
-        assert_eq!(repeated_names(fields.iter()), BTreeSet::from(["deny"]));
+        assert_eq!(repeated_name(fields.iter()), Some("deny"));
+        assert_eq!(repeated_name(fields[..3].iter()), None);
+        let fields = ["t.a=1", "t:={}"].map(str::to_owned);
+        assert_eq!(repeated_name(fields.iter()), Some("t"));
     }
 
     #[test]

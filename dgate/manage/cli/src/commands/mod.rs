@@ -23,6 +23,7 @@ mod events;
 mod explain;
 mod failure;
 pub mod fields;
+mod global_plugins;
 mod history;
 mod http;
 mod json_report;

@@ -222,7 +222,7 @@ impl Write {
             .fields
             .iter()
             .filter(|field| !resource_fields.contains(field));
-        fields::warn_of_repeated(plugin_arguments);
+        fields::reject_repeated(plugin_arguments)?;
         if target.kind == Kind::Service && service_urls::has_text_urls(&resource_fields) {
             let patched = if is_put {
                 Value::Null

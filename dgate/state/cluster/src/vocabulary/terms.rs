@@ -30,6 +30,13 @@ const WILDCARD_TERMS: [&str; 5] = [
     "plugin:response-transform.remove.json[]=*",
 ];
 
+/// Values that disable a check since release 4.0. Older nodes take them literally, or reject them.
+const OPT_OUTS: [&str; 3] = [
+    "plugin:jwt.audiences[]=*",
+    "plugin:jwt.issuer=*",
+    "plugin:oidc.emails[]=*",
+];
+
 /// The plugins, fields and enum values that a node supports. Each is a *term*:
 ///
 /// | Term | Meaning |
@@ -59,6 +66,7 @@ impl Vocabulary {
             all.add_plugin(&package, plugin.schema());
         }
         all.0.extend(TERMS_OF_3_5.map(str::to_owned));
+        all.0.extend(OPT_OUTS.map(str::to_owned));
         all.0.extend(WILDCARD_TERMS.map(str::to_owned));
         all
     }

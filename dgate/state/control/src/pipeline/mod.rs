@@ -202,10 +202,8 @@ impl Attempt<'_> {
             if !changed.contains(&key) {
                 continue;
             }
-            let mut spec = match self.control.without_masks(spec, pointer, current)? {
-                Some(filled) => filled.spec,
-                None => spec.clone(),
-            };
+            let filled = self.control.without_masks(spec, pointer, current)?;
+            let mut spec = filled.unwrap_or_else(|| spec.clone());
             reject_namespace_plugin_change(current, &spec, pointer)?;
             if can_roll_out(&key) {
                 if let Some(stored) = current.get(&key) {

@@ -142,7 +142,10 @@ impl Ledger {
                 convert_sensitive(&mut record, |context, text| {
                     Ok(self.codec.seal(context, text))
                 })?;
+                let resource = record.change.key.clone();
                 for record in record.records_mut() {
+                    // The sender may run a release that does not seal them.
+                    self.codec.seal_plugins(&resource, record);
                     merge.extract_values(record)?;
                 }
                 Some(to_bytes(&record))

@@ -264,3 +264,37 @@ fn a_migration_that_stops_at_any_write_stays_usable_and_resumes() {
         }
     }
 }
+
+#[cfg(feature = "seal")]
+#[test]
+fn plugin_configurations_of_an_earlier_release_get_sealed() {
+    let open_sealed = |store: Arc<dyn Store>| {
+        let key = "11".repeat(32);
+        let sealer = dgate_store::Sealer::load(None, Some(&key), std::path::Path::new("")).unwrap();
+        Ledger::open(store, Codec::sealed(sealer), HISTORY).unwrap()
+    };
+    let has_plaintext = |ledger: &Ledger| {
+        let mut records = replicated(ledger).into_values();
+        records.any(|bytes| String::from_utf8_lossy(&bytes).contains("hush"))
+    };
+    let old = open_sealed(Arc::new(MemoryStore::new()));
+    for token in ["hush-1", "hush-2"] {
+        let fields =
+            json!({"name": "n", "plugins": [{"name": "module/m", "config": {"token": token}}]});
+        apply(&old, ChangeSet::put(spec(Kind::Namespace, &fields)));
+    }
+    assert!(has_plaintext(&old));
+    let expected = history(&old);
+
+    let follower = open_sealed(Arc::new(MemoryStore::new()));
+    follower.seal_plugin_configs(Arc::default());
+    let mut lines = snapshot(&old).into_iter().map(Ok);
+    follower.replace(&mut lines, b"{}".to_vec()).unwrap();
+    old.seal_plugin_configs(Arc::default());
+    for ledger in [&old, &follower] {
+        assert!(!has_plaintext(ledger));
+        let reopened = open_sealed(ledger.store.clone());
+        assert!(history(&reopened) == expected);
+        assert_eq!(reopened.published().hash(), old.committed().hash());
+    }
+}

@@ -75,7 +75,13 @@ impl JsModule {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         dgate_core::upstream::set_workers(cores);
         let compiled = compile_alone(modules).map_err(LoadError::Invalid)?;
-        let ineffective = compiled.ineffective_exports();
+        let mut ineffective = compiled.ineffective_exports();
+        let uncalled = compiled.uncalled_hooks(name);
+        ineffective.extend(
+            uncalled
+                .iter()
+                .map(|detail| Fault::new(name, None, detail.as_str())),
+        );
         if !ineffective.is_empty() {
             return Err(LoadError::Invalid(ineffective));
         }

@@ -65,6 +65,7 @@ impl Environment {
         if self.get(&name).is_some_and(|value| !value.is_empty()) {
             return Err(VariableFileError::BothSet { name });
         }
+        dgate_core::content::keep_private(path);
         match text::read(Path::new(path)) {
             Err(cause) => Err(VariableFileError::Unreadable { name, cause }),
             Ok(text) if text.trim().is_empty() => Err(VariableFileError::Empty { name }),

@@ -41,6 +41,7 @@ pub mod openapi;
 mod origins;
 mod overrides;
 mod preview;
+mod private_files;
 mod proxy;
 mod redact;
 pub mod schema;

@@ -48,9 +48,10 @@ impl Start {
             program,
             connection,
             operation,
-            ReadPurpose::Apply,
+            ReadPurpose::Apply { dry_run },
         )?;
         let api = connection.open()?;
+        crate::commands::global_plugins::require(&api, &merged, operation)?;
         let settings = self.settings.to_json(self.options.message.as_deref())?;
         let body = with_namespace(body(operation, &merged, settings)?);
         let response = request(&api, operation, &merged, &body, dry_run)?;

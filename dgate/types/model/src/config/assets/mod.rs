@@ -5,6 +5,7 @@ mod ignore;
 
 use crate::input::{Diagnostic, Node, Span, Value, text};
 use crate::resource::{Assets, MAX_ASSET_FILES, MAX_ASSETS, MAX_RULES};
+use dgate_core::content::is_private_file;
 use ignore::IgnoreList;
 use serde_json::json;
 use std::collections::{BTreeMap, HashSet};
@@ -227,7 +228,7 @@ impl Listing {
     }
 
     fn add_entry(&mut self, file: PathBuf, resolved: &Path, path: String) -> Result<(), String> {
-        if self.ignored.ignores(&path, resolved.is_dir()) {
+        if self.ignored.ignores(&path, resolved.is_dir()) || is_private_file(resolved) {
             return Ok(());
         }
         let metadata = match resolved.metadata() {

@@ -82,6 +82,9 @@ pub(super) const FIELDS: [Field; 7] = [
     },
 ];
 
+/// The fields whose files must not be served.
+const PRIVATE_FIELDS: [&str; 3] = ["source", "key", "client_key"];
+
 /// Maps the JSON pointer of each string that a bundle loaded from a file to that file's path.
 pub type Files = BTreeMap<String, PathBuf>;
 
@@ -108,6 +111,9 @@ pub(super) fn inline(bundle: &mut Node, dir: &dyn Fn(Span) -> PathBuf) -> (Files
             };
             let pointer = join(&join("", field.list), &at.to_string()) + field.parent;
             if let Some(file) = field.inline(map, &pointer, dir, &mut errors) {
+                if PRIVATE_FIELDS.contains(&field.name) {
+                    dgate_core::content::keep_private(&file);
+                }
                 files.insert(join(&pointer, field.name), file);
             }
         }

@@ -1,4 +1,4 @@
-//! Hides the values of environment variables in the output of `dgate diff --hide-variables`.
+//! Hides the values of environment variables in the output of `dgate diff` and of dry runs.
 //!
 //! Each value is replaced with its *template*: the unexpanded string from the file, such as
 //! `http://${HOST}`.
@@ -46,6 +46,11 @@ impl Mask {
             }
         }
         mask
+    }
+
+    /// Whether the files use no variables.
+    pub fn is_empty(&self) -> bool {
+        self.fields.is_empty() && self.values.is_empty()
     }
 
     /// Adds the values of the variables in trees that are not part of the bundle.
@@ -138,6 +143,20 @@ impl Mask {
         long.fold(text.to_owned(), |text, (value, name)| {
             text.replace(value, name)
         })
+    }
+
+    /// Hides variable values in the changes and warnings of the response to a dry run.
+    pub fn response(&self, response: &mut Json) {
+        if let Some(Json::Array(changes)) = response.get_mut("changes") {
+            changes.iter_mut().for_each(|change| self.change(change));
+        }
+        if let Some(warnings) = response.get_mut("warnings") {
+            each_scalar(warnings, "", &mut |_, value| {
+                if let Json::String(text) = value {
+                    *text = self.text(text);
+                }
+            });
+        }
     }
 
     /// Hides variable values in one diff entry, which contains the resource's old (`before`) and

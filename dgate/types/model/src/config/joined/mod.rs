@@ -53,6 +53,8 @@ pub struct JoinedBundle {
     /// The server settings in configuration files, such as `proxy.plugins`. They are not part of
     /// the bundle.
     pub skipped_settings: BTreeSet<String>,
+    /// The entries of `proxy.plugins` in those files, with their variables unexpanded.
+    pub global_plugins: Vec<serde_json::Value>,
     source_files: SourceFiles,
     uses: Vec<VariableUse>,
     /// The pointers of the resources whose sensitive field is omitted.
@@ -68,6 +70,7 @@ impl Default for JoinedBundle {
             variables: Variables::default(),
             has_get_output: false,
             skipped_settings: BTreeSet::new(),
+            global_plugins: Vec::new(),
             source_files: SourceFiles::default(),
             uses: Vec::new(),
             omitted: BTreeSet::new(),

@@ -129,6 +129,7 @@ impl<'e> BundleReader<'e> {
     /// Parses a file into one tree per YAML document. Items of `documents` are streamed to `sink`
     /// instead.
     fn parse(&mut self, path: &Path, bytes: &[u8], sink: impl Fn(&mut Self, Node)) -> Vec<Node> {
+        dgate_core::content::keep_private(path);
         let offset = self.joined.source_files.add(path, Some(bytes));
         let export_markers = find_export_markers(path, bytes);
         let mut sink = |mut item| {
@@ -155,6 +156,9 @@ impl<'e> BundleReader<'e> {
         let span = tree.span;
         if is_configuration(&tree) {
             self.joined.skipped_settings.extend(setting_names(&tree));
+            if let Some(Json::Array(plugins)) = tree.at("/proxy/plugins").map(Node::to_json) {
+                self.joined.global_plugins.extend(plugins);
+            }
         }
         let entries = bundle_entries(tree).unwrap_or_else(|detail| {
             self.structure_errors

@@ -140,7 +140,6 @@ impl JoinedBundle {
             let detail = format!("`{MASK}` is not checked: the value must already be stored");
             let warning = self.bundle.diagnose(&field.pointer, detail);
             self.variables.warnings.push(warning);
-            // Optional fields need no placeholder, because a write removes them.
             if field.is_required
                 && let Some(node) = self.bundle.at_mut(&field.pointer)
             {

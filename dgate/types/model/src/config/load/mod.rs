@@ -387,6 +387,12 @@ fn load_tree(
         .map(|item| (item.pointer(), item.name.to_owned()));
     let overrides: Vec<_> = override_sources.collect();
 
+    // This precedes the resources, whose assets must not contain these files.
+    if let Some(source) = source {
+        dgate_core::content::keep_private(source);
+    }
+    super::private_files::keep_settings_private(&tree, &base_dir);
+
     let mut files = Files::new();
     let mut read_errors = Vec::new();
     if let Value::Map(sections) = &mut tree.value

@@ -7,13 +7,6 @@ use crate::input::{Diagnostic, Node, Span};
 use crate::resource::Spec;
 use serde_json::Value as Json;
 
-/// A resource whose masked fields have been restored.
-pub struct UnmaskedResource {
-    pub spec: Spec,
-    /// A diagnostic for each masked field that has no stored value.
-    pub missing: Vec<Diagnostic>,
-}
-
 /// Cheaply checks whether a resource may need [`fill`].
 pub fn has_masks(spec: &Spec) -> bool {
     let plugins = match spec {
@@ -26,25 +19,23 @@ pub fn has_masks(spec: &Spec) -> bool {
     values.any(is_mask)
 }
 
-/// Replaces each masked field with its stored value. A field without a stored value is removed, or
-/// set to its schema's `x-if-missing` value.
+/// Replaces each masked field with its stored value.
 ///
 /// # Errors
-/// Fails if a mask cannot be matched to exactly one stored value. Pointers are relative to the
-/// resource.
+/// Fails if a mask cannot be matched to exactly one stored value. Omitting the field instead could
+/// disable a check. Pointers are relative to the resource.
 pub fn fill(
     spec: &Spec,
     stored: Option<&Spec>,
     schemas: &dyn Schemas,
-) -> Result<UnmaskedResource, Vec<Diagnostic>> {
+) -> Result<Spec, Vec<Diagnostic>> {
     let new = spec.to_replicated_json();
     let stored = stored.map(Spec::to_json).unwrap_or_default();
     // The client only saw the masked resource, so list items are matched against that form.
     let masked_stored = hidden(stored.clone(), schemas);
     let mut filled = new.clone();
     let mut missing = Vec::new();
-    // Iterate in reverse, because removing a list item shifts the later indices.
-    for field in sensitive_plugin_fields(&new, schemas).into_iter().rev() {
+    for field in sensitive_plugin_fields(&new, schemas) {
         let pointer = field.pointer.as_str();
         let Some(mask) = new.pointer(pointer).filter(|value| is_mask(value)) else {
             continue;
@@ -59,28 +50,30 @@ pub fn fill(
             )]
         })?;
         let value = target.and_then(|target| stored.pointer(&target));
-        let value = value.filter(|value| !value.is_null() && *value != "" && !is_mask(value));
+        let value = value.filter(|value| !value.is_null() && *value != "");
         match value {
             Some(value) if mask == MASK || *mask == masked(value) => {
-                replace(&mut filled, pointer, Some(value));
+                if let Some(target) = filled.pointer_mut(pointer) {
+                    target.clone_from(value);
+                }
             }
             Some(_) => {
                 let reason = format!("combines `{MASK}` with other text: write its whole value");
                 return Err(vec![report(&reason)]);
             }
             None => {
-                replace(&mut filled, pointer, field.if_missing.as_ref());
                 missing.push(report(
                     "is hidden, and there is no stored value to keep: set it, preferably as `${secret:NAME}`",
                 ));
             }
         }
     }
-    missing.reverse();
+    if !missing.is_empty() {
+        return Err(missing);
+    }
     // Deserializing again also refreshes the declared form, so an unchanged resource equals the
     // stored one.
-    let spec = Spec::stored(spec.key().kind, &Node::from_json(&filled))?;
-    Ok(UnmaskedResource { spec, missing })
+    Spec::stored(spec.key().kind, &Node::from_json(&filled))
 }
 
 /// Describes the field at `/plugins/INDEX/config/FIELD` for an error message.
@@ -145,24 +138,4 @@ fn find_stored_plugin(
         .unzip();
     let found = find_stored_index(&new_plugins, &stored_plugins, occurrence)?;
     Ok(found.map(|occurrence| indices[occurrence]))
-}
-
-/// Sets or removes the value at a pointer.
-fn replace(resource: &mut Json, pointer: &str, value: Option<&Json>) {
-    if let Some(value) = value {
-        if let Some(target) = resource.pointer_mut(pointer) {
-            target.clone_from(value);
-        }
-        return;
-    }
-    let (parent, last) = pointer.rsplit_once('/').unwrap_or_default();
-    match (resource.pointer_mut(parent), last.parse::<usize>()) {
-        (Some(Json::Array(items)), Ok(at)) if at < items.len() => {
-            items.remove(at);
-        }
-        (Some(Json::Object(fields)), _) => {
-            fields.remove(&last.replace("~1", "/").replace("~0", "~"));
-        }
-        _ => {}
-    }
 }

@@ -16,8 +16,6 @@ pub struct MarkedField {
     pub pointer: String,
     /// Whether the enclosing object requires this field.
     pub is_required: bool,
-    /// The schema's `x-if-missing` value, which replaces a mask that has no stored value.
-    pub(super) if_missing: Option<Json>,
 }
 
 /// Returns the sensitive values in a configuration, in document order.
@@ -47,7 +45,6 @@ pub fn all_fields(value: &Json, pointer: &str) -> Vec<MarkedField> {
         _ => vec![MarkedField {
             pointer: pointer.to_owned(),
             is_required: true,
-            if_missing: None,
         }],
     }
 }
@@ -101,10 +98,6 @@ impl<'s> FieldCollector<'s> {
             _ if write_only_schema.is_some() => self.found.push(MarkedField {
                 pointer,
                 is_required,
-                if_missing: schemas
-                    .iter()
-                    .find_map(|schema| schema.get("x-if-missing"))
-                    .cloned(),
             }),
             _ => {}
         }

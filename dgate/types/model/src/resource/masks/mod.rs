@@ -1,8 +1,7 @@
 //! Masks sensitive plugin fields, which are marked `writeOnly` in the plugin's schema.
 //!
-//! The values are stored like any other field, so that older nodes can read them. API responses
-//! contain [`MASK`] instead, and `fill` restores the stored value when a client sends the mask
-//! back.
+//! The values are replicated like any other field, and encrypted on disk. API responses contain
+//! [`MASK`] instead, and `fill` restores the stored value when a client sends the mask back.
 //!
 //! Unlike sensitive resource fields, plugin fields are masked instead of omitted. Most are
 //! optional, so an omitted field could mean either "keep it" or "remove it".
@@ -11,7 +10,7 @@ mod fill;
 mod marked;
 mod pairing;
 
-pub use fill::{UnmaskedResource, fill, has_masks};
+pub use fill::{fill, has_masks};
 pub use marked::{MarkedField, all_fields, marked_fields};
 
 use crate::input::PluginUse;

@@ -1,0 +1,277 @@
+//! Tests of protections that cannot work. They are errors in new input, and keep their meaning where
+//! they are stored.
+
+use dgate_tests::gateway::TestGateway;
+use serde_json::{Value, json};
+
+use super::{Storage, condition, expect_status};
+
+const URL: &str = "http://127.0.0.1:9";
+const STAMP: &str = "export function responseModifier() {}";
+
+fn plugin(name: &str, config: Value) -> Value {
+    json!({"name": name, "config": config})
+}
+
+fn allowlist() -> Value {
+    plugin("ip-restriction", json!({"allow": ["10.0.0.0/8"]}))
+}
+
+fn budget() -> Value {
+    plugin(
+        "rate-limit",
+        json!({"limit": 9, "period": "day", "count": "tokens"}),
+    )
+}
+
+/// A route with these fields to the service `app`.
+fn route_with(mut route: Value) -> Value {
+    route["name"] = json!("r");
+    route["service"] = json!("app");
+    if route["paths"].is_null() {
+        route["paths"] = json!(["/r"]);
+    }
+    json!({"services": [{"name": "app", "urls": [URL]}], "routes": [route]})
+}
+
+fn with_plugins(plugins: Value) -> Value {
+    route_with(json!({"plugins": plugins}))
+}
+
+fn with_service(field: &str, value: Value, route: Value) -> Value {
+    let mut bundle = route_with(route);
+    bundle["services"][0][field] = value;
+    bundle
+}
+
+fn with_module(source: &str, route: Value) -> Value {
+    let mut bundle = route_with(route);
+    bundle["modules"] = json!([{"name": "m", "source": format!("{STAMP} {source}")}]);
+    bundle
+}
+
+/// Adds the service `members`, which lists `key-auth`.
+fn with_members(mut bundle: Value) -> Value {
+    let members = json!({"name": "members", "urls": [URL], "plugins": ["key-auth"]});
+    bundle["services"].as_array_mut().unwrap().push(members);
+    bundle
+}
+
+fn with_fallback(route: Value) -> Value {
+    let breaker = json!({"fallback": {"service": "members"}});
+    with_members(with_service("circuit_breaker", breaker, route))
+}
+
+/// Bundles, each with a part of its error.
+fn ineffective_protections() -> Vec<(&'static str, Value)> {
+    let protected =
+        |field: &str, value: Value| route_with(json!({"plugins": ["key-auth"], field: value}));
+    let deny =
+        |group: &str| with_plugins(json!(["key-auth", plugin("acl", json!({"deny": [group]}))]));
+    let alone = |name: &str, config: Value| with_plugins(json!([plugin(name, config)]));
+    let as_plugin = |source: &str| with_module(source, json!({"plugins": ["module/m"]}));
+    let limit = plugin("rate-limit", json!({"limit": 1, "window": "1s"}));
+    let redirect = plugin("redirect", json!({"location": "/new"}));
+    let blocked = plugin("mock", json!({"status": 403}));
+    let mirror = plugin("mirror", json!({"service": "members"}));
+    let operation = json!({"post": {"requestBody": {"$ref": "#/missing"}}});
+    let document = json!({"openapi": "3.1.0", "info": {}, "paths": {"/r": operation}});
+    vec![
+        (
+            "accept every value",
+            alone("openapi", json!({"document": document})),
+        ),
+        ("it never runs", with_plugins(json!(["mock", allowlist()]))),
+        ("it never runs", with_plugins(json!([redirect, limit]))),
+        (
+            "it never runs",
+            with_service("plugins", json!(["mock", "key-auth"]), json!({})),
+        ),
+        ("`{id}`", protected("paths", json!(["/users/:id"]))),
+        ("is one path", protected("paths", json!(["/a,/b"]))),
+        ("begins with `~`", protected("paths", json!(["/^/api$/"]))),
+        ("`POST`", protected("methods", json!(["PSOT"]))),
+        (
+            "not a wildcard",
+            protected("headers", json!({"x-role": "admin*"})),
+        ),
+        (
+            "`{id}`",
+            route_with(json!({"paths": ["/a/<id>"], "plugins": [blocked]})),
+        ),
+        (
+            "`{id}`",
+            with_service("plugins", json!(["key-auth"]), json!({"paths": ["/a/:id"]})),
+        ),
+        (
+            "not encrypted",
+            with_service("tls", json!({"server_name": "a.test"}), json!({})),
+        ),
+        ("one group", deny("a, b")),
+        ("one item", deny("a - b")),
+        ("regular expression", deny("^guest.*")),
+        (
+            "U+200B",
+            json!({"consumers": [{"name": "c", "groups": ["banned\u{200b}"]}]}),
+        ),
+        (
+            "regular expression",
+            alone("cache", json!({"vary_headers": ["x-*"]})),
+        ),
+        (
+            "literally",
+            alone("cache", json!({"bypass": {"cookies": ["^session"]}})),
+        ),
+        (
+            "cross-site GET",
+            with_plugins(json!([
+                "csrf",
+                plugin("request-transform", json!({"method": "POST"}))
+            ])),
+        ),
+        (
+            "all websites",
+            alone("csrf", json!({"allow_origins": ["*"]})),
+        ),
+        (
+            "0.0.0.0/0",
+            alone("ip-restriction", json!({"deny": ["0.0.0.0"]})),
+        ),
+        (
+            "under `properties`",
+            alone(
+                "body-validation",
+                json!({"body_schema": {"a": {"type": "string"}}}),
+            ),
+        ),
+        ("add `token-usage`", with_plugins(json!([budget()]))),
+        (
+            "add `token-usage`",
+            with_service("plugins", json!([budget()]), json!({})),
+        ),
+        (
+            "without the `key-auth`",
+            with_members(with_plugins(json!([mirror]))),
+        ),
+        ("without the `key-auth`", with_fallback(json!({}))),
+        ("not exported", as_plugin("function authenticate() {}")),
+        (
+            "not exported",
+            with_module("function requestModifier() {}", json!({"modules": ["m"]})),
+        ),
+        (
+            "name it `requestModifier`",
+            with_module(
+                "export function requestModifer() {}",
+                json!({"modules": ["m"]}),
+            ),
+        ),
+        (
+            "name it `authenticate`",
+            as_plugin("export default (() => ({ Authenticate() {} }))();"),
+        ),
+        (
+            "not a function",
+            as_plugin("export const authenticate = undefined;"),
+        ),
+        (
+            "default export",
+            as_plugin("export default function authenticate() {}"),
+        ),
+        (
+            "no `authenticate`",
+            as_plugin("export const credentials = [{ header: 'x-token' }];"),
+        ),
+    ]
+}
+
+#[tokio::test]
+async fn new_input_is_rejected() {
+    let gateway = TestGateway::start(json!({}));
+    for (message, bundle) in ineffective_protections() {
+        let rejected = gateway
+            .admin("POST", "/api/v1/apply", Some(bundle.clone()))
+            .await;
+        assert_eq!(rejected.status, 422, "{bundle}: {}", rejected.text());
+        assert!(
+            rejected.text().contains(message),
+            "{bundle}: {}",
+            rejected.text()
+        );
+    }
+}
+
+#[tokio::test]
+async fn stored_value_has_a_condition_and_blocks_no_other_change() {
+    for (message, mut bundle) in ineffective_protections() {
+        let storage = Storage::with(bundle.clone());
+        let gateway = storage.serve();
+        let problem = condition(&gateway, "outdated_values").await;
+        assert!(problem.to_string().contains(message), "{bundle}: {problem}");
+        assert!(gateway.control().snapshot().load().errors().is_empty());
+
+        let other = json!({"name": "other", "paths": ["/other"], "plugins": ["mock"]});
+        gateway.apply(json!({"routes": [other]})).await;
+        for list in bundle.as_object_mut().unwrap().values_mut() {
+            list[0]["tags"] = json!(["edited"]);
+        }
+        gateway.apply(bundle).await;
+    }
+}
+
+#[tokio::test]
+async fn similar_values_that_work_are_accepted() {
+    let maintenance = plugin("mock", json!({"status": 503}));
+    let as_plugin = |source: &str| with_module(source, json!({"plugins": ["module/m"]}));
+    let gateway = TestGateway::start(json!({}));
+    for bundle in [
+        with_plugins(json!([allowlist(), "mock"])),
+        with_plugins(json!([maintenance, allowlist()])),
+        with_service("plugins", json!(["mock"]), json!({"plugins": ["key-auth"]})),
+        route_with(json!({"paths": ["/users/:id"]})),
+        route_with(json!({"paths": ["~^/users/:id$"], "plugins": ["key-auth"]})),
+        with_plugins(json!([
+            "key-auth",
+            plugin("acl", json!({"deny": ["cn=a,dc=b", "/staff/a"]}))
+        ])),
+        with_service(
+            "plugins",
+            json!([budget()]),
+            json!({"plugins": ["token-usage"]}),
+        ),
+        with_fallback(json!({"plugins": ["key-auth"]})),
+        as_plugin("export function isAuthenticated() {} // function authenticate() {}"),
+        as_plugin(
+            "function authenticate() {} export const requestModifier = () => authenticate();",
+        ),
+        as_plugin("export const credentials = { user: 'a' };"),
+        with_module("export function requestModifer() {}", json!({})),
+    ] {
+        let path = "apply?dry_run=true";
+        expect_status(gateway.admin_addr(), "POST", path, Some(bundle), 200).await;
+    }
+}
+
+#[tokio::test]
+async fn change_of_another_resource_cannot_defeat_a_protection() {
+    let gateway = TestGateway::start(json!({}));
+    let mut bundle = with_module("", json!({"plugins": ["module/m", "token-usage"]}));
+    bundle["services"][0]["plugins"] = json!([budget()]);
+    gateway.apply(bundle).await;
+    let unmetered = route_with(json!({"plugins": ["module/m"]}));
+    let misspelt = with_module("export function authenicate() {}", json!({}));
+    for change in [
+        json!({"routes": unmetered["routes"]}),
+        json!({"modules": misspelt["modules"]}),
+    ] {
+        expect_status(gateway.admin_addr(), "POST", "apply", Some(change), 422).await;
+    }
+}
+
+#[tokio::test]
+async fn stored_mistake_admits_no_further_guard() {
+    let storage = Storage::with(with_plugins(json!(["mock", allowlist()])));
+    let gateway = storage.serve();
+    let change = with_plugins(json!(["mock", allowlist(), "key-auth"]));
+    expect_status(gateway.admin_addr(), "POST", "apply", Some(change), 422).await;
+}
