@@ -36,6 +36,8 @@ describe("ctx.next with a service", () => {
     const tried = (options: string) =>
       through(`return ctx.next(request, ${options}).catch((e) => new Response(e.message));`);
     expect(await tried("{ service: 'nowhere' }")).toContain("cannot use service `nowhere`");
+    expect(await tried("{ servce: 'other' }")).toContain("did you mean `service`?");
+    expect(await tried("{ header: {} }")).toContain("did you mean `headers`?");
     expect(await tried("{ service: 1 }")).toContain("must be the name");
     expect(await tried("{ method: 'PUT', cf: {}, cache: 'no-store', service: undefined }")).toBe("PUT /a?b=1");
     expect(await tried("request")).toBe("GET /a?b=1");

@@ -179,10 +179,9 @@ test("a new plugin goes where it works, and the user can move it", async (t) => 
   await accessible(page);
 
   await press(page, "Move module/ip-ban down");
-  await see(page.locator(".verdict"), "1 warning");
   await see(page, "never sees the requests that key-auth rejects");
   await press(page, "Move module/ip-ban up");
-  await page.locator(".verdict").getByText("1 warning").waitFor({ state: "detached" });
+  await page.getByText("never sees the requests").first().waitFor({ state: "detached" });
   await save(page);
 
   const status = async (apikey) => (await fetch(gateway.proxy, { headers: { apikey } })).status;

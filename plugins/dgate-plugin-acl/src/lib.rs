@@ -123,7 +123,7 @@ fn has_unknown_groups(identity: &Identity) -> bool {
     identity.groups.is_empty() && claims.is_some_and(|claims| omits_claim(claims, "groups"))
 }
 
-/// Warns about list entries that have no effect.
+/// Reports list entries that have no effect. In `deny`, they would admit the groups that they mean.
 fn warn_about_ineffective_settings(config: &AclConfig, setup: &Setup) {
     for (field, groups) in [("allow", &config.allow), ("deny", &config.deny)] {
         for (index, group) in groups.iter().enumerate() {
@@ -131,9 +131,9 @@ fn warn_about_ineffective_settings(config: &AclConfig, setup: &Setup) {
                 format!(
                     "`{group}` is treated as one group: use a separate list item for each group in `{field}`"
                 )
-            } else if group == "*" {
+            } else if is_pattern(group) {
                 format!(
-                    "`*` is not a wildcard: list each group in `{field}`, or leave the list out"
+                    "`{group}` is a name, not a wildcard or a regular expression: list each group in `{field}`"
                 )
             } else if field == "allow" && config.deny.contains(group) {
                 format!(
@@ -142,9 +142,22 @@ fn warn_about_ineffective_settings(config: &AclConfig, setup: &Setup) {
             } else {
                 continue;
             };
-            setup.warn(format!("/{field}/{index}"), detail);
+            let pointer = format!("/{field}/{index}");
+            if field == "deny" {
+                setup.warn_outdated(&pointer, &detail);
+            } else {
+                setup.warn(pointer, detail);
+            }
         }
     }
+}
+
+/// Whether an entry looks like a wildcard or a regular expression. A path such as `/staff/admins`
+/// is a group in Keycloak.
+fn is_pattern(group: &str) -> bool {
+    group.contains('*')
+        || group.starts_with(['^', '~'])
+        || group.len() > 2 && group.starts_with('/') && group.ends_with('/')
 }
 
 /// Whether an entry looks like a comma-separated list of groups. An LDAP distinguished name, such

@@ -71,9 +71,7 @@ pub struct BasicAuthConfig {
     pub users_file: Option<PathBuf>,
     /// The contents of an `htpasswd` file, usually `${secret:NAME}`, as an alternative to
     /// `users_file`. These users have no groups or metadata.
-    // A missing secret becomes an empty string, because omitting the field would let the
-    // namespace's consumers authenticate.
-    #[schemars(with = "Option<Sensitive<String>>", extend("x-if-missing" = ""))]
+    #[schemars(with = "Option<Sensitive<String>>")]
     pub users: Option<String>,
 }
 

@@ -29,7 +29,18 @@ impl LocalUsers {
                 "/users_file",
                 "expected either `users` or `users_file`",
             )),
-            (None, Some(path)) => Ok(Some(Self::File(setup.file("/users_file", path, parse)))),
+            (None, Some(path)) => {
+                let resolved = setup.path(path);
+                let file = setup.file("/users_file", path, move |bytes, warnings| {
+                    let users = parse(bytes, warnings);
+                    // Otherwise a dry run could hide any public file.
+                    if !users.is_empty() {
+                        dgate_core::content::keep_private(&resolved);
+                    }
+                    users
+                });
+                Ok(Some(Self::File(file)))
+            }
             (Some(text), None) => {
                 let mut warnings = Vec::new();
                 let users = parse(text.clone().into_bytes(), &mut warnings);

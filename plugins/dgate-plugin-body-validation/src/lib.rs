@@ -178,7 +178,7 @@ fn check(schema: &CompiledSchema, body: &JsonBody) -> Result<(), Error> {
         .with_errors(errors))
 }
 
-/// Warns about field schemas placed outside `properties`, which JSON Schema ignores as unknown
+/// Reports field schemas placed outside `properties`, which JSON Schema ignores as unknown
 /// keywords.
 fn warn_about_ineffective_settings(config: &BodyValidationConfig, setup: &Setup) {
     /// The keywords whose value is a schema, or any data.
@@ -212,7 +212,7 @@ fn warn_about_ineffective_settings(config: &BodyValidationConfig, setup: &Setup)
             let detail = format!(
                 "`{name}` is not a JSON Schema keyword, so it is ignored: define fields under `properties`"
             );
-            setup.warn("/body_schema", detail);
+            setup.warn_outdated("/body_schema", &detail);
         }
     }
 }

@@ -101,11 +101,11 @@ fn report_ignored_headers(config: &CacheConfig, setup: &Setup) {
 fn report_names(config: &CacheConfig, setup: &Setup) {
     for (index, pattern) in config.bypass.cookies.iter().enumerate() {
         let name = pattern.strip_suffix('*').unwrap_or(pattern);
-        if name.contains(['*', '=', ';', ' ']) || name.starts_with(['^', '~']) {
+        if name.contains(['*', '=', ';', ' ', ',', '|', '/']) || name.starts_with(['^', '~']) {
             let detail = format!(
                 "`{pattern}` is compared literally with cookie names: use a single name, optionally ending in `*`"
             );
-            setup.warn(format!("/bypass/cookies/{index}"), detail);
+            setup.warn_outdated(&format!("/bypass/cookies/{index}"), &detail);
         }
     }
     let header_lists = [
@@ -115,9 +115,18 @@ fn report_names(config: &CacheConfig, setup: &Setup) {
     ];
     for (field, names) in header_lists {
         for (index, name) in names.iter().enumerate() {
-            if name.contains('*') {
-                let detail = format!("`*` in `{name}` is not a wildcard: list each header");
-                setup.warn(format!("{field}/{index}"), detail);
+            if !name.contains(['*', '^', '|', '~']) {
+                continue;
+            }
+            let pointer = format!("{field}/{index}");
+            let detail = format!(
+                "`{name}` is a name, not a wildcard or a regular expression: list each header"
+            );
+            // The other lists keep one client's response from reaching others.
+            if field == "/ignore_headers" {
+                setup.warn(pointer, detail);
+            } else {
+                setup.warn_outdated(&pointer, &detail);
             }
         }
     }

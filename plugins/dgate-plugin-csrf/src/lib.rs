@@ -55,7 +55,7 @@ impl Plugin for Csrf {
                 let detail = format!(
                     "`{entry}` allows all websites, which disables CSRF protection: list only trusted origins"
                 );
-                setup.warn(pointer, detail);
+                setup.warn_outdated(&pointer, &detail);
             }
             allowed.push(pattern);
         }

@@ -168,7 +168,12 @@ fn warn_about_ineffective_settings(config: &IpRestrictionConfig, setup: &Setup) 
                 let detail = format!(
                     "no client has the address `{last}`: write `{last}/0` for all addresses"
                 );
-                setup.warn(format!("/{field}/{index}"), detail);
+                let pointer = format!("/{field}/{index}");
+                if field == "deny" {
+                    setup.warn_outdated(&pointer, &detail);
+                } else {
+                    setup.warn(pointer, detail);
+                }
             }
         }
     }

@@ -68,6 +68,8 @@ pub(crate) struct Api {
     pub(crate) schemas: Schemas,
     pub(crate) servers: ServerPaths,
     pub(crate) warnings: Vec<String>,
+    /// The message about the first `$ref` without a target.
+    pub(crate) broken_reference: Option<String>,
 }
 
 impl Api {
@@ -102,6 +104,7 @@ impl Api {
         } = compiler;
         let translation = schemas.finish()?;
         let mut warnings = document.warnings();
+        let broken_reference = document.broken_reference.get().cloned();
         if operations.is_empty() {
             warnings.push("the document has no operations: add them under `paths`".to_owned());
         }
@@ -113,6 +116,7 @@ impl Api {
             schemas: translation.compile()?,
             servers,
             warnings,
+            broken_reference,
         })
     }
 

@@ -4,7 +4,7 @@
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 pub(crate) const MAX_REFERENCE_CHAIN: usize = 32;
@@ -56,6 +56,8 @@ pub(crate) struct Document<'a> {
     pub(crate) is_3_0: bool,
     /// The reasons why parts of the document cannot be validated.
     unchecked_parts: RefCell<HashMap<NodeId, BTreeSet<String>>>,
+    /// The message about the first `$ref` without a target.
+    pub(crate) broken_reference: OnceCell<String>,
 }
 
 impl<'a> Document<'a> {
@@ -80,6 +82,7 @@ impl<'a> Document<'a> {
             root,
             is_3_0: matches!(numbers.next(), None | Some("0")),
             unchecked_parts: RefCell::default(),
+            broken_reference: OnceCell::new(),
         })
     }
 
@@ -105,7 +108,9 @@ impl<'a> Document<'a> {
                 let cause = value["x-unresolved"]
                     .as_str()
                     .unwrap_or("is not in the document");
-                self.warn(value, format!("`$ref` {reference} {cause}"));
+                let problem = format!("`$ref` {reference} {cause}");
+                self.broken_reference.get_or_init(|| problem.clone());
+                self.warn(value, problem);
                 return None;
             };
             value = target;

@@ -136,6 +136,12 @@ impl Plugin for OpenApi {
             api.warnings
                 .iter()
                 .for_each(|detail| setup.warn("/document", detail));
+            if let Some(problem) = &api.broken_reference {
+                let detail = format!(
+                    "{problem}, so it would accept every value: correct it, or add its target"
+                );
+                setup.warn_outdated("/document", &detail);
+            }
         }
         if config.validate.contains(&RequestPart::Body) {
             setup.reads("", Fact::Body);

@@ -90,7 +90,7 @@ async fn uses_origin_reported_by_trusted_proxy() {
 async fn validates_allowed_origins() {
     let rows = json!([
         [{"allow_origins": ["https://a.test/"]}, "/allow_origins/0", "without a path"],
-        [{"allow_origins": ["*"]}, null, "disables CSRF protection"],
+        [{"allow_origins": ["*"]}, "/allow_origins/0", "disables CSRF protection"],
     ]);
     assert_diagnostics("csrf", rows).await;
 }

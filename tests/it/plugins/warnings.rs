@@ -140,11 +140,10 @@ async fn warns_about_ineffective_settings() {
         json!({"match": {"query": {"a": "1", "b": "2"}}, "backends": [{"service": "svc"}]});
     // Each case has a plugin, its settings, and a part of the warning or `NO_WARNING`.
     let cases = json!([
-        ["acl", {"deny": ["a,b"]}, "one group"],
+        ["acl", {"allow": ["a,b"]}, "one group"],
         ["acl", {"allow": ["*"]}, "not a wildcard"],
         ["acl", {"allow": ["a"], "deny": ["a"]}, "takes precedence"],
         ["acl", {"allow": ["a"], "deny": ["b"]}, NO_WARNING],
-        ["body-validation", {"body_schema": {"age": {"type": "integer"}}}, "`properties`"],
         ["body-validation", {"body_schema": {"items": {"type": "integer"}, "properties": {"type": {}}}}, NO_WARNING],
         ["compress", {"encodings": ["gzip"], "levels": {"br": 6}}, "`levels.br`"],
         ["compress", {"encodings": ["gzip"], "levels": {"gzip": 6}}, NO_WARNING],
@@ -161,7 +160,7 @@ async fn warns_about_ineffective_settings() {
         ["error-pages", {"placeholders": true, "pages": {"404": {"file": "Cargo.toml"}}}, "`body`"],
         ["files", {"root": "src", "fallback": "/lib.rs"}, "with a service"],
         ["ip-restriction", {"allow": ["10.0.0.0/8"], "deny": ["0.0.0.0/0"]}, "every request is rejected"],
-        ["ip-restriction", {"deny": ["0.0.0.0"]}, "0.0.0.0/0"],
+        ["ip-restriction", {"allow": ["0.0.0.0"]}, "0.0.0.0/0"],
         ["ip-restriction", {"allow": ["0.0.0.0/0"], "deny": ["10.0.0.0/8"]}, NO_WARNING],
         ["jwt", {"refresh": "1h"}, "`jwks_uri`"],
         ["mirror", {"service": "svc", "without_body": true, "max_body": "1KiB"}, "`without_body`"],

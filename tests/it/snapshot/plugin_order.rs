@@ -94,8 +94,14 @@ fn plugin_for(word: &str, url: &str) -> Value {
         "no-query-key+plan" => add_plan_and_remove(json!({"query": ["apikey"]})),
         // Further access checks.
         "basic?" => ("basic-auth", json!({"anonymous": "guest"})),
-        "jwks" => ("jwt", json!({"jwks_uri": url, "issuer": "cy"})),
-        "other-jwks" => ("jwt", json!({"jwks_uri": url, "issuer": "other"})),
+        "jwks" => (
+            "jwt",
+            json!({"jwks_uri": url, "issuer": "cy", "audiences": ["*"]}),
+        ),
+        "other-jwks" => (
+            "jwt",
+            json!({"jwks_uri": url, "issuer": "other", "audiences": ["*"]}),
+        ),
         "deny" => ("acl", json!({"deny": ["banned"]})),
         "wide-acl" => ("acl", json!({"allow": ["staff", "partners"]})),
         // Transforms that may touch a credential or need the consumer.
@@ -297,12 +303,33 @@ async fn warns_when_no_move_fixes_order() {
         // The external service may rely on the changed request, so the transform cannot move.
         ("swap-auth | forward", "replaces the credential"),
         ("replace-auth | bearer", "`replace` never finds"),
-        ("| split", "service `members` without the `key-auth`"),
-        ("| key? mirror", "service `members` without the `key-auth`"),
         ("cache-shared | key-auth", "per_consumer"),
-        ("| acl mock key-auth", "responds before `key-auth`"),
+        ("mock | key-auth", "responds before `key-auth`"),
     ] {
         assert_warning(&gateway, layout_bundle(&upstream, layout), expected).await;
+    }
+}
+
+/// Checks that a change is rejected with this text, and then restores it as stored data.
+async fn assert_outdated(gateway: &TestGateway, change: Value, expected: &str) {
+    for (path, status) in [("/api/v1/apply", 422), ("/api/v1/apply?restore=true", 200)] {
+        let reply = gateway.admin("POST", path, Some(change.clone())).await;
+        assert_eq!(reply.status, status, "{change}: {}", reply.text());
+        assert!(
+            reply.text().contains(expected),
+            "{change}: {}",
+            reply.text()
+        );
+    }
+}
+
+#[tokio::test]
+async fn rejects_plugin_that_skips_the_check_of_another_service() {
+    let upstream = empty_upstream();
+    let gateway = TestGateway::start(json!({}));
+    for layout in ["| split", "| key? mirror"] {
+        let expected = "service `members` without the `key-auth`";
+        assert_outdated(&gateway, layout_bundle(&upstream, layout), expected).await;
     }
 }
 
@@ -311,9 +338,8 @@ async fn warns_when_no_move_fixes_order() {
 async fn does_not_move_access_check_behind_responder() {
     let upstream = empty_upstream();
     let gateway = TestGateway::start(json!({}));
-    gateway
-        .apply(layout_bundle(&upstream, "| acl mock key-auth"))
-        .await;
+    let change = layout_bundle(&upstream, "| acl mock key-auth");
+    assert_outdated(&gateway, change, "it never runs").await;
     assert_responses(&gateway, json!([["GET /", 403]])).await;
 }
 
@@ -374,12 +400,6 @@ async fn warns_instead_of_moving_transform_that_affects_auth() {
         ("plan keep-accept | key?", "needs the consumer"),
         ("no-query-key+plan | key-auth", "needs the consumer"),
         ("no-name+plan | key-auth", "needs the consumer"),
-        // The service supplies a valid credential, although the route looks protected.
-        ("as-ann | key-auth", "lets every client pass"),
-        ("append-ann | key-auth", "lets every client pass"),
-        ("default-ann | key-auth", "lets every client pass"),
-        ("as-user | basic-auth", "lets every client pass"),
-        ("as-issuer | jwks", "lets every client pass"),
     ] {
         assert_warning(&gateway, layout_bundle(&upstream, layout), warning).await;
         let order = execution_order(&gateway).await;
@@ -387,6 +407,26 @@ async fn warns_instead_of_moving_transform_that_affects_auth() {
             !order.contains('*'),
             "a plugin moved in `{layout}`: {order}"
         );
+    }
+}
+
+/// The service supplies a valid credential, although the route looks protected.
+#[tokio::test]
+async fn rejects_transform_that_lets_every_client_pass() {
+    let upstream = empty_upstream();
+    let user = json!({"name": "cy", "credentials": [{"basic": {"username": "cy", "password": "a-long-password"}}]});
+    for layout in [
+        "as-ann | key-auth",
+        "append-ann | key-auth",
+        "default-ann | key-auth",
+        "as-user | basic-auth",
+        "as-issuer | jwks",
+    ] {
+        let gateway = TestGateway::start(json!({}));
+        gateway.apply(json!({"consumers": [user]})).await;
+        let change = layout_bundle(&upstream, layout);
+        assert_outdated(&gateway, change, "lets every client pass").await;
+        assert!(!execution_order(&gateway).await.contains('*'), "{layout}");
     }
 }
 
@@ -400,7 +440,7 @@ async fn moves_transform_unless_it_supplies_a_consumers_key() {
     assert_responses(&gateway, json!([["GET /", 401]])).await;
 
     // Once a consumer has it, the transform runs first and authenticates every request.
-    assert_warning(&gateway, eve("the-key-of-eve"), "lets every client pass").await;
+    assert_outdated(&gateway, eve("the-key-of-eve"), "lets every client pass").await;
     assert_responses(&gateway, json!([["GET /", 200]])).await;
     assert_eq!(upstream.requests()[0].header("apikey"), None);
 
@@ -664,7 +704,7 @@ async fn orders_application_plugins_by_declarations() {
 }
 
 #[tokio::test]
-async fn warns_about_placeholder_for_identity_header() {
+async fn rejects_placeholder_for_identity_header() {
     let gateway = TestGateway::start(json!({}));
     let forward_auth =
         json!({"name": "forward-auth", "config": {"address": "http://127.0.0.1:1/check"}});
@@ -679,6 +719,10 @@ async fn warns_about_placeholder_for_identity_header() {
         let mut bundle = proxy_to("http://127.0.0.1:1");
         bundle["routes"][0]["plugins"] =
             json!([forward_auth, {"name": "request-transform", "config": config}]);
-        assert_warning(&gateway, bundle, expected).await;
+        if expected == NO_WARNING {
+            assert_warning(&gateway, bundle, expected).await;
+        } else {
+            assert_outdated(&gateway, bundle, expected).await;
+        }
     }
 }

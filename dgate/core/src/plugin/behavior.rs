@@ -63,4 +63,7 @@ pub enum Behavior {
     RejectsWith(StatusCode),
     /// The plugin needs a [`RouteLookup`](super::RouteLookup) with each request.
     LooksUpRoutes,
+    /// The plugin authenticates accounts that anyone can create. The gateway rejects a new route on
+    /// which no plugin, such as `acl`, [allows only some groups](super::Setup::checks_groups).
+    AdmitsPublicAccounts,
 }

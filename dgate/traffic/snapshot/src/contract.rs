@@ -3,6 +3,7 @@
 
 use super::CompiledRoute;
 use super::table::Table;
+use dgate_core::layer::rewrite::original_path_from;
 use dgate_core::plugin::{Behavior, RouteContract, RouteLookup};
 use dgate_pattern::path;
 use http::StatusCode;
@@ -23,7 +24,21 @@ pub(super) fn route_lookup(table: Arc<Table>, host: String) -> RouteLookup {
         let mut lookup = table.lookup(Some(&host), ctx.client(), req, &path);
         lookup.method = method;
         let found = table.find(&lookup, &path).ok()?;
-        Some(route_contract(found.value()))
+        let route = found.value();
+        let mut contract = route_contract(route);
+        let current = ctx.route().and_then(|info| table.declared.get(&*info.name));
+        if current.is_some_and(|current| {
+            route
+                .order
+                .checks()
+                .has_check_missing_from(current.order.checks(), route.info.service.is_some())
+        }) {
+            let sent =
+                path::normalize(&original_path_from(req.uri(), req.extensions())).into_owned();
+            lookup.path = &sent;
+            contract.is_stricter = !table.matches(route, &lookup);
+        }
+        Some(contract)
     })
 }
 
@@ -33,6 +48,7 @@ fn route_contract(route: &CompiledRoute) -> RouteContract {
     let statuses = &mut contract.error_statuses;
     for declared in route.order.declarations() {
         contract.logins.extend(declared.role.login.clone());
+        contract.serves_folder |= declared.role.folder.is_some();
         for (_, behavior) in &declared.role.behaviors {
             if let Behavior::RejectsWith(status) = behavior {
                 statuses.insert(*status);

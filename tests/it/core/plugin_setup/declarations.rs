@@ -182,7 +182,12 @@ async fn warns_about_conflicting_declarations() {
         let mut bundle = proxy_with_secret(&upstream, plugins);
         // Lower than the 1 MiB that `limit` declares.
         bundle["routes"][0]["max_body"] = "1KiB".into();
-        let warnings = gateway.apply(bundle).await["warnings"].to_string();
+        // A restore reports the conflicts that are errors in new input as warnings too.
+        let restored = gateway
+            .admin("POST", "/api/v1/apply?restore=true", Some(bundle))
+            .await;
+        assert_eq!(restored.status, 200, "{case}: {}", restored.text());
+        let warnings = restored.json()["warnings"].to_string();
         match expected_warning {
             Some(text) => assert!(warnings.contains(text), "{case}: {warnings}"),
             None => assert!(!warnings.contains("plugin `"), "{case}: {warnings}"),

@@ -247,25 +247,8 @@ async fn warns_about_bypass_despite_module_on_both_routes() {
 
     // This route reaches the same service without `key-auth`. `side_door` is the code for a bypass.
     let open = json!({"name": "open", "paths": ["/open/**"], "strip_path": true, "service": "app"});
-    let applied = gateway.apply(json!({"routes": [open]})).await;
+    let applied = gateway.restore(json!({"routes": [open]})).await;
     assert_contains(&applied["warnings"].to_string(), "side_door");
-}
-
-#[tokio::test]
-async fn warns_about_an_export_that_only_resembles_authenticate() {
-    let upstream = TestUpstream::echo();
-    let gateway = start(json!({}));
-    for export in ["function authenicate() {}", "const authenticate = true;"] {
-        let source = format!("{STAMP} export {export}");
-        let applied = gateway
-            .apply(module_plugin_bundle(
-                &upstream,
-                &source,
-                json!(["module/m"]),
-            ))
-            .await;
-        assert_contains(&applied.to_string(), "does not authenticate requests");
-    }
 }
 
 #[tokio::test]

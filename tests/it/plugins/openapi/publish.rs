@@ -271,7 +271,9 @@ async fn publishes_malformed_parts_unchanged() {
         "/b": {"get": {"responses": {"400": {"$ref": "#/missing"}}}},
         "/c": {"$ref": "#/missing"},
     });
-    let site = site(json!({"document": document(paths.clone()), "publish": "/openapi.json"}));
+    let site = site(
+        json!({"document": document(paths.clone()), "publish": "/openapi.json", "validate": []}),
+    );
     let published = fetch_published(&site.gateway).await;
     // In a JSON pointer, `~1` stands for `/`.
     for pointer in ["/~1a", "/~1b/get/responses/400", "/~1c"] {

@@ -313,7 +313,6 @@ async fn rejects_unevaluated_property_beside_unchecked_one() {
         json!({"format": "phone"}),
         json!({"pattern": "a(?!b)"}),
         json!({"readOnly": true}),
-        schema_ref("Missing"),
     ];
     assert_schemas(json!({}), Value::from_iter(fields.map(closed_schema_row))).await;
 }
@@ -344,10 +343,8 @@ async fn ignores_only_unusable_parts_of_schema() {
         [{"oneOf": [schema_ref("Alias"), {"enum": ["ab"]}]}, ["ab", "ac"], [1]],
         [{"type": "string", "not": schema_ref("Alias")}, ["ab"], [1]],
         [{"if": schema_ref("UncheckedPattern"), "then": {"maxLength": 1}, "else": {"minLength": 3}}, ["a", "xyz"], ["xy"]],
-        // An invalid regular expression, and a reference without a target. Either might declare
-        // `a`, so the object is not closed.
+        // An invalid regular expression might declare `a`, so the object is not closed.
         [{"patternProperties": {"(": {}}, "additionalProperties": false}, [{"a": 1}], []],
-        [{"allOf": [schema_ref("Missing")], "unevaluatedProperties": false}, [{"a": 1}], []],
         // Of these keywords, only `maxLength` has a valid value.
         [{"type": "text", "required": true, "minLength": "1", "maxLength": 1, "items": []}, [1, ""], ["ab"]],
         // The `enum` contradicts the type, so only the type applies.

@@ -66,20 +66,17 @@ resources:
 
 #[test]
 fn check_warns_about_insecure_admin_api() {
-    let jwt = json!({"type": "jwt", "algorithm": "RS256", "jwks_url": "https://login.test/keys"});
-    let mut with_audience = jwt.clone();
-    with_audience["audience"] = json!("gate");
+    let auth = json!({"type": "key", "keys": [{"name": "ops", "key": "a-key-of-16-characters"}]});
     let tls = json!({"cert_file": "c.pem", "key_file": "k.pem"});
-    // JWT authentication should have an audience, and a public listener should have TLS.
+    // A public listener should have TLS.
     for (admin, warning) in [
-        (json!({"auth": jwt}), Some("audience")),
-        (json!({"auth": with_audience}), None),
+        (json!({"auth": auth}), None),
         (
-            json!({"auth": with_audience, "listen": "0.0.0.0:9080"}),
+            json!({"auth": auth, "listen": "0.0.0.0:9080"}),
             Some("admin.tls"),
         ),
         (
-            json!({"auth": with_audience, "listen": "0.0.0.0:9080", "tls": tls}),
+            json!({"auth": auth, "listen": "0.0.0.0:9080", "tls": tls}),
             None,
         ),
     ] {

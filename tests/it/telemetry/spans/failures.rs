@@ -182,7 +182,7 @@ async fn records_cause_of_failed_auth_call() {
 async fn names_unreachable_key_set_in_each_trace() {
     let provider = upstream_with_status(502);
     let mut bundle = proxy_to(provider.url());
-    let config = json!({"jwks_uri": provider.url() + "/keys?key=hunter2", "issuer": "shop"});
+    let config = json!({"jwks_uri": provider.url() + "/keys?key=hunter2", "issuer": "shop", "audiences": ["*"]});
     bundle["routes"][0]["plugins"] = json!([{"name": "jwt", "config": config}]);
     let traced = TracedGateway::start(bundle, 1.0);
     // A JWT whose verification needs a key from the provider.

@@ -126,9 +126,14 @@ struct OriginalUri(Uri);
 
 /// Returns the path that the client requested, before any prefix stripping or rewriting.
 pub fn original_path(head: &http::request::Parts) -> Cow<'_, str> {
-    let replaced = head.extensions.get::<OriginalUri>();
-    let path = replaced.map_or(&head.uri, |replaced| &replaced.0).path();
-    match head.extensions.get::<StrippedPrefix>() {
+    original_path_from(&head.uri, &head.extensions)
+}
+
+/// Like [`original_path`], for a request that is not split into its parts.
+pub fn original_path_from<'r>(uri: &'r Uri, extensions: &'r http::Extensions) -> Cow<'r, str> {
+    let replaced = extensions.get::<OriginalUri>();
+    let path = replaced.map_or(uri, |replaced| &replaced.0).path();
+    match extensions.get::<StrippedPrefix>() {
         Some(stripped) => [&stripped.0, path].concat().into(),
         None => path.into(),
     }

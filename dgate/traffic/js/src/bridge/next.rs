@@ -163,7 +163,7 @@ pub(super) fn service_name<'js>(
     let Some(options) = options.and_then(Value::as_object) else {
         return Ok(None);
     };
-    check_option_names(call, options)?;
+    check_option_names(ctx, call, options)?;
     let name: Value = options.get("service")?;
     if name.is_undefined() {
         return Ok(None);
@@ -180,9 +180,9 @@ pub(super) fn service_name<'js>(
     Ok(Some(name))
 }
 
-/// Warns about unknown options. They are not errors, for compatibility with modules written for
-/// 3.0.0.
-fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
+/// Throws for a misspelt option, because the request would go to another service or lack a change.
+/// Other unknown options only cause a warning, because libraries add their own to a `RequestInit`.
+fn check_option_names<'js>(ctx: &Ctx<'js>, call: &Call, options: &Object<'js>) -> Result<()> {
     // Skip a `Request` that is passed as options, because frameworks add custom properties that
     // would cause false warnings.
     if options.instance_of::<Request<'js>>() {
@@ -191,6 +191,13 @@ fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
     for name in options.keys::<String>() {
         let name = name?;
         if !OPTIONS.contains(&name.as_str()) {
+            if let Some(option) = misspelt_option(&name)
+                && !options.contains_key(option)?
+            {
+                let message =
+                    format!("ctx.next: unknown option `{name}`: did you mean `{option}`?");
+                return Err(Exception::throw_type(ctx, &message));
+            }
             let message = format!(
                 "ctx.next: the unknown option `{name:.64}` is ignored: expected `service`, or an option of `new Request`"
             );
@@ -198,6 +205,22 @@ fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the option with an effect that the unknown option `name` probably means.
+fn misspelt_option(name: &str) -> Option<&'static str> {
+    const MAX_NAME_BYTES: usize = 16;
+    if name.len() > MAX_NAME_BYTES {
+        return None;
+    }
+    let name = name.to_ascii_lowercase().replace('_', "");
+    if name == "servicename" {
+        return Some("service");
+    }
+    let is_similar = |option: &&str| strsim::osa_distance(&name, option) <= 1;
+    ["service", "method", "headers", "body", "signal"]
+        .into_iter()
+        .find(is_similar)
 }
 
 /// Returns the `ctx` of the `fetch` handler that should forward this request, or `None` for an

@@ -1,10 +1,11 @@
 //! Selects a module's request handler (`requestHandler` or `fetch`), and validates its exports
 //! against its configuration.
 
-use super::Fault;
+use super::{Fault, PreparedModule};
 use crate::engine::code::{Exports, Hook};
 use crate::engine::position::{Position, PositionExport};
 use crate::hooks::JsModule;
+use crate::invocation::misnamed_hooks::resembles;
 use dgate_core::hook::HookSet;
 use dgate_model::resource::{Module, ModuleApi};
 
@@ -39,6 +40,29 @@ pub(super) fn unused_fetch(module: &JsModule) -> Option<Fault> {
     }
     let detail = "`fetch` is not called, because the module exports a hook: set `api: workers` if it is the request handler, or else rename it";
     Some(Fault::new(&module.0.meta.name, None, detail))
+}
+
+/// Returns a message for each misnamed export, and for each function that could protect a route,
+/// but is neither exported nor referenced.
+pub(super) fn uncalled_hooks(module: &JsModule, prepared: &PreparedModule) -> Vec<String> {
+    let hooks = module.javascript_hooks();
+    let is_missing = |name: &str| match name {
+        "requestModifier" => !hooks.contains(HookSet::REQUEST_MODIFIER),
+        "requestHandler" => !hooks.contains(HookSet::REQUEST_HANDLER),
+        "responseModifier" => !hooks.contains(HookSet::RESPONSE_MODIFIER),
+        _ => !module.exports_authenticate() && resembles(name, Hook::Authenticate.name()),
+    };
+    let mut found = Vec::new();
+    for function in &prepared.transpiled.functions {
+        let name = &function.name;
+        if !function.is_used && is_missing(name) {
+            found.push(format!(
+                "the function `{name}` is never called, because it is not exported: add `export`, or remove it"
+            ));
+        }
+    }
+    found.extend_from_slice(module.0.group.misnamed_hooks(module.0.meta.index));
+    found
 }
 
 /// Returns the error for a `position` that is meant for the gateway, but has no effect.

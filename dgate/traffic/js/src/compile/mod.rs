@@ -366,6 +366,7 @@ impl Engine {
             config_schemas: OnceLock::new(),
             credentials: OnceLock::new(),
             positions: OnceLock::new(),
+            misnamed_hooks: OnceLock::new(),
             test: None,
             natives: None,
             isolated: self
@@ -606,6 +607,16 @@ impl Modules {
             .collect()
     }
 
+    /// Returns a message for each hook that a module appears to have, but that is never called.
+    /// They are errors in new input that lists the module, because a library may use such names.
+    /// Used by `dgate-snapshot`.
+    pub fn uncalled_hooks(&self, name: &str) -> Vec<String> {
+        match (self.0.modules.get(name), self.0.prepared.get(name)) {
+            (Some(module), Some(prepared)) => handlers::uncalled_hooks(module, prepared),
+            _ => Vec::new(),
+        }
+    }
+
     /// Warnings, for example about an export that looks like a misspelt hook.
     pub fn warnings(&self) -> Vec<Fault> {
         self.0.warnings.clone()
@@ -706,6 +717,7 @@ pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>
         config_schemas: OnceLock::new(),
         credentials: OnceLock::new(),
         positions: OnceLock::new(),
+        misnamed_hooks: OnceLock::new(),
         test: test.map(engine_name),
         natives: None,
         isolated: None,

@@ -4,30 +4,8 @@
 use super::imports::{specifiers, with_imports};
 use super::{Modules, PreparedModule};
 use crate::engine::code::Hook;
-use dgate_typescript::DefaultExport;
 
 impl Modules {
-    /// For a module without `authenticate`, explains why a function that resembles it is not
-    /// called.
-    pub fn unused_authenticate(&self, module: &str) -> Option<String> {
-        let code = &self.0.prepared.get(module)?.transpiled;
-        let mut exported: Vec<_> = code.exports.iter().map(|export| &export.name).collect();
-        if let Some(DefaultExport::Object { properties, .. }) = &code.default_export {
-            exported.extend(properties.iter().map(|property| &property.name));
-        }
-        if let Some(name) = exported.iter().find(|name| resembles_authenticate(name)) {
-            return Some(format!(
-                "the export `{name}` is not a function named `authenticate`"
-            ));
-        }
-        let mut unused = code.functions.iter().filter(|function| !function.is_used);
-        let function = unused.find(|function| resembles_authenticate(&function.name))?;
-        Some(format!(
-            "the function `{}` is not exported: write `export function authenticate`",
-            function.name
-        ))
-    }
-
     /// Whether the module's `requestModifier` appears to read `ctx.consumer`.
     pub fn modifier_reads_consumer(&self, module: &str) -> bool {
         match self.properties_used_by_modifier(module) {
@@ -75,9 +53,4 @@ impl Modules {
         let all: Vec<_> = self.0.prepared.values().cloned().collect();
         with_imports(member, &all).into_iter().any(predicate)
     }
-}
-
-/// Returns whether `name` is within three typos of `authenticate`.
-fn resembles_authenticate(name: &str) -> bool {
-    strsim::damerau_levenshtein(&name.to_lowercase(), Hook::Authenticate.name()) <= 3
 }

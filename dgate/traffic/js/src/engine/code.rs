@@ -44,6 +44,8 @@ pub(crate) struct Code {
     pub(crate) credentials: OnceLock<Vec<Option<serde_json::Value>>>,
     /// The `position` of each module, by index.
     pub(crate) positions: OnceLock<Vec<PositionExport>>,
+    /// The messages about each module's exports that only look like hooks, by index.
+    pub(crate) misnamed_hooks: OnceLock<Vec<Vec<String>>>,
     /// The largest memory limit in the group, in bytes.
     pub(crate) memory: usize,
     /// The CPU time limit for loading all modules.

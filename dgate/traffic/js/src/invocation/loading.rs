@@ -91,6 +91,7 @@ pub(super) fn load<'js>(
     let mut config_schemas = Vec::new();
     let mut credentials = Vec::new();
     let mut positions = Vec::new();
+    let mut misnamed = Vec::new();
     for (name, top_level) in code.names.iter().zip(&*code.top_level) {
         let mut exports = evaluate_exports(ctx, code, name)?;
         // The adapters below do not preserve these exports.
@@ -111,6 +112,9 @@ pub(super) fn load<'js>(
         if code.positions.get().is_none() {
             positions.push(PositionExport::read(ctx, &exports));
         }
+        if code.misnamed_hooks.get().is_none() {
+            misnamed.push(super::misnamed_hooks::find(ctx, &exports));
+        }
         if let Some(legacy) = top_level.legacy {
             exports = builtins::v1::adapt(ctx, exports, legacy)?;
         }
@@ -130,6 +134,7 @@ pub(super) fn load<'js>(
     code.config_schemas.get_or_init(|| config_schemas);
     code.credentials.get_or_init(|| credentials);
     code.positions.get_or_init(|| positions);
+    code.misnamed_hooks.get_or_init(|| misnamed);
     vm.hooks.replace(hooks);
     vm.set_frame(None);
     vm.forget_settled_promises();
@@ -177,7 +182,7 @@ fn property<'js>(object: &Object<'js>, name: &str) -> rquickjs::Result<Option<Va
     }
 }
 
-fn default_export<'js>(exports: &Object<'js>) -> rquickjs::Result<Option<Object<'js>>> {
+pub(super) fn default_export<'js>(exports: &Object<'js>) -> rquickjs::Result<Option<Object<'js>>> {
     Ok(property(exports, "default")?.and_then(Value::into_object))
 }
 
@@ -219,7 +224,7 @@ pub(crate) fn exported<'js>(
 
 /// Reads an exported value. One that cannot be serialized becomes `null` and does not fail the
 /// load, because the module may not run as a plugin.
-fn exported_json<'js>(
+pub(super) fn exported_json<'js>(
     ctx: &Ctx<'js>,
     exports: &Object<'js>,
     name: &str,

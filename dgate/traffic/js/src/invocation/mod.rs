@@ -19,6 +19,7 @@ pub(super) mod group;
 pub(super) mod instance;
 mod io_task;
 mod loading;
+pub(crate) mod misnamed_hooks;
 pub(super) mod neighbours;
 mod operations;
 mod queued;

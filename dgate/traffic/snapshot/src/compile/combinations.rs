@@ -4,13 +4,16 @@
 //! Each changed route is checked separately, and its [problems](PluginProblem) are cached until it
 //! is recompiled. A plugin may be inherited by many routes from its *owner*, the namespace or
 //! service that lists it. The problems are therefore grouped by plugin instance, and each group
-//! produces one warning.
+//! produces one warning. A problem that defeats a protection is also an
+//! [outdated value](super::outdated) of the owner.
 
 use super::super::order::{
     ChainMember, Checks, PluginProblem, find_plugin_problems, find_supplied_credentials,
 };
+use super::likely_mistakes::item_problem;
 use super::{Compilation, CompiledRoute, ListedPlugin, Snapshot, Warning, ineffective_plugins};
 use dgate_core::hook::HookSet;
+use dgate_model::problem::Problem;
 use dgate_model::resource::{Key, Kind, Spec};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +32,15 @@ pub(super) struct RouteProblems {
 pub(super) struct CombinationWarning {
     warning: Warning,
     routes: Vec<Arc<RouteProblems>>,
+    /// The error for new input, if the problem defeats a protection.
+    outdated: Option<Problem>,
+}
+
+/// A service's access check that a route's requests do not pass on their way to that service.
+struct SkippedCheck {
+    name: Box<str>,
+    /// Whether it is declared access control, and the route has no `opens:` tag.
+    is_error: bool,
 }
 
 /// A problem with one plugin instance. Routes are grouped by this key.
@@ -49,8 +61,9 @@ impl Snapshot {
         is_written: impl Fn(&Key) -> bool,
     ) -> Vec<Warning> {
         let mut found = Vec::new();
-        for CombinationWarning { warning, routes } in
-            &self.artifacts_of(rollout).combination_warnings
+        for CombinationWarning {
+            warning, routes, ..
+        } in &self.artifacts_of(rollout).combination_warnings
         {
             let mut causes = routes.iter().flat_map(|route| &route.causes);
             if !is_written(&warning.key) && causes.any(&is_written) {
@@ -67,6 +80,9 @@ impl Compilation<'_> {
     pub(super) fn check_combinations(&mut self) {
         let changes = self.changes;
         for key in changes.keys_of_kind(Kind::Route) {
+            if let Some(problem) = self.check_fallback_access(key) {
+                self.report_outdated(problem);
+            }
             match self.find_route_problems(key) {
                 Some(problems) => self
                     .artifacts
@@ -75,7 +91,11 @@ impl Compilation<'_> {
                 None => drop(self.artifacts.plugin_problems.remove(key)),
             }
         }
-        for (found, pointer) in self.combination_warnings() {
+        for (mut found, pointer) in self.combination_warnings() {
+            if let Some(problem) = found.outdated.take() {
+                let all = &mut self.artifacts.outdated_combinations;
+                all.entry(problem.key.clone()).or_default().push(problem);
+            }
             self.artifacts
                 .notices
                 .push((found.warning.clone(), pointer));
@@ -115,6 +135,7 @@ impl Compilation<'_> {
                 self.state, spec, &members,
             ));
         }
+        problems.extend(members.iter().filter_map(check_denied_groups));
         for plugin in &listed {
             for (target, problem) in self.find_skipped_checks(route, plugin) {
                 causes.push(target);
@@ -170,10 +191,11 @@ impl Compilation<'_> {
         let consumers = self.artifacts.consumers_or_empty(namespace);
         for reference in &plugin.declared.services {
             let target = Key::new(Kind::Service, namespace, &*reference.name);
-            let target_plugins = self.artifacts.plugins_for([target.clone()].into_iter());
-            let required = Checks::for_list(&self.members(namespace, &target_plugins));
-            let skipped = route.order.checks().first_skipped(&required);
-            let Some(check) = skipped.map(|check| &check.name) else {
+            let Some(SkippedCheck {
+                name: check,
+                is_error,
+            }) = self.skipped_check(route, &target)
+            else {
                 continue;
             };
             let service = if plugin.settings.has_secrets {
@@ -185,11 +207,62 @@ impl Compilation<'_> {
                 "requests reach {service} without the `{check}` that is listed there: add `{check}` to the route, with the same settings"
             );
             let member = plugin.member(&self.compiler.registry, consumers);
+            let problem = PluginProblem::new(&member, &reference.pointer, &detail);
             found
                 .entry(target)
-                .or_insert(PluginProblem::new(&member, &reference.pointer, &detail));
+                .or_insert(problem.defeating_protection(is_error));
         }
         found
+    }
+
+    /// Finds an access check that `service` lists and `route` lacks. Declared access control takes
+    /// precedence over code that may or may not be a check.
+    fn skipped_check(&self, route: &CompiledRoute, service: &Key) -> Option<SkippedCheck> {
+        let listed = self.artifacts.plugins_for([service.clone()].into_iter());
+        let mut members = self.members(&service.namespace, &listed);
+        let first_skipped = |members: &[ChainMember<'_>]| {
+            let required = Checks::for_list(members);
+            Some(route.order.checks().first_skipped(&required)?.name.clone())
+        };
+        let any = first_skipped(&members)?;
+        members.retain(ChainMember::declares_access_control);
+        let declared = first_skipped(&members);
+        let key = Key::new(Kind::Route, &*service.namespace, &*route.info.name);
+        let tags = self.artifacts.tags_of(&key);
+        let is_intended = tags.iter().any(|tag| tag.starts_with("opens:"));
+        Some(SkippedCheck {
+            is_error: declared.is_some() && !is_intended && !route.order.checks().short_circuits(),
+            name: declared.unwrap_or(any),
+        })
+    }
+
+    /// Detects a route whose requests reach a fallback service without that service's access control.
+    fn check_fallback_access(&self, key: &Key) -> Option<Problem> {
+        let route = &self
+            .artifacts
+            .routes
+            .get(&key.namespace)?
+            .get(&*key.name)?
+            .route;
+        let service = Key::new(
+            Kind::Service,
+            &*key.namespace,
+            route.info.service.as_deref()?,
+        );
+        let fallback = self.fallback_of(key, self.state.get(&service)?)?.spec.key();
+        let skipped = self.skipped_check(route, &fallback)?;
+        if !skipped.is_error {
+            return None;
+        }
+        let check = skipped.name;
+        let detail = format!(
+            "requests reach the fallback service `{}` without the `{check}` that is listed there: add `{check}` to the route, with the same settings",
+            fallback.name
+        );
+        Some(Problem {
+            other: Some(fallback),
+            ..Problem::invalid(key, "/service", detail)
+        })
     }
 
     /// Groups the problems of all routes into warnings, each with a JSON pointer.
@@ -251,7 +324,15 @@ impl Compilation<'_> {
             let (first_route, _) = routes[0];
             let (warning, pointer) = instance.warning(first_route, routes.len());
             let routes = routes.into_iter().map(|(_, route)| route.clone()).collect();
-            warnings.push((CombinationWarning { warning, routes }, pointer));
+            let outdated = instance.outdated_value(&warning, &pointer);
+            warnings.push((
+                CombinationWarning {
+                    warning,
+                    routes,
+                    outdated,
+                },
+                pointer,
+            ));
         }
         warnings
     }
@@ -268,7 +349,28 @@ impl Compilation<'_> {
     }
 }
 
+/// Detects a denied group that matches no consumer because of a typing error.
+fn check_denied_groups(member: &ChainMember<'_>) -> Option<PluginProblem> {
+    let denied = &member.role.group_rule.as_ref()?.deny;
+    let problem = denied.iter().find_map(|group| item_problem(group))?;
+    let detail = format!("a denied group {problem}");
+    Some(PluginProblem::new(member, "", &detail).defeating_protection(true))
+}
+
 impl InstanceProblem<'_> {
+    /// Returns the error for new input. For a global plugin it belongs to the namespace, because
+    /// the first affected route can change, and stored routes must not prevent startup.
+    fn outdated_value(&self, warning: &Warning, pointer: &str) -> Option<Problem> {
+        if !self.problem.defeats_protection {
+            return None;
+        }
+        let key = match self.problem.listing.owner {
+            Some(_) => warning.key.clone(),
+            None => Key::namespace(self.namespace),
+        };
+        Some(Problem::invalid(&key, pointer, &*warning.detail))
+    }
+
     /// Returns the warning and its JSON pointer. A global plugin's warning is attached to the first
     /// affected route, so that the namespace's users can see it.
     fn warning(&self, first_route: &Key, route_count: usize) -> (Warning, String) {

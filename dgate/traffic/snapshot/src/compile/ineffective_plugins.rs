@@ -21,7 +21,10 @@ pub(super) fn plugin_problems(
         for (pointer, behavior) in &member.role.behaviors {
             let subject = subject(pointer);
             let detail = check_behavior(route, members, position, behavior, &subject);
-            problems.extend(detail.map(|detail| PluginProblem::new(member, pointer, &detail)));
+            let defeats_check = matches!(behavior, Behavior::SetsMethod(_));
+            problems.extend(detail.map(|detail| {
+                PluginProblem::new(member, pointer, &detail).defeating_protection(defeats_check)
+            }));
         }
         if sets_host(member) && discards_host(state, route) {
             let detail = "the modified `Host` header is not sent to the upstream: set `preserve_host: true` on the route";

@@ -1,6 +1,5 @@
 //! Warns about values that are valid but probably unintended, and about settings that have no
-//! effect on their own. These are not errors, because stored resources and files with such values
-//! must keep working.
+//! effect on their own. A value that defeats a protection is an [outdated value](super::outdated).
 
 use super::super::router::port_list;
 use super::{Compilation, Compiler, Warning};
@@ -8,9 +7,11 @@ use dgate_core::internal::placeholder::foreign_variable;
 use dgate_core::matcher::condition_warnings;
 use dgate_core::placeholder::Escape;
 use dgate_model::config::{PluginUse, text};
+use dgate_model::problem::Problem;
 use dgate_model::resource::{Domain, Key, Route, Service, Spec};
 use dgate_pattern::host::DomainPattern;
 use dgate_pattern::path_regex::has_regex;
+use std::collections::BTreeMap;
 
 /// Methods so common that a similar name is probably a typo.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
@@ -44,6 +45,56 @@ impl Compilation<'_> {
             }
             set(key, details);
         }
+        let state = self.state;
+        for key in self.changes.keys() {
+            let mistake = state
+                .get(key)
+                .and_then(|stored| defeated_protection(&stored.spec));
+            if let Some(Mistake { pointer, detail }) = mistake {
+                self.report_outdated(Problem::invalid(key, pointer, detail));
+            }
+        }
+    }
+}
+
+/// A mistake in one field of a resource.
+pub(super) struct Mistake {
+    pub(super) pointer: String,
+    pub(super) detail: String,
+}
+
+/// Finds a value that defeats a protection, whatever the other resources contain.
+fn defeated_protection(spec: &Spec) -> Option<Mistake> {
+    match spec {
+        Spec::Service(service) if service.tls.is_some() => {
+            let is_cleartext = |url: &str| {
+                let scheme = url.split_once("://").map_or("", |(scheme, _)| scheme);
+                scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("h2c")
+            };
+            let at = service
+                .urls
+                .iter()
+                .position(|endpoint| is_cleartext(endpoint.url()))?;
+            Some(Mistake {
+                pointer: "/tls".to_owned(),
+                detail: format!(
+                    "`tls` has no effect on item {} of `urls`, so its requests are not encrypted: write `https://`, or remove `tls`",
+                    at + 1
+                ),
+            })
+        }
+        // No `deny` list would match this group.
+        Spec::Consumer(consumer) => {
+            let at = consumer
+                .groups
+                .iter()
+                .position(|group| group.contains(is_invisible))?;
+            Some(Mistake {
+                pointer: format!("/groups/{at}"),
+                detail: check_item(&consumer.groups[at])?,
+            })
+        }
+        _ => None,
     }
 }
 
@@ -56,7 +107,11 @@ fn check_resource(compiler: &Compiler, spec: &Spec, warnings: &mut Vec<String>) 
         Spec::Namespace(namespace) => check_plugins(&namespace.plugins, warnings),
         Spec::Secret(secret) => warnings.extend(secret.data.as_deref().and_then(check_secret_data)),
         Spec::Consumer(consumer) => {
-            warnings.extend(consumer.groups.iter().filter_map(|group| check_item(group)));
+            let visible = consumer
+                .groups
+                .iter()
+                .filter(|group| !group.contains(is_invisible));
+            warnings.extend(visible.filter_map(|group| check_item(group)));
         }
         Spec::Domain(spec) => check_domain(compiler, spec, warnings),
         Spec::Service(spec) => check_service(spec, warnings),
@@ -146,16 +201,11 @@ fn check_service(service: &Service, warnings: &mut Vec<String>) {
             ));
         }
     }
-    let is_cleartext = |url: &str| url.starts_with("http://");
-    if service.tls.is_some() && !service.urls.is_empty() && urls().all(is_cleartext) {
-        warnings.push("`tls` has no effect on URLs with `http://`: write `https://`".to_owned());
-    }
 }
 
 fn check_route(route: &Route, warnings: &mut Vec<String>) {
     check_plugins(&route.plugins, warnings);
-    check_patterns(&route.hosts, &route.paths, &route.methods, warnings);
-    warnings.extend(condition_warnings(&route.headers, &route.query));
+    warnings.extend(route.paths.iter().filter_map(|path| check_slashes(path)));
     if let Some(path) = &route.upstream_path
         && let Some(detail) = foreign_variable(path, Escape::Path)
     {
@@ -163,32 +213,68 @@ fn check_route(route: &Route, warnings: &mut Vec<String>) {
     }
 }
 
-/// Checks the fields that configured routes and routes defined in code have in common.
+/// Finds the patterns and conditions of a route that match no request that they were meant for.
+pub(super) fn unmatchable_fields(route: &Route) -> Vec<Mistake> {
+    let mut mistakes = unmatchable_patterns(&route.hosts, &route.paths, &route.methods);
+    let none = BTreeMap::new();
+    for (pointer, details) in [
+        ("/headers", condition_warnings(&route.headers, &none)),
+        ("/query", condition_warnings(&none, &route.query)),
+    ] {
+        mistakes.extend(details.into_iter().map(|detail| Mistake {
+            pointer: pointer.to_owned(),
+            detail,
+        }));
+    }
+    mistakes
+}
+
+/// Checks the patterns of a route that is defined in code.
 pub(super) fn check_patterns(
     hosts: &[String],
     paths: &[String],
     methods: &[String],
     warnings: &mut Vec<String>,
 ) {
-    warnings.extend(hosts.iter().filter_map(|host| check_item(host)));
-    for pattern in paths {
-        if has_regex(pattern) || is_slash_delimited_regex(pattern) {
-            warnings.extend(check_item(pattern))
-        } else {
-            check_path(pattern, warnings)
+    let mistakes = unmatchable_patterns(hosts, paths, methods);
+    warnings.extend(mistakes.into_iter().map(|mistake| mistake.detail));
+    warnings.extend(paths.iter().filter_map(|path| check_slashes(path)));
+}
+
+fn unmatchable_patterns(hosts: &[String], paths: &[String], methods: &[String]) -> Vec<Mistake> {
+    let mut mistakes = Vec::new();
+    let mut add = |field: &str, at: usize, detail: String| {
+        let pointer = format!("/{field}/{at}");
+        mistakes.push(Mistake { pointer, detail });
+    };
+    for (at, host) in hosts.iter().enumerate() {
+        if let Some(detail) = check_item(host) {
+            add("hosts", at, detail);
         }
     }
-    let others = methods.iter();
-    for method in others.filter(|method| !METHODS.contains(&method.as_str())) {
-        let mut standard = METHODS.iter();
-        if let Some(suggestion) =
-            standard.find(|standard| strsim::osa_distance(method, standard) == 1)
-        {
-            warnings.push(format!(
-                "`{method}` is not a standard method: did you mean `{suggestion}`?"
-            ));
+    for (at, path) in paths.iter().enumerate() {
+        for detail in check_path(path) {
+            add("paths", at, detail);
         }
     }
+    for (at, method) in methods.iter().enumerate() {
+        if let Some(detail) = check_method(method) {
+            add("methods", at, detail);
+        }
+    }
+    mistakes
+}
+
+fn check_method(method: &str) -> Option<String> {
+    let upper = method.to_ascii_uppercase();
+    if METHODS.contains(&upper.as_str()) {
+        return None;
+    }
+    let is_similar = |standard: &&str| strsim::osa_distance(&upper, standard) == 1;
+    let suggestion = METHODS.into_iter().find(is_similar)?;
+    Some(format!(
+        "`{method}` is not a standard method: did you mean `{suggestion}`?"
+    ))
 }
 
 /// Warns about ports without a listener. This is not an error, because cluster nodes may have
@@ -214,11 +300,20 @@ fn check_route_ports(compiler: &Compiler, route: &Route) -> Option<String> {
 }
 
 /// Whether a path is written like a regular expression for a host or a header.
-pub(super) fn is_slash_delimited_regex(path: &str) -> bool {
+fn is_slash_delimited_regex(path: &str) -> bool {
     path.starts_with("/^") || path.ends_with("$/") && !path.starts_with('~')
 }
 
-fn check_path(path: &str, warnings: &mut Vec<String>) {
+fn check_path(path: &str) -> Vec<String> {
+    if is_slash_delimited_regex(path) {
+        return vec![format!(
+            "`{path}` is matched literally: a regular expression in a path begins with `~`, as in `~^/api$`"
+        )];
+    }
+    if has_regex(path) {
+        return Vec::from_iter(check_item(path));
+    }
+    let mut warnings = Vec::new();
     if let Some(detail) = check_item(path) {
         warnings.push(detail);
     } else if [" /", " -/", ",/", ";/"].iter().any(|s| path.contains(s)) {
@@ -241,11 +336,16 @@ fn check_path(path: &str, warnings: &mut Vec<String>) {
             ));
         }
     }
-    if path.contains("//") {
-        warnings.push(format!(
-            "repeated slashes count as one: write `{path}` without them"
-        ));
+    warnings
+}
+
+fn check_slashes(path: &str) -> Option<String> {
+    if !path.contains("//") || has_regex(path) {
+        return None;
     }
+    Some(format!(
+        "repeated slashes count as one: write `{path}` without them"
+    ))
 }
 
 /// The name of a parameter in the syntax of other routers: `:id`, `<id>` or `[id]`.
@@ -287,7 +387,7 @@ fn check_item(text: &str) -> Option<String> {
 
 /// Detects invisible characters in a list item, and items that YAML merged because one was indented
 /// too far.
-fn item_problem(text: &str) -> Option<String> {
+pub(super) fn item_problem(text: &str) -> Option<String> {
     let is_prose = text.split(" - ").any(|part| part.trim().contains(' '));
     if text.contains(" - ") && !is_prose {
         return Some(format!("is one item, not several: {INDENT_HINT}"));

@@ -209,6 +209,8 @@ pub(super) struct Artifacts {
     has_slow_module: bool,
     /// The outdated values that the compiler has found. Plugins keep their own.
     outdated: SharedMap<Key, Arc<Vec<Problem>>>,
+    /// The outdated values among `combination_warnings`, which each compilation groups again.
+    outdated_combinations: HashMap<Key, Vec<Problem>>,
 }
 
 impl Compiler {

@@ -80,7 +80,7 @@ impl Compilation<'_> {
 
         let modules = self.artifacts.modules.get(&owner.namespace)?;
         let module = modules.compiled.get(usage.module()?)?;
-        let unused_auth_reason = modules.compiled.unused_authenticate(usage.module()?);
+        let uncalled_hooks = modules.compiled.uncalled_hooks(usage.module()?);
         let reads_consumer = modules.compiled.modifier_reads_consumer(usage.module()?);
         let sets_fields = modules.compiled.modifier_sets_fields(usage.module()?);
         let may_forward = modules.compiled.handler_may_forward(usage.module()?);
@@ -125,7 +125,7 @@ impl Compilation<'_> {
             let declared = module
                 .declared_credentials(&config)
                 .unwrap_or_else(|detail| {
-                    setup.warn("", detail);
+                    setup.warn_outdated("", &detail);
                     None
                 });
             let login = match declared {
@@ -140,9 +140,9 @@ impl Compilation<'_> {
             };
             setup.authenticates(login);
             setup.provides(Fact::Consumer);
-        } else if let Some(reason) = unused_auth_reason {
-            let detail = format!("it does not authenticate requests, because {reason}");
-            setup.warn("", detail);
+        }
+        for detail in &uncalled_hooks {
+            setup.warn_outdated("", detail);
         }
         let mut settings = ConfigSummary::for_module(
             &config,

@@ -522,6 +522,16 @@ impl Compilation<'_> {
                     found.push(IMPORTED.clone());
                     continue;
                 }
+                #[cfg(feature = "js")]
+                if has_hooks {
+                    for detail in modules.compiled.uncalled_hooks(name) {
+                        let detail = format!("module `{name}`: {detail}");
+                        self.report_outdated(Problem {
+                            other: Some(module.clone()),
+                            ..Problem::invalid(key, format!("/modules/{at}"), detail)
+                        });
+                    }
+                }
                 found.push(hooks.clone());
             }
         }

@@ -1,11 +1,13 @@
 //! Collects notices, which are warnings about a specific field: the warnings that plugins declare,
-//! and warnings about unreachable route hosts and paths.
+//! and warnings about unreachable route hosts and paths. A protected route that cannot match is an
+//! [outdated value](super::outdated), because another route would serve its requests.
 
 use super::super::domain::DomainTable;
 use super::super::order::{ChainMember, ListPosition};
-use super::likely_mistakes::is_slash_delimited_regex;
+use super::likely_mistakes::{Mistake, unmatchable_fields};
 use super::{Compilation, MatchedDomain, Warning};
 use dgate_core::plugin::Fact;
+use dgate_model::problem::Problem;
 use dgate_model::resource::{Key, Kind, Route, Spec};
 use std::cell::LazyCell;
 use std::collections::HashMap;
@@ -58,7 +60,9 @@ impl Compilation<'_> {
                             .next()
                             .is_some()
                     };
-                    check_reachability(key, route, domains, has_domain)
+                    let mut notices = self.check_matching(key, route);
+                    notices.extend(check_reachability(key, route, domains, has_domain));
+                    notices
                 }
                 _ => Vec::new(),
             };
@@ -76,6 +80,34 @@ impl Compilation<'_> {
         });
         notices.dedup();
         notices
+    }
+
+    /// Reports the fields that keep a route from matching. Returns them as warnings if the route
+    /// protects nothing.
+    fn check_matching(&mut self, key: &Key, route: &Route) -> Vec<Notice> {
+        let mistakes = unmatchable_fields(route);
+        if mistakes.is_empty() || !self.is_protected(key, route) {
+            let to_notice = |mistake: Mistake| notice(key, mistake.pointer, mistake.detail);
+            return mistakes.into_iter().map(to_notice).collect();
+        }
+        // An unchanged route keeps its earlier reports.
+        if self.changes.contains(key) {
+            for Mistake { pointer, detail } in mistakes {
+                let detail = format!("the route's protection would not apply, because {detail}");
+                self.report_outdated(Problem::invalid(key, pointer, detail));
+            }
+        }
+        Vec::new()
+    }
+
+    /// Returns whether a route may have a protection that the other routes of its namespace lack.
+    fn is_protected(&self, key: &Key, route: &Route) -> bool {
+        let protects = |member: &ChainMember<'_>| {
+            matches!(member.listing.owner, Some(Kind::Service | Kind::Route)) && member.protects()
+        };
+        !route.clients.is_empty()
+            || !route.modules.is_empty()
+            || self.inherited_chain(Some(key)).iter().any(protects)
     }
 
     /// Returns whether a route or plugin serves exactly this path on `host`. Takes time linear in
@@ -237,8 +269,7 @@ fn is_in_field(pointer: &str, field: &str) -> bool {
     !field.is_empty() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Warns about hosts that resolve to another namespace, and literal paths that look like regular
-/// expressions.
+/// Warns about hosts that resolve to another namespace.
 fn check_reachability(
     key: &Key,
     route: &Route,
@@ -246,15 +277,6 @@ fn check_reachability(
     has_domain: impl Fn() -> bool,
 ) -> Vec<Notice> {
     let mut notices = Vec::new();
-    for (at, path) in route.paths.iter().enumerate() {
-        if !is_slash_delimited_regex(path) {
-            continue;
-        }
-        let detail = format!(
-            "`{path}` is matched literally: a regular expression in a path begins with `~`, as in `~^/api$`"
-        );
-        notices.push(notice(key, format!("/paths/{at}"), detail));
-    }
     for (at, host) in route.hosts.iter().enumerate() {
         if host.trim_start_matches("*.").contains(['*', '/']) {
             continue;

@@ -99,7 +99,7 @@ impl Artifacts {
     /// Returns the resources with outdated values, except those that are known to be unchanged since
     /// `before`.
     fn keys_with_outdated_values(&self, before: &Self) -> BTreeSet<Key> {
-        let mut keys = BTreeSet::new();
+        let mut keys: BTreeSet<_> = self.outdated_combinations.keys().cloned().collect();
         for (key, _, now) in before.outdated.differences(&self.outdated, Arc::ptr_eq) {
             keys.extend(now.map(|_| key.clone()));
         }
@@ -116,7 +116,8 @@ impl Artifacts {
             .outdated
             .get(key)
             .into_iter()
-            .flat_map(|all| all.iter());
+            .flat_map(|all| all.iter())
+            .chain(self.outdated_combinations.get(key).into_iter().flatten());
         let mut findings: Vec<_> = problems.map(|problem| self.finding(problem)).collect();
         let owner = Some(key).filter(|key| !key.is_globals());
         for ((_, index), plugin) in self.plugins.all_of(owner) {

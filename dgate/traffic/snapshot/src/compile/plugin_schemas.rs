@@ -2,18 +2,24 @@
 //! masks.
 //!
 //! A module's schema changes with its code. A field is sensitive if any version marks it: the live
-//! one, a rollout's candidate, or the result of a dry run. If no version exists, all values are
-//! sensitive.
+//! one, a rollout's candidate, the result of a dry run, or an earlier one whose *mark* was recorded.
+//! If no version exists, all values are sensitive.
+//!
+//! A mark has the form `NAMESPACE/MODULE/POINTER`, with `*` for the indices of lists.
 
 use super::modules::ModuleArtifacts;
 use super::{SharedMap, Snapshot};
 use dgate_core::Registry;
 use dgate_model::config::PluginUse;
 use dgate_model::input::join;
-use dgate_model::resource::masks::{MarkedField, Schemas, all_fields, marked_fields};
+use dgate_model::resource::Spec;
+use dgate_model::resource::masks::{MASK, MarkedField, Schemas, all_fields, marked_fields};
 use serde_json::Value as Json;
-use std::collections::HashSet;
-use std::sync::Arc;
+use std::collections::{BTreeSet, HashSet};
+use std::sync::{Arc, LazyLock};
+
+/// The recorded marks, or `None` if they cannot be read.
+type Marks = Option<BTreeSet<String>>;
 
 /// The configuration schemas of a gateway's plugins. This value keeps the modules' engines alive,
 /// so do not store it.
@@ -21,14 +27,21 @@ pub struct PluginSchemas {
     registry: Arc<Registry>,
     /// Each version contains the modules by namespace.
     versions: Vec<SharedMap<String, Arc<ModuleArtifacts>>>,
+    recorded_marks: LazyLock<Marks, Box<dyn FnOnce() -> Marks + Send>>,
     hides_undeclared_fields: bool,
 }
 
 impl PluginSchemas {
-    pub fn new(registry: Arc<Registry>, snapshot: &Snapshot) -> Self {
+    /// `read_marks` is called only if a resource lists a module.
+    pub fn new(
+        registry: Arc<Registry>,
+        snapshot: &Snapshot,
+        read_marks: impl FnOnce() -> Marks + Send + 'static,
+    ) -> Self {
         let mut schemas = Self {
             registry,
             versions: Vec::new(),
+            recorded_marks: LazyLock::new(Box::new(read_marks)),
             hides_undeclared_fields: false,
         };
         schemas.add(snapshot);
@@ -53,21 +66,47 @@ impl PluginSchemas {
         self
     }
 
-    /// Returns the sensitive fields in a module's configuration, or `None` if no version contains
-    /// the module.
+    /// Returns the marks that apply to a resource's values and are not yet recorded.
+    pub fn unrecorded_marks(&self, spec: &Spec) -> Vec<String> {
+        let mut marks = Vec::new();
+        for usage in spec.plugins() {
+            let Some(module) = usage.module() else {
+                continue;
+            };
+            let namespace = spec.key().namespace;
+            for schema in self.module_schemas(&namespace, module) {
+                let fields = marked_fields(&schema, &usage.config);
+                marks.extend(
+                    fields
+                        .iter()
+                        .map(|field| mark(&namespace, module, &field.pointer)),
+                );
+            }
+        }
+        marks.retain(|mark| {
+            self.recorded_marks
+                .as_ref()
+                .is_none_or(|all| !all.contains(mark))
+        });
+        marks
+    }
+
+    /// Returns the schema of each version of a module.
+    fn module_schemas(&self, namespace: &str, module: &str) -> Vec<Json> {
+        let versions = self.versions.iter();
+        versions
+            .filter_map(|version| schema_of(version.get(namespace)?, module))
+            .collect()
+    }
+
+    /// Returns the sensitive fields in a module's configuration, or `None` if they are unknown.
     fn module_sensitive_fields(
         &self,
         namespace: &str,
         module: &str,
         config: &Json,
     ) -> Option<Vec<MarkedField>> {
-        let versions = self
-            .versions
-            .iter()
-            .filter_map(|version| version.get(namespace));
-        let schemas: Vec<Json> = versions
-            .filter_map(|modules| schema_of(modules, module))
-            .collect();
+        let schemas = self.module_schemas(namespace, module);
         if schemas.is_empty() {
             return None;
         }
@@ -78,6 +117,9 @@ impl PluginSchemas {
                 fields.extend(undeclared_fields(schema, config, ""));
             }
         }
+        let recorded = self.recorded_marks.as_ref()?;
+        let is_recorded = |pointer: &str| recorded.contains(&mark(namespace, module, pointer));
+        fields.extend(recorded_fields(config, "", &is_recorded));
         let mut seen = HashSet::new();
         fields.retain(|field| seen.insert(field.pointer.clone()));
         Some(fields)
@@ -94,6 +136,42 @@ impl Schemas for PluginSchemas {
         }
         self.registry.sensitive_fields(namespace, plugin, config)
     }
+}
+
+fn mark(namespace: &str, module: &str, pointer: &str) -> String {
+    let mut mark = format!("{namespace}/{module}");
+    for step in pointer.split('/').skip(1) {
+        let is_index = step.parse::<usize>().is_ok();
+        mark.extend(["/", if is_index { "*" } else { step }]);
+    }
+    mark
+}
+
+/// The values below `pointer` that have a recorded mark, or that are masked because the gateway
+/// that exported them has one.
+fn recorded_fields(
+    value: &Json,
+    pointer: &str,
+    is_recorded: &dyn Fn(&str) -> bool,
+) -> Vec<MarkedField> {
+    if !value.is_null() && (*value == MASK || is_recorded(pointer)) {
+        return vec![MarkedField {
+            pointer: pointer.to_owned(),
+            is_required: false,
+        }];
+    }
+    let mut found = Vec::new();
+    for (at, item) in value.as_array().into_iter().flatten().enumerate() {
+        found.extend(recorded_fields(
+            item,
+            &join(pointer, &at.to_string()),
+            is_recorded,
+        ));
+    }
+    for (name, field) in value.as_object().into_iter().flatten() {
+        found.extend(recorded_fields(field, &join(pointer, name), is_recorded));
+    }
+    found
 }
 
 /// The values below `pointer` that are missing from the `properties` of their object.

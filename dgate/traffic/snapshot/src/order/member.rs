@@ -204,11 +204,20 @@ impl<'a> ChainMember<'a> {
 
     /// Returns whether the plugin authenticates requests, even optionally, or has a rule for
     /// consumers or IP addresses.
-    pub(super) fn declares_access_control(&self) -> bool {
+    pub(crate) fn declares_access_control(&self) -> bool {
         self.auth.is_some()
             || self.controls_access()
             || self.role.group_rule.is_some()
             || self.role.address_rule.is_some()
+    }
+
+    /// Returns whether the plugin exists to reject some requests: access control, a limit,
+    /// validation, or custom code that may do any of these.
+    pub(crate) fn protects(&self) -> bool {
+        let rejects = |(_, behavior): &(String, Behavior)| {
+            matches!(behavior, Behavior::RejectsWith(_) | Behavior::LimitsBody(_))
+        };
+        self.declares_access_control() || self.may_reject || self.role.behaviors.iter().any(rejects)
     }
 
     /// Returns whether the plugin rejects requests without a credential.

@@ -1,6 +1,6 @@
 //! Finds the plugin configuration problems that remain on a route after
 //! [reordering](super::repair), such as an `acl` without any authentication. The compiler reports
-//! them as warnings.
+//! them as warnings, or as errors in new input if they defeat a protection.
 //!
 //! The checks compare the inputs and outputs that each plugin (`ChainMember`) declares. A `Fact` is
 //! one such value, for example a header or the authenticated consumer. The *responder* is the first
@@ -27,6 +27,8 @@ pub(crate) struct PluginProblem {
     /// The usage measurement that is missing, if any. A service that a module selects at runtime
     /// may still provide it.
     pub(crate) missing_usage: Option<Usage>,
+    /// Whether the route lacks a protection that it appears to have, which is an error in new input.
+    pub(crate) defeats_protection: bool,
 }
 
 /// The quantity that a quota counts.
@@ -53,6 +55,14 @@ impl PluginProblem {
             detail: format!("plugin `{}`: {detail}", member.name()),
             is_acceptable_on_some_routes: false,
             missing_usage: None,
+            defeats_protection: false,
+        }
+    }
+
+    pub(crate) fn defeating_protection(self, defeats_protection: bool) -> Self {
+        Self {
+            defeats_protection,
+            ..self
         }
     }
 }
@@ -81,7 +91,8 @@ pub(crate) fn find_plugin_problems(
                 found.reason,
                 active_plugins[found.after].name()
             );
-            problems.push(PluginProblem::new(member, "", &detail));
+            let problem = PluginProblem::new(member, "", &detail);
+            problems.push(problem.defeating_protection(found.admits_everyone));
         }
         let earlier = &active_plugins[..position];
         problems.extend(check_unseen_rejections(earlier, member));
@@ -116,12 +127,11 @@ pub(crate) fn find_plugin_problems(
     }
     problems.extend(check_plugins_after_function(active_plugins, plan));
     if let Some(responder) = active_plugins.last() {
-        problems.extend(check_skipped_access_control(responder, skipped));
-        problems.extend(
-            skipped
-                .iter()
-                .filter_map(|member| check_skipped_transform(responder, member)),
-        );
+        problems.extend(check_replaced_service(responder, skipped));
+        for member in skipped {
+            problems.extend(check_skipped_guard(responder, member));
+            problems.extend(check_skipped_transform(responder, member));
+        }
     }
     problems
 }
@@ -152,7 +162,7 @@ fn check_forgeable_placeholder(
             "`{{request.header.{name}}}` is what the client has sent, not what `{}` sets: use `rename` of `request-transform` to pass that header on",
             auth.name()
         );
-        Some(PluginProblem::new(member, pointer, &detail))
+        Some(PluginProblem::new(member, pointer, &detail).defeating_protection(true))
     })
 }
 
@@ -172,7 +182,9 @@ fn check_unseen_rejections(
         None => format!("move `{name}` from `proxy.plugins` to the namespace, after this plugin"),
     };
     let detail = format!("it never sees the requests that `{name}` rejects: {advice}");
-    Some(PluginProblem::new(member, "", &detail))
+    // Users cannot interleave lists, and the module still sees the upstream's rejections.
+    let is_same_list = authentication.listing.owner == member.listing.owner;
+    Some(PluginProblem::new(member, "", &detail).defeating_protection(is_same_list))
 }
 
 /// Detects a service's module that sees unauthenticated requests. Native plugins are reordered in
@@ -291,10 +303,13 @@ fn check_unmeasured_usage(
     if active_plugins.iter().any(|other| other.sets(&input.fact)) {
         return None;
     }
-    let detail = format!("it never rejects a request, because no plugin reports {advice}");
+    let detail = format!(
+        "it never rejects a request, because no plugin reports {advice}, or remove this limit"
+    );
     Some(PluginProblem {
         is_acceptable_on_some_routes: true,
         missing_usage: Some(usage),
+        defeats_protection: true,
         ..PluginProblem::new(member, &input.pointer, &detail)
     })
 }
@@ -332,21 +347,39 @@ fn check_plugins_after_function(
         .collect()
 }
 
-/// Detects an access check that never runs, because an earlier plugin always responds.
-fn check_skipped_access_control(
+/// Detects a guard that never runs, because an earlier plugin in the same list always responds.
+fn check_skipped_guard(
+    responder: &ChainMember<'_>,
+    skipped: &ChainMember<'_>,
+) -> Option<PluginProblem> {
+    // A request handler moves behind the guard, and a rejection is stricter than any guard.
+    if !responder.has_request_hook
+        || responder.role.always_rejects
+        || skipped.listing.owner != responder.listing.owner
+        || !skipped.protects()
+    {
+        return None;
+    }
+    let name = responder.name();
+    let detail = format!(
+        "it never runs, because `{name}` responds to every request first: list it before `{name}`, or remove it"
+    );
+    Some(PluginProblem::new(skipped, "", &detail).defeating_protection(true))
+}
+
+/// Detects a service's plugin that responds before a route's access check. A namespace-wide
+/// maintenance page or redirect is meant for all clients, but a service's may not be.
+fn check_replaced_service(
     responder: &ChainMember<'_>,
     skipped: &[ChainMember<'_>],
 ) -> Option<PluginProblem> {
-    if responder.role.always_rejects {
+    if responder.role.always_rejects || responder.listing.owner != Some(Kind::Service) {
         return None;
     }
-    let check = skipped.iter().find(|member| member.controls_access())?;
-    let owner = responder.listing.owner;
-    // A namespace-wide maintenance page or redirect is meant for all clients.
-    if owner != check.listing.owner && owner != Some(Kind::Service) {
-        return None;
-    }
-    let name = check.name();
+    let is_route_check = |member: &&ChainMember<'_>| {
+        member.listing.owner == Some(Kind::Route) && member.controls_access()
+    };
+    let name = skipped.iter().find(is_route_check)?.name();
     let detail = format!(
         "it responds before `{name}` checks the request: list it after `{name}`, or remove that plugin"
     );

@@ -28,6 +28,8 @@ pub(super) struct Misplacement {
     /// Whether the listed order may be intentional. If so, the plugin causes a warning and is not
     /// moved.
     may_be_intentional: bool,
+    /// Whether the listed order lets every client pass authentication.
+    pub(super) admits_everyone: bool,
 }
 
 /// Fixes the order where that is safe. Returns the moved plugins, each with an explanation.
@@ -81,6 +83,7 @@ fn follow_guard(members: &[ChainMember<'_>], position: usize) -> Option<Misplace
         after: later.rfind(|at| members[*at].declares_access_control())?,
         reason: format!("it follows the request handler of `{}`", guard.name()),
         may_be_intentional: false,
+        admits_everyone: false,
     })
 }
 
@@ -207,9 +210,13 @@ pub(super) fn misplacement(members: &[ChainMember<'_>], position: usize) -> Opti
     let missing = inputs.filter_map(|input| find_later_provider(members, position, input));
     let later = position + 1..members.len();
     let broken = later.filter_map(|at| find_auth_conflict(members, position, at));
-    missing
-        .chain(broken)
-        .max_by_key(|conflict| (conflict.may_be_intentional, conflict.after))
+    missing.chain(broken).max_by_key(|conflict| {
+        (
+            conflict.admits_everyone,
+            conflict.may_be_intentional,
+            conflict.after,
+        )
+    })
 }
 
 /// Finds the later plugin that provides an input.
@@ -256,6 +263,7 @@ fn find_later_provider(
         // The plugin already works for consumers that were authenticated earlier, and moving it
         // might admit additional ones.
         may_be_intentional: !earlier.is_empty(),
+        admits_everyone: false,
     })
 }
 
@@ -277,6 +285,7 @@ fn find_auth_conflict(
             after,
             reason,
             may_be_intentional,
+            admits_everyone: false,
         })
     };
     if breaks_signature(member, auth, is_same_list) {
@@ -308,15 +317,17 @@ fn find_auth_conflict(
             format!("it removes the credential that `{name}` checks"),
             false,
         ),
-        // Warn if the credential is set in a different plugin list, because someone who reads only
-        // the list with the authentication plugin would assume that the route is protected.
+        // Someone who reads only the list with the authentication plugin would assume that the route
+        // is protected.
         CredentialEffect::SuppliesDefault | CredentialEffect::Impersonates if !is_same_list => {
-            conflict(
-                format!(
+            Some(Misplacement {
+                after,
+                reason: format!(
                     "it sets a credential that lets every client pass `{name}` (if this is intended, use `anonymous` instead)"
                 ),
-                true,
-            )
+                may_be_intentional: true,
+                admits_everyone: true,
+            })
         }
         CredentialEffect::RejectedDefault if is_for_upstream => conflict(
             format!("it adds the upstream's key where `{name}` looks for a credential"),

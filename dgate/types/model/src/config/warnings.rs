@@ -1,7 +1,7 @@
 //! Warnings about valid settings that are probably a mistake or a risk. The log and `dgate check`
 //! show them.
 
-use super::{AdminAuth, AdminConfig, Config, LimitsConfig, ProxyConfig};
+use super::{AdminConfig, Config, LimitsConfig, ProxyConfig};
 use dgate_core::internal::placeholder::foreign_variable;
 use dgate_core::placeholder::{Escape, Template};
 
@@ -94,16 +94,6 @@ impl AdminConfig {
     /// address.
     pub fn warnings(&self, exposed: bool) -> Vec<ConfigWarning> {
         let mut warnings = Vec::new();
-        if let AdminAuth::Jwt(jwt) = &self.auth
-            && jwt.jwks_url.is_some()
-            && jwt.audience.is_none()
-        {
-            warnings.push(ConfigWarning {
-                pointer: "/admin/auth/audience",
-                detail: "`admin.auth` has no `audience`: tokens that the issuer made for other applications are \
-                         accepted too; set the `aud` of tokens for this gateway",
-            });
-        }
         if exposed && self.tls.is_none() {
             warnings.push(ConfigWarning {
                 pointer: "/admin/tls",

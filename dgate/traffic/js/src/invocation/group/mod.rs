@@ -370,6 +370,16 @@ impl Group {
         position.copied().unwrap_or_default()
     }
 
+    /// The messages about the exports that only look like hooks, for the module with this index.
+    pub(crate) fn misnamed_hooks(&self, index: usize) -> &[String] {
+        let found = self
+            .code
+            .misnamed_hooks
+            .get()
+            .and_then(|all| all.get(index));
+        found.map_or(&[], Vec::as_slice)
+    }
+
     /// The `configSchema` of the module with this index.
     pub(crate) fn config_schema(&self, index: usize) -> Option<&ExportedSchema> {
         self.code.config_schemas.get()?.get(index)?.as_ref()

@@ -48,7 +48,7 @@ function authFields(login: string): Child {
     ];
   }
   if (login !== "oidc") return;
-  const emails = "Such as `*@example.com`. Leave this empty to allow anyone with an account at the provider.";
+  const emails = "Such as `*@example.com`. Required if anyone can sign up, as at Google. `*` allows every account.";
   return [
     input("issuer", "Issuer", "The URL of the provider.", { placeholder: "https://id.example.com" }),
     input("emails", "Allowed emails", emails, { required: false }),
