@@ -22,7 +22,7 @@ jobs:
     env:
       DGATE_FULL_TESTS: "1"
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests make namespaces and containers, and some of them leave orphans to process 1.
       options: --privileged --init --cgroupns=host
     strategy:

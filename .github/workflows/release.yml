@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 180
     container:
       # Its C library is the oldest one that the tarball and the .deb accept.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns=host
     steps:
       - uses: actions/checkout@v5
@@ -55,7 +55,7 @@ jobs:
           persist-credentials: false
       - name: Install Rust, and the GNU tools that the scripts use
         run: |
-          rustup default 1.95
+          rustup default 1.100
           rustup component add llvm-tools
           brew install just bash coreutils findutils gnu-sed gnu-tar grep
           for tool in coreutils findutils gnu-sed gnu-tar grep; do

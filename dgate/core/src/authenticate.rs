@@ -292,7 +292,7 @@ pub fn omits_claim(claims: &Map<String, Value>, name: &str) -> bool {
 /// Credential cookies (`name=value`) that plugins have removed from the request. They are saved so
 /// that inner authentication plugins can still read them.
 #[derive(Clone, Default)]
-struct HiddenCookies(SmallVec<[HeaderValue; 1]>);
+struct HiddenCookies(SmallVec<HeaderValue, 1>);
 
 /// A call's URI before a plugin removed credentials from it.
 struct UriWithCredentials(Uri);
@@ -317,11 +317,11 @@ pub fn original_header_values(
     ctx: &Exchange,
     headers: &HeaderMap,
     name: &HeaderName,
-) -> SmallVec<[HeaderValue; 1]> {
+) -> SmallVec<HeaderValue, 1> {
     let locals = ctx.locals();
     let hidden = locals.get::<HiddenHeaders>().map_or(&[][..], |all| &all.0);
     let matching = hidden.iter().filter(|(hidden, _)| hidden == name);
-    let mut shown: SmallVec<[HeaderValue; 1]> = matching.map(|(_, value)| value.clone()).collect();
+    let mut shown: SmallVec<HeaderValue, 1> = matching.map(|(_, value)| value.clone()).collect();
     if shown.is_empty() {
         shown.extend(headers.get_all(name).iter().cloned());
     }
@@ -365,7 +365,7 @@ pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
 pub fn hide_cookies(ctx: &Exchange, headers: &mut HeaderMap, names: &[String]) {
     // A cookie that replaces a hidden one is meant for the upstream, so `original_header_values` omits it.
     let lines = original_header_values(ctx, headers, &header::COOKIE);
-    let pairs: SmallVec<[HeaderValue; 1]> = lines
+    let pairs: SmallVec<HeaderValue, 1> = lines
         .iter()
         .flat_map(cookie::in_line)
         .filter(|cookie| names.iter().any(|name| name.as_bytes() == cookie.name))
@@ -451,7 +451,7 @@ pub fn retain_values(
         return;
     };
     let (name, values) = entry.remove_entry_mult();
-    let retained_values: SmallVec<[HeaderValue; 1]> = values.filter(keep).collect();
+    let retained_values: SmallVec<HeaderValue, 1> = values.filter(keep).collect();
     for value in retained_values {
         headers.append(&name, value);
     }

@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 use std::borrow::Cow;
 
 /// Header values, or the undecoded `name=value` pairs of a query parameter or cookie.
-type RawValues = SmallVec<[HeaderValue; 1]>;
+type RawValues = SmallVec<HeaderValue, 1>;
 
 /// Where a client sends a credential.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -149,7 +149,7 @@ impl HeaderOperations {
     /// source or reads another's result.
     fn rename(&self, headers: &mut HeaderMap) {
         let renames = &self.0.rename;
-        let sources: SmallVec<[_; 4]> = renames
+        let sources: SmallVec<_, 4> = renames
             .iter()
             .map(|(from, _)| take_values(headers, from))
             .collect();

@@ -158,7 +158,7 @@ pub(super) fn options(value: &HeaderValue) -> impl Iterator<Item = &[u8]> {
 /// The headers listed in `Connection`, which apply to that connection only. Headers that identify
 /// the client are excluded, because in stacks outside a gateway, earlier layers may have set them,
 /// and a client must not remove them.
-pub(super) fn connection_options(value: &HeaderValue) -> SmallVec<[HeaderName; 2]> {
+pub(super) fn connection_options(value: &HeaderValue) -> SmallVec<HeaderName, 2> {
     let known: [&[u8]; 3] = [b"keep-alive", b"close", b"upgrade"];
     if known[..2].contains(&value.as_bytes()) {
         return SmallVec::new();
@@ -197,7 +197,7 @@ pub(super) fn process_response(res: &mut Response, via: Option<&Via>) -> Result<
     let bodiless = res.status() == StatusCode::NO_CONTENT;
     let version = res.version();
     let headers = res.headers_mut();
-    let mut hop_headers: SmallVec<[HeaderName; 4]> = SmallVec::new();
+    let mut hop_headers: SmallVec<HeaderName, 4> = SmallVec::new();
     let mut lengths = 0;
     let mut has_urls = false;
     let mut is_chunked = false;

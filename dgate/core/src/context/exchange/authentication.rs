@@ -28,7 +28,7 @@ pub(crate) struct Authentication {
 /// shared by the whole client request, collects the headers removed in request handlers' child
 /// calls.
 #[derive(Clone, Default)]
-pub(crate) struct HiddenHeaders(pub(crate) SmallVec<[(HeaderName, HeaderValue); 1]>);
+pub(crate) struct HiddenHeaders(pub(crate) SmallVec<(HeaderName, HeaderValue), 1>);
 
 /// A credential that the client did not send.
 pub struct SuppliedCredential {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 /// A call, followed by its ancestors. The weak references keep their addresses from being reused.
 #[derive(Clone)]
-pub(crate) struct CallPath(SmallVec<[Weak<Inner>; 2]>);
+pub(crate) struct CallPath(SmallVec<Weak<Inner>, 2>);
 
 impl CallPath {
     pub(crate) fn of(ctx: &Exchange) -> Self {

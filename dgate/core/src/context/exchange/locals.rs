@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// A small copy-on-write type map that holds at most one value of each type.
 #[derive(Clone, Default)]
-pub struct Locals(SmallVec<[Arc<dyn Any + Send + Sync>; 3]>);
+pub struct Locals(SmallVec<Arc<dyn Any + Send + Sync>, 3>);
 
 impl Locals {
     /// The value of this type.

@@ -26,7 +26,7 @@ impl InvalidPrefix {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Prefix(Vec<String>);
 
-type Segments<'a> = SmallVec<[&'a str; 16]>;
+type Segments<'a> = SmallVec<&'a str, 16>;
 
 impl Prefix {
     pub(super) fn parse(text: &str) -> Result<Self, InvalidPrefix> {

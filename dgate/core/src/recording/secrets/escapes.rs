@@ -5,12 +5,12 @@
 //! Encoders differ in which characters they escape, so decoding the string is more reliable than
 //! encoding the secret.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// An escape sequence's decoded bytes and encoded length.
 struct Escape {
-    bytes: SmallVec<[u8; 4]>,
+    bytes: SmallVec<u8, 4>,
     length: usize,
 }
 
@@ -59,14 +59,14 @@ impl Decoded {
 impl Escape {
     fn from_byte(byte: u8, length: usize) -> Self {
         Self {
-            bytes: smallvec![byte],
+            bytes: SmallVec::from([byte]),
             length,
         }
     }
 
     fn from_char(character: char, length: usize) -> Self {
         let mut buffer = [0; 4];
-        let bytes = SmallVec::from_slice(character.encode_utf8(&mut buffer).as_bytes());
+        let bytes = SmallVec::from(character.encode_utf8(&mut buffer).as_bytes());
         Self { bytes, length }
     }
 }

@@ -208,7 +208,7 @@ pub(crate) fn is_endpoint_fault(error: &Error) -> bool {
 pub(super) async fn addresses(
     target: &Target,
     resolver: &dyn Resolve,
-) -> Result<SmallVec<[IpAddr; 2]>, Error> {
+) -> Result<SmallVec<IpAddr, 2>, Error> {
     if let Some((pinned, alternative)) = target.addresses() {
         return Ok([Some(pinned), alternative].into_iter().flatten().collect());
     }
@@ -217,8 +217,8 @@ pub(super) async fn addresses(
     }
     let host = target.host();
     let failed = |e: BoxError| Error::new(ErrorKind::UpstreamConnect).with_cause(e);
-    let mut addresses: SmallVec<[IpAddr; 2]> = match host.parse::<IpAddr>() {
-        Ok(ip) => SmallVec::from_slice(&[ip]),
+    let mut addresses: SmallVec<IpAddr, 2> = match host.parse::<IpAddr>() {
+        Ok(ip) => SmallVec::from([ip]),
         Err(_) => match tokio::time::timeout(LOOKUP_TIMEOUT, resolver.resolve(host)).await {
             Ok(found) => {
                 let found = found.map_err(|e| failed(format!("{host}: {e}").into()))?;
@@ -258,7 +258,7 @@ pub(super) async fn addresses(
 /// may be empty. Returns whether the connection uses HTTP/2.
 pub(super) async fn connect(
     target: &Target,
-    addresses: SmallVec<[IpAddr; 2]>,
+    addresses: SmallVec<IpAddr, 2>,
     protocol: Protocol,
     tls: &Tls,
     header: &[u8],

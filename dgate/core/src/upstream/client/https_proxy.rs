@@ -339,7 +339,7 @@ async fn destinations(target: &Target, resolver: &dyn Resolve) -> Result<Vec<Str
 pub(super) struct ProxyRoute {
     server: Arc<ProxyServer>,
     /// The proxy's IP addresses.
-    addresses: SmallVec<[IpAddr; 2]>,
+    addresses: SmallVec<IpAddr, 2>,
     destinations: Vec<String>,
 }
 

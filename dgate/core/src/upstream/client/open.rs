@@ -38,7 +38,7 @@ pub(super) enum Opened {
 #[derive(Clone)]
 enum Route {
     /// The target's IP addresses.
-    Direct(SmallVec<[IpAddr; 2]>),
+    Direct(SmallVec<IpAddr, 2>),
     Proxied(Arc<ProxyRoute>),
 }
 

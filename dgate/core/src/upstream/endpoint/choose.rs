@@ -21,7 +21,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// The ids of the endpoints that a request has tried.
-pub(super) type TriedEndpoints = SmallVec<[usize; 4]>;
+pub(super) type TriedEndpoints = SmallVec<usize, 4>;
 
 /// The maximum number of picks that slow start may reject. Each pick is accepted with a probability
 /// of at least 0.1.
@@ -298,7 +298,7 @@ impl EndpointSet {
         let is_shadow = ctx.is_shadow();
         // Endpoints whose half-open breaker rejected this attempt because concurrent requests took
         // the probe permits first.
-        let mut rejected: SmallVec<[usize; 4]> = SmallVec::new();
+        let mut rejected: SmallVec<usize, 4> = SmallVec::new();
         loop {
             let rank = |index: usize| {
                 if !self.admits(index, ctx) || rejected.contains(&index) {
@@ -372,7 +372,7 @@ impl EndpointSet {
         is_out_of_turn: bool,
         is_eligible: &dyn Fn(usize) -> bool,
     ) -> Option<usize> {
-        let shares: SmallVec<[Option<f32>; 16]> = if self.has_slow_start {
+        let shares: SmallVec<Option<f32>, 16> = if self.has_slow_start {
             self.list.iter().map(|e| e.slow_start_share()).collect()
         } else {
             SmallVec::new()
@@ -393,7 +393,7 @@ impl EndpointSet {
         let largest = eligible
             .filter_map(|index| shares[index])
             .fold(0.0, f32::max);
-        let mut skipped: SmallVec<[usize; 4]> = SmallVec::new();
+        let mut skipped: SmallVec<usize, 4> = SmallVec::new();
         for _ in 0..MAX_SLOW_START_PICKS {
             let index = pick_except(&skipped)?;
             // An endpoint that is down has no share and receives only occasional probe requests,

@@ -270,7 +270,7 @@ impl Endpoints {
         set: &EndpointSet,
         target: Target,
     ) -> Result<Arc<Endpoint>, Error> {
-        let known: SmallVec<[_; 4]> = set
+        let known: SmallVec<_, 4> = set
             .list
             .iter()
             .filter(|e| e.peer.target.is_same_or_pinned(&target))

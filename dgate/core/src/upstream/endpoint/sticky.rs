@@ -21,7 +21,7 @@ const MAX_DIGESTS: usize = 8;
 /// The length of a digest in hexadecimal digits.
 const DIGITS: usize = 16;
 
-type Digests = SmallVec<[u64; MAX_DIGESTS]>;
+type Digests = SmallVec<u64, MAX_DIGESTS>;
 
 /// Reads and writes a service's sticky session cookie.
 pub(super) struct StickySessions {
@@ -34,7 +34,7 @@ pub(super) struct StickySessions {
 /// The digests that the client sent, by cookie name. They are stored for retries because the first
 /// attempt removes the cookie from the headers.
 #[derive(Clone, Default)]
-struct ClientDigests(SmallVec<[(Arc<str>, Digests); 1]>);
+struct ClientDigests(SmallVec<(Arc<str>, Digests), 1>);
 
 /// Withholds sticky session cookies from responses, so that the responses can be cached.
 #[derive(Clone, Copy)]
@@ -93,7 +93,7 @@ impl StickySessions {
     /// browser may send several cookies with the same name.
     pub(super) fn take(&self, ctx: &Exchange, headers: &mut HeaderMap) {
         let mut digests = Digests::new();
-        let mut other_cookies: SmallVec<[Cookie<'_>; 16]> = SmallVec::new();
+        let mut other_cookies: SmallVec<Cookie<'_>, 16> = SmallVec::new();
         let mut has_cookie = false;
         for cookie in cookie::in_headers(headers) {
             let value = match cookie.value {

@@ -64,7 +64,7 @@ pub(super) fn outgoing(
     let mut cookie_lines = 0;
     let mut accepts_trailers = false;
     let mut has_connection_auth = false;
-    let mut hop_headers: SmallVec<[HeaderName; 6]> = SmallVec::new();
+    let mut hop_headers: SmallVec<HeaderName, 6> = SmallVec::new();
     for (name, value) in &headers {
         match *name {
             header::HOST if rules.preserve_host || is_assigned_host(ctx, value) => {

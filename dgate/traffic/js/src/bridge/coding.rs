@@ -129,12 +129,12 @@ fn brotli(input: BoxBufRead) -> BoxBufRead {
 
 /// The codings of a body, in the order in which they were applied.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Coding(SmallVec<[Format; MAX_CODINGS]>);
+pub(super) struct Coding(SmallVec<Format, MAX_CODINGS>);
 
 impl Coding {
     /// Parses `Content-Encoding`. Returns `None` if it is missing or unsupported.
     pub(super) fn from_headers(headers: &HeaderMap) -> Option<Self> {
-        let mut formats = SmallVec::<[Format; MAX_CODINGS]>::new();
+        let mut formats = SmallVec::<Format, MAX_CODINGS>::new();
         for value in headers.get_all(CONTENT_ENCODING) {
             for name in value.to_str().ok()?.split(',').map(str::trim) {
                 if !name.is_empty() && !name.eq_ignore_ascii_case("identity") {

@@ -66,7 +66,7 @@ impl Drop for BodyLease {
 
 /// A list with at most one lease for each body.
 #[derive(Default)]
-struct Leases(SmallVec<[BodyLease; 1]>);
+struct Leases(SmallVec<BodyLease, 1>);
 
 impl Leases {
     fn add(&mut self, lease: BodyLease) {

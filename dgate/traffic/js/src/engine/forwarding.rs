@@ -28,7 +28,7 @@ pub(crate) struct ForwardingProgress {
     /// The gateway's `traceparent`, if it is hidden from the handler.
     pub(crate) hidden_traceparent: Option<HeaderValue>,
     /// The results of completed calls, in completion order.
-    pub(crate) results: SmallVec<[CallResult; 1]>,
+    pub(crate) results: SmallVec<CallResult, 1>,
     /// The number of the call whose unchanged body the handler returns.
     pub(crate) returned_body: Option<u32>,
     /// Whether the handler has returned its response.

@@ -84,7 +84,7 @@ impl JsModule {
             self.save_head(ctx, req, notable, true);
         }
         let negotiation = Negotiation::new(req.method(), req.headers(), notable);
-        let mut revealed = SmallVec::<[_; 1]>::new();
+        let mut revealed = SmallVec::<_, 1>::new();
         if let Some(entry) = &self.0.meta.plugin {
             for credential in &entry.credentials {
                 revealed.push(credential.reveal(ctx, req)?);

@@ -24,7 +24,7 @@ pub(super) struct ForwardedHead {
 
 /// The saved request heads of a call, keyed by module pointer.
 #[derive(Clone, Default)]
-struct ForwardedHeads(SmallVec<[(usize, ForwardedHead); 2]>);
+struct ForwardedHeads(SmallVec<(usize, ForwardedHead), 2>);
 
 impl JsModule {
     /// Saves the request head for later hooks. `needs_request` is true if they may access

@@ -244,8 +244,8 @@ impl<T> HostRouter<T> {
     }
 
     /// The patterns that match a host, in the order of precedence.
-    fn matching(&self, host: &str) -> SmallVec<[&Host<T>; 4]> {
-        let mut found: SmallVec<[&Host<T>; 4]> = by_name(&self.exact, host).into_iter().collect();
+    fn matching(&self, host: &str) -> SmallVec<&Host<T>, 4> {
+        let mut found: SmallVec<&Host<T>, 4> = by_name(&self.exact, host).into_iter().collect();
         // Bound the suffix length, so that a host with thousands of dots cannot force thousands of
         // lookups.
         let starts = host.len().saturating_sub(self.longest_suffix)..host.len();

@@ -110,10 +110,10 @@ pub enum Found<'r, 'p, T> {
 
 /// Names and values of path parameters, in the order of the path. The values are still encoded; use
 /// [`decode`].
-pub type Params<'r, 'p> = SmallVec<[(&'r str, &'p str); 4]>;
+pub type Params<'r, 'p> = SmallVec<(&'r str, &'p str), 4>;
 
 /// The values of path parameters, in the order of the path.
-type Values<'p> = SmallVec<[&'p str; 4]>;
+type Values<'p> = SmallVec<&'p str, 4>;
 
 /// A matching route. It is returned through several functions, so it stays small by storing only
 /// per-request data.

@@ -165,7 +165,7 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
             return;
         }
         let subject = RegexInput::new(path);
-        let candidates: SmallVec<[&Route<T>; 4]> = match &trie.set {
+        let candidates: SmallVec<&Route<T>, 4> = match &trie.set {
             Some(set) => {
                 let matching = set.matches(&subject.bytes).into_iter();
                 matching.map(|at| &*trie.regex_routes[at]).collect()

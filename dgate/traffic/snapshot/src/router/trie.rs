@@ -31,7 +31,7 @@ pub(super) struct Trie<T> {
 type Routes<T> = Box<[Arc<Route<T>>]>;
 
 /// The nodes whose paths differ only in letter case.
-pub(super) type Nodes<'r, T> = SmallVec<[&'r Node<T>; 2]>;
+pub(super) type Nodes<'r, T> = SmallVec<&'r Node<T>, 2>;
 
 /// The possible continuations of a path, in the order in which they are checked.
 #[derive(Debug, Clone)]

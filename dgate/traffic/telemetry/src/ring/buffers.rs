@@ -19,7 +19,7 @@ const SMALL_MAX_LINES: usize = 1_000;
 const SMALL_MAX_BYTES: usize = 512 << 10;
 
 /// Removed lines, which the caller drops outside the lock.
-pub(super) type Evicted = SmallVec<[Arc<Line>; 4]>;
+pub(super) type Evicted = SmallVec<Arc<Line>, 4>;
 
 /// A line's retention class, which selects the buffer it is finally evicted from.
 #[derive(Clone, Copy, PartialEq)]

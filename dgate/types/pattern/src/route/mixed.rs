@@ -77,7 +77,7 @@ impl MixedSegment {
     /// The literals at both ends are matched first. Between them, each literal is matched at its
     /// first occurrence, which leaves the most text for the others. This finds every match without
     /// backtracking, so the time is at most the product of both lengths.
-    pub fn capture<'p>(&self, segment: &'p str, values: &mut SmallVec<[&'p str; 4]>) -> bool {
+    pub fn capture<'p>(&self, segment: &'p str, values: &mut SmallVec<&'p str, 4>) -> bool {
         let original_len = values.len();
         let matched = self.try_capture(segment, values).is_some();
         if !matched {
@@ -102,7 +102,7 @@ impl MixedSegment {
         folded.capture(&path::fold_case(segment), &mut SmallVec::new())
     }
 
-    fn try_capture<'p>(&self, segment: &'p str, values: &mut SmallVec<[&'p str; 4]>) -> Option<()> {
+    fn try_capture<'p>(&self, segment: &'p str, values: &mut SmallVec<&'p str, 4>) -> Option<()> {
         if let Some(regex) = &self.regex {
             let subject = RegexInput::new(segment);
             if !regex.has_groups() {

@@ -31,7 +31,7 @@ pub(crate) enum RawCredential {
 }
 
 #[derive(Clone, Default)]
-struct Credentials(SmallVec<[RawCredential; 1]>);
+struct Credentials(SmallVec<RawCredential, 1>);
 
 /// Redacts a credential for the rest of the client request.
 pub(crate) fn register(ctx: &Exchange, credential: RawCredential) {

@@ -244,7 +244,7 @@ impl Balancer {
         {
             return round_robin.pick(is_eligible);
         }
-        let candidates: SmallVec<[usize; 16]> = (0..endpoints.len())
+        let candidates: SmallVec<usize, 16> = (0..endpoints.len())
             .filter(|index| self.has_weight(*index) && is_eligible(*index))
             .collect();
         if candidates.len() < 2 {

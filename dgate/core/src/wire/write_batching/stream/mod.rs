@@ -109,7 +109,7 @@ impl SharedWriter {
             [only] if rest.is_empty() => tcp.try_write(only),
             _ if rest.is_empty() => tcp.try_write_vectored(more),
             _ => {
-                let mut all = SmallVec::<[IoSlice<'_>; MAX_SLICES]>::new();
+                let mut all = SmallVec::<IoSlice<'_>, MAX_SLICES>::new();
                 all.push(IoSlice::new(rest));
                 all.extend(more.iter().take(MAX_SLICES - 1).copied());
                 tcp.try_write_vectored(&all)

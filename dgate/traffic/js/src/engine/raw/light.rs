@@ -17,7 +17,7 @@ use std::mem::ManuallyDrop;
 const DATA_PROPERTY: c_int = (qjs::JS_PROP_C_W_E | qjs::JS_PROP_THROW) as c_int;
 
 /// The initial elements of a new array.
-pub(crate) type FirstItems<'c, 'js> = SmallVec<[OwnedJsValue<'c, 'js>; 8]>;
+pub(crate) type FirstItems<'c, 'js> = SmallVec<OwnedJsValue<'c, 'js>, 8>;
 
 /// An owned reference to a JavaScript value.
 pub(crate) struct OwnedJsValue<'c, 'js> {
@@ -71,7 +71,7 @@ impl<'c, 'js> OwnedJsValue<'c, 'js> {
 
     pub(crate) fn array(ctx: &'c Ctx<'js>, items: FirstItems<'c, 'js>) -> Result<Self> {
         let count = c_int::try_from(items.len()).map_err(|_| Error::Allocation)?;
-        let items: SmallVec<[qjs::JSValue; 8]> = items.into_iter().map(Self::into_raw).collect();
+        let items: SmallVec<qjs::JSValue, 8> = items.into_iter().map(Self::into_raw).collect();
         // SAFETY: the engine takes over the references of the items, even if it fails. The result
         // is ours.
         unsafe {
