@@ -63,7 +63,7 @@ pub(crate) fn run<R: Send + 'static>(
     let (sender, mut receiver) = oneshot::channel();
     run_long(ctx, estimate, Box::new(move || drop(sender.send(work()))))?;
     let result = receiver.try_recv();
-    result.map_err(|_| Exception::throw_internal(ctx, "a native call has failed"))
+    result.map_err(|_| Exception::throw_message(ctx, "a native call has failed"))
 }
 
 type Work = Box<dyn FnOnce() + Send>;

@@ -73,7 +73,7 @@ fn builtins() -> Vec<String> {
 
 fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Value<'js>> {
     let native: Promise = Module::import(ctx, "dgate:native")?;
-    while ctx.execute_pending_job() {}
+    ctx.drain_jobs().unwrap();
     let native: Object = native.result().unwrap()?;
     let headers = || http::HeaderMap::from_iter([(http::header::COOKIE, "a=b".parse().unwrap())]);
     let body = || BodyCursor::fetched(Body::from("some text"), BodySource::Request);

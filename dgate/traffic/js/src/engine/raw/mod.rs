@@ -122,8 +122,19 @@ pub(crate) fn address_of_string(value: &Value<'_>) -> Option<usize> {
     unsafe { qjs::JS_IsString(value).then(|| qjs::JS_VALUE_GET_PTR(value).addr()) }
 }
 
-/// Whether a job is queued. On an empty queue, this costs a fifth as much as
-/// [`Ctx::execute_pending_job`].
+/// Runs the next job, and returns false if there is none. If the job fails, its exception stays
+/// pending. rquickjs can only run all jobs, but each one may belong to a different request.
+#[inline]
+pub(crate) fn run_pending_job(ctx: &Ctx<'_>) -> bool {
+    let mut job_context = std::ptr::null_mut();
+    // SAFETY: the context is alive, and `Ctx` proves that this thread holds the runtime's lock.
+    unsafe {
+        let runtime = qjs::JS_GetRuntime(ctx.as_raw().as_ptr());
+        qjs::JS_ExecutePendingJob(runtime, &raw mut job_context) != 0
+    }
+}
+
+/// Whether a job is queued. On an empty queue, this costs a fifth as much as [`run_pending_job`].
 #[inline]
 pub(crate) fn has_pending_job(ctx: &Ctx<'_>) -> bool {
     // SAFETY: the context is alive, and the functions only read it.

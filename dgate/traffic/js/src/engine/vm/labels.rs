@@ -201,7 +201,7 @@ impl<'js> Vm<'js> {
         let was_in_job = labels.is_in_job.replace(true);
         let has_run = self
             .clock
-            .with_deferred_interrupt(|| ctx.execute_pending_job());
+            .with_deferred_interrupt(|| raw::run_pending_job(ctx));
         labels.is_in_job.set(was_in_job);
         let has_ticks = !labels.ticks.borrow().is_empty();
         if has_ticks && !raw::has_pending_job(ctx) && self.queue_ticks().is_err() {

@@ -117,7 +117,7 @@ fn web_globals_conform_to_their_standards() {
         let promise = Module::evaluate(ctx.clone(), "runner", RUNNER).unwrap();
         let timer: Function = ctx.globals().get("runTimer").unwrap();
         loop {
-            while ctx.execute_pending_job() {}
+            ctx.drain_jobs().unwrap();
             if promise.result::<()>().is_some() || !timer.call::<_, bool>(()).unwrap() {
                 break;
             }
