@@ -69,7 +69,7 @@ async fn user_names_and_issuers_are_separate_in_each_scope() {
     };
     let bearer: fn(&str) -> String = |name| {
         let claims = json!({"iss": "same", "exp": 4_102_444_800_u64});
-        let key = EncodingKey::from_secret(secret(name).as_bytes());
+        let key = EncodingKey::from_secret(secret(name).as_bytes()).unwrap();
         format!(
             "Bearer {}",
             encode(&Header::default(), &claims, &key).unwrap()

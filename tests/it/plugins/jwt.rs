@@ -101,7 +101,7 @@ fn jwt_bundle(upstream: &TestUpstream, config: Value) -> Value {
 #[tokio::test]
 async fn applies_requirements_of_second_plugin() {
     let upstream = TestUpstream::echo();
-    let secret = EncodingKey::from_secret(SECRET.as_bytes());
+    let secret = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     let token = signed_token(Algorithm::HS256, &secret, None, "ann-1");
     for (audience, status) in [("api", 200), ("billing", 401)] {
         let strict = json!({"audiences": [audience], "anonymous": "guest"});
@@ -473,7 +473,7 @@ fn start_with_consumers(mut bundle: Value) -> TestGateway {
 fn hs256_token(kid: Option<&str>, iss: &str) -> String {
     signed_token(
         Algorithm::HS256,
-        &EncodingKey::from_secret(SECRET.as_bytes()),
+        &EncodingKey::from_secret(SECRET.as_bytes()).unwrap(),
         kid,
         iss,
     )

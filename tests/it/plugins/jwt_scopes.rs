@@ -32,7 +32,7 @@ async fn send_claims(gateway: &TestGateway, mut claims: Value) -> Reply {
     if claims["exp"].is_null() {
         claims["exp"] = json!(4_102_444_800_u64);
     }
-    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     let token = encode(&Header::default(), &claims, &key).unwrap();
     let authorization = format!("Bearer {token}");
     let headers = [("authorization", &*authorization)];

@@ -41,7 +41,7 @@ async fn author_is_key_name() {
 async fn author_is_token_subject_with_jwt_as_fallback() {
     let api =
         TestAdmin::with_auth(json!({"type": "jwt", "algorithm": "HS256", "secret": SECRET})).await;
-    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     let bearer_for = |sub: Value| {
         format!(
             "Bearer {}",
@@ -115,7 +115,7 @@ async fn token_subject_cannot_forge_audit_fields() {
         "admin": {"auth": {"type": "jwt", "algorithm": "HS256", "secret": SECRET}},
         "log": {"format": "text"},
     }));
-    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     // Without quotes, this subject would add a `status` field to the text log.
     let claims = json!({"sub": "a status=500 b"});
     let bearer = format!("Bearer {}", token(Algorithm::HS256, None, &key, claims));

@@ -13,7 +13,7 @@ use crate::admin::assert_problem;
 async fn validates_token_claims() {
     let config = json!({"type": "jwt", "algorithm": "HS256", "secret": SECRET, "audience": "dgate", "issuer": "us"});
     let api = TestAdmin::with_auth(config).await;
-    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     let valid_claims = json!({"aud": "dgate", "iss": "us"});
     let sign = |overrides: Value| {
         let mut claims = valid_claims.clone();
@@ -50,10 +50,10 @@ async fn validates_token_claims() {
 async fn rejects_tokens_with_invalid_signature() {
     let config = json!({"type": "jwt", "algorithm": "HS256", "secret": SECRET, "audience": "dgate", "issuer": "us"});
     let api = TestAdmin::with_auth(config).await;
-    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     let valid_claims = json!({"aud": "dgate", "iss": "us"});
 
-    let other_key = EncodingKey::from_secret(b"another-secret-of-at-least-32-bytes!");
+    let other_key = EncodingKey::from_secret(b"another-secret-of-at-least-32-bytes!").unwrap();
     let forged = token(Algorithm::HS256, None, &other_key, valid_claims.clone());
     assert_eq!(api.status_with_bearer(&forged).await, 401);
     let with_other_algorithm = token(Algorithm::HS512, None, &key, valid_claims.clone());
@@ -77,7 +77,7 @@ async fn rejects_tokens_with_invalid_signature() {
 async fn rejects_critical_token_headers() {
     let config = json!({"type": "jwt", "algorithm": "HS256", "secret": SECRET, "audience": "dgate", "issuer": "us"});
     let api = TestAdmin::with_auth(config).await;
-    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     // RFC 7515 section 4.1.11 forbids an empty `crit`, and requires rejecting unknown extensions.
     for critical in [vec![], vec!["exp".to_owned()]] {
         let mut header = Header::new(Algorithm::HS256);
@@ -106,7 +106,7 @@ async fn does_not_use_public_keys_as_shared_secrets() {
     );
 
     // Algorithm confusion: anyone can sign an HS256 token with the public key.
-    let public_key_as_secret = EncodingKey::from_secret(pem.as_bytes());
+    let public_key_as_secret = EncodingKey::from_secret(pem.as_bytes()).unwrap();
     let forged = token(
         Algorithm::HS256,
         None,
@@ -129,7 +129,7 @@ async fn accepts_certificate_as_public_key() {
 
 #[tokio::test]
 async fn hs384_and_hs512_accept_secret_shorter_than_their_hash() {
-    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     for (name, algorithm) in [("HS384", Algorithm::HS384), ("HS512", Algorithm::HS512)] {
         let config = json!({"type": "jwt", "algorithm": name, "secret": SECRET});
         let api = TestAdmin::with_auth(config).await;

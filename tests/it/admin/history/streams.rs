@@ -160,7 +160,7 @@ fn ends_when_token_expires() {
             .duration_since(UNIX_EPOCH)
             .unwrap()
             .as_secs();
-        let key = EncodingKey::from_secret(secret.as_bytes());
+        let key = EncodingKey::from_secret(secret.as_bytes()).unwrap();
         let token = encode(
             &Header::default(),
             &json!({"exp": now + seconds_left - 30}),

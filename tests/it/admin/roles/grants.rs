@@ -68,7 +68,7 @@ async fn token_gets_all_matching_grants() {
         (json!({}), NO_ACCESS),
     ] {
         claims["exp"] = 4_000_000_000_u64.into();
-        let secret = EncodingKey::from_secret(SECRET.as_bytes());
+        let secret = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
         let token = encode(&Header::default(), &claims, &secret).unwrap();
         let actual = probe_statuses(&gateway, &format!("Bearer {token}")).await;
         assert_eq!(actual, expected, "{claims}");

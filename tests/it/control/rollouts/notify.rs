@@ -99,7 +99,8 @@ fn verified_event(request: &RecordedRequest) -> Value {
         header("webhook-id"),
         header("webhook-timestamp")
     );
-    let key = EncodingKey::from_secret(&BASE64.decode(&KEY.as_bytes()["whsec_".len()..]).unwrap());
+    let key = EncodingKey::from_secret(&BASE64.decode(&KEY.as_bytes()["whsec_".len()..]).unwrap())
+        .unwrap();
     // `jsonwebtoken` computes the HMAC-SHA256, but the header needs standard Base64.
     let mac = jsonwebtoken::crypto::sign(signed.as_bytes(), &key, Algorithm::HS256).unwrap();
     let mac = BASE64.encode(&BASE64URL_NOPAD.decode(mac.as_bytes()).unwrap());

@@ -244,7 +244,7 @@ impl Behaviour {
         let (algorithm, key) = if self.signs_with_secret {
             (
                 Algorithm::HS256,
-                EncodingKey::from_secret(SECRET.as_bytes()),
+                EncodingKey::from_secret(SECRET.as_bytes()).unwrap(),
             )
         } else {
             (
