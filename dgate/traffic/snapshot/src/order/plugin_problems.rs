@@ -106,6 +106,7 @@ pub(crate) fn find_plugin_problems(
                 .or_else(|| check_early_consumer_read(active_plugins, position)),
         );
         problems.extend(check_forgeable_placeholder(active_plugins, member));
+        problems.extend(check_public_accounts(active_plugins, member));
         let mut inputs = member
             .role
             .inputs
@@ -164,6 +165,26 @@ fn check_forgeable_placeholder(
         );
         Some(PluginProblem::new(member, pointer, &detail).defeating_protection(true))
     })
+}
+
+/// Detects a plugin that authenticates accounts that anyone can create, on a route that admits all
+/// of them.
+fn check_public_accounts(
+    active_plugins: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
+) -> Option<PluginProblem> {
+    let restricts_accounts = |other: &ChainMember<'_>| {
+        let rule = other.role.group_rule.as_ref();
+        other.role.always_rejects || rule.is_some_and(|rule| !rule.allow.is_empty())
+    };
+    if !member.declares(&Behavior::AdmitsPublicAccounts)
+        || active_plugins.iter().any(restricts_accounts)
+    {
+        return None;
+    }
+    let detail = "anyone can create an account at this provider and sign in: list the allowed addresses in `emails`, \
+                  add an `acl` with `allow`, or set `emails: [\"*\"]` to admit every account";
+    Some(PluginProblem::new(member, "", detail).defeating_protection(true))
 }
 
 /// Detects a module that must see rejections, such as `ip-ban`, but runs after authentication.
