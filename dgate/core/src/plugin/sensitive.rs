@@ -27,9 +27,8 @@ use std::fmt;
 /// assert!(!format!("{config:?}").contains("hush"));
 /// ```
 ///
-/// The field is marked `writeOnly` in the JSON Schema. If a write contains `<hidden>` but no value
-/// is stored, the gateway omits the field and warns. If omitting it would make the plugin more
-/// permissive, specify a safe fallback with `#[schemars(extend("x-if-missing" = ""))]`.
+/// The field is marked `writeOnly` in the JSON Schema, and is encrypted on disk. If a write
+/// contains `<hidden>` but no value is stored, the gateway rejects the write.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Sensitive<T>(T);
