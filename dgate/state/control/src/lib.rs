@@ -190,16 +190,18 @@ impl Control {
     ) -> Result<Applied, Rejection> {
         let is_owner_apply = entry.applying_owner().is_some();
         let dry_run = entry.options.dry_run;
-        let missing = self.fill_masks(&mut entry)?;
+        self.fill_masks(&mut entry)?;
+        let schemas_before = self.plugin_schemas();
         let credential_check = CredentialCheck::begin(&self.ledger, &mut entry)?;
         let mut schemas: Option<dgate_snapshot::PluginSchemas> = None;
-        let committed = self.commit_entry(entry, globals, &mut |snapshot: &Snapshot| {
+        let mut applied = self.commit_entry(entry, globals, &mut |snapshot: &Snapshot| {
             schemas.insert(self.plugin_schemas()).add(snapshot);
             inspect(snapshot);
-        });
-        let mut applied = committed.map_err(|rejection| missing.explain(rejection))?;
+        })?;
+        if !dry_run {
+            self.record_changed_marks(&applied, schemas_before);
+        }
         applied.mask_plugins(Box::new(schemas.unwrap_or_else(|| self.plugin_schemas())));
-        missing.warn(&mut applied, dry_run);
         if let Some(check) = credential_check {
             check.finish(&mut applied, dry_run);
         }
@@ -325,9 +327,11 @@ impl Control {
     /// Fails if routes defined in code conflict with each other, or the global plugins are invalid
     /// or incompatible with the stored state.
     pub fn open(compiler: Compiler, ledger: Arc<Ledger>) -> Result<Self, Rejection> {
+        ledger.seal_plugin_configs(compiler.registry().clone());
         let control = Self::open_inactive(compiler, ledger);
         control.serve_stored()?;
         control.migrate_handler_order();
+        control.record_stored_marks();
         Ok(control)
     }
 

@@ -14,6 +14,7 @@ use dgate_model::resource::masks::{fill, has_masks};
 use dgate_model::resource::{Document, Kind, PLUGIN_RECORDS, Spec, State, document_id_error};
 use dgate_snapshot::PluginSchemas;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::control::masks";
 
@@ -22,18 +23,18 @@ const KINDS_WITH_PLUGINS: [Kind; 3] = [Kind::Namespace, Kind::Service, Kind::Rou
 impl Control {
     /// Returns the schemas that determine which plugin fields are masked.
     pub fn plugin_schemas(&self) -> PluginSchemas {
-        let ledger = self.ledger.clone();
+        let ledger = Arc::downgrade(&self.ledger);
         let snapshot = self.snapshot.load_full();
         PluginSchemas::new(self.registry.clone(), &snapshot, move || {
-            read_marks(&ledger)
+            read_marks(&*ledger.upgrade()?)
         })
     }
 
     /// Replaces the masks in the resources of an entry.
-    fn fill_masks_interim(&self, entry: &mut Entry) -> Result<(), Rejection> {
+    pub(super) fn fill_masks(&self, entry: &mut Entry) -> Result<(), Rejection> {
         let mut specs = entry.change.ops.iter().filter_map(file_resource::put_spec);
-        // A backup contains the stored values themselves.
-        if !specs.any(has_masks) || entry.is_admins_restore() {
+        // Only a backup has an identity, and it contains the stored values themselves.
+        if !specs.any(has_masks) || entry.options.identity.is_some() {
             return Ok(());
         }
         // A lagging node could restore a value that has since been replaced.
@@ -165,26 +166,6 @@ fn read_marks(ledger: &Ledger) -> Option<BTreeSet<String>> {
         after = page.next;
         if after.is_none() {
             return Some(marks);
-        }
-    }
-}
-
-// INTERIM
-pub(super) struct Interim<'a>(&'a Control, PluginSchemas);
-impl Control {
-    pub(super) fn fill_masks(&self, entry: &mut Entry) -> Result<Interim<'_>, Rejection> {
-        self.ledger.seal_plugin_configs(self.registry.clone());
-        self.fill_masks_interim(entry)?;
-        Ok(Interim(self, self.plugin_schemas()))
-    }
-}
-impl Interim<'_> {
-    pub(super) fn explain(&self, rejection: Rejection) -> Rejection {
-        rejection
-    }
-    pub(super) fn warn(self, applied: &mut Applied, dry_run: bool) {
-        if !dry_run {
-            self.0.record_changed_marks(applied, self.1);
         }
     }
 }

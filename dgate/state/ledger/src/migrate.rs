@@ -10,7 +10,7 @@ use super::layout::FORMAT;
 use super::pages::Records;
 use super::record::Record;
 use super::revisions::ChangeRecord;
-use super::sources::Sources;
+use super::sources::{Sources, load_values};
 use super::{Ledger, LedgerError, layout, to_bytes};
 use dgate_core::Registry;
 use dgate_model::resource::Key;
@@ -76,13 +76,28 @@ impl Ledger {
         if !self.codec.set_registry(registry) || inner.meta.has_sealed_plugins {
             return;
         }
-        match self.convert_all(&|key, record, _| self.codec.seal_plugins(key, record)) {
+        match self.convert_all(&|key, record, sources| self.seal_stored(key, record, sources)) {
             // The next commit stores the flag.
             Ok(()) => inner.meta.has_sealed_plugins = true,
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, %error, "the encryption of stored plugin settings is incomplete, and continues at the next startup");
             }
         }
+    }
+
+    /// Seals the plugin configurations of a stored record, including its large settings, which are
+    /// stored separately. Returns whether the record has changed.
+    fn seal_stored(&self, key: &Key, record: &mut Record, sources: &mut Sources<'_>) -> bool {
+        let mut whole = record.clone();
+        if load_values(&self.store, &mut whole).is_err()
+            || !self.codec.seal_plugins(key, &mut whole)
+        {
+            return false;
+        }
+        sources.release_values(record);
+        sources.extract_embedded(&mut whole);
+        *record = whole;
+        true
     }
 
     fn convert_all(&self, convert: Convert<'_>) -> Result<(), LedgerError> {

@@ -148,7 +148,7 @@ impl Codec {
                 continue;
             }
             let pointer = format!("/plugins/{index}/config");
-            // An older record may store a large setting separately, which needs its place in `spec`.
+            // A large setting that is stored separately needs its place in `spec`.
             if record
                 .values
                 .keys()

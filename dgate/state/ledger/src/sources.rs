@@ -71,7 +71,17 @@ impl<'a> Sources<'a> {
     /// Decrements the reference counts for a record that will be deleted or replaced.
     pub(super) fn release(&mut self, record: &Record) {
         self.count_assets(record, -1);
-        for name in record.source.iter().chain(record.values.values()) {
+        self.release_names(record.source.iter());
+        self.release_values(record);
+    }
+
+    /// Like [`Self::release`], but only for the large values.
+    pub(super) fn release_values(&mut self, record: &Record) {
+        self.release_names(record.values.values());
+    }
+
+    fn release_names<'n>(&mut self, names: impl Iterator<Item = &'n String>) {
+        for name in names {
             self.changes
                 .entry(name.clone())
                 .or_default()

@@ -646,6 +646,7 @@ impl Builder {
         } = self.open_control(&config, ledger)?;
         if config.cluster.is_none() {
             control.migrate_handler_order();
+            control.record_stored_marks();
             control.submit_unsaved();
         }
         if let Some(ports) = stream_ports {
@@ -729,6 +730,7 @@ impl Builder {
             self.has_global_plugins,
             &self.upstream_layers,
         )?;
+        ledger.seal_plugin_configs(compiler.registry().clone());
         let control = Control::open_inactive(compiler, ledger);
         control.set_open_admin(self.open_admin);
         if self.allows_bypasses {

@@ -58,6 +58,8 @@ impl Ledger {
             listed_order_since,
             unconfirmed_time: None,
             former_file: None,
+            // The large settings in an older sender's history are sealed at the next startup.
+            has_sealed_plugins: false,
             ..inner.meta.clone()
         };
         let mut state = State::with_keys(self.keys(&meta)?);

@@ -278,7 +278,7 @@ fn plugin_configurations_of_an_earlier_release_get_sealed() {
         records.any(|bytes| String::from_utf8_lossy(&bytes).contains("hush"))
     };
     let old = open_sealed(Arc::new(MemoryStore::new()));
-    for token in ["hush-1", "hush-2"] {
+    for token in ["hush-1", &"hush-large".repeat(500), "hush-2"] {
         let fields =
             json!({"name": "n", "plugins": [{"name": "module/m", "config": {"token": token}}]});
         apply(&old, ChangeSet::put(spec(Kind::Namespace, &fields)));
@@ -290,6 +290,7 @@ fn plugin_configurations_of_an_earlier_release_get_sealed() {
     follower.seal_plugin_configs(Arc::default());
     let mut lines = snapshot(&old).into_iter().map(Ok);
     follower.replace(&mut lines, b"{}".to_vec()).unwrap();
+    follower.seal_plugin_configs(Arc::default());
     old.seal_plugin_configs(Arc::default());
     for ledger in [&old, &follower] {
         assert!(!has_plaintext(ledger));
