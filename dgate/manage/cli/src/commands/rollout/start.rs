@@ -141,13 +141,14 @@ fn read_rollout(
     operation: &str,
     merged: &MergedBundle,
 ) -> Result<Value, Failure> {
-    let rollout = response.json().map_err(|problem| {
+    let mut rollout = response.json().map_err(|problem| {
         let hint = match problem.status {
             StatusCode::CONFLICT => "nothing was started; `dgate rollout list` shows the rollouts",
             _ => "nothing was started; `dgate diff -f FILE` shows what a file would change",
         };
         problem.into_failure(operation, hint, |error| format_error(merged, error))
     })?;
+    merged.mask_response(&mut rollout);
     warn(&rollout);
     Ok(rollout)
 }
