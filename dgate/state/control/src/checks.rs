@@ -35,7 +35,8 @@ impl Control {
             check_local_paths(planned, &writer.compiled, snapshot)?;
             check_module_plugins(writer, planned, &current, snapshot)?;
         }
-        super::exposure::check(writer, planned, &current, &outcome)?;
+        super::exposure::check(writer, planned, &current, &outcome)
+            .map_err(|problems| located_rejection(planned, problems))?;
         Ok(outcome)
     }
 

@@ -6,10 +6,9 @@
 //! rejected. A controller only gets the warning, because it must serve what its source declares,
 //! and one team's route must not block the changes of the others.
 
-use super::checks::located_rejection;
 use super::writer::{CompileOutcome, Writer};
 use super::{Control, log};
-use dgate_ledger::{PlannedChange, Rejection};
+use dgate_ledger::PlannedChange;
 use dgate_model::input::DiagnosticKind;
 use dgate_model::problem::{AccessFinding, CompileReason, Problem, Warning};
 use dgate_model::resource::{Key, Kind, State};
@@ -27,13 +26,13 @@ impl Control {
     }
 }
 
-/// Like [`warn`], but rejects new input that creates an authentication bypass.
+/// Like [`warn`], but fails with the authentication bypasses that new input creates.
 pub(super) fn check(
     writer: &Writer,
     planned: &mut PlannedChange,
     current: &State,
     outcome: &CompileOutcome,
-) -> Result<(), Rejection> {
+) -> Result<(), Vec<Problem>> {
     let CompileOutcome::Compiled(snapshot, compiler) = outcome else {
         return Ok(());
     };
@@ -57,8 +56,7 @@ pub(super) fn check(
     if bypasses.is_empty() {
         return Ok(());
     }
-    let problems = bypasses.iter().map(bypass_problem).collect();
-    Err(located_rejection(planned, problems))
+    Err(bypasses.iter().map(bypass_problem).collect())
 }
 
 /// The error is located at the protected route if the input lacks the public one.

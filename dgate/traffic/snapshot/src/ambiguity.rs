@@ -19,7 +19,6 @@
 //! access check that the selected route lacks. A namespace without access checks skips it.
 
 use super::CompiledRoute;
-use super::order::Checks;
 use super::router::Match;
 use super::table::{Lookup, Table};
 use dgate_core::{Error, ErrorKind};
@@ -190,49 +189,6 @@ pub(super) fn check(
     Ok(dots)
 }
 
-/// Counts a namespace's routes with access checks, to decide which paths need [`check_letter_case`].
-#[derive(Clone, Copy, Default)]
-pub(super) struct CheckedRoutes {
-    all: isize,
-    /// The routes that a lowercase path may miss because of its case.
-    with_uppercase: isize,
-}
-
-impl CheckedRoutes {
-    pub(super) fn new<'r>(routes: impl Iterator<Item = &'r CompiledRoute>) -> Self {
-        let mut counts = Self::default();
-        for route in routes {
-            counts.update(None, Some(route));
-        }
-        counts
-    }
-
-    /// Replaces a version of a route.
-    pub(super) fn update(&mut self, old: Option<&CompiledRoute>, new: Option<&CompiledRoute>) {
-        for (route, change) in [(old, -1), (new, 1)] {
-            let Some(route) =
-                route.filter(|route| route.has_check_missing_from(&Checks::default()))
-            else {
-                continue;
-            };
-            self.all += change;
-            if route
-                .info
-                .paths
-                .iter()
-                .any(|text| path::may_have_uppercase(text))
-            {
-                self.with_uppercase += change;
-            }
-        }
-    }
-
-    #[inline]
-    pub(super) fn is_empty(self) -> bool {
-        self.all == 0
-    }
-}
-
 /// Checks each interpretation of a path against the routes that it misses only by letter case.
 ///
 /// # Errors
@@ -245,7 +201,7 @@ pub(super) fn check_letter_case<'t>(
     lookup: &Lookup<'_>,
     selected: &Match<'t, '_, Arc<CompiledRoute>>,
 ) -> Result<(), Error> {
-    if table.checked_routes.with_uppercase == 0 && !path::may_have_uppercase(raw_path) {
+    if !table.checked_routes.may_differ_in_case_from(raw_path) {
         return Ok(());
     }
     let route = table.redirect_target(selected.value());
@@ -292,16 +248,6 @@ impl Table {
 }
 
 impl CompiledRoute {
-    /// The checks of a route that does not compile are unknown.
-    fn has_check_missing_from(&self, other: &Checks) -> bool {
-        let has_service = self.info.service.is_some();
-        self.is_unavailable
-            || self
-                .order
-                .checks()
-                .has_check_missing_from(other, has_service)
-    }
-
     /// Returns whether this route has an access check that `other` lacks.
     fn is_stricter_than(&self, other: &Self) -> bool {
         // The variables of a module may name the role that it requires.
@@ -309,7 +255,7 @@ impl CompiledRoute {
             let variables = self.spec().map(|spec| &spec.module_env);
             variables.is_some_and(|variables| !variables.is_empty())
                 && variables != other.spec().map(|spec| &spec.module_env)
-                && self.has_check_missing_from(&Checks::default())
+                && self.has_access_check()
         };
         self.has_check_missing_from(other.order.checks()) || has_other_variables()
     }

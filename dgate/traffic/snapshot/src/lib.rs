@@ -51,6 +51,7 @@
 mod access;
 mod ambiguity;
 pub mod certificates;
+mod checked_routes;
 mod choice;
 mod compile;
 mod consumers;

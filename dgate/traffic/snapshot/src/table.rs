@@ -1,6 +1,6 @@
 //! A namespace's routing table, including the special rules for CORS preflights.
 
-use super::ambiguity::CheckedRoutes;
+use super::checked_routes::CheckedRoutes;
 use super::consumers::ConsumerVersion;
 use super::route_index::RouteIndex;
 use super::router::{Conditions, HostRouter, Match, Methods};

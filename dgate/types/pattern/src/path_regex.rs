@@ -5,7 +5,6 @@
 //! cannot bypass `~^/admin/.*$`.
 
 use std::borrow::Cow;
-use std::sync::OnceLock;
 
 use regex::bytes::{Regex, RegexBuilder, RegexSet, RegexSetBuilder};
 
@@ -19,9 +18,9 @@ pub struct PathRegex {
     /// The indexes of the capture groups that are parameters. If this is empty, the whole input is
     /// the parameter.
     groups: Vec<usize>,
-    may_have_uppercase: bool,
-    /// Compiled on first use, because only routes with access checks need it.
-    ignoring_case: OnceLock<Option<Box<Regex>>>,
+    /// The regex with the flag `i`. `None` if it has no uppercase letter, because it then ignores
+    /// case when the input is lowercase.
+    ignoring_case: Option<Box<Regex>>,
 }
 
 impl PartialEq for PathRegex {
@@ -34,11 +33,15 @@ impl Eq for PathRegex {}
 
 impl PathRegex {
     fn new(regex: Regex, groups: Vec<usize>) -> Self {
+        let source = regex.as_str();
+        let mut ignoring_case = None;
+        if may_have_uppercase(source) || source.contains("\\x") {
+            ignoring_case = compile(&format!("(?i){source}"), 0).ok().map(Box::new);
+        }
         Self {
-            may_have_uppercase: may_have_uppercase(regex.as_str()),
             regex,
             groups,
-            ignoring_case: OnceLock::new(),
+            ignoring_case,
         }
     }
 
@@ -85,12 +88,16 @@ impl PathRegex {
 
     /// Compiles several regexes into one automaton. Returns `None` if it would be too large.
     pub fn set<'r>(all: impl Iterator<Item = &'r Self>) -> Option<RegexSet> {
-        let mut builder = RegexSetBuilder::new(all.map(Self::as_str));
-        builder
-            .unicode(false)
-            .dot_matches_new_line(true)
-            .build()
-            .ok()
+        compile_set(all.map(Self::as_str))
+    }
+
+    /// Like [`Self::set`], for lowercase input whose original case must not matter.
+    pub fn set_ignoring_case<'r>(all: impl Iterator<Item = &'r Self>) -> Option<RegexSet> {
+        compile_set(all.map(|regex| regex.for_lowercase().as_str()))
+    }
+
+    fn for_lowercase(&self) -> &Regex {
+        self.ignoring_case.as_deref().unwrap_or(&self.regex)
     }
 
     pub fn as_str(&self) -> &str {
@@ -112,21 +119,13 @@ impl PathRegex {
 
     /// Returns `false` if matching a lowercase path is the same as ignoring case.
     pub fn may_have_uppercase(&self) -> bool {
-        self.may_have_uppercase
+        self.ignoring_case.is_some()
     }
 
-    /// Like [`Self::is_match`], but ignores the case of ASCII letters.
-    pub fn is_match_ignoring_case(&self, subject: &RegexInput<'_>) -> bool {
-        if self.is_match(subject) {
-            return true;
-        }
-        let regex = self.ignoring_case.get_or_init(|| {
-            let source = format!("(?i){}", self.as_str());
-            compile(&source, 0).ok().map(Box::new)
-        });
-        regex
-            .as_ref()
-            .is_some_and(|regex| regex.is_match(&subject.bytes))
+    /// Like [`Self::is_match`], but ignores the case of ASCII letters in the regex. The input must be
+    /// [lowercase](RegexInput::lowercase).
+    pub fn is_match_ignoring_case(&self, lowercase: &[u8]) -> bool {
+        self.for_lowercase().is_match(lowercase)
     }
 
     /// Returns the parameter values, still percent-encoded. A group that did not participate in the
@@ -177,6 +176,11 @@ impl<'p> RegexInput<'p> {
         subject.bytes = bytes.into();
         subject
     }
+
+    /// Decodes a path, and converts its ASCII letters to lowercase.
+    pub fn lowercase(path: &'p str) -> Vec<u8> {
+        Self::new(path).bytes.to_ascii_lowercase()
+    }
 }
 
 fn decoded_at(text: &str, at: usize) -> Option<u8> {
@@ -210,6 +214,14 @@ pub(super) fn source(text: &str, column: usize) -> Result<String, PatternError> 
 fn ends_in_open_escape(source: &str) -> bool {
     let backslashes = source.bytes().rev().take_while(|byte| *byte == b'\\');
     backslashes.count() % 2 == 1
+}
+
+fn compile_set<'s>(sources: impl Iterator<Item = &'s str>) -> Option<RegexSet> {
+    RegexSetBuilder::new(sources)
+        .unicode(false)
+        .dot_matches_new_line(true)
+        .build()
+        .ok()
 }
 
 fn compile(text: &str, column: usize) -> Result<Regex, PatternError> {

@@ -327,21 +327,33 @@ fn find_rewritten_prefixes(route: &RouteVersion<'_>, findings: &mut Findings) {
 fn requests_for_prefix(route: &RouteVersion<'_>, prefix: &str) -> Vec<String> {
     let template = route.spec.upstream_path.as_ref();
     let is_constant = template.is_some_and(|template| !template.contains('{'));
+    let below = PathSamples::new(&format!("{prefix}/**"));
     let mut requests = Vec::new();
-    for prefix in [prefix.to_owned(), prefix.to_ascii_lowercase()] {
-        let mut literals = route.paths().iter().map(Pattern::literal_prefix);
+    for path in route.samples() {
+        let literal = path.region.literal_prefix().trim_end_matches('/');
         // A fallback to one page, such as `/index.html`, serves nothing from below the prefix.
-        if is_constant && !literals.any(|literal| literal == prefix) {
+        if is_constant && literal != prefix {
             continue;
         }
-        requests.extend(["", "/x", ".json"].map(|suffix| format!("{prefix}{suffix}")));
+        let suffixes: &[&str] = if !literal.is_empty() {
+            &["", "/x", ".json"]
+        } else if !path.has_regex && path.pattern.segments.is_empty() {
+            &["", "/x"]
+        } else {
+            // In `/{tenant}/**`, `/admin` names a tenant and not the protected area.
+            continue;
+        };
+        for prefix in [prefix.to_owned(), prefix.to_ascii_lowercase()] {
+            requests.extend(suffixes.iter().map(|suffix| format!("{prefix}{suffix}")));
+        }
         if route.spec.strip_path
-            && let Some(below) = PathSamples::new(&format!("{prefix}/**"))
+            && let Some(below) = &below
         {
-            let paths = route.samples().iter();
-            requests.extend(paths.flat_map(|samples| samples.common_paths(&below)));
+            requests.extend(path.common_paths(below));
         }
     }
+    requests.sort_unstable();
+    requests.dedup();
     requests
 }
 

@@ -426,9 +426,13 @@ impl<'a> RouteVersion<'a> {
 
     fn methods(&self) -> Vec<Method> {
         let methods = self.spec.methods.iter();
-        methods
+        let mut methods: Vec<_> = methods
             .filter_map(|text| resource::method(text).ok())
-            .collect()
+            .collect();
+        if methods.contains(&Method::GET) && !self.spec.exact_methods {
+            methods.push(Method::HEAD);
+        }
+        methods
     }
 
     /// Returns sample hosts, ports, methods and conditions that match both routes. This route's

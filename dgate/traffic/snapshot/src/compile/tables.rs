@@ -1,7 +1,7 @@
 //! Builds each namespace's routing table, incrementally where possible.
 
 use super::super::Table;
-use super::super::ambiguity::CheckedRoutes;
+use super::super::checked_routes::CheckedRoutes;
 use super::super::order::PluginOrder;
 use super::super::router::HostRouter;
 use super::plugin_paths::PluginPaths;

@@ -50,19 +50,19 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
             let wins_ties = route.is_fixed || Some(route.priority) == earlier_priority;
             (route.priority, wins_ties)
         });
-        let subject = RegexInput::new(path);
-        let lowercase = subject.bytes.to_ascii_lowercase();
-        let matches = trie.set.as_ref().map(|set| set.matches(&lowercase));
+        let lowercase = RegexInput::lowercase(path);
+        let set = trie.set_ignoring_case.as_ref();
+        let matches = set.map(|set| set.matches(&lowercase));
         for (at, route) in trie.regex_routes.iter().enumerate() {
             if to_beat > Some((route.priority, false)) {
                 return;
             }
-            let Some(regex) = &route.regex else { continue };
-            let may_match =
-                regex.may_have_uppercase() || matches.as_ref().is_none_or(|all| all.matched(at));
-            if self.is_selected(route)
-                || may_match && (self.predicate)(route) && regex.is_match_ignoring_case(&subject)
-            {
+            let is_match = match (&matches, &route.regex) {
+                (Some(matches), _) => matches.matched(at),
+                (None, Some(regex)) => regex.is_match_ignoring_case(&lowercase),
+                (None, None) => false,
+            };
+            if self.is_selected(route) || is_match && (self.predicate)(route) {
                 self.found = Some(route);
                 return;
             }
@@ -118,8 +118,9 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
                 let regex = route.regex.as_ref();
                 (route.rest != Some(Rest::Named) || !tail.is_empty())
                     && (self.predicate)(route)
-                    && regex
-                        .is_none_or(|regex| regex.is_match_ignoring_case(&RegexInput::new(tail)))
+                    && regex.is_none_or(|regex| {
+                        regex.is_match_ignoring_case(&RegexInput::lowercase(tail))
+                    })
             };
             if self.is_selected(route) || matches() {
                 self.found = Some(route);

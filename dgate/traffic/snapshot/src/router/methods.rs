@@ -18,8 +18,8 @@ const STANDARD: [Method; 9] = [
 /// A set of HTTP methods, or a wildcard that matches all methods. Standard methods are stored as
 /// bits and extension methods in a list.
 ///
-/// `GET` does not include `HEAD`. A set contains exactly the configured methods, and only
-/// [`Methods::all`] contains unknown ones.
+/// A set contains exactly the configured methods, and only [`Methods::all`] contains unknown ones.
+/// The `HEAD` that `GET` implies is kept apart, so that it causes no conflict with a route for `HEAD`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Methods {
     all: bool,

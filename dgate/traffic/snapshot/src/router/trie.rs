@@ -25,6 +25,8 @@ pub(super) struct Trie<T> {
     pub(super) regex_routes: Routes<T>,
     /// The combined regexes of `regex_routes`, if there are several.
     pub(super) set: Option<Arc<RegexSet>>,
+    /// Like `set`, but for a lowercase path whose original case must not matter.
+    pub(super) set_ignoring_case: Option<Arc<RegexSet>>,
 }
 
 /// Routes sorted by precedence.
@@ -133,6 +135,7 @@ impl<T> Default for Trie<T> {
             root: Node::new(""),
             regex_routes: Box::default(),
             set: None,
+            set_ignoring_case: None,
         }
     }
 }
@@ -168,6 +171,10 @@ impl<T: Clone> Trie<T> {
             } else {
                 None
             };
+            next.set_ignoring_case = next.set.clone();
+            if next.set.is_some() && regexes().any(PathRegex::may_have_uppercase) {
+                next.set_ignoring_case = PathRegex::set_ignoring_case(regexes()).map(Arc::new);
+            }
         }
         (next, conflicts)
     }

@@ -89,7 +89,7 @@ impl MixedSegment {
     /// Returns whether a segment matches if letter case is ignored.
     pub fn is_match_ignoring_case(&self, segment: &str) -> bool {
         if let Some(regex) = &self.regex {
-            return regex.is_match_ignoring_case(&RegexInput::new(segment));
+            return regex.is_match_ignoring_case(&RegexInput::lowercase(segment));
         }
         let literals = self.literals.iter();
         let folded = Self {
