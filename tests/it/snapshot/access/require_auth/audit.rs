@@ -214,6 +214,14 @@ async fn prefix_as_the_client_sends_it_is_a_bypass() {
     let fixture = AccessFixture::new();
     let fallback = public_route("public", "/**", json!({"upstream_path": "/index.html"}));
     let one_page = public_route("public", "/shop/admin", json!({"upstream_path": "/admin"}));
+    let to_rest = json!({"upstream_path": "/{rest}"});
+    let regex = public_route("public", "~^/shop/(?<rest>.*)", to_rest.clone());
+    let tenants = public_route("public", "/{tenant}/{*rest}", to_rest);
+    let nested = public_route(
+        "public",
+        "/**",
+        json!({"upstream_path": "/v2{request.path}"}),
+    );
 
     // A prefix applies to the forwarded path, so `/shop/admin` is a mistake for `/admin`.
     for (route, prefixes, is_bypass) in [
@@ -226,6 +234,9 @@ async fn prefix_as_the_client_sends_it_is_a_bypass() {
         (rewriting_route(), json!(["/shop/admin"]), true),
         (one_page, json!(["/shop/admin"]), true),
         (fallback, json!(["/admin"]), false),
+        (regex, json!(["/shop/admin"]), true),
+        (tenants, json!(["/admin"]), false),
+        (nested, json!(["/admin"]), true),
     ] {
         fixture.reset().await;
         let bundle = fixture.with_require_auth(prefixes, json!([route]));
