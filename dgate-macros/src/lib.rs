@@ -41,7 +41,7 @@ fn expand(arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
     let trait_name = block
         .trait_
         .as_ref()
-        .and_then(|(_, path, _)| path.segments.last());
+        .and_then(|(path, _)| path.segments.last());
     if trait_name.is_none_or(|last| last.ident != "Plugin") {
         return Err(Error::new_spanned(&block.self_ty, MISPLACED));
     }
@@ -190,7 +190,7 @@ impl Errors {
         }
         match hook.inputs.first() {
             Some(FnArg::Receiver(this))
-                if this.mutability.is_some() || this.reference.is_none() =>
+                if !matches!(this.kind, syn::ReceiverKind::Reference(_, _, None)) =>
             {
                 self.add(this, "a hook takes `&self`, because requests run concurrently: keep mutable state in atomics or behind a lock");
             }

@@ -476,8 +476,8 @@ pub fn binary() -> &'static Path {
             return given.into();
         }
         let test = std::env::current_exe().expect("this test is a file");
-        // target/<profile>/deps/it-<hash>
-        let profile = test.parent().and_then(Path::parent).expect("it is in deps");
+        // target/<profile>/build/<package>/<hash>/out/<test>
+        let profile = test.ancestors().nth(5).expect("cargo has built this test");
         let binary = profile.join("dgate");
         let stamp = profile.join(".dgate-for-tests");
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");

@@ -19,23 +19,32 @@ fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
         .collect()
 }
 
+/// Cargo's output folders, `target/<profile>/build/<package>/<hash>/out`.
+fn output_folders() -> Vec<PathBuf> {
+    let children = |folder: PathBuf| fs::read_dir(folder).unwrap().map(|e| e.unwrap().path());
+    let test_binary = std::env::current_exe().unwrap();
+    let build = test_binary.ancestors().nth(4).unwrap();
+    let units = children(build.to_owned()).flat_map(children);
+    let folders = units.map(|unit| unit.join("out"));
+    folders.filter(|folder| folder.is_dir()).collect()
+}
+
 /// Finds the newest build of `dgate-core`. Cargo keeps one for each set of features, and the newest
 /// is at least as recent as the one linked into this test.
-fn newest_core_rlib(deps_dir: &Path) -> PathBuf {
-    let mut builds = files(deps_dir, "rlib");
-    builds.retain(|path| {
+fn newest_core_rlib(outputs: &[PathBuf]) -> PathBuf {
+    let libraries = outputs.iter().flat_map(|folder| files(folder, "rlib"));
+    let builds = libraries.filter(|path| {
         let name = path.file_name().unwrap().to_string_lossy();
         name.starts_with("libdgate_core-")
     });
-    let newest = builds
-        .into_iter()
-        .max_by_key(|path| path.metadata().unwrap().modified().unwrap());
-    newest.expect("dgate-core is beside the test")
+    let newest = builds.max_by_key(|path| path.metadata().unwrap().modified().unwrap());
+    newest.expect("cargo has built dgate-core")
 }
 
 /// Returns rustc's diagnostics for a program, without the final error count. rustc runs in
 /// `folder`.
-fn compile_errors(folder: &Path, program: &Path, core: &Path, deps_dir: &Path) -> String {
+fn compile_errors(folder: &Path, program: &Path, outputs: &[PathBuf]) -> String {
+    let core = newest_core_rlib(outputs);
     let scratch = tempfile::tempdir().unwrap();
     let output = Command::new("rustc")
         .current_dir(folder)
@@ -44,7 +53,11 @@ fn compile_errors(folder: &Path, program: &Path, core: &Path, deps_dir: &Path) -
         .args(["--edition=2024", "--emit=llvm-ir", "--allow=dead_code"])
         .arg(format!("--out-dir={}", scratch.path().display()))
         .arg(format!("--extern=dgate_core={}", core.display()))
-        .arg(format!("-Ldependency={}", deps_dir.display()))
+        .args(
+            outputs
+                .iter()
+                .map(|folder| format!("-Ldependency={}", folder.display())),
+        )
         .output()
         .unwrap();
     let text = String::from_utf8(output.stderr).unwrap();
@@ -56,14 +69,12 @@ fn compile_errors(folder: &Path, program: &Path, core: &Path, deps_dir: &Path) -
 
 #[test]
 fn plugin_macro_errors_match_golden_files() {
-    let test_binary = std::env::current_exe().unwrap();
-    let deps_dir = test_binary.parent().unwrap();
-    let core = newest_core_rlib(deps_dir);
+    let outputs = output_folders();
     let programs = files(&Path::new(PACKAGE_DIR).join("golden/plugin-errors"), "rs");
     assert!(!programs.is_empty());
 
     for program in programs {
-        let errors = compile_errors(Path::new(PACKAGE_DIR), &program, &core, deps_dir);
+        let errors = compile_errors(Path::new(PACKAGE_DIR), &program, &outputs);
         let golden = program.with_extension("stderr");
         if std::env::var_os("DGATE_BLESS").is_some() {
             fs::write(&golden, &errors).unwrap();
@@ -80,9 +91,7 @@ fn plugin_macro_errors_match_golden_files() {
 /// because it contains line numbers of `dgate-core`.
 #[test]
 fn gives_hints_for_common_mistakes() {
-    let test_binary = std::env::current_exe().unwrap();
-    let deps_dir = test_binary.parent().unwrap();
-    let core = newest_core_rlib(deps_dir);
+    let outputs = output_folders();
     let programs = files(&Path::new(PACKAGE_DIR).join("golden/compiler-hints"), "rs");
     assert!(!programs.is_empty());
     // Some hints are in the source of `dgate-core`, whose paths are relative to the workspace.
@@ -92,7 +101,7 @@ fn gives_hints_for_common_mistakes() {
         let source = fs::read_to_string(&program).unwrap();
         let first_line = source.lines().next().unwrap();
         let hint = first_line.strip_prefix("//! Hint: ").unwrap();
-        let errors = compile_errors(workspace, &program, &core, deps_dir);
+        let errors = compile_errors(workspace, &program, &outputs);
         assert!(errors.contains(hint), "no `{hint}` in:\n{errors}");
     }
 }
