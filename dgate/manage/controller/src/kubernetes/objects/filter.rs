@@ -26,6 +26,10 @@ pub(crate) struct Filter {
     pub(crate) plugins: Vec<Value>,
     pub(crate) modules: Vec<FilterModule>,
     pub(crate) consumers: Vec<FilterConsumer>,
+    /// Whether the spec has `consumers`. An empty list counts, so that removing the last consumer
+    /// does not admit others.
+    #[serde(skip)]
+    pub(crate) lists_consumers: bool,
     /// Whether the Filter's authentication plugins reject all other consumers. Defaults to `true`
     /// for a Gateway's Filter that has such plugins and lists `consumers`.
     pub(crate) only_own_consumers: Option<bool>,
@@ -45,9 +49,8 @@ impl Filter {
             parse_error: Some(error.to_string()),
             ..Self::default()
         });
-        // An empty list counts too, so that removing the last consumer does not admit others.
-        if spec["consumers"].is_array() && filter.targets_listeners() && filter.looks_up_consumers()
-        {
+        filter.lists_consumers = spec["consumers"].is_array();
+        if filter.lists_consumers && filter.targets_listeners() && filter.looks_up_consumers() {
             filter.only_own_consumers.get_or_insert(true);
         }
         filter

@@ -141,6 +141,7 @@ async fn a_team_cannot_issue_keys_if_the_gateways_owner_manages_consumers() {
         ("plugins: [key-auth]", "", "blog/posts"),
         ("plugins: [key-auth], consumers: []", "", "401"),
         ("plugins: [key-auth]", "consumers: [{name: acme}]", "401"),
+        ("plugins: [key-auth]", "consumers: []", "401"),
         (format!("plugins: [key-auth, {acl}]").as_str(), "", "401"),
         (
             "plugins: [key-auth]",

@@ -142,3 +142,40 @@ async fn conditions_of_other_controllers_stay_in_their_place() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_listeners_redirect_replaces_the_guards_of_its_routes() {
+    let mut fixture = Fixture::new().await;
+    fixture.attach("a", "name: edge");
+    let redirect = "{name: redirect, config: {location: 'https://example.com/', status: 308}}";
+    let route = "{kind: HTTPRoute, name: a}";
+    fixture.put(
+        "Filter keys",
+        &format!("{{targetRefs: [{route}], plugins: [key-auth]}}"),
+    );
+    put_filter(&mut fixture, GATEWAY, redirect);
+    fixture.expect(&[("/a", "308")]).await;
+
+    put_filter(&mut fixture, GATEWAY, &format!("{redirect}, key-auth"));
+    fixture.expect(&[("/a", "500")]).await;
+    fixture.assert_warning("Filter mine", "it never runs");
+
+    fixture.delete("Filter mine");
+    fixture.expect(&[("/a", "401")]).await;
+}
+
+#[tokio::test]
+async fn another_filter_can_measure_the_usage_for_a_budget() {
+    let mut fixture = Fixture::new().await;
+    fixture.attach("a", "name: edge");
+    let budget = "{name: rate-limit, config: {count: tokens, limit: 1000, window: 1h}}";
+    put_filter(&mut fixture, GATEWAY, budget);
+    fixture.expect(&[("/a", "500")]).await;
+
+    fixture.put(
+        "Filter usage",
+        "{targetRefs: [{kind: HTTPRoute, name: a}], plugins: [token-usage]}",
+    );
+    fixture.expect(&[("/a", "a")]).await;
+    assert_eq!(fixture.conditions("Filter mine", ""), "Accepted Programmed");
+}

@@ -27,6 +27,9 @@ pub(super) struct RouteHandler {
     /// The Filters in other namespaces that target the route's listeners, and declare consumers or
     /// check groups. Their consumers are valid on the route.
     pub(super) listener_filters: Vec<ObjectKey>,
+    /// Whether a listener's Filter responds to every request, as with a redirect to HTTPS. Later
+    /// guards are omitted, because the gateway rejects a guard that never runs.
+    pub(super) has_listener_responder: bool,
     /// The consumers of Filters that plugins refer to by name.
     pub(super) named_consumers: Vec<ResourceKey>,
 }
@@ -53,11 +56,6 @@ impl RouteHandler {
 
     /// Whether a plugin or module may block requests from reaching the backend.
     pub(super) fn may_restrict(&self) -> bool {
-        let is_harmless = |entry: &Value| {
-            NON_RESTRICTING_PLUGINS
-                .iter()
-                .any(|name| entry["name"] == *name)
-        };
         !self.plugins.iter().all(is_harmless)
     }
 
@@ -98,7 +96,9 @@ impl RouteHandler {
     /// Adds a plugin without escaping. All secret references in it must come from
     /// [`Self::add_secret`].
     pub(super) fn add_plugin_with_secrets(&mut self, entry: Value) {
-        self.plugins.push(entry);
+        if !self.has_listener_responder || is_harmless(&entry) {
+            self.plugins.push(entry);
+        }
     }
 
     /// Copies a value from a Kubernetes Secret into a gateway secret. `entry` distinguishes values
@@ -122,7 +122,7 @@ impl RouteHandler {
 
     /// Adds a module, and lists it as the next plugin.
     pub(super) fn add_module(&mut self, module: Arc<Resource>) {
-        self.plugins.push(module_plugin(&module.key).into());
+        self.add_plugin_with_secrets(module_plugin(&module.key).into());
         self.resources.push(module);
     }
 
@@ -154,6 +154,11 @@ impl RouteHandler {
             route["plugins"] = json!(plugins);
         }
     }
+}
+
+fn is_harmless(entry: &Value) -> bool {
+    let mut names = NON_RESTRICTING_PLUGINS.iter();
+    names.any(|name| is_plugin(entry, name))
 }
 
 fn is_plugin(entry: &Value, name: &str) -> bool {

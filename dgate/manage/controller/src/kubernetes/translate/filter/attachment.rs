@@ -18,6 +18,9 @@ use serde_json::{Map, Value, json};
 
 const MAX_INFLIGHT: &str = "max_inflight";
 
+/// The plugins that respond to every request.
+const RESPONDERS: [&str; 2] = ["mock", "redirect"];
+
 /// Adds policies to a route. Fails if an invalid one may restrict access, and skips the other
 /// invalid ones with a warning.
 pub(in crate::kubernetes::translate) fn attach(
@@ -37,6 +40,8 @@ pub(in crate::kubernetes::translate) fn attach(
         match result.map_err(|cause| hide_foreign_cause(builder.key, policy, cause)) {
             Ok(()) => {
                 *handler = extended;
+                handler.has_listener_responder |= policy.target_kind.has_listeners()
+                    && RESPONDERS.iter().any(|name| filter.has_plugin(name));
                 attached.push((policy, filter, handler.take_plugin("cors")));
             }
             Err(cause) if may_restrict(filter) => return Err(cause),
@@ -72,7 +77,7 @@ fn add_listener_filters(
             && policy.filter.namespace != builder.key.namespace
             && !handler.listener_filters.contains(&policy.filter)
             && let Some(Spec::Filter(filter)) = builder.view.spec(&policy.filter)
-            && (!filter.consumers.is_empty() || filter.has_plugin("acl"))
+            && (filter.lists_consumers || filter.has_plugin("acl"))
         {
             // A frozen route must not keep accepting the consumers of a Filter that has left it.
             builder.view.record_parent_version(&policy.filter);

@@ -60,6 +60,11 @@ fn route(
 ) -> Result<Vec<Arc<Resource>>, String> {
     let mut handler = RouteHandler::default();
     hooks::add(view, key, filter, Usage::Probe, &mut handler)?;
+    // Another Filter may measure the usage for a budget, which is checked on each real route.
+    if filter.has_plugin("rate-limit") && !filter.has_plugin("token-usage") {
+        let prices = json!({"*": {"input": 1, "output": 1}});
+        handler.add_plugin("token-usage", json!({"prices": prices}));
+    }
     let service = service(key, "route probe", json!({}));
     let route_key = ResourceKey::new(Kind::Route, key.readable(), &json!("probe"));
     // A host of its own prevents conflicts with other routes.
