@@ -133,10 +133,10 @@ impl Import {
         let file = base.with_file_name("<output>");
         let mut text = output.to_yaml();
         let mut check_result = check(&file, text.as_bytes());
-        if let Ok(CheckedOutput { bypasses, .. }) = &check_result
-            && !bypasses.is_empty()
+        // One audit reports a limited number of bypasses.
+        while let Ok(CheckedOutput { bypasses, .. }) = &check_result
+            && output.allow_bypasses(bypasses, &mut notes)
         {
-            output.allow_bypasses(bypasses, &mut notes);
             text = output.to_yaml();
             check_result = check(&file, text.as_bytes());
         }

@@ -23,36 +23,27 @@ impl Output {
     }
 
     /// Adds an `opens:` tag and a note for each bypass. The source routes these requests in the same
-    /// way, and the gateway would reject the output without the tags.
+    /// way, and the gateway would reject the output without the tags. Returns whether a tag is new.
     pub(super) fn allow_bypasses(
         &mut self,
         bypasses: &[AccessFinding],
         notes: &mut TranslationWarnings,
-    ) {
-        let mut tags = BTreeMap::<&Key, Vec<Value>>::new();
+    ) -> bool {
+        let mut by_key = BTreeMap::<&Key, Vec<_>>::new();
         for bypass in bypasses {
-            let tag = format!("opens:{}", bypass.around);
-            let text = format!(
-                "unauthenticated clients bypass `{}` with `{}`, as in the source, so it has the tag `{tag}`: \
-                 if that is not intended, remove the tag, and `dgate check` shows the fix",
-                bypass.around,
-                bypass.url.as_deref().unwrap_or_default()
-            );
-            notes.access(&bypass.warning.key.to_string(), &text);
-            tags.entry(&bypass.warning.key)
-                .or_default()
-                .push(json!(tag));
+            by_key.entry(&bypass.warning.key).or_default().push(bypass);
         }
+        let mut has_changed = false;
         for kind in [Kind::Route, Kind::Stream] {
             for fields in self.resources_mut(kind) {
                 let namespace = fields["namespace"].as_str().unwrap_or("default");
-                let name = fields["name"].as_str().unwrap_or_default();
-                if let Some(added) = tags.remove(&Key::new(kind, namespace, name)) {
-                    let existing = fields["tags"].as_array().cloned().unwrap_or_default();
-                    fields["tags"] = [existing, added].concat().into();
+                let key = Key::new(kind, namespace, fields["name"].as_str().unwrap_or_default());
+                for bypass in by_key.remove(&key).unwrap_or_default() {
+                    has_changed |= add_tag(fields, bypass, notes);
                 }
             }
         }
+        has_changed
     }
 
     /// Returns the routes or the streams.
@@ -72,4 +63,24 @@ impl Output {
             }
         }
     }
+}
+
+/// Tags the public route or stream of a bypass. Returns `false` if it already has the tag.
+fn add_tag(fields: &mut Value, bypass: &AccessFinding, notes: &mut TranslationWarnings) -> bool {
+    let tag = format!("opens:{}", bypass.around);
+    let mut tags = fields["tags"].as_array().cloned().unwrap_or_default();
+    if tags.contains(&json!(tag)) {
+        return false;
+    }
+    tags.push(json!(tag));
+    fields["tags"] = tags.into();
+    let example = bypass.url.as_ref().map(|url| format!(" with `{url}`"));
+    let text = format!(
+        "unauthenticated clients bypass `{}`{}, as in the source, so it has the tag `{tag}`: \
+         if that is not intended, remove the tag, and `dgate check` shows the fix",
+        bypass.around,
+        example.unwrap_or_default()
+    );
+    notes.access(&bypass.warning.key.to_string(), &text);
+    true
 }

@@ -166,3 +166,18 @@ fn passes_auth_cookies_only_with_add_header() {
         assert_eq!(text.contains("client_headers: []"), is_withheld, "{text}");
     }
 }
+
+#[test]
+fn tags_and_reports_a_bypass_in_the_source() {
+    let site = "server {
+        location /admin/ { allow 10.0.0.0/8; deny all; proxy_pass http://127.0.0.1:3000; }
+        location /v1/ { proxy_pass http://127.0.0.1:3000/; }
+    }";
+    let imported = Imported::from_text(site);
+    assert_eq!(imported.route("v1")["tags"][0], "opens:admin");
+    let notes = &imported.notes;
+    assert!(notes.contains("clients bypass `admin`"), "{notes}");
+    let dir = TestDir::new().file("dgate.yaml", &imported.text);
+    let output = dir.run(&["check", "dgate.yaml"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
+}
