@@ -135,6 +135,10 @@ fn warn_about_ineffective_settings(config: &AclConfig, setup: &Setup) {
                 format!(
                     "`{group}` is a name, not a wildcard or a regular expression: list each group in `{field}`"
                 )
+            } else if group.trim() != group {
+                format!(
+                    "`{group}` starts or ends with white space, which is part of the name: remove it"
+                )
             } else if field == "allow" && config.deny.contains(group) {
                 format!(
                     "`{group}` is also in `deny`, which takes precedence: remove it from one list"
@@ -155,7 +159,7 @@ fn warn_about_ineffective_settings(config: &AclConfig, setup: &Setup) {
 /// Whether an entry looks like a wildcard or a regular expression. A path such as `/staff/admins`
 /// is a group in Keycloak.
 fn is_pattern(group: &str) -> bool {
-    group.contains('*')
+    group.contains(['*', '|'])
         || group.starts_with(['^', '~'])
         || group.len() > 2 && group.starts_with('/') && group.ends_with('/')
 }

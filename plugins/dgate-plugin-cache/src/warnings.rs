@@ -94,7 +94,13 @@ fn report_ignored_headers(config: &CacheConfig, setup: &Setup) {
             ),
             _ => continue,
         };
-        setup.warn(format!("/ignore_headers/{index}"), detail);
+        let pointer = format!("/ignore_headers/{index}");
+        // A public site may have cookies that identify nobody.
+        if name.eq_ignore_ascii_case("authorization") {
+            setup.warn_outdated(&pointer, &detail);
+        } else {
+            setup.warn(pointer, detail);
+        }
     }
 }
 

@@ -173,9 +173,6 @@ impl Plugin for Mock {
         if status.is_client_error() || status.is_server_error() {
             setup.always_rejects();
         }
-        if status.is_client_error() {
-            setup.declare("/status", Behavior::RejectsWith(status));
-        }
         if status == StatusCode::SERVICE_UNAVAILABLE {
             setup.declare("/status", Behavior::RejectsTemporarily);
         }

@@ -166,6 +166,7 @@ async fn warns_about_ineffective_settings() {
         [{"bypass": {"cookies": ["*_session"]}}, "/bypass/cookies/0", "optionally ending in"],
         [{"vary_headers": ["x-*"]}, "/vary_headers/0", "not a wildcard"],
         [{"ignore_headers": ["x-*"]}, null, "not a wildcard"],
+        [{"ignore_headers": ["Authorization"]}, "/ignore_headers/0", "identifies users"],
         [{"ignore_headers": ["Cookie"]}, null, "identifies users"],
         [{"ignore_headers": ["Set-Cookie"]}, null, "only applies to requests"],
     ]);

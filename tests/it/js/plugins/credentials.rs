@@ -296,18 +296,10 @@ async fn warns_when_earlier_plugin_can_cause_403() {
 }
 
 #[tokio::test]
-async fn warns_about_uncalled_authenticate_or_consumer_read_before_authentication() {
+async fn warns_about_consumer_read_before_authentication() {
     let upstream = TestUpstream::echo();
     let gateway = start(json!({}));
     for (source, warning) in [
-        (
-            "export default { authenicate() {}, responseModifier() {} }",
-            Some("`authenicate` is not a function named"),
-        ),
-        (
-            "function authenticate() {} export function responseModifier() {}",
-            Some("is not exported"),
-        ),
         (
             "function authenticate() {} export function requestModifier() { authenticate() }",
             None,

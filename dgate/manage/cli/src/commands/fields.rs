@@ -19,7 +19,7 @@ use dgate_pattern::path_regex::has_regex;
 const HINT: &str =
     "fields are name=text, name:=json, name=@file or name:=@file; `\\.` is a dot in a name";
 
-/// Sets the fields in `body`, whose schema is `schema`. Later fields replace earlier ones.
+/// Sets the fields in `body`, whose schema is `schema`.
 pub(super) fn set(body: &mut Value, fields: &[String], schema: &Value) -> Result<(), Failure> {
     for field in fields {
         let (path, value) = parse_field(field, schema)?;
@@ -325,11 +325,11 @@ mod tests {
     }
 
     #[test]
-    fn dots_select_nested_fields_and_later_fields_win() {
-        let body = body_with(&["t.a=5s", "t.b.c:=1", "x\\.y.z=1", "t.a=6s"]).unwrap();
+    fn dots_select_nested_fields() {
+        let body = body_with(&["t.a=5s", "t.b.c:=1", "x\\.y.z=1"]).unwrap();
         assert_eq!(
             body,
-            json!({"t": {"a": "6s", "b": {"c": 1}}, "x.y": {"z": "1"}})
+            json!({"t": {"a": "5s", "b": {"c": 1}}, "x.y": {"z": "1"}})
         );
     }
 
@@ -361,6 +361,7 @@ mod tests {
             &["a..b=1"],
             &["a:=x"],
             &["a=1", "a.b=2"],
+            &["plugins=key-auth", "plugins=cors"],
         ] {
             assert!(body_with(fields).is_err(), "{fields:?}");
         }

@@ -2,7 +2,7 @@
 //! against its configuration.
 
 use super::{Fault, PreparedModule};
-use crate::engine::code::{Exports, Hook};
+use crate::engine::code::{Exports, HOOKS, Hook};
 use crate::engine::position::{Position, PositionExport};
 use crate::hooks::JsModule;
 use crate::invocation::misnamed_hooks::resembles;
@@ -42,15 +42,13 @@ pub(super) fn unused_fetch(module: &JsModule) -> Option<Fault> {
     Some(Fault::new(&module.0.meta.name, None, detail))
 }
 
-/// Returns a message for each misnamed export, and for each function that could protect a route,
-/// but is neither exported nor referenced.
+/// Returns a message for each misnamed export, and for each hook that is declared, but neither
+/// exported nor referenced.
 pub(super) fn uncalled_hooks(module: &JsModule, prepared: &PreparedModule) -> Vec<String> {
     let hooks = module.javascript_hooks();
-    let is_missing = |name: &str| match name {
-        "requestModifier" => !hooks.contains(HookSet::REQUEST_MODIFIER),
-        "requestHandler" => !hooks.contains(HookSet::REQUEST_HANDLER),
-        "responseModifier" => !hooks.contains(HookSet::RESPONSE_MODIFIER),
-        _ => !module.exports_authenticate() && resembles(name, Hook::Authenticate.name()),
+    let is_missing = |name: &str| match HOOKS.iter().position(|names| names.contains(&name)) {
+        Some(at) => !hooks.contains(Hook::set(at)),
+        None => !module.exports_authenticate() && resembles(name, Hook::Authenticate.name()),
     };
     let mut found = Vec::new();
     for function in &prepared.transpiled.functions {

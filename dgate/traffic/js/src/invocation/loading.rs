@@ -1,6 +1,8 @@
 //! Initializes a new JavaScript engine with native functions, built-in modules and user modules,
 //! and finds the exported hooks.
 
+use super::exports::{default_export, exported, exported_json, method, named_or_method};
+use super::misnamed_hooks;
 use crate::builtins::workers;
 use crate::engine::clock::Clock;
 use crate::engine::code::{Code, HOOKS, Hook, sibling};
@@ -14,7 +16,7 @@ use crate::engine::vm::{HookFunctions, Vm, vm};
 use crate::{bridge, builtins};
 use rquickjs::module::Declared;
 use rquickjs::promise::PromiseState;
-use rquickjs::{Ctx, Function, Module, Object, Promise, Runtime, Value};
+use rquickjs::{Ctx, Module, Object, Promise, Runtime, Value};
 use std::sync::Arc;
 
 /// Installs the loader for the group's modules and the built-in modules.
@@ -113,7 +115,7 @@ pub(super) fn load<'js>(
             positions.push(PositionExport::read(ctx, &exports));
         }
         if code.misnamed_hooks.get().is_none() {
-            misnamed.push(super::misnamed_hooks::find(ctx, &exports));
+            misnamed.push(misnamed_hooks::find(ctx, &exports));
         }
         if let Some(legacy) = top_level.legacy {
             exports = builtins::v1::adapt(ctx, exports, legacy)?;
@@ -171,85 +173,6 @@ fn settled_value<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Resul
         "top-level await is not supported here: use await inside hooks"
     };
     Err(rquickjs::Exception::throw_type(ctx, message))
-}
-
-/// Reads a property only if it exists, because a `Proxy` may return a value for any name.
-fn property<'js>(object: &Object<'js>, name: &str) -> rquickjs::Result<Option<Value<'js>>> {
-    if object.contains_key(name)? {
-        object.get::<_, Value>(name).map(Some)
-    } else {
-        Ok(None)
-    }
-}
-
-pub(super) fn default_export<'js>(exports: &Object<'js>) -> rquickjs::Result<Option<Object<'js>>> {
-    Ok(property(exports, "default")?.and_then(Value::into_object))
-}
-
-/// Returns a method bound to its object.
-fn method<'js>(
-    object: Option<&Object<'js>>,
-    name: &str,
-) -> rquickjs::Result<Option<Function<'js>>> {
-    let Some(object) = object else {
-        return Ok(None);
-    };
-    let Some(function) = property(object, name)?.and_then(Value::into_function) else {
-        return Ok(None);
-    };
-    // A `Proxy` around the function may hide its own `bind`.
-    let bind: Function = Function::prototype(object.ctx().clone()).get("bind")?;
-    bind.call((rquickjs::function::This(function), object.clone()))
-        .map(Some)
-}
-
-fn named_or_method<'js>(
-    exports: &Object<'js>,
-    object: Option<&Object<'js>>,
-    name: &str,
-) -> rquickjs::Result<Option<Function<'js>>> {
-    match property(exports, name)?.and_then(Value::into_function) {
-        Some(function) => Ok(Some(function)),
-        None => method(object.filter(|object| !object.is_function()), name),
-    }
-}
-
-/// Finds a function that a module exports, by name or as a property of its default export.
-pub(crate) fn exported<'js>(
-    exports: &Object<'js>,
-    name: &str,
-) -> rquickjs::Result<Option<Function<'js>>> {
-    named_or_method(exports, default_export(exports)?.as_ref(), name)
-}
-
-/// Reads an exported value. One that cannot be serialized becomes `null` and does not fail the
-/// load, because the module may not run as a plugin.
-pub(super) fn exported_json<'js>(
-    ctx: &Ctx<'js>,
-    exports: &Object<'js>,
-    name: &str,
-) -> Option<serde_json::Value> {
-    serialize_export(ctx, exports, name).unwrap_or_else(|_| {
-        drop(ctx.catch());
-        Some(serde_json::Value::Null)
-    })
-}
-
-fn serialize_export<'js>(
-    ctx: &Ctx<'js>,
-    exports: &Object<'js>,
-    name: &str,
-) -> rquickjs::Result<Option<serde_json::Value>> {
-    for object in [exports].into_iter().chain(&default_export(exports)?) {
-        if let Some(value) = property(object, name)? {
-            let text = ctx
-                .json_stringify(value)?
-                .and_then(|text| text.to_string().ok());
-            let json = serde_json::from_str(&text.unwrap_or_default());
-            return Ok(Some(json.unwrap_or_default()));
-        }
-    }
-    Ok(None)
 }
 
 /// Finds the hooks and the handlers that a module exports.

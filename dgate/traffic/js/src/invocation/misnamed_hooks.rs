@@ -1,7 +1,7 @@
 //! Finds the exports of a loaded module that are meant as hooks, but that the gateway never calls.
 //! It reads the module's values, so re-exports and generated default exports count too.
 
-use super::loading::{default_export, exported, exported_json};
+use super::exports::{default_export, exported, exported_json};
 use crate::engine::code::{HOOKS, Hook};
 use rquickjs::{Ctx, Object, Value};
 

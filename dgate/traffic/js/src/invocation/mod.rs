@@ -5,6 +5,7 @@
 //! this happens in the request's own future, without a thread or task switch.
 //!
 //! - `group` selects an engine (`instance`), and `loading` initializes new ones.
+//! - `exports` reads a loaded module's exports, and `misnamed_hooks` finds mistakes in their names.
 //! - `fast_path` handles hooks that finish in their first entry.
 //! - `background` runs work that outlives the hook, and `abandoned` handles client disconnects.
 //! - `io_task` polls an engine's sockets and timers on the worker that `affinity` selects.
@@ -13,6 +14,7 @@
 mod abandoned;
 mod affinity;
 mod background;
+mod exports;
 mod fast_path;
 mod garbage;
 pub(super) mod group;
@@ -36,9 +38,9 @@ use crate::engine::vm::stuck::detects_stuck_hooks;
 use crate::engine::vm::{SettledPromise, Vm};
 use dgate_core::Exchange;
 use dgate_core::internal::exchange::Background;
+pub(super) use exports::exported;
 pub(super) use fast_path::FirstEntry;
 use instance::EngineInstance;
-pub(super) use loading::exported;
 use operations::Operations;
 use rquickjs::promise::PromiseState;
 use rquickjs::{Ctx, Value};

@@ -18,6 +18,8 @@ use dgate_model::resource::{Key, Kind, Spec};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+const OPENS_HINT: &str = "If this is intended, add the tag `opens:SERVICE` to the route";
+
 /// The plugin problems found on one route.
 pub(super) struct RouteProblems {
     problems: Vec<PluginProblem>,
@@ -39,7 +41,7 @@ pub(super) struct CombinationWarning {
 /// A service's access check that a route's requests do not pass on their way to that service.
 struct SkippedCheck {
     name: Box<str>,
-    /// Whether it is declared access control, and the route has no `opens:` tag.
+    /// Whether it is declared access control, unlike code that may or may not be a check.
     is_error: bool,
 }
 
@@ -204,7 +206,7 @@ impl Compilation<'_> {
                 format!("service `{}`", reference.name)
             };
             let detail = format!(
-                "requests reach {service} without the `{check}` that is listed there: add `{check}` to the route, with the same settings"
+                "requests reach {service} without the `{check}` that is listed there: add `{check}` to the route, with the same settings. {OPENS_HINT}"
             );
             let member = plugin.member(&self.compiler.registry, consumers);
             let problem = PluginProblem::new(&member, &reference.pointer, &detail);
@@ -215,8 +217,8 @@ impl Compilation<'_> {
         found
     }
 
-    /// Finds an access check that `service` lists and `route` lacks. Declared access control takes
-    /// precedence over code that may or may not be a check.
+    /// Finds an access check that `service` lists and `route` lacks, unless an `opens:` tag allows
+    /// this. Declared access control takes precedence over code that may or may not be a check.
     fn skipped_check(&self, route: &CompiledRoute, service: &Key) -> Option<SkippedCheck> {
         let listed = self.artifacts.plugins_for([service.clone()].into_iter());
         let mut members = self.members(&service.namespace, &listed);
@@ -229,9 +231,12 @@ impl Compilation<'_> {
         let declared = first_skipped(&members);
         let key = Key::new(Kind::Route, &*service.namespace, &*route.info.name);
         let tags = self.artifacts.tags_of(&key);
-        let is_intended = tags.iter().any(|tag| tag.starts_with("opens:"));
+        let mut opened = tags.iter().filter_map(|tag| tag.strip_prefix("opens:"));
+        if opened.any(|name| name == "*" || name == service.name) {
+            return None;
+        }
         Some(SkippedCheck {
-            is_error: declared.is_some() && !is_intended && !route.order.checks().short_circuits(),
+            is_error: declared.is_some() && !route.order.checks().short_circuits(),
             name: declared.unwrap_or(any),
         })
     }
@@ -256,7 +261,7 @@ impl Compilation<'_> {
         }
         let check = skipped.name;
         let detail = format!(
-            "requests reach the fallback service `{}` without the `{check}` that is listed there: add `{check}` to the route, with the same settings",
+            "requests reach the fallback service `{}` without the `{check}` that is listed there: add `{check}` to the route, with the same settings. {OPENS_HINT}",
             fallback.name
         );
         Some(Problem {

@@ -3,12 +3,13 @@
 
 use super::super::router::port_list;
 use super::{Compilation, Compiler, Warning};
+use dgate_core::Target;
 use dgate_core::internal::placeholder::foreign_variable;
 use dgate_core::matcher::condition_warnings;
 use dgate_core::placeholder::Escape;
 use dgate_model::config::{PluginUse, text};
 use dgate_model::problem::Problem;
-use dgate_model::resource::{Domain, Key, Route, Service, Spec};
+use dgate_model::resource::{Domain, Endpoint, Key, Route, Service, Spec};
 use dgate_pattern::host::DomainPattern;
 use dgate_pattern::path_regex::has_regex;
 use std::collections::BTreeMap;
@@ -67,14 +68,9 @@ pub(super) struct Mistake {
 fn defeated_protection(spec: &Spec) -> Option<Mistake> {
     match spec {
         Spec::Service(service) if service.tls.is_some() => {
-            let is_cleartext = |url: &str| {
-                let scheme = url.split_once("://").map_or("", |(scheme, _)| scheme);
-                scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("h2c")
-            };
-            let at = service
-                .urls
-                .iter()
-                .position(|endpoint| is_cleartext(endpoint.url()))?;
+            let is_cleartext = |url| Target::endpoint(url).is_ok_and(|target| !target.https());
+            let mut urls = service.urls.iter().map(Endpoint::url);
+            let at = urls.position(is_cleartext)?;
             Some(Mistake {
                 pointer: "/tls".to_owned(),
                 detail: format!(
@@ -189,7 +185,7 @@ fn check_service(service: &Service, warnings: &mut Vec<String>) {
             "item {number} of `urls` is one endpoint: use a separate list item for each URL"
         ));
     }
-    for target in urls().filter_map(|url| url.parse::<dgate_core::Target>().ok()) {
+    for target in urls().filter_map(|url| url.parse::<Target>().ok()) {
         let host = target.host();
         let port = target.port();
         let rest = target.authority().split_once(']').map(|(_, rest)| rest);

@@ -6,7 +6,7 @@ use super::super::domain::DomainTable;
 use super::super::order::{ChainMember, ListPosition};
 use super::likely_mistakes::{Mistake, unmatchable_fields};
 use super::{Compilation, MatchedDomain, Warning};
-use dgate_core::plugin::Fact;
+use dgate_core::plugin::{Behavior, Fact};
 use dgate_model::problem::Problem;
 use dgate_model::resource::{Key, Kind, Route, Spec};
 use std::cell::LazyCell;
@@ -103,7 +103,9 @@ impl Compilation<'_> {
     /// Returns whether a route may have a protection that the other routes of its namespace lack.
     fn is_protected(&self, key: &Key, route: &Route) -> bool {
         let protects = |member: &ChainMember<'_>| {
-            matches!(member.listing.owner, Some(Kind::Service | Kind::Route)) && member.protects()
+            let may_redact = member.is_module() || member.declares(&Behavior::TransformsResponses);
+            let is_own = matches!(member.listing.owner, Some(Kind::Service | Kind::Route));
+            is_own && (member.protects() || may_redact)
         };
         !route.clients.is_empty()
             || !route.modules.is_empty()

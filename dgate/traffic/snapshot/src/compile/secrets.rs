@@ -227,7 +227,8 @@ impl Compilation<'_> {
             };
             hide_in(detail, scope);
         };
-        for problem in &mut self.problems {
+        let outdated = self.artifacts.outdated_combinations.values_mut().flatten();
+        for problem in self.problems.iter_mut().chain(outdated) {
             let key = &problem.key;
             problem
                 .diagnostic_kind

@@ -217,7 +217,10 @@ impl<'a> ChainMember<'a> {
         let rejects = |(_, behavior): &(String, Behavior)| {
             matches!(behavior, Behavior::RejectsWith(_) | Behavior::LimitsBody(_))
         };
-        self.declares_access_control() || self.may_reject || self.role.behaviors.iter().any(rejects)
+        self.declares_access_control()
+            || self.may_reject
+            || self.role.always_rejects
+            || self.role.behaviors.iter().any(rejects)
     }
 
     /// Returns whether the plugin rejects requests without a credential.
