@@ -248,8 +248,14 @@ fn finish_service(new: &mut Value, location: &str, notes: &mut TranslationWarnin
     }
     // DGate 1 ignored `tlsSkipVerify` for these URLs.
     let urls = one_or_many(&new["urls"]);
-    if !urls.is_empty() && urls.iter().all(|url| text(url).starts_with("http://")) {
-        take(new, "tls");
+    let cleartext = urls.iter().filter(|url| text(url).starts_with("http://"));
+    let cleartext_count = cleartext.count();
+    let is_mixed = cleartext_count < urls.len();
+    if cleartext_count > 0 && take(new, "tls").is_some() && is_mixed {
+        notes.add(
+            location,
+            "`tlsSkipVerify` is left out, so certificates are verified: `tls` needs `https://` in all URLs",
+        );
     }
     // Raise `max`, because its default would cap a base delay above one second.
     let base = new["retry"]["backoff"]["base"].clone();
