@@ -113,12 +113,9 @@ cluster DIR="target/cluster":
 # Run one gateway for MINUTES with traffic, changes and reloads, and fail if memory, descriptors, storage or series grow
 soak MINUTES="60":
     [ -n "${DGATE_BIN:-}" ] || cargo build --release --locked -p dgate
-    [ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
-    tests/node/node_modules/.bin/esbuild tests/soak/main.ts --bundle --platform=node --format=esm --log-level=warning \
-        --outfile="${CARGO_TARGET_DIR:-target}/soak.mjs"
-    DGATE_BIN=${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate} node "${CARGO_TARGET_DIR:-target}/soak.mjs" {{ quote(MINUTES) }}
+    DGATE_BIN=${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate} node tests/soak/main.ts {{ quote(MINUTES) }}
 
-# Build the starters of five frameworks and a Worker with large packages, and serve them. It needs Node 24. NAME selects some
+# Build the starters of five frameworks and a Worker with large packages, and serve them. NAME selects some
 frameworks NAME=".":
     [ -n "${DGATE_BIN:-}" ] || cargo build --locked -p dgate --bin dgate
     node --test --test-reporter=spec --test-name-pattern={{ quote(NAME) }} tests/frameworks/frameworks.test.ts
@@ -127,24 +124,20 @@ frameworks NAME=".":
 interop *SUITES:
     [ -n "${DGATE_BIN:-}" ] || cargo build --locked -p dgate --bin dgate
     [ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
-    tests/node/node_modules/.bin/esbuild tests/interop/main.ts --bundle --platform=node --format=esm --log-level=warning \
-        --outfile="${CARGO_TARGET_DIR:-target}/interop.mjs"
-    node "${CARGO_TARGET_DIR:-target}/interop.mjs" {{ SUITES }}
+    node tests/interop/main.ts {{ SUITES }}
 
 # Compare CPU time, latency and memory with nginx, HAProxy, Caddy, Traefik, Lua and workerd; `just compare --help` lists the scenarios
 [positional-arguments]
 compare *ARGS:
     @[ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts >&2
-    @tests/node/node_modules/.bin/esbuild tests/compare/main.ts --bundle --platform=node --format=esm --log-level=warning \
-        --outfile="${CARGO_TARGET_DIR:-target}/compare.mjs"
-    @exec node "${CARGO_TARGET_DIR:-target}/compare.mjs" "$@"
+    @exec node tests/compare/main.ts "$@"
 
 # Make the images of the dashboard and the developer portal, in five minutes
 screenshots:
     [ -n "${DGATE_BIN:-}" ] || cargo build --release --locked -p dgate
     [ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
     export DGATE_BIN=$(realpath "${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate}") && cd tests/node && \
-        node_modules/.bin/esbuild screenshots.ts --log-level=warning | node --input-type=module && \
+        node screenshots.ts && \
         SCREENSHOTS=../../docs/images node --test portal.test.js && \
         SCREENSHOTS=../../docs/images node --test --test-name-pattern=DevTools debugger.test.js
 
@@ -375,8 +368,7 @@ image: binary
 node: binary
     [ tests/node/node_modules -nt tests/node/package-lock.json ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
     npm --prefix tests/node/clients ci --no-audit --no-fund --ignore-scripts
-    tests/node/node_modules/.bin/esbuild tests/compare/compare.test.ts --bundle --platform=node --format=esm --log-level=warning \
-        | node --input-type=module --test-reporter=spec
+    node --test --test-reporter=spec tests/compare/compare.test.ts
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/node test
 
 # Run a sample of the tests of modules under valgrind's memcheck. `just memcheck all` runs all
@@ -395,7 +387,6 @@ python: binary
 # Test the Helm chart and its controller. It needs root, and Helm, kube-apiserver and etcd (see .ci/run)
 [group('verify')]
 kubernetes: binary
-    [ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") node --test --test-reporter=spec tests/kubernetes
 
 # Run the Rust tests that need further programs, such as Pebble

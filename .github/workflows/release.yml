@@ -61,6 +61,9 @@ jobs:
           for tool in coreutils findutils gnu-sed gnu-tar grep; do
             echo "$(brew --prefix "$tool")/libexec/gnubin" >>"$GITHUB_PATH"
           done
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - run: just dist check-dist
       - uses: actions/upload-artifact@v6
         with:

@@ -1,5 +1,4 @@
-// Bundles a benchmark function from `workers/` with its npm packages, or a program for Node.js. DGate and workerd run
-// the same bundle.
+// Bundles a benchmark function from `workers/` with its npm packages. DGate and workerd run the same bundle.
 
 import { spawnSync } from "node:child_process";
 import { resolve } from "node:path";
@@ -19,12 +18,10 @@ const OPTIONS = [
   "--tsconfig-raw={}",
 ];
 
-export const bundle = (worker: Worker | "neighbour") => esbuild(`tests/compare/workers/${worker}.ts`);
-export const bundleProgram = (name: string) => esbuild(`tests/compare/${name}.ts`, "--platform=node");
-
-function esbuild(source: string, ...options: string[]): string {
+export function bundle(worker: Worker | "neighbour"): string {
+  const source = `tests/compare/workers/${worker}.ts`;
   const env = { ...process.env, NODE_PATH: PACKAGES };
-  const result = spawnSync(`${PACKAGES}/.bin/esbuild`, [source, ...OPTIONS, ...options], {
+  const result = spawnSync(`${PACKAGES}/.bin/esbuild`, [source, ...OPTIONS], {
     env,
     encoding: "utf8",
     maxBuffer: 1 << 24,

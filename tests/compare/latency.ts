@@ -1,8 +1,8 @@
 // Measures the latency of proxied requests while `neighbour.ts` keeps the gateway busy with something else.
 
 import type { Socket } from "node:net";
+import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
-import { bundleProgram } from "./bundle.ts";
 import { type Fixture, KEY_EXCHANGE } from "./fixture.ts";
 import type { NeighbourTask } from "./neighbour.ts";
 import { connect, get, sendAt } from "./open-loop.ts";
@@ -58,7 +58,7 @@ async function prepare({ fixture, server, seconds }: Target, neighbour: Neighbou
 export async function latencies(target: Target, neighbour: Neighbour): Promise<number[]> {
   const { fixture, seconds, loadCore } = target;
   const task = await prepare(target, neighbour);
-  const script = fixture.write("neighbour.mjs", bundleProgram("neighbour"));
+  const script = join(import.meta.dirname, "neighbour.ts");
   const sockets = await Promise.all(range(CONNECTIONS).map(() => connect(fixture.http)));
   try {
     // This opens the upstream connections.

@@ -57,7 +57,11 @@ export async function startApplication(name: string) {
 
 /** The objects of one namespace. */
 export class Objects {
-  constructor(readonly space: string) {}
+  readonly space: string;
+
+  constructor(space: string) {
+    this.space = space;
+  }
 
   path(plural: string) {
     const root = plural in versions ? `/apis/${versions[plural]}` : "/api/v1";

@@ -70,13 +70,13 @@ export class Gateway {
   readonly errors: string[] = [];
   readonly process: ChildProcess;
   readonly ready: Promise<void>;
+  readonly folder: string;
+  readonly #upstreams: string[];
   #version = 0;
 
-  constructor(
-    binary: string,
-    readonly folder: string,
-    private readonly upstreams: string[],
-  ) {
+  constructor(binary: string, folder: string, upstreams: string[]) {
+    this.folder = folder;
+    this.#upstreams = upstreams;
     this.#write();
     const child = spawn(binary, ["serve", "-c", "dgate.json"], {
       cwd: folder,
@@ -106,7 +106,7 @@ export class Gateway {
 
   #write(): void {
     const next = join(this.folder, "next.json");
-    writeFileSync(next, JSON.stringify(configuration(this.folder, this.upstreams, this.#version)));
+    writeFileSync(next, JSON.stringify(configuration(this.folder, this.#upstreams, this.#version)));
     renameSync(next, join(this.folder, "dgate.json"));
   }
 

@@ -9,7 +9,7 @@ runs:
       shell: bash
     - uses: actions/setup-node@v5
       with:
-        node-version: 20
+        node-version: 26
     # conda-forge has few of the programs for ARM64.
     - if: runner.arch == 'X64'
       uses: mamba-org/setup-micromamba@v3
