@@ -101,7 +101,7 @@ describe("byte streams", () => {
     ]) {
       const reader = (stream as ReadableStream<Uint8Array>).getReader({ mode: "byob" });
       const sizes = [];
-      for (let done = false; !done; ) {
+      for (let done = false; !done;) {
         const result = await reader.read(new Uint8Array(3));
         sizes.push(result.value?.length);
         done = result.done;

@@ -81,7 +81,7 @@ const actions = {
       await client.query("begin");
       const { rows } = await client.query("update stock set teas = teas - 1 returning teas");
       // It runs out of memory sooner than out of the CPU time that a slow machine needs for the drivers.
-      for (const kept = []; hangs; ) kept.push(new Uint8Array(1 << 24));
+      for (const kept = []; hangs;) kept.push(new Uint8Array(1 << 24));
       await client.query("commit");
       return rows[0].teas;
     } finally {

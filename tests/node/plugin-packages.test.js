@@ -95,8 +95,9 @@ test("the portal's package has the notices of everything in Scalar's bundle", (t
   const notices = execFileSync("tar", extract, { cwd: folder.root, encoding: "utf8" });
   assert.match(notices, /^@scalar\/api-reference \(MIT\)$[^=]*Copyright .* Scalar\s+Permission is hereby granted/m);
 
-  const stats = join(import.meta.dirname, "node_modules/@scalar/api-reference/dist/browser/webpack-stats.json");
-  const paths = readFileSync(stats, "utf8").matchAll(/\.pnpm\/[^/]+\/node_modules\/((?:@[^/]+\/)?[^/]+)/g);
+  const map = join(import.meta.dirname, "node_modules/@scalar/api-reference/dist/browser/standalone.js.map");
+  const { sources } = JSON.parse(readFileSync(map, "utf8"));
+  const paths = sources.join("\n").matchAll(/\.pnpm\/[^/]+\/node_modules\/((?:@[^/]+\/)?[^/]+)/g);
   const bundled = new Set(Array.from(paths, ([, name]) => name));
   assert.ok(bundled.has("zod"));
   const listed = new Set(notices.split("\n").map((line) => line.split(" (")[0]));

@@ -51,7 +51,7 @@ test.each(Object.keys(FORMATS))("each group sees its tools on all pages, as %s",
   for (const [group, pages] of Object.entries(visible)) {
     const { post } = setUp([group], FORMATS[format]);
     const seen = [];
-    for (let cursor = 0; cursor !== undefined; ) {
+    for (let cursor = 0; cursor !== undefined;) {
       const result = await readResult(await post({ id: 1, method: "tools/list", params: { cursor } }));
       expect(result.cacheScope).toBe("private");
       seen.push(result.tools.map((tool: { name: string }) => tool.name));

@@ -69,10 +69,11 @@ async function showReference() {
     hideDarkModeToggle: true,
     hideSearch: true,
     documentDownloadType: "json",
-    // These features would contact Scalar's servers.
+    // These features would contact the servers of Scalar or other companies.
     agent: { disabled: true },
     mcp: { disabled: true },
     hideClientButton: true,
+    hideOpenInAiLinks: true,
     showDeveloperTools: "never",
     telemetry: false,
     withDefaultFonts: false,

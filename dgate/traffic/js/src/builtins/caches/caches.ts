@@ -72,7 +72,7 @@ function discard(body: { cancel(): Promise<void> } | null): void {
 async function readChunks(body: ReadableStream<Uint8Array> | null): Promise<Uint8Array[] | undefined> {
   const chunks: Uint8Array[] = [];
   const reader = body?.getReader();
-  for (let length = 0; reader; ) {
+  for (let length = 0; reader;) {
     const { done, value } = await reader.read();
     if (done) break;
     const chunk = bytesOf(value, "a chunk of the body");

@@ -35,7 +35,7 @@ const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString("hex");
 
 function parseElements(bytes: Uint8Array): Element[] {
   const found: Element[] = [];
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     let start = at + 2;
     let length = bytes[at + 1];
     if (length === 0x81) length = bytes[start++];

@@ -91,7 +91,7 @@ class RewritingSource {
 
   async pull(output: ReadableStreamDefaultController<Uint8Array>): Promise<void> {
     try {
-      for (this.#hasEmittedOutput = false; !this.#hasEmittedOutput; ) {
+      for (this.#hasEmittedOutput = false; !this.#hasEmittedOutput;) {
         const slice = await this.#read();
         if (this.#cancelled) return;
         await this.#runHandlers(JSON.parse(this.#parsers.record(slice)), output);

@@ -103,7 +103,7 @@ export class Codec {
     if (this.#hasEnded) return;
     this.#native ??= native.encoder(this.#format, level);
     const codec = this.#native;
-    for (let rest = chunk; rest.length > 0; ) rest = rest.subarray((yield* this.#step(codec, "write", rest)).read);
+    for (let rest = chunk; rest.length > 0;) rest = rest.subarray((yield* this.#step(codec, "write", rest)).read);
     if (action === "write") return;
     while (!(yield* this.#step(codec, action, NO_BYTES)).isComplete);
     this.#hasEnded = action === "finish";
@@ -125,7 +125,7 @@ export class Codec {
   }
 
   *#read(chunk: Uint8Array): Generator<Uint8Array> {
-    for (let rest = chunk; rest.length > 0; ) {
+    for (let rest = chunk; rest.length > 0;) {
       const first = rest[0] as number;
       if (this.#hasEnded) {
         // gzip and zstd allow concatenated members, and Node ignores trailing zeros. For other formats, it ignores all

@@ -159,7 +159,7 @@ export class Socket extends Duplex {
   /** Passes bytes to the `onread` callback. */
   #fillBuffers(chunk: Uint8Array): boolean {
     const { buffer, callback } = this.#options.onread;
-    for (let at = 0; at < chunk.length; ) {
+    for (let at = 0; at < chunk.length;) {
       const target = typeof buffer === "function" ? buffer() : buffer;
       const part = chunk.subarray(at, at + target.length);
       target.set(part);
