@@ -167,9 +167,11 @@ async fn transforms_json_of_any_type() {
         (long_text, Ok(long_text)),
         ("[INFO] 12:00 {a}", Ok("[INFO] 12:00 {a}")),
         (" ", Ok(" ")),
+        ("\0\0\0\0{a:1}", Ok("\0\0\0\0{a:1}")),
         // Some parsers accept these.
         (r#"{"a":1} rest"#, Err(400)),
         ("{a:1}", Err(400)),
+        ("\0\0\0{\0\0\0a\0\0\0:", Err(400)),
         ("\0{\0a\0:\x001\0}", Err(400)),
         (r#"{"a":1,"b":"a long value"}"#, Err(413)),
     ] {

@@ -42,8 +42,9 @@ pub struct MockConfig {
     pub body: Option<Value>,
     /// Delay before the response. Default 0s.
     pub delay: Duration,
-    /// Replaces placeholders such as `{client.ip}` in `headers` and `body`.
-    pub placeholders: bool,
+    /// Replaces placeholders such as `{client.ip}` in `headers` and `body`. By default, only in
+    /// `headers`.
+    pub placeholders: Option<bool>,
     /// Marks the response as a stand-in for missing configuration, so that `dgate check` warns about
     /// it. `dgate import` sets this on the routes that it cannot translate.
     pub incomplete: bool,
@@ -56,7 +57,7 @@ impl Default for MockConfig {
             headers: BTreeMap::new(),
             body: None,
             delay: Duration::ZERO,
-            placeholders: false,
+            placeholders: None,
             incomplete: false,
         }
     }
@@ -139,7 +140,7 @@ impl Plugin for Mock {
                 escape = Escape::from_content_type(text);
             }
             match setup.template(
-                config.placeholders,
+                config.placeholders.unwrap_or(true),
                 &pointer,
                 text,
                 Escape::of_header(&name),
@@ -153,11 +154,12 @@ impl Plugin for Mock {
         // JSON's structural braces never form a placeholder, so every substituted value is inside a
         // string.
         let escape = if is_json { Escape::Json } else { escape };
+        let expands_body = config.placeholders == Some(true);
         let plugin = Self {
             status,
             headers,
             header_templates,
-            body_template: setup.template(config.placeholders, "/body", &body, escape)?,
+            body_template: setup.template(expands_body, "/body", &body, escape)?,
             body: body.into(),
             delay: config.delay.get(),
         };

@@ -3,18 +3,23 @@
 //! the operator removed, replaced or set.
 
 use crate::RequestTransformConfig;
-use dgate_core::authenticate::{drop_all, is_same_name};
+use crate::keep::ALWAYS_ALLOWED;
+use dgate_core::authenticate::{claims_identity, drop_all, is_same_name};
+use dgate_core::placeholder::{Escape, Template};
 use dgate_core::transform::{HeaderOperations, is_framing};
-use dgate_core::{Exchange, FieldError, Setup, wildcard};
+use dgate_core::{Exchange, FieldError, Request, Setup, wildcard};
 use http::{HeaderMap, HeaderName};
 
 /// Removes or overwrites aliases of the configured headers. All names are lowercase.
 pub(crate) struct HeaderAliases {
     /// The names in `set`, whose aliases are all removed.
     set: Vec<String>,
-    /// The names in `remove`. The hyphenated alias is kept, because `remove: [Remote_User]` is
-    /// meant to protect `Remote-User`.
+    /// The names in `remove`. Their hyphenated aliases are in `client_values`.
     removed: Vec<String>,
+    /// The hyphenated aliases of the names in `remove`, each with a template for the value that the
+    /// client has sent. Only that value is removed, because `remove: [Remote_User]` may be meant to
+    /// protect a `Remote-User` that an earlier plugin has set.
+    client_values: Vec<(HeaderName, Template)>,
     /// The wildcard patterns in `remove`, with hyphens as their only separators.
     removed_patterns: Vec<String>,
     /// The names in `replace`. All aliases except the hyphenated one also get the new value.
@@ -27,7 +32,10 @@ pub(crate) struct HeaderAliases {
 
 impl HeaderAliases {
     /// Returns `None` if no configured name can have an alias.
-    pub(crate) fn new(config: &RequestTransformConfig) -> Result<Option<Self>, FieldError> {
+    pub(crate) fn new(
+        config: &RequestTransformConfig,
+        setup: &Setup,
+    ) -> Result<Option<Self>, FieldError> {
         let set = with_separators(config.set.headers.keys());
         let removed = with_separators(&config.remove.headers);
         let replaced = with_separators(config.replace.headers.keys());
@@ -48,7 +56,15 @@ impl HeaderAliases {
             &Setup::default(),
         )?;
         let patterns = removed.iter().filter(|name| name.contains('*'));
+        let client_values: Vec<_> = removed
+            .iter()
+            .filter(|name| !name.contains('*'))
+            .map(|name| hyphenated(name))
+            .filter(|alias| !explicit.contains(alias))
+            .filter_map(|alias| client_value(&alias, setup))
+            .collect();
         Ok(Some(Self {
+            client_values,
             removed_patterns: patterns.map(|pattern| hyphenated(pattern)).collect(),
             set,
             removed,
@@ -58,7 +74,22 @@ impl HeaderAliases {
         }))
     }
 
+    pub(crate) fn capture_placeholders(&self, ctx: &Exchange, req: &Request) {
+        for (_, template) in &self.client_values {
+            template.keep(ctx, req);
+        }
+    }
+
     pub(crate) fn apply(&self, ctx: &Exchange, headers: &mut HeaderMap) {
+        for (alias, template) in &self.client_values {
+            if let Some(value) = headers.get(alias)
+                && template
+                    .render(ctx)
+                    .is_ok_and(|sent| sent == value.as_bytes())
+            {
+                headers.remove(alias);
+            }
+        }
         drop_all(headers, |header| {
             self.is_alias(header, &self.set)
                 || self.is_alias(header, &self.removed) && has_non_hyphen_separator(header)
@@ -109,6 +140,17 @@ impl HeaderAliases {
     fn can_be_alias(&self, header: &HeaderName) -> bool {
         !self.explicit.iter().any(|name| name == header.as_str()) && !is_framing(header)
     }
+}
+
+/// Returns a template for the client's value of a header, unless the gateway manages that header.
+fn client_value(name: &str, setup: &Setup) -> Option<(HeaderName, Template)> {
+    let header: HeaderName = name.parse().ok()?;
+    if ALWAYS_ALLOWED.contains(&name) || claims_identity(&header) || is_framing(&header) {
+        return None;
+    }
+    let template = Template::parse(&format!("{{request.header.{name}}}"), Escape::None).ok()?;
+    setup.captures(&template);
+    Some((header, template))
 }
 
 fn hyphenated(pattern: &str) -> String {

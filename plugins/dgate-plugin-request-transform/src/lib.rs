@@ -46,7 +46,7 @@ use dgate_core::{
 };
 use header_aliases::HeaderAliases;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderValue, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use keep::Filter;
 use query::QueryOperations;
 use query_string::QueryString;
@@ -167,8 +167,9 @@ pub struct RequestTransform {
     offers_websocket: bool,
     /// Whether `set` supplies `Proxy-Authorization`. A client's value is never forwarded.
     sets_proxy_authorization: bool,
-    /// Whether an operation can write `Host`.
-    writes_host: bool,
+    /// Whether the operations always remove or overwrite the client's `Host`.
+    changes_host: bool,
+    host_sources: Vec<HeaderName>,
     credential_source: Option<CredentialSource>,
     body: BodyTransform,
 }
@@ -186,7 +187,7 @@ impl Plugin for RequestTransform {
         let headers = transform_operations!(config.headers);
         let headers = HeaderOperations::with_placeholders(headers, config.placeholders, setup)?;
         let headers = headers.with_set(&config.set.headers, config.placeholders, setup)?;
-        let aliases = HeaderAliases::new(&config)?;
+        let aliases = HeaderAliases::new(&config, setup)?;
         let filter = Filter::new(config.keep.headers.as_deref(), config.rename.headers.keys())?;
         let query = QueryOperations::new(&config, setup)?;
         let query_string = config.query_string.as_ref();
@@ -212,7 +213,8 @@ impl Plugin for RequestTransform {
         Ok(Self {
             sets_proxy_authorization: set_names
                 .any(|name| name.eq_ignore_ascii_case("proxy-authorization")),
-            writes_host: writes_host(&config),
+            changes_host: warnings::changes_header(&config, "host"),
+            host_sources: host_sources(&config),
             credential_source: effects::credential_source(&config),
             method: config.method,
             filter,
@@ -231,6 +233,9 @@ impl Plugin for RequestTransform {
         if let Some(query_string) = &self.query_string {
             query_string.capture_placeholders(ctx, &req);
         }
+        if let Some(aliases) = &self.aliases {
+            aliases.capture_placeholders(ctx, &req);
+        }
         if let Some(method) = self.method {
             method.apply(ctx, &mut req)?;
         }
@@ -246,10 +251,11 @@ impl Plugin for RequestTransform {
         if let Some(aliases) = &self.aliases {
             aliases.apply(ctx, &mut head.headers);
         }
+        let mut host_sources = self.host_sources.iter();
+        let writes_host =
+            self.changes_host || host_sources.any(|name| head.headers.contains_key(name));
         self.headers.apply_for(ctx, &mut head.headers, false);
-        if self.writes_host
-            && let Some(host) = head.headers.get(header::HOST)
-        {
+        if writes_host && let Some(host) = head.headers.get(header::HOST) {
             ctx.set_call_var(AssignedHost(host.clone()));
         }
         if self.sets_proxy_authorization {
@@ -311,17 +317,11 @@ impl RequestTransform {
     }
 }
 
-/// `add` and `append` count only if `remove` deletes the client's `Host` first.
-fn writes_host(config: &RequestTransformConfig) -> bool {
-    let written = config
-        .set
-        .headers
-        .keys()
-        .chain(config.replace.headers.keys());
-    let mut names = written
-        .chain(config.rename.headers.values())
-        .chain(&config.remove.headers);
-    names.any(|name| name.eq_ignore_ascii_case("host"))
+/// The headers that `rename` turns into `Host`.
+fn host_sources(config: &RequestTransformConfig) -> Vec<HeaderName> {
+    let renames = config.rename.headers.iter();
+    let sources = renames.filter(|(_, to)| to.eq_ignore_ascii_case("host"));
+    sources.filter_map(|(from, _)| from.parse().ok()).collect()
 }
 
 fn offer_websocket(ctx: &Exchange, headers: &mut HeaderMap) {

@@ -10,7 +10,8 @@ use dgate_core::wildcard;
 pub(crate) struct QueryAliases {
     /// The names in `set` and `remove` as PHP reads them, without the `[]` of a list.
     protected: Vec<String>,
-    /// Names that appear explicitly in an operation other than `remove`, which are never treated as aliases.
+    /// Names that appear explicitly in an operation other than `remove`, which are never treated as
+    /// aliases.
     explicit: Vec<String>,
 }
 

@@ -115,7 +115,7 @@ fn is_always_present(name: &str) -> bool {
 }
 
 /// Whether an operation that runs before `add` removes or overwrites the header.
-fn changes_header(config: &RequestTransformConfig, name: &str) -> bool {
+pub(crate) fn changes_header(config: &RequestTransformConfig, name: &str) -> bool {
     let is_same = |other: &String| other.eq_ignore_ascii_case(name);
     let lowercase = name.to_ascii_lowercase();
     let covers = |pattern: &String| wildcard::matches(&pattern.to_ascii_lowercase(), &lowercase);
@@ -161,9 +161,16 @@ fn client_can_send_field(config: &RequestTransformConfig, pointer: &str) -> bool
         let rest = pointer.strip_prefix(outer.as_str());
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
+    let covers = |pattern: &String| {
+        let mut segments = pointer.split('/');
+        pattern.split('/').all(|part| {
+            let segment = segments.next();
+            segment.is_some_and(|segment| wildcard::matches(part, segment))
+        })
+    };
     // A pointer ending in `/-` appends to an array, so it cannot conflict with a client's value.
     !(pointer.ends_with("/-")
-        || config.remove.json.iter().any(is_inside)
+        || config.remove.json.iter().any(covers)
         || config.rename.json.keys().any(is_inside)
         || config.replace.json.keys().any(is_inside)
         || config.set.json.keys().any(is_inside))

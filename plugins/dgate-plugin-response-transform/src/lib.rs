@@ -30,12 +30,12 @@ use dgate_core::hook::require_whole_body;
 use dgate_core::plugin::{Behavior, CacheRole};
 use dgate_core::reply::{OnResponseLayer, is_for_error};
 use dgate_core::transform::{BodyTransform, HeaderOperations, JsonOperations};
-use dgate_core::transform_operations;
 use dgate_core::units::{Duration, Size, Statuses};
 use dgate_core::{
     Body, BoxError, Exchange, FieldError, Flow, PipelineLayer, Plugin, Request, Response, Setup,
     plugin,
 };
+use dgate_core::{transform_operations, wildcard};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body::Body as _;
 use schemars::JsonSchema;
@@ -339,7 +339,10 @@ fn validate(config: &ResponseTransformConfig) -> Result<(), FieldError> {
 fn overwritten_headers(config: &ResponseTransformConfig) -> Vec<HeaderName> {
     let is_overwritten = |name: &&String| {
         let is_same = |other: &String| other.eq_ignore_ascii_case(name);
-        config.remove.headers.iter().any(is_same) && !config.rename.headers.values().any(is_same)
+        let lowercase = name.to_ascii_lowercase();
+        let covers =
+            |pattern: &String| wildcard::matches(&pattern.to_ascii_lowercase(), &lowercase);
+        config.remove.headers.iter().any(covers) && !config.rename.headers.values().any(is_same)
     };
     let added = config
         .add

@@ -98,6 +98,12 @@ test("limit_from overrides the limit, unless the value is invalid", async () => 
   expect(await duration({ limit: "20KB", limit_from: "speed" }, ["192.0.2.1"], withSpeed("fast"))).toBeGreaterThan(190);
 });
 
+test("limit_from counts by consumer", async () => {
+  const addresses = ["192.0.2.1", "192.0.2.2"];
+  const options = { consumer: { name: "ann" } };
+  expect(await duration({ limit: "20KB", limit_from: "speed" }, addresses, options)).toBeGreaterThan(390);
+});
+
 test.each([0, "0KiB", "fast"])("the limit %j is invalid", async (limit) => {
   await expect(duration({ limit }, ["192.0.2.1"])).rejects.toThrow(/limit/);
 });

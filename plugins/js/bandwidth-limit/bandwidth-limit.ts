@@ -26,8 +26,8 @@ export const configSchema = {
     },
     by: {
       enum: ["client_ip", "consumer", "request", "route"],
-      default: "client_ip",
-      description: "The key whose downloads share the limit. Requests without a consumer are limited by IP address.",
+      description:
+        "The key whose downloads share the limit: by default, consumer if limit_from is set, and otherwise client_ip. Requests without a consumer are limited by IP address.",
     },
     limit_from: {
       type: "string",
@@ -48,7 +48,7 @@ export const configSchema = {
 interface Config {
   limit: number | string;
   burst?: number | string;
-  by: "client_ip" | "consumer" | "request" | "route";
+  by?: "client_ip" | "consumer" | "request" | "route";
   limit_from?: string;
   zone?: string;
 }
@@ -154,9 +154,10 @@ class Allowance {
     this.sliceBytes = Math.min(Math.ceil(limit / SLICES_PER_SECOND), MAX_SLICE_BYTES);
     this.#microsPerByte = 1e6 / limit;
     this.#burstMicros = bytes(config.burst ?? limit) * this.#microsPerByte;
-    if (config.by === "request") return;
+    const by = config.by ?? (config.limit_from ? "consumer" : "client_ip");
+    if (by === "request") return;
     const scope = config.zone === undefined ? ["route", ctx.route.name] : ["zone", config.zone];
-    const parts = JSON.stringify([scope, limit, this.#burstMicros, config.by, clientKey(ctx)]);
+    const parts = JSON.stringify([scope, limit, this.#burstMicros, by, clientKey(by, ctx)]);
     this.#key = `bandwidth-limit:${createHash("sha256").update(parts).digest("base64")}`;
   }
 
@@ -177,9 +178,9 @@ class Allowance {
   }
 }
 
-function clientKey({ config, consumer, client: { ip }, route }: HandlerContext<Config>): string[] {
-  if (config.by === "route") return [route.name];
-  if (config.by === "consumer" && consumer) return ["consumer", consumer.name];
+function clientKey(by: string, { consumer, client: { ip }, route }: HandlerContext<Config>): string[] {
+  if (by === "route") return [route.name];
+  if (by === "consumer" && consumer) return ["consumer", consumer.name];
   if (!ip?.includes(":")) return [ip ?? "unknown"];
   // One IPv6 client can use a whole /64 network.
   const [head, tail = []] = ip.split("::").map((part) => part.split(":").filter(Boolean));

@@ -426,21 +426,29 @@ fn route_with_defaults(name: &str) -> Value {
         {"name": "token-usage"},
         {"name": "key-auth", "config": {"anonymous": "guest"}},
         {"name": "rate-limit", "config": budget},
-        {"name": "mock", "config": {"headers": {"X-Ip": "{client.ip}"}}},
+        {"name": "module/speed", "config": {"limit": "1MiB", "limit_from": "speed"}},
+        {"name": "mock", "config": {"headers": {"json": "{client.ip}"}}},
     ]);
     let route = route(name, json!({"max_body": "1GiB", "plugins": plugins}));
-    bundle(json!({"routes": [route], "consumers": [{"name": "guest"}]}))
+    let speed = json!({"name": "speed", "package": "@dgate/bandwidth-limit"});
+    bundle(json!({"routes": [route], "modules": [speed], "consumers": [{"name": "guest"}]}))
 }
 
 async fn assert_defaults(gateway: &TestGateway, name: &str, is_older: bool) {
     let route = read(gateway, &format!("route/default/{name}")).await;
     let budget = &route["plugins"][2]["config"];
     let reply = get(gateway.addr(), &format!("/{name}")).await;
-    let actual = json!([reply.header("x-ip"), budget["by"], budget["scope"]]);
+    let actual = json!([
+        reply.header("json"),
+        budget["by"],
+        budget["scope"],
+        route["plugins"][3]["config"]["by"],
+        route["max_buffered_body"],
+    ]);
     let expected = if is_older {
-        json!(["{client.ip}", "client_ip", "node"])
+        json!(["{client.ip}", "client_ip", "node", "client_ip", "1GiB"])
     } else {
-        json!(["127.0.0.1", null, null])
+        json!(["127.0.0.1", null, null, null, null])
     };
     assert_eq!(actual, expected);
 }

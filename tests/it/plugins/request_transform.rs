@@ -106,6 +106,7 @@ async fn rejects_wildcards_that_would_match_nothing() {
     let rows = json!([
         [{"keep": {"query": ["page*"]}}, "/keep/query/0", "only in `remove`"],
         [{"rename": {"headers": {"My-*": "New"}}}, "/rename/headers/My-*", "only in `remove`"],
+        [{"rename": {"query": {"a": "b*"}}}, "/rename/query/a", "the whole name"],
         [{"set": {"json": {"/*/a": 1}}}, "/set/json/~1*~1a", "only in `remove`"],
         [{"remove": {"json": ["/**/a"]}}, "/remove/json/0", "for each level"],
     ]);
@@ -119,7 +120,9 @@ async fn upstream_receives_the_configured_host() {
         (json!({"set": host}), true),
         (json!({"replace": host}), true),
         (json!({"remove": {"headers": ["host"]}, "add": host}), true),
+        (json!({"remove": {"headers": ["h*"]}, "add": host}), true),
         (json!({"add": host}), false),
+        (json!({"rename": {"headers": {"X-Absent": "Host"}}}), false),
     ] {
         let (gateway, upstream) = start_echo_site(json!([transform(&config)]), json!([]));
         assert_responses(&gateway, json!([["GET /", 200]])).await;

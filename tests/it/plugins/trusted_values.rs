@@ -149,16 +149,16 @@ async fn handles_underscore_and_dot_spellings_of_header_per_operation() {
         [{"set": {"headers": {"X-Mail": "1", "X_Mail": "2"}}}, ["x-mail: 1", "x_mail: 2", "y_mail: d"]],
         // A spelling that the transform names explicitly is kept.
         [{"set": {"headers": {"X-Mail": "1"}}, "keep": {"headers": ["X_Mail"]}}, ["x-mail: 1", "x_mail: b"]],
-        // `remove` covers the spellings with `_` or `.`, but `X_Mail` does not cover `X-Mail`.
+        // `remove` covers the same spellings.
         [{"remove": {"headers": ["X-Mail"]}}, ["y_mail: d"]],
-        [{"remove": {"headers": ["X_Mail"]}}, ["x-mail: a", "y_mail: d"]],
+        [{"remove": {"headers": ["X_Mail"]}}, ["y_mail: d"]],
         // A wildcard covers these spellings too.
         [{"remove": {"headers": ["X-M*"]}}, ["y_mail: d"]],
         [{"remove": {"headers": ["*-Mail"]}}, []],
         // `remove` spares the client's `X_Mail` if `add` or `rename` names it.
         [{"remove": {"headers": ["X-Mail"]}, "add": {"headers": {"X_Mail": "1"}}}, ["x_mail: b", "y_mail: d"]],
         [{"remove": {"headers": ["X-Mail"]}, "rename": {"headers": {"X_Mail": "X-Mail"}}}, ["x-mail: b", "y_mail: d"]],
-        // `replace` gives the spellings with `_` or `.` the new value too. As with `remove`,
+        // `replace` gives the spellings with `_` or `.` the new value too. Here,
         // `X_Mail` does not cover `X-Mail`, and a spelling that `rename` names is spared.
         [{"replace": {"headers": {"X-Mail": "1"}}}, ["x-mail: 1", "x.mail: 1", "x_mail: 1", "y_mail: d"]],
         [{"replace": {"headers": {"X_Mail": "1"}}}, ["x-mail: a", "x.mail: 1", "x_mail: 1", "y_mail: d"]],
@@ -172,6 +172,17 @@ async fn handles_underscore_and_dot_spellings_of_header_per_operation() {
         let forwarded = forward(json!([transform(case[0].clone())]), request).await;
         assert_eq!(json!(mail_headers(&forwarded)), case[1], "{}", case[0]);
     }
+}
+
+#[tokio::test]
+async fn remove_with_underscores_keeps_what_the_gateway_or_a_plugin_has_set() {
+    let plugins = json!([
+        transform(json!({"set": {"headers": {"X-Mail": "ann"}}})),
+        transform(json!({"remove": {"headers": ["X_Mail", "X_Real_IP"]}})),
+    ]);
+    let forwarded = forward(plugins, "GET /\nX-Mail: a").await;
+    assert_eq!(forwarded.header("x-mail"), Some("ann"));
+    assert_eq!(forwarded.header("x-real-ip"), Some("127.0.0.1"));
 }
 
 #[tokio::test]

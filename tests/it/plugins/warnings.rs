@@ -167,7 +167,7 @@ async fn warns_about_ineffective_settings() {
         ["request-transform", {"remove": {"query": ["utm_*"]}}, NO_WARNING],
         ["request-transform", {"add": {"headers": {"X-Forwarded-Proto": "https"}}}, "use `replace`"],
         ["request-transform", {"remove": {"headers": ["x-forwarded-for"]}, "add": {"headers": {"X-Forwarded-For": "a"}}}, NO_WARNING],
-        ["request-transform", {"replace": {"headers": {"Host": "a.test"}}}, "preserve_host"],
+        ["request-transform", {"replace": {"headers": {"Host": "a.test"}}}, NO_WARNING],
         ["request-transform", {"max_body": "1KiB"}, "`json`"],
         ["response-transform", {"max_body": "1KiB"}, "`json`"],
         ["response-transform", {"remove": {"json": ["/users/*/password"]}}, NO_WARNING],

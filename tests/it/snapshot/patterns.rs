@@ -193,6 +193,7 @@ fn check_reports_position_of_each_warning() {
 proxy:
   response_headers: { X-Ip: "{client.ip}" }
   client_ip_headers: [X-Client]
+  placeholders: false
 resources:
   namespaces: [{ name: default }, { name: shop }]
   routes:
@@ -211,9 +212,9 @@ resources:
     for (position, message) in [
         ("3:21", "`proxy.placeholders: true`"),
         ("4:22", "`proxy.trusted_proxies`"),
-        ("10:15", "a domain of namespace `shop`"),
-        ("11:19", "begins with `~`"),
-        ("14:27", "`placeholders: true`"),
+        ("11:15", "a domain of namespace `shop`"),
+        ("12:19", "begins with `~`"),
+        ("15:27", "`placeholders: true`"),
     ] {
         let prefix = format!("dgate.yaml:{position}: warning: ");
         let is_expected = |line: &str| line.starts_with(&prefix) && line.contains(message);

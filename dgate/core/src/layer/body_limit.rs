@@ -163,7 +163,8 @@ pub fn apply_named(req: &mut Request, limit: u64, field: &'static str) -> Result
     restrict(req.body_mut(), limit, Some(field))
 }
 
-const BUFFERED_BODY_SETTING: &str = "`proxy.limits.max_buffered_body`";
+const BUFFERED_BODY_SETTING: &str =
+    "`max_buffered_body` of the route or `proxy.limits.max_buffered_body`";
 
 /// Limits a request body to [`Exchange::max_buffered_body`]. Call it before you read the body into
 /// memory.

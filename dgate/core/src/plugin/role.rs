@@ -30,9 +30,9 @@ use std::sync::Arc;
 pub enum Fact {
     /// The request's consumer, including the headers that identify it.
     Consumer,
-    /// A request header, matched case-insensitively. A trailing `*` matches any suffix.
+    /// A request header, matched case-insensitively. `*` is a wildcard.
     Header(String),
-    /// A query parameter. A trailing `*` matches any suffix.
+    /// A query parameter. `*` is a wildcard.
     Query(String),
     /// The request body.
     Body,

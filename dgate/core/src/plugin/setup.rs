@@ -236,8 +236,8 @@ impl Setup {
         if template.reads_consumer() {
             self.reads_later(pointer, Fact::Consumer);
         }
+        self.captures(&template);
         let mut declared = self.link.declared.lock();
-        declared.reads = declared.reads.max(template.needed_request_parts());
         for (written, _) in template.placeholders() {
             if let Some((_, name)) = written.trim_end_matches('}').split_once("request.header.") {
                 let header = (pointer.to_owned(), name.to_owned());
@@ -245,6 +245,13 @@ impl Setup {
             }
         }
         Ok(Some(template))
+    }
+
+    /// Makes the gateway capture the request values that `template` needs before any plugin runs.
+    /// Call it for a template that does not come from [`Self::template`].
+    pub fn captures(&self, template: &Template) {
+        let mut declared = self.link.declared.lock();
+        declared.reads = declared.reads.max(template.needed_request_parts());
     }
 
     /// Warns about parts of a string that look like placeholders but will not be expanded.

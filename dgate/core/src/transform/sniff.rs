@@ -48,11 +48,15 @@ pub(super) async fn starts_like_json(
 }
 
 /// Returns `None` while `start` contains only padding: whitespace, a byte order mark, or the null
-/// bytes of UTF-16.
+/// bytes of UTF-16 and UTF-32.
 fn opens_json(start: &[u8]) -> Option<bool> {
-    // Binary formats often begin with a length, in which any byte can follow the null bytes.
-    if start.starts_with(&[0, 0]) {
-        return Some(false);
+    match start {
+        // Two characters in UTF-32.
+        [0, 0, _, 1..=255, 0, 0, 0, ..] => {}
+        // Binary formats often begin with a length, in which any byte can follow the null bytes.
+        [0, 0, _, 0, ..] | [0, 0, _, _, _, _, _, ..] => return Some(false),
+        [0, 0, ..] => return None,
+        _ => {}
     }
     let is_padding =
         |byte: &u8| byte.is_ascii_whitespace() || b"\0\xef\xbb\xbf\xfe\xff".contains(byte);

@@ -3,6 +3,7 @@
 use super::{Operations, entry_pointer};
 use crate::placeholder::{Escape, Template};
 use crate::plugin::Setup;
+use crate::wildcard;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -29,6 +30,11 @@ impl<V> Operations<'_, V> {
         for name in self.rename.keys().filter(|name| name.contains('*')) {
             reject_wildcard("rename", part, name, setup);
         }
+        for (name, _) in self.rename.iter().filter(|(_, to)| to.contains('*')) {
+            let detail =
+                format!("the new name of `{name}` cannot contain `*`: write the whole name");
+            setup.warn_outdated(&entry_pointer("rename", part, name), &detail);
+        }
         for name in self.replace.keys().filter(|name| name.contains('*')) {
             reject_wildcard("replace", part, name, setup);
         }
@@ -41,7 +47,8 @@ impl<V> Operations<'_, V> {
             let is_same = |other: &String| {
                 other == *name || part == "headers" && other.eq_ignore_ascii_case(name)
             };
-            self.remove.iter().any(is_same) && !self.rename.values().any(is_same)
+            let covers = |pattern: &String| is_same(pattern) || wildcard::matches(pattern, name);
+            self.remove.iter().any(covers) && !self.rename.values().any(is_same)
         };
         for name in self.rename.keys().filter(is_removed) {
             let detail = format!(

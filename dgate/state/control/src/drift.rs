@@ -21,7 +21,7 @@ pub struct Drift {
 }
 
 impl Drift {
-    fn between(declared: &Spec, actual: Option<&Spec>) -> Option<Self> {
+    fn between(declared: &Spec, actual: Option<&Spec>, state: &State) -> Option<Self> {
         let mut fields = actual.map(|actual| declared.differing_fields(actual));
         if let Some(fields) = &mut fields
             && declared.request_handlers().is_none()
@@ -32,7 +32,7 @@ impl Drift {
         // What the migration of older data has pinned is no drift either.
         if let Some(fields) = fields.as_mut().filter(|fields| !fields.is_empty())
             && let Some(actual) = actual
-            && let Some(pinned) = declared.with_older_defaults()
+            && let Some(pinned) = state.with_older_defaults(declared)
         {
             let differing = pinned.differing_fields(actual);
             fields.retain(|name| differing.contains(name));
@@ -86,7 +86,7 @@ impl FileComparison {
                 Some(spec) if !is_owned_by_pipeline => Some(*spec),
                 _ => stored.map(|stored| &stored.spec),
             };
-            match Drift::between(&item.spec, next) {
+            match Drift::between(&item.spec, next, current) {
                 Some(drift) => comparison.drifted.push((item.spec, drift)),
                 None if item.spec.request_handlers().is_none()
                     && stored.is_some_and(|stored| stored.spec.has_handlers_last()) =>
@@ -136,7 +136,11 @@ impl Declarations {
             .chain(&self.others);
         let drift: Arc<[Drift]> = declared
             .filter_map(|spec| {
-                Drift::between(spec, state.get(&spec.key()).map(|stored| &stored.spec))
+                Drift::between(
+                    spec,
+                    state.get(&spec.key()).map(|stored| &stored.spec),
+                    state,
+                )
             })
             .collect();
         self.cached = Some((state.revision(), drift.clone()));

@@ -6,7 +6,7 @@
 //! stored state, and again whenever a restore or a rollback brings older resources back. Until the
 //! stored state is migrated, `last` is its default.
 //!
-//! The same steps pin the other defaults that have changed (`Spec::pin_older_defaults`).
+//! The same steps pin the other defaults that have changed (`State::pin_older_defaults`).
 
 use super::checks::check_module_sizes;
 use super::preload::without_documents;
@@ -84,11 +84,7 @@ impl Control {
         if current.listed_order_since().is_none() {
             return Ok(Preloaded::default());
         }
-        for op in &mut entry.change.ops {
-            if let Op::Put(spec, _) | Op::Restore(spec) = op {
-                spec.pin_older_defaults();
-            }
-        }
+        pin_older_defaults(entry, &current);
         let planned = self.ledger.plan_on(&current, without_documents(entry))?;
         let next = planned.configuration().unwrap_or(&current);
         check_module_sizes(&planned, &current, next)?;
@@ -97,6 +93,8 @@ impl Control {
         let snapshot = writer
             .compiler
             .compile_for(reason, next, Some(&writer.compiled));
+        // The entry may also restore the plugins that its routes inherit.
+        pin_older_defaults(entry, next);
         let is_listed = |order| order != Some(HandlerOrder::Last);
         let mut keys = order_dependent(next, &snapshot, is_listed);
         let already_listed = order_dependent(&current, &writer.compiled, is_listed);
@@ -116,6 +114,14 @@ impl Control {
             entry.change.ops.push(Op::Restore(Box::new(spec)));
         }
         Ok(modules)
+    }
+}
+
+fn pin_older_defaults(entry: &mut Entry, state: &State) {
+    for op in &mut entry.change.ops {
+        if let Op::Put(spec, _) | Op::Restore(spec) = op {
+            state.pin_older_defaults(spec);
+        }
     }
 }
 

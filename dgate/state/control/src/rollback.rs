@@ -170,7 +170,7 @@ impl Control {
                 && !current.has_older_defaults()
                 && let Some(after) = &mut changed.after
             {
-                after.pin_older_defaults();
+                current.pin_older_defaults(after);
             }
             let has_same_owner = stored.is_none_or(|stored| stored.owner() == owner_after.name());
             let is_same =

@@ -111,7 +111,7 @@ impl Control {
                     };
                     let found = orders.iter().find_map(|order| {
                         spec.set_request_handlers(*order);
-                        let pinned = spec.with_older_defaults();
+                        let pinned = current.with_older_defaults(&spec);
                         let forms = [&spec].into_iter().chain(&pinned);
                         let mut digests = forms.flat_map(|form| current.keys().versions(form));
                         digests.find_map(|version| versions.get(&version))

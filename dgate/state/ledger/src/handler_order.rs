@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Sets `request_handlers: last` on the live resources and in the rollouts' candidates, and makes
-/// `listed` the default. The other defaults that have changed are pinned too. No route behaves differently, so the rollouts continue.
+/// `listed` the default. The other defaults that have changed are pinned too. No route behaves
+/// differently, so the rollouts continue.
 pub(super) fn plan(
     current: &State,
     mut entry: Entry,
@@ -30,7 +31,7 @@ pub(super) fn plan(
     let keys: BTreeSet<Key> = keys.collect::<Result<_, _>>().map_err(LedgerError::from)?;
     let mut migrated_keys = Vec::new();
     for (key, stored) in current.all() {
-        let mut migrated = stored.spec.with_older_defaults();
+        let mut migrated = current.with_older_defaults(&stored.spec);
         if keys.contains(key) {
             let spec = migrated.get_or_insert_with(|| stored.spec.clone());
             spec.default_to_handlers_last();
@@ -58,7 +59,7 @@ pub(super) fn plan(
     for rollout in current.active_rollouts() {
         let mut specs = rollout.candidate.0.to_vec();
         for spec in &mut specs {
-            spec.pin_older_defaults();
+            current.pin_older_defaults(spec);
             if keys.contains(&spec.key()) {
                 spec.default_to_handlers_last();
             }

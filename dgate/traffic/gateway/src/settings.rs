@@ -29,8 +29,8 @@ pub struct Settings {
     pub response_headers: HeaderMap,
     /// Maximum size of a request body for routes without their own limit.
     pub max_body: Option<u64>,
-    /// The maximum size of a request body that hooks may buffer. `None` falls back to `max_body` if
-    /// that is set, and otherwise to 10 MiB.
+    /// The maximum size of a request body that hooks may buffer. `None` falls back to the route's
+    /// limit, and then to 10 MiB.
     pub max_buffered_body: Option<u64>,
     /// The letter case of header names in HTTP/1 responses.
     pub header_case: HeaderCase,
@@ -213,12 +213,7 @@ impl Settings {
 
     /// Sets how much of the request body hooks may buffer.
     pub(super) fn limit_buffering(&self, ctx: &Exchange) {
-        let default = match self.max_body.unwrap_or(u64::MAX) {
-            unset if unset == LimitsConfig::MAX_BODY.bytes() => {
-                LimitsConfig::MAX_BUFFERED_BODY.bytes()
-            }
-            set => set,
-        };
+        let default = LimitsConfig::MAX_BUFFERED_BODY.bytes();
         let set = self.max_buffered_body;
         ctx.set_max_buffered_body(set.unwrap_or(default), set.is_some());
     }

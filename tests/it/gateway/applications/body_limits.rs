@@ -29,6 +29,8 @@ async fn rejects_body_above_the_limit_that_applies() {
     let upstream = header_driven_upstream();
     let reads = json!({"modules": ["reads"]});
     let reads_11_mib = json!({"modules": ["reads"], "max_body": "11MiB"});
+    let buffers_11_mib = json!({"modules": ["reads"], "max_buffered_body": "11MiB"});
+    let buffers_100 = json!({"modules": ["reads"], "max_buffered_body": 100});
     let transforms =
         json!({"plugins": [{"name": "request-transform", "config": {"remove": {"json": ["/a"]}}}]});
     let small_body = json!({"max_body": 100});
@@ -40,17 +42,25 @@ async fn rejects_body_above_the_limit_that_applies() {
     // Columns: `proxy.limits`, route fields, body length, and the setting that the 413 names.
     // `None` means that the body is accepted.
     for (limits, route, length, rejecting_setting) in [
-        // By default, the buffer limit is 10 MiB, or `max_body` if that is set.
+        // By default, the buffer limit is 10 MiB, and `max_body` does not raise it.
         (&defaults, &defaults, above_default_buffer, None),
         (&defaults, &reads, above_default_buffer, buffer_setting),
-        (&defaults, &reads_11_mib, above_default_buffer, None),
+        (
+            &defaults,
+            &reads_11_mib,
+            above_default_buffer,
+            buffer_setting,
+        ),
         (
             &json!({"max_body": "11MiB"}),
             &reads,
             above_default_buffer,
-            None,
+            buffer_setting,
         ),
-        // An explicit `max_buffered_body` overrides `max_body`, but only if the body is read.
+        (&defaults, &buffers_11_mib, above_default_buffer, None),
+        (&defaults, &buffers_100, 101, buffer_setting),
+        // An explicit `max_buffered_body` is the maximum of all routes, but only if the body is read.
+        (&small_buffer, &buffers_11_mib, 101, buffer_setting),
         (&small_buffer, &reads, 100, None),
         (&small_buffer, &reads_11_mib, 101, buffer_setting),
         (&small_buffer, &transforms, 101, buffer_setting),

@@ -55,7 +55,7 @@ impl JsonBody {
             let reason = "the request body is too large to be read into memory";
             Error::from_setting(
                 ErrorKind::BodyTooLarge,
-                "`proxy.limits.max_buffered_body`",
+                "`max_buffered_body` of the route or `proxy.limits.max_buffered_body`",
                 reason,
             )
         })?;

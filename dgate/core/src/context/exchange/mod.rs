@@ -275,7 +275,7 @@ struct ClientRequest {
     /// See [`Exchange::set_personal`].
     is_user_specific: AtomicBool,
     max_buffered_body: AtomicU64,
-    /// Whether `max_buffered_body` also applies to routes with their own `max_body`.
+    /// Whether `max_buffered_body` is also the maximum for routes with their own limit.
     buffer_limit_is_fixed: AtomicBool,
     /// The gateway's limit for request bodies.
     max_body: AtomicU64,
@@ -476,10 +476,15 @@ impl Exchange {
     /// Maximum number of bytes of the request body that a hook may read into memory. Unlimited
     /// outside a gateway.
     pub fn max_buffered_body(&self) -> u64 {
-        match self.route().and_then(|route| route.max_body) {
-            Some(route_limit) if !self.request().buffer_limit_is_fixed.load(Relaxed) => route_limit,
-            _ => self.request().max_buffered_body.load(Relaxed),
+        let gateway_limit = self.request().max_buffered_body.load(Relaxed);
+        let route = self.route();
+        let route_limit = route.and_then(|route| route.internals.max_buffered_body);
+        if self.request().buffer_limit_is_fixed.load(Relaxed) {
+            return gateway_limit.min(route_limit.unwrap_or(u64::MAX));
         }
+        // `max_body` can lower the default, but never raises it.
+        let max_body = route.and_then(|route| route.max_body);
+        route_limit.unwrap_or(gateway_limit.min(max_body.unwrap_or(self.max_body())))
     }
     /// The limit for the request body on routes without their own.
     pub(crate) fn max_body(&self) -> u64 {
@@ -581,8 +586,8 @@ impl Exchange {
         self.request().revision.store(revision, Relaxed);
     }
 
-    /// Sets the size limit for buffered request bodies. A route's `max_body` setting overrides the
-    /// limit unless `fixed` is true.
+    /// Sets the size limit for buffered request bodies. A route's `max_buffered_body` replaces the
+    /// limit, or can only lower it if `fixed` is true.
     pub fn set_max_buffered_body(&self, bytes: u64, fixed: bool) {
         self.request().max_buffered_body.store(bytes, Relaxed);
         self.request().buffer_limit_is_fixed.store(fixed, Relaxed);

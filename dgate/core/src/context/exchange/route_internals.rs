@@ -33,6 +33,8 @@ pub struct RouteInternals {
     pub normalizes_path: bool,
     /// Whether the route sets `allow_dot_segments`.
     pub allows_dot_segments: bool,
+    /// The route's `max_buffered_body` in bytes.
+    pub max_buffered_body: Option<u64>,
     /// The route's `trace_sample`, from 0 to 1.
     pub trace_sample: Option<f64>,
     /// The route's `access_log`.

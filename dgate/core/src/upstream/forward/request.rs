@@ -68,7 +68,7 @@ pub(super) fn outgoing(
     for (name, value) in &headers {
         match *name {
             header::HOST if rules.preserve_host || is_assigned_host(ctx, value) => {
-                host = Some(value.clone())
+                host = Some(value.clone());
             }
             header::VIA if rules.via.get().is_in_via(value) => {
                 return Err(loop_error());

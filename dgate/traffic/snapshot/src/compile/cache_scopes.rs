@@ -18,10 +18,11 @@ use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// Route fields that cannot affect a response, or that are compared separately.
-const IGNORED_FIELDS: [&str; 9] = [
+const IGNORED_FIELDS: [&str; 10] = [
     "access_log",
     "hosts",
     "max_body",
+    "max_buffered_body",
     "methods",
     "paths",
     "plugins",

@@ -351,9 +351,11 @@ impl Compilation<'_> {
             return Vec::new();
         }
         let mut uses = Cow::Borrowed(uses);
-        if owner.is_some() && self.state.has_older_defaults() {
+        if let Some(owner) = owner
+            && self.state.has_older_defaults()
+        {
             for usage in uses.to_mut() {
-                PluginUse::pin_older_defaults(&usage.name, &mut usage.config);
+                self.state.pin_plugin_defaults(&owner.namespace, usage);
             }
         }
         let uses = &*uses;

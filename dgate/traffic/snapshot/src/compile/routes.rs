@@ -609,6 +609,10 @@ impl Compilation<'_> {
             .extend(host_groups.names().map(str::to_owned));
         info.service = service_name;
         info.internals.prefixes = prefixes;
+        // Before release 4.0, `max_body` was also the buffer limit.
+        let older_limit = spec.max_body.filter(|_| self.state.has_older_defaults());
+        let buffer_limit = spec.max_buffered_body.or(older_limit);
+        info.internals.max_buffered_body = buffer_limit.map(|size| size.bytes());
         info.internals.normalizes_path = spec.normalize_path;
         info.internals.allows_dot_segments = spec.allow_dot_segments;
         info.records_dropped_parameters =

@@ -64,7 +64,9 @@ impl Pairing {
         let new = live.is_none() || self.added.contains(&name) && !is_removed;
         let counts_rejections = match (live, candidate) {
             (Some(a), Some(b)) => {
-                a.max_body != b.max_body || !same_plugins(a.order.plugins(), b.order.plugins())
+                a.max_body != b.max_body
+                    || a.info.internals.max_buffered_body != b.info.internals.max_buffered_body
+                    || !same_plugins(a.order.plugins(), b.order.plugins())
             }
             // A 404 is expected for a removed route, but indicates a mistake in the paths if the
             // route still exists.

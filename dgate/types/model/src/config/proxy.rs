@@ -267,8 +267,8 @@ pub struct LimitsConfig {
     /// get 413.
     pub max_body: Limit<Size>,
     /// Maximum size of a request body that a module or plugin reads into memory; above it 413.
-    /// Default: the route's `max_body` if it has one, then `proxy.limits.max_body` if you changed
-    /// it, otherwise 10MiB.
+    /// If you set it, no route can exceed it. Default: the route's `max_buffered_body`, or else
+    /// 10MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_buffered_body: Option<Limit<Size>>,
     /// Maximum time to receive the request line and headers, from the first byte.
@@ -289,7 +289,7 @@ impl LimitsConfig {
     /// The default `max_body`. It is large enough for images and backups, because streamed bodies
     /// are not held in memory.
     pub const MAX_BODY: Size = Size::mib(64 * 1024);
-    /// The default of `max_buffered_body` where no `max_body` is set.
+    /// The default of `max_buffered_body`.
     pub const MAX_BUFFERED_BODY: Size = Size::mib(10);
     /// The default of `max_http2_streams`, as in nginx. It is enough for browsers, and limits the
     /// work that one connection can start.

@@ -55,7 +55,7 @@ impl ProxyConfig {
             warnings.push(ConfigWarning {
                 pointer: "/proxy/response_headers",
                 detail: "a variable such as `$host` in `proxy.response_headers` is sent as it is written: write a placeholder such as \
-                         `{request.host}`, with `proxy.placeholders: true`",
+                         `{request.host}`",
             });
         }
         let is_custom = self.client_ip_headers != Self::default().client_ip_headers

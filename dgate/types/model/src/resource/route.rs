@@ -119,6 +119,12 @@ pub struct Route {
     #[serde(deserialize_with = "read_limit", serialize_with = "write_limit")]
     #[schemars(with = "Option<Limit<Size>>")]
     pub max_body: Option<Size>,
+    /// Maximum size of a request body that a module or plugin reads into memory. It cannot exceed
+    /// an explicit `proxy.limits.max_buffered_body`. Default: that setting, or else 10MiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "read_limit", serialize_with = "write_limit")]
+    #[schemars(with = "Option<Limit<Size>>")]
+    pub max_buffered_body: Option<Size>,
     /// Trace sampling rate for this route, regardless of a request's `traceparent`. `0%` disables
     /// tracing. Default: as in `telemetry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
