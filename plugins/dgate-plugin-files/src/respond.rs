@@ -149,7 +149,7 @@ fn requested_extent(request: &Parts, response: &HeaderMap, length: u64) -> Exten
         return Extent::Whole;
     }
     let ranges = match parse_range_header(text) {
-        Ok(parsed) if parsed.ranges.len() > 1 => return Extent::Whole,
+        Ok(_) if text.contains(',') => return Extent::Whole,
         Ok(parsed) => parsed.validate(length).unwrap_or_default(),
         Err(_) => Vec::new(),
     };
