@@ -149,16 +149,12 @@ fn requested_extent(request: &Parts, response: &HeaderMap, length: u64) -> Exten
         return Extent::Whole;
     }
     let ranges = match parse_range_header(text) {
-        Ok(_) if text.contains(',') => return Extent::Whole,
+        Ok(parsed) if parsed.len() > 1 || length == 0 => return Extent::Whole,
         Ok(parsed) => parsed.validate(length).unwrap_or_default(),
         Err(_) => Vec::new(),
     };
     match ranges.first() {
-        Some(_) if length == 0 => Extent::Whole,
         Some(range) => Extent::Part(*range.start()..*range.end() + 1),
-        // The parser rejects a suffix that is longer than the file, although it is valid (RFC 9110
-        // §14.1.2).
-        None if text.starts_with("bytes=-") && text != "bytes=-0" => Extent::Whole,
         None => Extent::Unsatisfiable,
     }
 }

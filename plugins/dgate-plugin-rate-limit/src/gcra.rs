@@ -235,7 +235,7 @@ impl Buckets {
         let refunded = |full_at: u64| full_at.saturating_sub(self.rate.interval);
         match &self.storage {
             Storage::Single(full_at) => {
-                let _ = full_at.fetch_update(Relaxed, Relaxed, |full_at| Some(refunded(full_at)));
+                let _ = full_at.try_update(Relaxed, Relaxed, |full_at| Some(refunded(full_at)));
             }
             Storage::Sharded(shards) => {
                 if let Some(full_at) = shards.lock(key).get_mut(&key) {

@@ -32,7 +32,7 @@ struct Repeated;
 /// The request has reached its limit.
 pub fn count_nested_call(ctx: &Exchange) -> Result<(), TooManyNestedCalls> {
     let increment = |count| (count < MAX_NESTED_CALLS).then_some(count + 1);
-    with_total(ctx, |total| total.fetch_update(Relaxed, Relaxed, increment))
+    with_total(ctx, |total| total.try_update(Relaxed, Relaxed, increment))
         .map(drop)
         .map_err(|_| TooManyNestedCalls)
 }

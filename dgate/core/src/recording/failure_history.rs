@@ -75,7 +75,7 @@ impl FailureHistory {
     fn update(&self, change: impl Fn(u64) -> u64) {
         let _ = self
             .results
-            .fetch_update(Relaxed, Relaxed, |results| Some(change(results)));
+            .try_update(Relaxed, Relaxed, |results| Some(change(results)));
     }
 }
 

@@ -64,7 +64,7 @@ impl LogRateLimit {
     }
 
     fn admit_in(&self, second: u64) -> Option<u64> {
-        let admitted = self.window.fetch_update(Relaxed, Relaxed, |window| {
+        let admitted = self.window.try_update(Relaxed, Relaxed, |window| {
             if second > window >> 32 {
                 return Some((second << 32) | 1);
             }

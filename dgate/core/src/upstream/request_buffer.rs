@@ -72,7 +72,7 @@ struct BufferedData {
 impl BufferedData {
     fn append(&mut self, data: &[u8]) -> Result<(), Error> {
         let available = &self.owner.available;
-        let reserved = available.fetch_update(Relaxed, Relaxed, |bytes| {
+        let reserved = available.try_update(Relaxed, Relaxed, |bytes| {
             bytes.checked_sub(data.len() as u64)
         });
         if reserved.is_err() {

@@ -420,7 +420,7 @@ impl ConnState {
         }
         interims.bytes.extend_from_slice(b"\r\n");
         // Meanwhile the response may have begun in the connection's task.
-        let flagged = self.phase.fetch_update(Relaxed, Relaxed, |phase| {
+        let flagged = self.phase.try_update(Relaxed, Relaxed, |phase| {
             (phase & !INTERIM_FLAG == CALL).then_some(phase | INTERIM_FLAG)
         });
         if flagged.is_err() {

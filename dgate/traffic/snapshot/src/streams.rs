@@ -54,7 +54,7 @@ impl Stream {
         let one_more = |open: u32| (open < max).then(|| open + 1);
         self.counts
             .open
-            .fetch_update(Relaxed, Relaxed, one_more)
+            .try_update(Relaxed, Relaxed, one_more)
             .ok()?;
         self.counts.open_gauge.add(1);
         Some(OpenConnection(self.counts.clone()))

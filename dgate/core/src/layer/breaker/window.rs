@@ -64,7 +64,7 @@ impl Window {
     pub(super) fn add(&self, now: u64, failed: bool, slow: bool) {
         let tick = now / self.slot_ms;
         let generation = generation(tick);
-        let _ = self.slots[(tick % SLOTS) as usize].fetch_update(Relaxed, Relaxed, |word| {
+        let _ = self.slots[(tick % SLOTS) as usize].try_update(Relaxed, Relaxed, |word| {
             let mut slot = Slot::unpack(word);
             if slot.generation != generation {
                 slot = Slot {

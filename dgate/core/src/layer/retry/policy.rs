@@ -397,12 +397,12 @@ impl Budget {
         let last = bucket.refilled_ms.swap(now, Relaxed);
         let elapsed_ms = now.saturating_sub(last).min(10_000) as i64;
         let refill = self.refill_per_ms.saturating_mul(elapsed_ms);
-        let _ = bucket.tokens.fetch_update(Relaxed, Relaxed, |tokens: i64| {
+        let _ = bucket.tokens.try_update(Relaxed, Relaxed, |tokens: i64| {
             Some((tokens + refill).min(self.capacity))
         });
         bucket
             .tokens
-            .fetch_update(Relaxed, Relaxed, |tokens: i64| {
+            .try_update(Relaxed, Relaxed, |tokens: i64| {
                 (tokens >= 1000).then_some(tokens - 1000)
             })
             .is_ok()

@@ -65,7 +65,7 @@ pub(super) fn assign([namespace, route, _]: &Names) -> Option<Arc<SeriesAssignme
     Some(ASSIGNMENTS.get(names, |names| {
         let routes_with_series = ROUTES_WITH_SERIES.get();
         let has_own_series = routes_with_series
-            .fetch_update(Relaxed, Relaxed, |count| (count < max).then_some(count + 1))
+            .try_update(Relaxed, Relaxed, |count| (count < max).then_some(count + 1))
             .is_ok();
         SeriesAssignment {
             names,

@@ -246,7 +246,7 @@ impl ProxyServer {
 
     /// Parses the value of `HTTPS_PROXY`, in which the scheme is optional.
     fn from_variable(url: &str) -> Option<Self> {
-        let matcher = Matcher::builder().https(url).build();
+        let matcher = Matcher::builder().https(url).build_strict().ok()?;
         let proxy = matcher.intercept(&Uri::from_static("https://any.invalid"))?;
         if proxy.uri().scheme_str() != Some("http") || url.matches('@').count() > 1 {
             return None;

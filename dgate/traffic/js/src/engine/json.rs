@@ -175,7 +175,7 @@ impl<'c, 'js> ValueBuilder<'c, 'js> {
     #[inline(never)]
     fn array(&mut self, depth: usize) -> ParseResult<OwnedJsValue<'c, 'js>> {
         let mut first = FirstItems::new();
-        while first.len() < first.inline_size() {
+        while first.len() < FirstItems::inline_size() {
             if !self.has_item(first.is_empty())? {
                 return Ok(OwnedJsValue::array(self.ctx, first)?);
             }

@@ -105,7 +105,7 @@ impl SocketReservation {
             let new_total = total - self.size + size;
             (new_total <= self.limit).then_some(new_total)
         };
-        if self.total.fetch_update(Relaxed, Relaxed, change).is_err() {
+        if self.total.try_update(Relaxed, Relaxed, change).is_err() {
             return false;
         }
         self.size = size;

@@ -248,7 +248,7 @@ impl WasteBudget {
         let now = self.now();
         // Even if thousands of connections close together, transfers resume after a second.
         let latest = now + 2 * MICROS_PER_SECOND;
-        let _ = self.empty_at.fetch_update(Relaxed, Relaxed, |empty_at| {
+        let _ = self.empty_at.try_update(Relaxed, Relaxed, |empty_at| {
             Some((empty_at.max(now) + self.cost_per_transfer).min(latest))
         });
     }

@@ -261,7 +261,7 @@ impl HistogramFn for Buckets {
         let thread_counts = self.threads[thread_index % THREAD_SLOTS].get_or_init(Box::default);
         let bucket = self.bounds.iter().take_while(|le| value > **le).count();
         thread_counts.counts[bucket].fetch_add(1, Relaxed);
-        let _ = thread_counts.sum.fetch_update(Relaxed, Relaxed, |bits| {
+        let _ = thread_counts.sum.try_update(Relaxed, Relaxed, |bits| {
             Some((f64::from_bits(bits) + value).to_bits())
         });
     }

@@ -418,7 +418,7 @@ impl Connection {
     fn slot(&self, sharing: ConnectionSharing) -> Option<Slot> {
         self.usage
             .streams
-            .fetch_update(Relaxed, Relaxed, |streams| match sharing {
+            .try_update(Relaxed, Relaxed, |streams| match sharing {
                 _ if streams == ALL_STREAMS || streams >= self.max_streams() => None,
                 ConnectionSharing::Shared => Some(streams + 1),
                 ConnectionSharing::Exclusive => (streams == 0).then_some(ALL_STREAMS),

@@ -65,7 +65,7 @@ impl Load {
             measured.as_secs_f32()
         };
         let now = self.timestamp();
-        let _ = self.latency.fetch_update(Relaxed, Relaxed, |packed| {
+        let _ = self.latency.try_update(Relaxed, Relaxed, |packed| {
             let (latency, freshness) = self.latency_with_decay(packed, now);
             let next = if measured >= latency {
                 measured

@@ -286,7 +286,7 @@ impl Health {
         // ejection.
         let _ = self
             .streak
-            .fetch_update(Relaxed, Relaxed, |streak| Some(streak.min(0)));
+            .try_update(Relaxed, Relaxed, |streak| Some(streak.min(0)));
         self.log(
             "ejected",
             Some(&format!("{} requests failed", passive.failures)),
@@ -340,7 +340,7 @@ impl Health {
                 Some(streak.min(0) - 1)
             }
         };
-        let streak = self.streak.fetch_update(Relaxed, Relaxed, next_streak);
+        let streak = self.streak.try_update(Relaxed, Relaxed, next_streak);
         let streak = streak.ok().and_then(next_streak).unwrap_or_default();
         let reached_threshold = if self.awaits_first_check() {
             true

@@ -660,7 +660,7 @@ impl<'js> Vm<'js> {
         // A custom thenable may report completion more than once.
         let _ = call
             .background
-            .fetch_update(Relaxed, Relaxed, |count: u32| count.checked_sub(1));
+            .try_update(Relaxed, Relaxed, |count: u32| count.checked_sub(1));
         call.waker.wake();
         Some(call)
     }
