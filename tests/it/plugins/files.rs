@@ -610,10 +610,10 @@ async fn serves_range_or_whole_file() {
     let rows = json!([
         ["GET /digits.txt\nRange: bytes=2-5", 206, {"body": "2345", "content-range": "bytes 2-5/10"}],
         ["GET /digits.txt\nRange: bytes=-3", 206, {"body": "789"}],
+        ["GET /digits.txt\nRange: bytes=-99", 206, {"body": "0123456789", "content-range": "bytes 0-9/10"}],
         ["GET /digits.txt\nRange: bytes=0-3000000", 206, {"body": "0123456789", "content-range": "bytes 0-9/10"}],
         ["GET /digits.txt\nRange: bytes=10-", 416, {"content-range": "bytes */10"}],
-        // An overlong suffix, several ranges, another unit, and an outdated `If-Range`.
-        ["GET /digits.txt\nRange: bytes=-99", 206, {"body": "0123456789"}],
+        // Several ranges, another unit, and an outdated `If-Range`.
         ["GET /digits.txt\nRange: bytes=0-1,4-5", 200, whole],
         ["GET /digits.txt\nRange: lines=1-2", 200, whole],
         ["GET /digits.txt\nRange: bytes=2-5\nIf-Range: \"old\"", 200, whole],
