@@ -13,7 +13,6 @@ use super::samples::PathSamples;
 use super::version::{NamespaceVersion, Probe};
 use crate::Snapshot;
 use crate::destination::{Address, Destination};
-use crate::router::Pattern;
 use dgate_core::Upstream;
 use dgate_model::problem::AccessFinding;
 use dgate_model::resource::Key;
