@@ -77,6 +77,12 @@ pub(super) fn compare(api: &Api, merged: &MergedBundle) -> Protection {
     report_flags(&current, &backup);
     let mut differences = current.differences(&backup);
     differences.retain(is_relevant);
+    // The default of `proxy.placeholders` changed in release 4.0, which matters only for braces.
+    let headers = value_of(backup.get("proxy.response_headers")).as_object();
+    let mut values = headers.into_iter().flat_map(|headers| headers.values());
+    if !values.any(|value| value.as_str().is_some_and(|text| text.contains('{'))) {
+        differences.retain(|difference| difference.name != "proxy.placeholders");
+    }
     report_settings(&current, &backup, &differences);
     // Additional global plugins do not weaken access control.
     let mut others = differences
