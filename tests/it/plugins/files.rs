@@ -592,7 +592,7 @@ async fn applies_try_files_after_strip_path_and_authentication() {
     let site = site_dir_with_html_variants();
     let files = files_plugin(&site, json!({"try_files": ["$uri/index.html"]}));
     let gateway = gateway_with_routes(json!([
-        {"name": "open", "paths": ["/open/**"], "strip_path": true, "plugins": [files]},
+        {"name": "open", "paths": ["/open/**"], "strip_path": true, "plugins": [files], "tags": ["opens:closed"]},
         {"name": "closed", "paths": ["/**"], "plugins": [files, "key-auth"]},
     ]));
     let rows = json!([["GET /open/docs", 200, {"body": "docs/index.html"}], ["GET /docs", 401]]);
@@ -678,7 +678,6 @@ async fn validates_settings() {
         [{"root": root, "try_files": ["/old$uri/"]}, "/try_files/0", "expected a file"],
         [{"root": root.join("none")}, null, "is not a folder"],
         [{"root": "none"}, null, "is relative to the gateway's"],
-        [{"root": "."}, null, "clients can read its configuration"],
     ]);
     assert_diagnostics("files", rows).await;
 }

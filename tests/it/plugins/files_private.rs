@@ -131,7 +131,7 @@ fn site_dir() -> TestDir {
 #[tokio::test]
 async fn protected_file_has_no_public_alias() {
     let site = site_dir();
-    let protected = ["/report.html", "/plan", "/docs/index.html", "/team/"];
+    let protected = ["/report.html", "/plan/**", "/docs/index.html", "~^/team/$"];
     let gateway = serve_site(
         &site,
         &[

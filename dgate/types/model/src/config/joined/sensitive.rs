@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 
 use super::super::load::is_below;
 use super::{JoinedBundle, resource_key, resources_of_kind, split_resource_pointer};
-use crate::input::{Diagnostic, Node, Value};
+use crate::input::{Diagnostic, Node, Value, join};
 use crate::resource::masks::{self, MASK};
 use crate::resource::{Key, Kind};
 
@@ -140,9 +140,14 @@ impl JoinedBundle {
             let detail = format!("`{MASK}` is not checked: the value must already be stored");
             let warning = self.bundle.diagnose(&field.pointer, detail);
             self.variables.warnings.push(warning);
-            if field.is_required
-                && let Some(node) = self.bundle.at_mut(&field.pointer)
+            // An optional field is removed, because the placeholder may not match its schema.
+            if !field.is_required
+                && let Some((parent, _)) = field.pointer.rsplit_once('/')
+                && let Some(map) = self.bundle.at_mut(parent)
             {
+                map.retain(|name, _| join(parent, name) != field.pointer);
+            }
+            if let Some(node) = self.bundle.at_mut(&field.pointer) {
                 node.value = placeholder_value();
             }
         }
