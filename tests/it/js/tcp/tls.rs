@@ -41,11 +41,15 @@ impl Certificates {
     }
 
     fn server_config(&self, client_auth: ClientAuth) -> Arc<ServerConfig> {
-        let builder = ServerConfig::builder();
+        let provider = Arc::new(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider());
+        let builder = ServerConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .unwrap();
         let builder = if matches!(client_auth, ClientAuth::Required) {
             let mut roots = RootCertStore::empty();
             roots.add(self.authority.der().clone()).unwrap();
-            let verifier = WebPkiClientVerifier::builder(roots.into()).build();
+            let verifier =
+                WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build();
             builder.with_client_cert_verifier(verifier.unwrap())
         } else {
             builder.with_no_client_auth()

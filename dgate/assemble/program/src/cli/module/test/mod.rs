@@ -138,7 +138,8 @@ impl Test {
         };
         results.extend(new_results);
         results.sort_by(|a, b| a.path.cmp(&b.path));
-        self.report(results)?;
+        // Failed tests do not end the watch.
+        let _exit_code = self.report(results)?;
         Ok(true)
     }
 
