@@ -73,6 +73,7 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
     let limit = plugin("rate-limit", json!({"limit": 1, "window": "1s"}));
     let redirect = plugin("redirect", json!({"location": "/new"}));
     let blocked = plugin("mock", json!({"status": 403}));
+    let redaction = plugin("response-transform", json!({"remove": {"json": ["/key"]}}));
     let mirror = plugin("mirror", json!({"service": "members"}));
     let operation = json!({"post": {"requestBody": {"$ref": "#/missing"}}});
     let document = json!({"openapi": "3.1.0", "info": {}, "paths": {"/r": operation}});
@@ -88,6 +89,15 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             with_service("plugins", json!(["mock", "key-auth"]), json!({})),
         ),
         ("`{id}`", protected("paths", json!(["/users/:id"]))),
+        ("`{id}`", protected("paths", json!(["/users/:id.json"]))),
+        ("`{id}`", protected("paths", json!(["/users/<int:id>"]))),
+        ("`{slug}`", protected("paths", json!(["/docs/[...slug]"]))),
+        ("omit `methods`", protected("methods", json!(["*"]))),
+        ("omit `methods`", protected("methods", json!(["ANY"]))),
+        (
+            "`{id}`",
+            route_with(json!({"paths": ["/a/:id"], "plugins": [redaction]})),
+        ),
         ("is one path", protected("paths", json!(["/a,/b"]))),
         ("begins with `~`", protected("paths", json!(["/^/api$/"]))),
         ("`POST`", protected("methods", json!(["PSOT"]))),
@@ -107,6 +117,16 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             "not encrypted",
             with_service("tls", json!({"server_name": "a.test"}), json!({})),
         ),
+        (
+            "item 2 of `urls`",
+            json!({"services": [{"name": "app", "urls": ["https://127.0.0.1:9", "h2c://127.0.0.1:9"], "tls": {"server_name": "a.test"}}]}),
+        ),
+        (
+            "identifies users",
+            alone("cache", json!({"ignore_headers": ["Authorization"]})),
+        ),
+        ("white space", deny("a ")),
+        ("regular expression", deny("a|b")),
         ("one group", deny("a, b")),
         ("one item", deny("a - b")),
         ("regular expression", deny("^guest.*")),
@@ -154,7 +174,12 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             with_members(with_plugins(json!([mirror]))),
         ),
         ("without the `key-auth`", with_fallback(json!({}))),
+        (
+            "without the `key-auth`",
+            with_fallback(json!({"tags": ["opens:another"]})),
+        ),
         ("not exported", as_plugin("function authenticate() {}")),
+        ("not exported", as_plugin("const errorHandler = () => {};")),
         (
             "not exported",
             with_module("function requestModifier() {}", json!({"modules": ["m"]})),
@@ -240,6 +265,7 @@ async fn similar_values_that_work_are_accepted() {
             json!({"plugins": ["token-usage"]}),
         ),
         with_fallback(json!({"plugins": ["key-auth"]})),
+        with_fallback(json!({"tags": ["opens:members"]})),
         as_plugin("export function isAuthenticated() {} // function authenticate() {}"),
         as_plugin(
             "function authenticate() {} export const requestModifier = () => authenticate();",
@@ -264,6 +290,18 @@ async fn change_of_another_resource_cannot_defeat_a_protection() {
         json!({"routes": unmetered["routes"]}),
         json!({"modules": misspelt["modules"]}),
     ] {
+        expect_status(gateway.admin_addr(), "POST", "apply", Some(change), 422).await;
+    }
+}
+
+#[tokio::test]
+async fn guard_cannot_be_added_where_requests_would_skip_it() {
+    let mut unprotected = with_fallback(json!({"paths": ["/a/:id"]}));
+    unprotected["services"][1]["plugins"] = json!([]);
+    let gateway = TestGateway::start(unprotected.clone());
+    for service in unprotected["services"].as_array_mut().unwrap() {
+        service["plugins"] = json!(["key-auth"]);
+        let change = json!({"services": [service]});
         expect_status(gateway.admin_addr(), "POST", "apply", Some(change), 422).await;
     }
 }

@@ -7,7 +7,6 @@ mod client_address;
 mod explain;
 mod head_requests;
 mod hosts;
-mod ineffective_protections;
 mod long_chains;
 mod patterns;
 mod placeholders;

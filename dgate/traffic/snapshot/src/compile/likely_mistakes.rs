@@ -266,6 +266,11 @@ fn check_method(method: &str) -> Option<String> {
     if METHODS.contains(&upper.as_str()) {
         return None;
     }
+    if ["*", "ALL", "ANY"].contains(&upper.as_str()) {
+        return Some(format!(
+            "`{method}` is matched literally: omit `methods` to match every method"
+        ));
+    }
     let is_similar = |standard: &&str| strsim::osa_distance(&upper, standard) == 1;
     let suggestion = METHODS.into_iter().find(is_similar)?;
     Some(format!(
@@ -344,13 +349,15 @@ fn check_slashes(path: &str) -> Option<String> {
     ))
 }
 
-/// The name of a parameter in the syntax of other routers: `:id`, `<id>` or `[id]`.
+/// The name of a parameter in the syntax of other routers, such as `:id`, `:id.json`, `<int:id>` or
+/// `[...slug]`.
 fn foreign_parameter(segment: &str) -> Option<&str> {
-    let within = |open: char, close: char| segment.strip_prefix(open)?.strip_suffix(close);
-    let name = segment.strip_prefix(':');
-    let name = name
-        .or_else(|| within('<', '>'))
-        .or_else(|| within('[', ']'))?;
+    let name = match segment.split_at_checked(1)? {
+        (":", rest) => rest.split(['.', '-', '(', '+']).next()?,
+        ("<", rest) => rest.split_once('>')?.0.rsplit(':').next()?,
+        ("[", rest) => rest.strip_suffix(']')?.trim_matches(['[', ']', '.']),
+        _ => return None,
+    };
     let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     is_name.then_some(name)
