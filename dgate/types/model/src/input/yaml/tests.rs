@@ -227,3 +227,9 @@ fn hundreds_of_routes_can_share_a_long_list() {
     let routes = "- { name: route, clients: *office }\n".repeat(300);
     assert!(parse(&format!("- &office [{networks}]\n{routes}")).is_ok());
 }
+
+#[test]
+fn reads_text_that_is_common_in_openapi_documents() {
+    assert_eq!(read("a: \"it\u{92}s\""), json!({"a": "it\u{92}s"}));
+    assert_eq!(read("a:\n- \"one\ntwo\""), json!({"a": ["one two"]}));
+}
