@@ -1,29 +1,17 @@
-//! Stores an engine's main userdata in the QuickJS context's opaque pointer. Almost every native
-//! function needs this data, so avoiding a table lookup matters.
+//! Stores an engine's main userdata, which almost every native function needs.
+//!
+//! rquickjs rejects new userdata while a guard of any other exists. Native functions keep this data
+//! while they run module code, which may add userdata, so [`get`] returns a plain reference.
 
-use rquickjs::{Ctx, Error, JsLifetime, Result, qjs};
-use std::any::TypeId;
+use rquickjs::{Ctx, Error, JsLifetime, Result};
 use std::ops::Deref;
 
-/// The target of the opaque pointer. The type is private, so only the runtime can remove it from
-/// the userdata.
-#[repr(C)]
-struct Stored<'js, T> {
-    type_id: TypeId,
-    ctx: Ctx<'js>,
-    value: T,
-}
+/// The type is private, so only the runtime can remove the value from the userdata.
+struct Stored<T>(T);
 
-// SAFETY: `'js` is the only lifetime, and `Changed` replaces it in every field.
-unsafe impl<'js, T: JsLifetime<'js>> JsLifetime<'js> for Stored<'js, T> {
-    type Changed<'to> = Stored<'to, T::Changed<'to>>;
-}
-
-impl<T> Drop for Stored<'_, T> {
-    fn drop(&mut self) {
-        // SAFETY: `self` keeps the context alive.
-        unsafe { qjs::JS_SetContextOpaque(self.ctx.as_raw().as_ptr(), std::ptr::null_mut()) };
-    }
+// SAFETY: `Changed` replaces the lifetime in the only field.
+unsafe impl<'js, T: JsLifetime<'js>> JsLifetime<'js> for Stored<T> {
+    type Changed<'to> = Stored<T::Changed<'to>>;
 }
 
 /// A reference to an engine's userdata.
@@ -40,35 +28,22 @@ impl<T> Deref for DataRef<'_, T> {
 
 /// Stores the userdata, or fails if it is already set. The runtime must have only this context.
 pub(crate) fn set<'js, T: JsLifetime<'js>>(ctx: &Ctx<'js>, value: T) -> Result<()> {
-    if ctx.userdata::<Stored<'js, T>>().is_some() {
+    if ctx.userdata::<Stored<T>>().is_some() {
         return Err(Error::Unknown);
     }
-    let stored = Stored {
-        type_id: TypeId::of::<T::Changed<'static>>(),
-        ctx: ctx.clone(),
-        value,
-    };
-    ctx.store_userdata(stored).map_err(|_| Error::Unknown)?;
-    let stored = ctx.userdata::<Stored<'js, T>>().ok_or(Error::Unknown)?;
-    let pointer = std::ptr::from_ref::<Stored<'js, T>>(&stored).cast_mut();
-    // SAFETY: the userdata is boxed, so it keeps its address. It resets the pointer when it is
-    // dropped.
-    unsafe { qjs::JS_SetContextOpaque(ctx.as_raw().as_ptr(), pointer.cast()) };
+    ctx.store_userdata(Stored(value))
+        .map_err(|_| Error::Unknown)?;
     Ok(())
 }
 
 /// Returns the userdata if it is set and has type `T`.
 #[inline]
 pub(crate) fn get<'a, 'js, T: JsLifetime<'js>>(ctx: &'a Ctx<'js>) -> Option<DataRef<'a, T>> {
-    // SAFETY: the pointer is null or comes from `set`. Each `Stored` begins with the id of its
-    // type.
-    unsafe {
-        let pointer = qjs::JS_GetContextOpaque(ctx.as_raw().as_ptr());
-        if *pointer.cast::<TypeId>().as_ref()? != TypeId::of::<T::Changed<'static>>() {
-            return None;
-        }
-        Some(DataRef(&(*pointer.cast::<Stored<'js, T>>()).value))
-    }
+    let stored = ctx.userdata::<Stored<T>>()?;
+    let value = std::ptr::from_ref(&stored.0);
+    // SAFETY: the userdata is boxed, so it keeps its address. `set` never replaces it, so it lives
+    // as long as the runtime, which `ctx` keeps alive.
+    Some(DataRef(unsafe { &*value }))
 }
 
 #[cfg(test)]
