@@ -462,3 +462,24 @@ services:
         );
     }
 }
+
+#[tokio::test]
+async fn denies_groups_whose_names_look_like_patterns() {
+    let file = r#"_format_version: "3.0"
+consumers:
+  - {username: ann, keyauth_credentials: [{key: ann}], acls: [{group: "team-*"}]}
+  - {username: bob, keyauth_credentials: [{key: bob}], acls: [{group: "~a|b"}]}
+  - {username: eve, keyauth_credentials: [{key: eve}], acls: [{group: team-one}]}
+services:
+  - url: http://@UP@
+    routes: [{paths: [/], plugins: [{name: key-auth}, {name: acl, config: {deny: ["team-*", "~a|b"]}}]}]
+"#;
+    let upstream = TestUpstream::echo();
+    let gateway = serve_imported(file, &[], &upstream);
+    let cases = [
+        ("GET /a\napikey: ann", "403"),
+        ("GET /a\napikey: bob", "403"),
+        ("GET /a\napikey: eve", "/a"),
+    ];
+    assert_outcomes(&gateway, &cases).await;
+}

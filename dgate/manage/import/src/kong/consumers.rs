@@ -155,9 +155,19 @@ fn metadata_placeholder(field: &str) -> String {
     format!("{{consumer.metadata.{field}}}")
 }
 
-/// Escapes commas, which group names cannot contain.
+/// Escapes commas, which group names cannot contain, and the characters for which `acl` would reject
+/// the name as a pattern.
 pub(super) fn group_name(name: &str) -> String {
-    name.replace(',', "%2C")
+    let is_pattern = name.starts_with(['^', '~']) || name.starts_with('/') && name.ends_with('/');
+    let mut escaped = String::new();
+    for (at, character) in name.char_indices() {
+        if matches!(character, ',' | '*' | '|') || at == 0 && is_pattern {
+            escaped.push_str(&format!("%{:02X}", u32::from(character)));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }
 
 /// Creates consumers with unique names. Already valid names are assigned first, so that `Admin`
