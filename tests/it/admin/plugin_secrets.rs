@@ -326,6 +326,10 @@ async fn rejects_mask_without_stored_value() {
     // One error each for `token`, the two keys and `users`. `label` is not sensitive.
     let errors = rejected["errors"].to_string();
     assert_eq!(errors.matches("no stored value").count(), 4, "{errors}");
+
+    // The flag does not turn an export into a backup.
+    let export = json!({"routes": [catch_all_route(json!([basic_auth(MASK)]))]});
+    call_without_leak(&gateway, "POST apply?restore=true", export, 422).await;
 }
 
 #[tokio::test]

@@ -40,8 +40,11 @@ fn diff_hides_both_sides_of_changed_value() {
         }
     }
 
-    let dry_run = ["apply", "--dry-run", "-o", "json", "-f", "a.yaml"];
-    assert!(!assert_succeeds(&dir, &dry_run).contains("-token"));
+    for command in [&["apply"][..], &["rollout", "start"]] {
+        let dry_run = [command, &["--dry-run", "-o", "json", "-f", "a.yaml"]].concat();
+        let output = assert_succeeds(&dir, &dry_run);
+        assert!(!output.contains("-token"), "{output}");
+    }
     let shown = assert_succeeds(&dir, &["diff", "--show-variables", "-f", "a.yaml"]);
     assert!(shown.contains("new-token"));
 }
