@@ -196,6 +196,10 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             as_plugin("export default (() => ({ Authenticate() {} }))();"),
         ),
         (
+            "name it `authenticate`",
+            as_plugin("class Hooks { authenicate() {} } export default new Hooks();"),
+        ),
+        (
             "not a function",
             as_plugin("export const authenticate = undefined;"),
         ),

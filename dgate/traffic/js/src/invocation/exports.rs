@@ -3,7 +3,10 @@
 use rquickjs::{Ctx, Function, Object, Value};
 
 /// Reads a property only if it exists, because a `Proxy` may return a value for any name.
-fn property<'js>(object: &Object<'js>, name: &str) -> rquickjs::Result<Option<Value<'js>>> {
+pub(super) fn property<'js>(
+    object: &Object<'js>,
+    name: &str,
+) -> rquickjs::Result<Option<Value<'js>>> {
     if object.contains_key(name)? {
         object.get::<_, Value>(name).map(Some)
     } else {

@@ -1,9 +1,9 @@
 //! Finds the exports of a loaded module that are meant as hooks, but that the gateway never calls.
 //! It reads the module's values, so re-exports and generated default exports count too.
 
-use super::exports::{default_export, exported, exported_json};
+use super::exports::{default_export, exported, exported_json, property};
 use crate::engine::code::{HOOKS, Hook};
-use rquickjs::{Ctx, Object, Value};
+use rquickjs::{Ctx, Filter, Object, Value};
 
 /// The hooks that only a plugin has, in the form of [`HOOKS`].
 const PLUGIN_HOOKS: [&[&str]; 2] = [&["authenticate"], &["requestComplete"]];
@@ -59,8 +59,15 @@ fn check_hook<'js>(
             "the hook `{hook}` is never called, because it is the default export: remove `default`"
         )));
     }
-    for object in [exports].into_iter().chain(default) {
-        for name in object.keys::<String>().take(MAX_NAMES) {
+    // The methods of a class are properties of the prototype, and are not enumerable.
+    // `Object::get_prototype` does not handle the exception of a `Proxy`.
+    let prototype = match default {
+        Some(default) => property(default, "__proto__")?.and_then(Value::into_object),
+        None => None,
+    };
+    for object in [exports].into_iter().chain(default).chain(&prototype) {
+        let keys = object.own_keys::<String>(Filter::new().string());
+        for name in keys.take(MAX_NAMES) {
             let name = name?;
             if !names.iter().any(|known| resembles(&name, known)) {
                 continue;
