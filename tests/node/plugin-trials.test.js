@@ -15,23 +15,23 @@ const OPTIONAL = schema({ properties: { word: { ...WORD, default: "standard" } }
 const REQUIRED = schema({ properties: { word: WORD }, required: ["word"] });
 
 test("the mode of a trial comes from the request, the route or the exports", async (t) => {
-  const gateway = await configured({
-    resources: {
-      consumers: [{ name: "bob" }],
-      modules: ["entry", "listed"].map((name) => ({ name, source: OPTIONAL + AUTHENTICATE + REPORT })),
-      services: [{ name: "app", urls: ["http://app.invalid"] }],
-      routes: [
-        {
-          name: "entry",
-          paths: ["/entry"],
-          service: "app",
-          plugins: [{ name: "module/entry", config: { word: "route" } }],
-        },
-        { name: "listed", paths: ["/listed"], service: "app", modules: ["listed"] },
-      ],
-    },
-  });
+  const gateway = await configured();
   t.after(gateway.close);
+  // New input cannot list a module with `authenticate` in `modules`, but a backup can.
+  await gateway.api("POST", "apply?restore=true", {
+    consumers: [{ name: "bob" }],
+    modules: ["entry", "listed"].map((name) => ({ name, source: OPTIONAL + AUTHENTICATE + REPORT })),
+    services: [{ name: "app", urls: ["http://app.invalid"] }],
+    routes: [
+      {
+        name: "entry",
+        paths: ["/entry"],
+        service: "app",
+        plugins: [{ name: "module/entry", config: { word: "route" } }],
+      },
+      { name: "listed", paths: ["/listed"], service: "app", modules: ["listed"] },
+    ],
+  });
   const trial = (name, body) => gateway.api("POST", `module/default/${name}/try`, body);
   const unsaved = (source) => ({ module: { source: source + REPORT } });
   const secret = `\${secret:word}`;
