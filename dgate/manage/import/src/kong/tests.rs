@@ -323,7 +323,7 @@ fn expressions_become_conditions() {
         "3.0",
         &format!("{{name: r, strip_path: false, expression: '{expression}'}}"),
     );
-    let route = json!({"name": "r", "service": "app", "paths": ["/a"], "methods": ["GET", "PUT"], "headers": {"x-v": "2"}});
+    let route = json!({"name": "r", "service": "app", "paths": ["/a"], "methods": ["GET", "PUT"], "exact_methods": true, "headers": {"x-v": "2"}});
     assert_eq!(output.route("r"), &route);
 }
 
