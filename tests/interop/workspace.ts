@@ -58,11 +58,10 @@ export class Workspace {
     });
   }
 
-  /** Type-checks TypeScript files that import the suite's packages, and compiles each to `output/NAME.mjs`. */
-  async compile(...sources: string[]): Promise<void> {
+  /** Checks the types of files that import the suite's packages. `just lint` cannot, because it lacks the packages. */
+  async checkTypes(...sources: string[]): Promise<void> {
     const types = ["--typeRoots", resolve("tests/node/node_modules/@types"), "--types", "node", "--skipLibCheck"];
     await this.run("tsc", ["--noEmit", "--ignoreConfig", "--strict", "--module", "nodenext", ...types, ...sources]);
-    await this.run("esbuild", [...sources, "--outdir=output", "--out-extension:.js=.mjs"]);
   }
 
   /** Starts a server on a free loopback port, and returns its URL when it accepts connections. */

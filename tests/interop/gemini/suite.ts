@@ -10,7 +10,7 @@ import { createProvider, PAUSE_MS, TEXT, TOKENS_PER_CALL } from "./provider.ts";
 
 const CALLS = ["streamed-content", "streamed-interaction", "whole-interaction"];
 const CLIENTS = [
-  { group: "JavaScript", program: "node", script: "output/client.mjs" },
+  { group: "JavaScript", program: "node", script: "applications/client.ts" },
   { group: "Python", program: "python3", script: "applications/client.py" },
 ];
 
@@ -46,7 +46,7 @@ async function remainingTokens(gateway: string): Promise<number> {
 }
 
 async function checkCalls(workspace: Workspace, gateway: string): Promise<Result[]> {
-  await workspace.compile("applications/client.ts");
+  await workspace.checkTypes("applications/client.ts");
   const results: Result[] = [];
   for (const { group, program, script } of CLIENTS) {
     for (const check of CALLS) {

@@ -39,7 +39,7 @@ export async function checkMcpPage(workspace: Workspace): Promise<Result[]> {
     const results: Result[] = [];
     for (const version of ["1", "2"]) {
       for (const { check, url, token, tool, expected } of cases) {
-        const output = await workspace.run("node", ["output/mcp-client.mjs", version, url, token, tool]);
+        const output = await workspace.run("node", ["applications/mcp-client.ts", version, url, token, tool]);
         results.push(await attempt(`MCP SDK ${version}`, check, () => assert.deepEqual(JSON.parse(output), expected)));
       }
     }
@@ -79,7 +79,7 @@ function asConfig(resources: string): string {
 async function protectedServer(workspace: Workspace, issuer: string): Promise<Case[]> {
   const instances = [];
   for (const name of ["first-mcp-server", "second-mcp-server"]) {
-    instances.push(await workspace.serve(name, (port) => ["node", "output/mcp-server.mjs", String(port)]));
+    instances.push(await workspace.serve(name, (port) => ["node", "applications/mcp-server.ts", String(port)]));
   }
   const reader = new Reader(workspace, "mcp", PAGE);
   await reader.run("dgate module new mcp-access --template mcp-access");
@@ -120,7 +120,7 @@ async function protectedServer(workspace: Workspace, issuer: string): Promise<Ca
 async function serverWithLogin(workspace: Workspace, issuer: string): Promise<Case[]> {
   const server = await workspace.serve("wiki-server", (port) => [
     "node",
-    "output/mcp-server.mjs",
+    "applications/mcp-server.ts",
     String(port),
     issuer,
     KEY,

@@ -8,7 +8,7 @@ export const models: Suite = {
   name: "models",
   async run(workspace) {
     const applications = ["client", "mcp-client", "mcp-server"];
-    await workspace.compile(...applications.map((name) => `applications/${name}.ts`));
+    await workspace.checkTypes(...applications.map((name) => `applications/${name}.ts`));
     return [...(await checkTutorial(workspace)), ...(await checkMcpPage(workspace))];
   },
 };

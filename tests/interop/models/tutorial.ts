@@ -13,7 +13,7 @@ import { type AccessRecord, attempt, Reader } from "./reader.ts";
 
 const KEY = "the-key-of-ann-0123456789abcdef";
 const LANGUAGES = [
-  { language: "JavaScript", program: "node", script: "output/client.mjs", hasVercel: true },
+  { language: "JavaScript", program: "node", script: "applications/client.ts", hasVercel: true },
   { language: "Python", program: "python3", script: "applications/client.py", hasVercel: false },
 ];
 

@@ -159,14 +159,14 @@ export const APPLICATIONS: Application[] = [
   },
   {
     name: "fastify",
-    command: (port) => ["node", "output/fastify-shop.mjs", `${port}`],
+    command: (port) => ["node", "applications/fastify-shop.ts", `${port}`],
     plausible: [...orders({ ...ORDER_VALUES, price: NUMERIC_PRICES }), ...typedSearches, ...posts],
     invalid: [...invalidOrders, ...searches({ limit: [0] })],
     targets: ["/teas/", "/teas?search=", "/files/menus/spring.txt", "/posts/12-green-tea/"],
   },
   {
     name: "hono",
-    command: (port) => ["node", "output/hono-shop.mjs", `${port}`],
+    command: (port) => ["node", "applications/hono-shop.ts", `${port}`],
     plausible: [
       ...orders({
         ...ORDER_VALUES,

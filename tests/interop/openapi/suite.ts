@@ -3,7 +3,7 @@
 // gateway publishes, and make each call twice: directly, and through the gateway.
 
 import { writeFileSync } from "node:fs";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import type { Result, Suite } from "../suite.ts";
 import type { Workspace } from "../workspace.ts";
@@ -19,20 +19,12 @@ interface Urls {
 export const openapi: Suite = {
   name: "openapi",
   async run(workspace) {
-    for (const name of ["fastify-shop", "hono-shop"]) await buildApplication(workspace, name);
+    await workspace.checkTypes("applications/fastify-shop.ts", "applications/hono-shop.ts");
     const results: Result[] = [];
     for (const application of APPLICATIONS) results.push(...(await checkApplication(workspace, application)));
     return results;
   },
 };
-
-/** `just lint` cannot check these applications' types, because their packages are installed only here. */
-async function buildApplication(workspace: Workspace, name: string): Promise<void> {
-  const source = `applications/${name}.ts`;
-  const types = ["--typeRoots", resolve("tests/node/node_modules/@types"), "--types", "node", "--skipLibCheck"];
-  await workspace.run("tsc", ["--noEmit", "--strict", "--module", "nodenext", ...types, source]);
-  await workspace.run("esbuild", [source, "--format=esm", `--outfile=output/${name}.mjs`]);
-}
 
 async function checkApplication(workspace: Workspace, application: Application): Promise<Result[]> {
   const { name } = application;

@@ -16,7 +16,7 @@ interface Ports {
 export const proxies: Suite = {
   name: "proxies",
   async run(workspace) {
-    await workspace.compile("applications/provider.ts", "applications/client.ts");
+    await workspace.checkTypes("applications/provider.ts", "applications/client.ts");
     // The provider and the gateway share one self-signed certificate.
     await workspace.run("openssl", [
       ..."req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway".split(" "),
@@ -24,7 +24,7 @@ export const proxies: Suite = {
       ...["-keyout", "output/key.pem", "-out", "output/cert.pem"],
     ]);
     const startProvider = async (mode: string) => {
-      const url = await workspace.serve(mode, (port) => ["node", "output/provider.mjs", String(port), mode]);
+      const url = await workspace.serve(mode, (port) => ["node", "applications/provider.ts", String(port), mode]);
       return new URL(url).port;
     };
     const [tls, plain] = [await startProvider("tls"), await startProvider("plain")];
@@ -38,10 +38,11 @@ export const proxies: Suite = {
 };
 
 async function checkProxy(workspace: Workspace, group: string, url: string, host: string, ports: Ports) {
+  const tls = { ca_cert_file: "cert.pem", client_cert_file: "cert.pem", client_key_file: "key.pem" };
   const service = (name: string, endpoint: string, secret = "right") => ({
     name,
     urls: [endpoint],
-    tls: { ca_cert_file: "cert.pem", client_cert_file: "cert.pem", client_key_file: "key.pem" },
+    ...(endpoint.startsWith("https:") && { tls }),
     outbound_proxy: { url, username: USERNAME, password: `\${secret:${secret}}` },
   });
   const services = [
@@ -68,7 +69,7 @@ async function checkProxy(workspace: Workspace, group: string, url: string, host
   const fetch_proxy = { url, username: USERNAME, password: PASSWORD };
   const gateway = await workspace.gateway(`behind-${group}`, resources, { fetch_proxy });
 
-  const actual = JSON.parse(await workspace.run("node", ["output/client.mjs", gateway]));
+  const actual = JSON.parse(await workspace.run("node", ["applications/client.ts", gateway]));
   for (const path of ["plain", "fetch", "closed", "denied", "locked"]) {
     const response = await fetch(`${gateway}/${path}`);
     actual[path] = response.ok ? await response.text() : ((await response.json()) as { code: string }).code;

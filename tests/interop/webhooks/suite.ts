@@ -4,7 +4,6 @@
 import { resolve } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import type { Result, Suite } from "../suite.ts";
-import type { Workspace } from "../workspace.ts";
 
 const PROVIDERS = ["github", "standard", "stripe", "svix"];
 const SECRET = `whsec_${btoa("the secret of the senders")}`;
@@ -17,8 +16,13 @@ const DELIVERY_TIMEOUT_MS = 90_000;
 export const webhooks: Suite = {
   name: "webhooks",
   async run(workspace) {
-    await buildApplications(workspace);
-    const receiver = await workspace.serve("receiver", (port) => ["node", "output/receiver.mjs", `${port}`, SECRET]);
+    await workspace.checkTypes("applications/sender.ts", "applications/receiver.ts");
+    const receiver = await workspace.serve("receiver", (port) => [
+      "node",
+      "applications/receiver.ts",
+      `${port}`,
+      SECRET,
+    ]);
     const gateway = await workspace.gateway("gateway", resources(receiver));
     const results: Result[] = [];
     function record(group: string, check: string, found: string | number, expected: string | number): void {
@@ -28,7 +32,7 @@ export const webhooks: Suite = {
     for (const provider of PROVIDERS) {
       const url = `${gateway}/${provider}`;
       const send = (secret: string) =>
-        workspace.run("node", ["output/sender.mjs", url, provider, secret, `${SIGNATURE_AGE_SECONDS}`]);
+        workspace.run("node", ["applications/sender.ts", url, provider, secret, `${SIGNATURE_AGE_SECONDS}`]);
       record(provider, "a foreign signature is rejected", await send(FOREIGN_SECRET), "401");
       record(provider, "an event is acknowledged during the outage", await send(SECRET), "202");
       record(provider, "a repeated event is dropped", await send(SECRET), "200");
@@ -62,13 +66,6 @@ function resources(receiver: string): object {
       modules: [{ name: relay.name, env: { PROVIDER: name === "svix" ? "standard" : name } }],
     })),
   };
-}
-
-async function buildApplications(workspace: Workspace): Promise<void> {
-  const sources = ["applications/sender.ts", "applications/receiver.ts"];
-  const types = ["--typeRoots", resolve("tests/node/node_modules/@types"), "--types", "node", "--skipLibCheck"];
-  await workspace.run("tsc", ["--noEmit", "--ignoreConfig", "--strict", "--module", "nodenext", ...types, ...sources]);
-  await workspace.run("esbuild", [...sources, "--outdir=output", "--out-extension:.js=.mjs"]);
 }
 
 async function waitForEvents(receiver: string): Promise<string[]> {

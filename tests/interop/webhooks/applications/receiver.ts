@@ -1,4 +1,4 @@
-// Usage: receiver.mjs PORT SECRET. Verifies events at /PROVIDER with the provider's library and its default settings.
+// Usage: receiver.ts PORT SECRET. Verifies events at /PROVIDER with the provider's library and its default settings.
 // It responds with 503 until /recover is called, and /accepted lists the providers of the verified events.
 
 import { createServer } from "node:http";

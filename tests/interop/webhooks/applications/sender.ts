@@ -1,4 +1,4 @@
-// Usage: sender.mjs URL PROVIDER SECRET AGE_SECONDS. Signs one event with the provider's library, posts it, and prints
+// Usage: sender.ts URL PROVIDER SECRET AGE_SECONDS. Signs one event with the provider's library, posts it, and prints
 // the response's status.
 
 import { Webhooks } from "@octokit/webhooks";
