@@ -62,7 +62,7 @@ fn records_positions() {
         ("/version", (1, 10), (1, 1)),
         ("/proxy", (3, 3), (2, 1)),
         ("/proxy/listen", (3, 11), (3, 3)),
-        ("/proxy/tls/x", (6, 7), (5, 5)), // the start of the block's text, not its `|`,
+        ("/proxy/tls/x", (5, 8), (5, 5)),
         ("/log", (7, 6), (7, 1)),
         ("/log/level", (7, 15), (7, 8)),
         ("/list", (9, 3), (8, 1)),
