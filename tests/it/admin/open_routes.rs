@@ -119,7 +119,10 @@ async fn requires_auth_on_every_route_to_admin_api() {
         // The route reaches the Admin API directly, as a fallback, by a split or as a mirror.
         (json!({"service": "admin"}), Rejected),
         (json!({"service": "with-fallback"}), Rejected),
-        (json!({"plugins": [split]}), Rejected),
+        (
+            json!({"plugins": [split], "tags": ["opens:with-auth"]}),
+            Rejected,
+        ),
         (json!({"plugins": [mirror]}), Rejected),
         // Clients without a key pass as `guest`.
         (
@@ -166,7 +169,10 @@ async fn requires_auth_on_every_route_to_admin_api() {
         ),
         // The route's own service or the route requires a credential.
         (json!({"service": "with-auth"}), Accepted),
-        (json!({"plugins": [split, "key-auth"]}), Accepted),
+        (
+            json!({"plugins": [split, "key-auth"], "tags": ["opens:with-auth"]}),
+            Accepted,
+        ),
     ] {
         let path = format!("{ROUTE_PATH}?dry_run=true");
         assert_eq!(

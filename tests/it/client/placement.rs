@@ -116,14 +116,15 @@ async fn added_limit_protects_function() {
 fn explicit_position_wins() {
     let gateway = gateway_with(json!(["key-auth", "module/guard"]));
     let dir = client(&gateway);
-    let added = add(&dir, &["ip-ban", "--after", "key-auth"]);
+    let url = "url=https://logs.invalid/";
+    let added = add(&dir, &["http-log", url, "--after", "key-auth"]);
     assert!(added.stderr.contains("never sees"), "{added:?}");
     assert!(!added.stderr.contains("it is listed"), "{added:?}");
     add(&dir, &["csrf", "--after", "module/guard"]);
     add(&dir, &["request-id", "--before", "csrf"]);
     let expected = [
         "key-auth",
-        "module/ip-ban",
+        "module/http-log",
         "module/guard",
         "request-id",
         "csrf",

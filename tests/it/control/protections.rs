@@ -178,6 +178,13 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             "without the `key-auth`",
             with_fallback(json!({"tags": ["opens:another"]})),
         ),
+        (
+            "never sees",
+            with_module(
+                "export const position = 'before-auth', requestModifier = () => {};",
+                json!({"plugins": ["key-auth", "module/m"]}),
+            ),
+        ),
         ("not exported", as_plugin("function authenticate() {}")),
         ("not exported", as_plugin("const errorHandler = () => {};")),
         (

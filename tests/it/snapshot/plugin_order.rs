@@ -473,9 +473,8 @@ async fn rejects_route_to_admin_api_if_first_supplied_key_passes_acl() {
 }
 
 #[tokio::test]
-async fn warns_when_split_has_weaker_checks_than_its_target() {
+async fn rejects_split_with_weaker_checks_than_its_target() {
     let upstream = empty_upstream();
-    let gateway = TestGateway::start(json!({}));
 
     // `target` is the layout of the service `members`, to which `split` sends requests.
     for (layout, target, warning) in [
@@ -493,7 +492,12 @@ async fn warns_when_split_has_weaker_checks_than_its_target() {
         let mut change = layout_bundle(&upstream, layout);
         change["services"][1]["plugins"] =
             layout_bundle(&upstream, target)["services"][0]["plugins"].take();
-        assert_warning(&gateway, change, warning).await;
+        let gateway = TestGateway::start(json!({}));
+        if warning == NO_WARNING {
+            assert_warning(&gateway, change, warning).await;
+        } else {
+            assert_outdated(&gateway, change, warning).await;
+        }
     }
 }
 
@@ -515,13 +519,13 @@ async fn counts_auth_service_500_as_failed_attempt() {
 }
 
 #[tokio::test]
-async fn warns_when_target_of_split_gains_auth() {
+async fn rejects_auth_that_a_split_would_skip() {
     let upstream = empty_upstream();
     let gateway = TestGateway::start(json!({}));
     let members = |plugins: Value| json!({"services": [{"name": "members", "urls": [upstream.url()], "plugins": plugins}]});
     gateway.apply(layout_bundle(&upstream, "| split")).await;
     assert_warning(&gateway, members(json!([])), NO_WARNING).await;
-    assert_warning(&gateway, members(json!(["jwt"])), "without the `jwt`").await;
+    assert_outdated(&gateway, members(json!(["jwt"])), "without the `jwt`").await;
 }
 
 #[tokio::test]

@@ -196,9 +196,8 @@ async fn fails_require_auth_for_identity_derived_from_plugin_added_key() {
 }
 
 #[tokio::test]
-async fn ignores_malformed_credentials_export_with_warning() {
+async fn malformed_credentials_export_is_rejected_unless_stored() {
     let upstream = TestUpstream::echo();
-    let gateway = start(json!({}));
     for (export, warning) in [
         ("{ password: 'hunter22' }", "expected a list"),
         ("[1n]", "expected a list"),
@@ -216,10 +215,14 @@ async fn ignores_malformed_credentials_export_with_warning() {
         ),
     ] {
         let source = format!("{CHECKS_TOKEN}export const credentials = {export};");
-        let result = gateway
-            .apply(require_auth_bundle(&upstream, &source, json!(["module/m"])))
+        let bundle = require_auth_bundle(&upstream, &source, json!(["module/m"]));
+        let gateway = start(json!({}));
+        let rejected = gateway
+            .admin("POST", "/api/v1/apply", Some(bundle.clone()))
             .await;
-        let warnings = result["warnings"].to_string();
+        assert_eq!(rejected.status, 422, "{export}");
+        assert!(!rejected.text().contains("hunter22"));
+        let warnings = gateway.restore(bundle).await["warnings"].to_string();
         assert_contains(&warnings, warning);
         // The export may contain a password, so the warning must not quote it.
         assert!(!warnings.contains("hunter22"));

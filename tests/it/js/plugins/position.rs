@@ -77,7 +77,7 @@ async fn accepts_unrelated_position() {
 #[tokio::test]
 async fn warns_if_authentication_hides_rejections() {
     let upstream = TestUpstream::echo();
-    let source = "export const position = 'before-auth'; export function requestModifier() {}";
+    let source = "export const position = 'before-auth'; export function responseModifier() {}";
     let both = ["module/m", "key-auth"];
     for (service, route, advice) in [
         (json!([]), json!(both), None),

@@ -275,7 +275,8 @@ impl Site {
             "services": [{"name": "app", "urls": [self.app.url], "plugins": entries(service)}],
             "routes": [route],
         });
-        (route, self.gateway.apply(bundle).await)
+        // Some chains are errors in new input, but the invariants also hold for stored data.
+        (route, self.gateway.restore(bundle).await)
     }
 
     pub(super) async fn with_plugins(&self, plugins: &[&'static str]) -> &Self {

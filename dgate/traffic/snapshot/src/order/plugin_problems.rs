@@ -205,7 +205,8 @@ fn check_unseen_rejections(
     let detail = format!("it never sees the requests that `{name}` rejects: {advice}");
     // Users cannot interleave lists, and the module still sees the upstream's rejections.
     let is_same_list = authentication.listing.owner == member.listing.owner;
-    Some(PluginProblem::new(member, "", &detail).defeating_protection(is_same_list))
+    let is_error = is_same_list && member.protects();
+    Some(PluginProblem::new(member, "", &detail).defeating_protection(is_error))
 }
 
 /// Detects a service's module that sees unauthenticated requests. Native plugins are reordered in
