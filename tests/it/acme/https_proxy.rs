@@ -241,7 +241,7 @@ async fn services_do_not_use_the_proxy() {
 /// Only the userinfo contains the email address, so the gateway must call that endpoint too.
 fn openid_provider() -> TestUpstream {
     const ISSUER: &str = "https://id.far.test";
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     TestUpstream::with(move |req| {
         let url = |path: &str| format!("{ISSUER}/{path}");
         let body = match req.path() {

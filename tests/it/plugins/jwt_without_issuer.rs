@@ -25,7 +25,7 @@ fn bearer_request(key: &KeyPair, changes: &Value) -> String {
 
 /// A signing key, and a provider that publishes its public part.
 fn start_provider() -> (KeyPair, TestUpstream) {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let public = DecodingKey::from_ec_pem(key.public_key_pem().as_bytes()).unwrap();
     let key_set =
         json!({"keys": [Jwk::from_decoding_key(&public, Some(Algorithm::ES256)).unwrap()]});
@@ -74,7 +74,7 @@ async fn still_checks_subject_expiry_and_audience() {
 async fn still_checks_signature() {
     let (_key, provider) = start_provider();
     let (gateway, _upstream) = start_echo_site(json!([jwt_without_issuer(&provider)]), json!([]));
-    let foreign_key = KeyPair::generate().unwrap();
+    let foreign_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let reply = send(&gateway, &bearer_request(&foreign_key, &json!({}))).await;
     assert_eq!(reply.status, 401);
 }

@@ -119,7 +119,9 @@ fn rejects_invalid_public_key_in_config() {
 
 #[test]
 fn a_providers_key_needs_an_audience_and_grants() {
-    let pem = rcgen::KeyPair::generate().unwrap().public_key_pem();
+    let pem = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .unwrap()
+        .public_key_pem();
     let grants = json!([{"claim": "sub", "value": "ops"}]);
     for (field, key) in [
         ("jwks_url", "http://127.0.0.1:9/keys"),

@@ -90,7 +90,7 @@ async fn rejects_critical_token_headers() {
 
 #[tokio::test]
 async fn does_not_use_public_keys_as_shared_secrets() {
-    let pair = KeyPair::generate().unwrap();
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let pem = pair.public_key_pem();
     let api = admin_with_provider("public_key", &pem).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
@@ -118,7 +118,7 @@ async fn does_not_use_public_keys_as_shared_secrets() {
 
 #[tokio::test]
 async fn accepts_certificate_as_public_key() {
-    let pair = KeyPair::generate().unwrap();
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let params = rcgen::CertificateParams::new(["issuer.test".to_owned()]).unwrap();
     let pem = params.self_signed(&pair).unwrap().pem();
     let api = admin_with_provider("public_key", &pem).await;
@@ -165,7 +165,7 @@ async fn admin_with_provider(key_field: &str, value: &str) -> TestAdmin {
 
 #[tokio::test]
 async fn rejects_tokens_of_other_applications_and_users() {
-    let pair = KeyPair::generate().unwrap();
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let issuer = issuer("k1", &pair);
     let api = admin_with_jwks_of(&issuer).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
@@ -181,7 +181,7 @@ async fn rejects_tokens_of_other_applications_and_users() {
 
 #[tokio::test]
 async fn does_not_refetch_jwks_for_each_unknown_key() {
-    let pair = KeyPair::generate().unwrap();
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let issuer = issuer("k1", &pair);
     let api = admin_with_jwks_of(&issuer).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
@@ -198,7 +198,7 @@ async fn does_not_refetch_jwks_for_each_unknown_key() {
 
 #[tokio::test]
 async fn requests_jwks_uncompressed_at_configured_url() {
-    let pair = KeyPair::generate().unwrap();
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let issuer = issuer("k1", &pair);
     let api = admin_with_jwks_of(&issuer).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
@@ -213,7 +213,7 @@ async fn requests_jwks_uncompressed_at_configured_url() {
 
 #[tokio::test]
 async fn returns_503_when_jwks_is_unavailable() {
-    let pair = KeyPair::generate().unwrap();
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     // Nothing listens on port 9.
     let api = admin_with_provider("jwks_url", "http://127.0.0.1:9/keys").await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();

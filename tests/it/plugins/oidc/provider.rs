@@ -77,7 +77,7 @@ impl Provider {
     pub(super) fn start() -> Self {
         let behaviour = Arc::<Mutex<Behaviour>>::default();
         let shared = behaviour.clone();
-        let key = Arc::new(KeyPair::generate().unwrap());
+        let key = Arc::new(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let own_key = key.clone();
         let server = TestUpstream::with(move |req| {
             let (status, body) = shared.lock().unwrap().respond(&req, &own_key);

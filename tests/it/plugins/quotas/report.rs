@@ -58,7 +58,7 @@ async fn rejects_invalid_usage_query() {
 
 /// A signing key, and an issuer that publishes its public part.
 fn start_issuer() -> (EncodingKey, TestUpstream) {
-    let pair = rcgen::KeyPair::generate().unwrap();
+    let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let signing_key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
     let public_key = DecodingKey::from_ec_pem(pair.public_key_pem().as_bytes()).unwrap();
     let jwk = Jwk::from_decoding_key(&public_key, Some(Algorithm::ES256)).unwrap();
