@@ -117,7 +117,9 @@ fn variables(example: &str) -> Environment {
     });
     Environment::from_iter(names.map(|name| {
         let value = if name.ends_with("PUBLIC_KEY") {
-            rcgen::KeyPair::generate().unwrap().public_key_pem()
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                .unwrap()
+                .public_key_pem()
         } else {
             format!("{name}-with-at-least-48-characters-for-keys-and-secrets")
         };
