@@ -78,7 +78,7 @@ fn config(name: &str, key_authorization: &str) -> Result<Arc<ServerConfig>, BoxE
     params.custom_extensions = vec![CustomExtension::new_acme_identifier(&Sha256::digest(
         key_authorization,
     ))];
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let chain = vec![params.self_signed(&key)?.into()];
     // `CertifiedKey::from_der` rejects the certificate, because the extension is critical.
     let key = PROVIDER

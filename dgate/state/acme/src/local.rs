@@ -66,7 +66,7 @@ impl Acme {
         let key = match stored {
             Some(root) if is_not_yet_valid(&root) => KeyPair::from_pem(&root.key),
             Some(root) => return Ok(root),
-            None => KeyPair::generate(),
+            None => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
         };
         let root = make_root(&key.map_err(failure)?).map_err(failure)?;
         let write_result = certificates
@@ -114,7 +114,7 @@ fn sign(name: &str, root: &Certificate) -> Result<Certificate, rcgen::Error> {
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
     let issuer = Issuer::from_ca_cert_pem(&root.chain, KeyPair::from_pem(&root.key)?)?;
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     // Including the root lets clients use any printed chain as a CA file.
     let chain = params.signed_by(&key, &issuer)?.pem() + &root.chain;
     Ok(Certificate::new(chain, key.serialize_pem(), LOCAL))

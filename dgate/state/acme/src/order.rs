@@ -475,7 +475,7 @@ async fn finalize(
 /// response were lost.
 fn signing_request(name: &str) -> Result<(String, Vec<u8>), rcgen::Error> {
     let mut params = CertificateParams::new([name.to_owned()])?;
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     params.distinguished_name = DistinguishedName::new();
     Ok((
         key.serialize_pem(),
@@ -508,5 +508,17 @@ async fn fetch_chain(order: &mut Order, request: &[u8]) -> Result<String, Failur
         sleep(delay).await;
         delay = POLL_BACKOFF.after(delay);
         is_status_current = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificates_have_p_256_keys() {
+        let (pem, _) = signing_request("a.test").unwrap();
+        let key = KeyPair::from_pem(&pem).unwrap();
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
     }
 }

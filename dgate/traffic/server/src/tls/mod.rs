@@ -78,10 +78,11 @@ impl TlsKeys {
     /// The key cannot be created.
     pub fn self_signed() -> Result<Self, BoxError> {
         let names = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-        let generated = rcgen::generate_simple_self_signed(names)?;
-        let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der())?;
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let certificate = rcgen::CertificateParams::new(names)?.self_signed(&pair)?;
+        let key = PrivateKeyDer::try_from(pair.serialize_der())?;
         Ok(Self(ServerCertificate::from_der(
-            vec![generated.cert.into()],
+            vec![certificate.into()],
             key,
         )?))
     }

@@ -15,7 +15,7 @@ const VALIDITY_YEARS: i32 = 10;
 /// Creates `ca.pem` and `ca.key` in a folder, and returns their paths, one per line.
 pub(super) fn create_ca(dir: &Path) -> io::Result<String> {
     fs::create_dir_all(dir)?;
-    let key = KeyPair::generate().map_err(io::Error::other)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
     let mut params = params(Vec::new(), "dgate cluster")?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -38,7 +38,7 @@ pub(super) fn node(dir: &Path, addresses: &[String]) -> io::Result<String> {
     };
     let ca_key = KeyPair::from_pem(&read("ca.key")?).map_err(io::Error::other)?;
     let issuer = Issuer::from_ca_cert_pem(&read("ca.pem")?, ca_key).map_err(io::Error::other)?;
-    let key = KeyPair::generate().map_err(io::Error::other)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
     let mut params = params(addresses.to_vec(), &addresses[0])?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![
