@@ -200,7 +200,7 @@ async fn prevents_route_bypass_by_trailing_slash() {
     resources["services"][0]["plugins"] = json!([plugin(json!({"document": document(paths)}))]);
     let service = &resources["services"][0]["name"];
     resources["routes"] = json!([
-        {"name": "open", "paths": ["/**"], "service": service},
+        {"name": "open", "paths": ["/**"], "service": service, "tags": ["opens:admin"]},
         {"name": "admin", "paths": ["/admin"], "service": service, "plugins": ["key-auth"]},
     ]);
     let rows = json!([

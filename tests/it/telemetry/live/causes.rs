@@ -21,10 +21,11 @@ fn run_explain(gateway: &Process, args: &[&str]) -> Value {
 #[tokio::test]
 async fn gives_same_cause_as_explain() {
     let upstream = TestUpstream::echo();
+    let private = TestUpstream::echo();
     let gateway = serve(json!({
         "services": [
             {"name": "svc", "urls": [upstream.url()]},
-            {"name": "private", "urls": [upstream.url()], "require_auth": true},
+            {"name": "private", "urls": [private.url()], "require_auth": true},
         ],
         "routes": [
             {"name": "dir", "paths": ["/dir/"], "service": "svc", "trailing_slash": "redirect"},
