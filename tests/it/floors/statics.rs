@@ -70,6 +70,9 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "log_limit.rs START", "ingress.rs WARNED", "server/src/report.rs ENTRIES", "logging/filter.rs LEVEL",
         "logging/mod.rs INSTALLED LOG", "otlp/logs.rs QUEUE", "route_sampling.rs LOGGED_ROUTES",
     ]),
+    ("The files that no gateway may serve, because any of them can read the others' files.", &[
+        "private_files.rs PATHS INDEX",
+    ]),
     ("The debugger of `dgate dev` and `dgate module test`, which covers all gateways of the command.", &[
         "inspector/mod.rs INSPECTOR",
     ]),

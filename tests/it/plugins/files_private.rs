@@ -31,7 +31,7 @@ fn serve_own_directory() -> Process {
                 {"name": "all", "paths": ["/**"], "plugins": [files(json!({"root": ".", "listing": true}))]},
                 {"name": "linked", "paths": ["/linked/**"], "strip_path": true, "plugins": [files(json!({"root": "current"}))]},
                 {"name": "dots", "paths": ["/dots/**"], "strip_path": true, "plugins": [files(json!({"root": "data/.."}))]},
-                {"name": "assets", "paths": ["/assets/**"], "strip_path": true, "modules": ["site"]},
+                {"name": "assets", "paths": ["/**"], "headers": {"x-route": "assets"}, "modules": ["site"]},
                 {"name": "staff", "paths": ["/staff"], "plugins": [basic_auth, "mock"]},
             ],
         },
@@ -52,8 +52,8 @@ fn serve_own_directory() -> Process {
     dir.serve(&["--config", "gate.yaml"])
 }
 
-async fn status(gateway: &Process, path: &str) -> u16 {
-    let reply = call(gateway.addr(), "GET", path, &[], None).await;
+async fn status(gateway: &Process, route: &str, path: &str) -> u16 {
+    let reply = call(gateway.addr(), "GET", path, &[("x-route", route)], None).await;
     reply.status
 }
 
@@ -66,14 +66,19 @@ async fn serves_no_configuration_keys_or_storage() {
     fs::rename(gateway.dir().path().join("saved"), config).unwrap();
 
     let private = "gate.yaml gate.yaml.gz soft.txt hard.txt token.txt users site.js data/secret.key data/state/db";
-    for prefix in ["", "/linked", "/dots", "/assets"] {
+    for (route, prefix) in [
+        ("all", ""),
+        ("linked", "/linked"),
+        ("dots", "/dots"),
+        ("assets", ""),
+    ] {
         for name in private.split(' ') {
             let path = format!("{prefix}/{name}");
-            assert_eq!(status(&gateway, &path).await, 404, "{path}");
+            assert_eq!(status(&gateway, route, &path).await, 404, "{route} {path}");
         }
         for name in ["users.txt", "data/www/page.txt"] {
             let path = format!("{prefix}/{name}");
-            assert_eq!(status(&gateway, &path).await, 200, "{path}");
+            assert_eq!(status(&gateway, route, &path).await, 200, "{route} {path}");
         }
     }
 }

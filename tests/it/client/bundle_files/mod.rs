@@ -49,7 +49,8 @@ fn stored(dir: &TestDir, kind: &str, key: &str) -> Value {
 /// fragment.
 #[track_caller]
 fn assert_all_reject(dir: &TestDir, args: &[&str], expected: &[&str]) {
-    for command in [&["check"][..], &["diff", "-f"], &["apply", "-f"]] {
+    let diff = ["diff", "--show-variables", "-f"];
+    for command in [&["check"][..], &diff, &["apply", "-f"]] {
         let message = assert_exit_code(dir.run(&[command, args].concat()), 78).stderr;
         assert!(
             expected.iter().all(|word| message.contains(word)),
