@@ -96,19 +96,16 @@ async fn validates_allowed_origins() {
 }
 
 #[tokio::test]
-async fn warns_when_get_becomes_post_after_check() {
+async fn rejects_get_that_becomes_post_after_check() {
     let (gateway, upstream) = csrf_gateway(json!({}));
     let csrf = json!({"name": "csrf"});
     let to_post = json!({"name": "request-transform", "config": {"method": "POST"}});
-    for (plugins, has_warning) in [
-        (json!([csrf, to_post]), true),
-        (json!([to_post, csrf]), false),
-    ] {
+    for (plugins, status) in [(json!([csrf, to_post]), 422), (json!([to_post, csrf]), 200)] {
         let mut bundle = proxy_to(upstream.url());
         bundle["routes"][0]["plugins"] = plugins;
         let reply = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
-        assert_eq!(reply.status, 200, "{}", reply.text());
-        assert_eq!(reply.text().contains("list `csrf` after"), has_warning);
+        assert_eq!(reply.status, status, "{}", reply.text());
+        assert_eq!(reply.text().contains("list `csrf` after"), status == 422);
     }
 }
 

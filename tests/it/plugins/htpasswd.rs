@@ -286,7 +286,10 @@ async fn forwards_service_password_unless_file_has_its_user() {
             ["GET /", unauthenticated_status],
             [basic_request("ann", PASSWORD), 200]
         ]);
-        assert_responses(&TestGateway::start(bundle), rows).await;
+        // New input that logs in every client is an error.
+        let gateway = TestGateway::start(json!({}));
+        gateway.restore(bundle).await;
+        assert_responses(&gateway, rows).await;
         let forwarded = (user == "provider").then_some(header);
         assert_received_headers(&upstream, json!({"authorization": forwarded}));
     }

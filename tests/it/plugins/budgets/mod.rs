@@ -280,23 +280,23 @@ async fn accepts_huge_limit_of_consumer() {
 }
 
 #[tokio::test]
-async fn warns_about_budget_that_is_never_charged() {
+async fn rejects_budget_that_is_never_charged() {
     let gateway = TestGateway::start(proxy_to("http://127.0.0.1:9"));
     let budget = |count| json!({"name": "rate-limit", "config": {"count": count, "limit": 5}});
     let without_prices = json!({"name": "token-usage"});
     let source = "export const requestHandler = (ctx) => new Response('');";
 
-    // `warning` is a part of the expected warning. A case without that field must cause none.
+    // `error` is a part of the expected error. A case without that field must be accepted.
     let cases = json!([
         // No plugin of the route reports tokens, and the route does not use the service `other`.
-        {"route_plugins": [budget("tokens")], "warning": "`token-usage`"},
-        {"route_plugins": [budget("tokens")], "other_service_plugins": [token_usage()], "warning": "`token-usage`"},
+        {"route_plugins": [budget("tokens")], "error": "`token-usage`"},
+        {"route_plugins": [budget("tokens")], "other_service_plugins": [token_usage()], "error": "`token-usage`"},
         // A module may select any service, which helps only if one of them reports tokens.
-        {"route_plugins": [budget("tokens")], "modules": ["m"], "warning": "`token-usage`"},
+        {"route_plugins": [budget("tokens")], "modules": ["m"], "error": "`token-usage`"},
         {"route_plugins": [budget("tokens")], "modules": ["m"], "other_service_plugins": [token_usage()]},
         // Only a budget of cost needs prices.
         {"route_plugins": [budget("tokens"), without_prices]},
-        {"route_plugins": [budget("cost"), without_prices], "warning": "`prices`"},
+        {"route_plugins": [budget("cost"), without_prices], "error": "`prices`"},
         {"route_plugins": [token_usage(), budget("cost")]},
     ]);
     for case in cases.as_array().unwrap() {
@@ -309,13 +309,14 @@ async fn warns_about_budget_that_is_never_charged() {
         bundle["services"][0]["plugins"] = list("other_service_plugins");
         let path = "/api/v1/apply?dry_run=true";
         let reply = gateway.admin("POST", path, Some(bundle)).await;
-        assert_eq!(reply.status, 200, "{}", reply.text());
-        let warnings = reply.json()["warnings"].to_string();
-        if let Some(expected) = case["warning"].as_str() {
-            assert!(warnings.contains("never rejects"), "{case}: {warnings}");
-            assert!(warnings.contains(expected), "{case}: {warnings}");
+        let text = reply.text();
+        if let Some(expected) = case["error"].as_str() {
+            assert_eq!(reply.status, 422, "{case}: {text}");
+            assert!(text.contains("never rejects"), "{case}: {text}");
+            assert!(text.contains(expected), "{case}: {text}");
         } else {
-            assert!(!warnings.contains("never rejects"), "{case}: {warnings}");
+            assert_eq!(reply.status, 200, "{case}: {text}");
+            assert!(!text.contains("never rejects"), "{case}: {text}");
         }
     }
 }

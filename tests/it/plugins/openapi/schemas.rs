@@ -437,8 +437,8 @@ async fn reports_unchecked_schemas_and_invalid_settings() {
         [config_with(json!({"format": "phone"})), null, "`phone`"],
         [config_with(json!({"not": {"format": "byte"}})), null, "depends on an unchecked format"],
         [config_with(json!({"oneOf": [{"format": "byte"}, {"format": "uri"}]})), null, "may match more than one"],
-        [config_with(json!({"$ref": "other.yaml"})), null, "other.yaml"],
         // Invalid settings cause an error at this pointer.
+        [config_with(json!({"$ref": "other.yaml"})), "/document", "other.yaml"],
         [{"document": "swagger: '2.0'"}, "/document", "Swagger 2"],
         [{"document": "openapi.yaml"}, "/document", "document=@FILE"],
         [{"document": "a: 1\na: 2"}, "/document", "line 2"],
@@ -469,6 +469,7 @@ async fn follows_long_reference_chains_without_stack_overflow() {
     // once for each level of nested arrays.
     let link = |next: String| json!({"anyOf": [schema_ref(&next), {"type": "string"}]});
     let mut components = json!({"Short24": {"type": "array", "items": schema_ref("Short0")}});
+    components["Long5000"] = json!({"type": "string"});
     for (name, length) in [("Long", 5000), ("Short", 24)] {
         for index in 0..length {
             components[format!("{name}{index}")] = link(format!("{name}{}", index + 1));
