@@ -99,7 +99,7 @@ async fn assert_ends_invalid_streams(quic: &quinn::Connection) {
         (
             "two hosts",
             head("GET", &[("host", HOST), ("host", "other.test")]),
-            End::Status(400),
+            MALFORMED,
         ),
     ] {
         assert_eq!(exchange(quic, &sent).await, expected, "{case}");

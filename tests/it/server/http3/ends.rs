@@ -172,14 +172,19 @@ async fn closes_connection_cleanly_after_many_broken_streams() {
     let (quic, _socket) = gateway.connect_quic().await;
     // Four rounds of 512 empty streams reach the limit of 2048 failed streams. Empty streams count
     // as a flood once they outnumber started requests by more than 1024, so the last two rounds
-    // also start requests. These have two hosts, so they get a 400 without an upstream.
-    let two_hosts = head("GET", &[("host", HOST), ("host", HOST)]);
+    // also start requests. Their path is invalid, so they get a 400 without an upstream.
+    let invalid_path = fields(&[
+        (":method", "GET"),
+        (":scheme", "https"),
+        (":authority", HOST),
+        (":path", "/%00"),
+    ]);
     let send_on_512_streams =
         async |sent: &[u8]| join_all((0..512).map(|_| exchange(&quic, sent))).await;
     for round in 0..4 {
         if round > 1 {
             assert_eq!(
-                send_on_512_streams(&two_hosts).await,
+                send_on_512_streams(&invalid_path).await,
                 [End::Status(400); 512]
             );
         }

@@ -24,6 +24,8 @@ use tokio::time::{Instant, timeout};
 /// How long to wait for a server before also querying the next one. The C library's five seconds
 /// would exhaust the default `timeouts.connect`.
 const NEXT_SERVER_DELAY: Duration = Duration::from_secs(2);
+/// How long to wait for a usable response before also querying the same server over TCP.
+const TCP_DELAY: Duration = Duration::from_secs(1);
 /// How long an unresponsive server is queried last, so that it does not delay the query for every
 /// search domain.
 const DEMOTION_PERIOD: Duration = Duration::from_secs(5);
@@ -63,11 +65,15 @@ pub(super) struct Transports {
 
 impl Transports {
     async fn lookup(self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
-        match self.primary.lookup(name.clone(), kind).await {
-            // Some servers truncate a response in the middle of a record, so hickory fails before
-            // it checks the truncation flag.
-            Err(NetError::Proto(_)) => self.tcp.lookup(name, kind).await,
-            result => result,
+        // Some servers truncate a response in the middle of a record. hickory ignores such a
+        // datagram, including its truncation flag, and continues to wait.
+        let over_tcp = async {
+            tokio::time::sleep(TCP_DELAY).await;
+            self.tcp.lookup(name.clone(), kind).await
+        };
+        tokio::select! {
+            result = self.primary.lookup(name.clone(), kind) => result,
+            Ok(lookup) = over_tcp => Ok(lookup),
         }
     }
 }
