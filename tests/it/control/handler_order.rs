@@ -430,7 +430,7 @@ fn route_with_defaults(name: &str) -> Value {
         {"name": "mock", "config": {"headers": {"json": "{client.ip}"}}},
     ]);
     let route = route(name, json!({"max_body": "1GiB", "plugins": plugins}));
-    let speed = json!({"name": "speed", "package": "@dgate/bandwidth-limit"});
+    let speed = json!({"name": "speed", "package": "dgate/bandwidth-limit"});
     bundle(json!({"routes": [route], "modules": [speed], "consumers": [{"name": "guest"}]}))
 }
 

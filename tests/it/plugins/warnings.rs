@@ -57,8 +57,11 @@ async fn warns_about_redirect_syntax_of_other_proxies() {
         assert_warning(&gateway, with_plugin("redirect", config), expected).await;
     }
 
-    // Without `placeholders`, the warning also says to enable them.
-    let route = with_plugin("redirect", json!({"location": "/new/$1"}));
+    // With `placeholders: false`, the warning also says to enable them.
+    let route = with_plugin(
+        "redirect",
+        json!({"location": "/new/$1", "placeholders": false}),
+    );
     assert_warning(&gateway, route, "placeholders: true").await;
 }
 

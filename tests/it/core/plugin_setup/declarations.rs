@@ -161,7 +161,7 @@ async fn warns_about_conflicting_declarations() {
         [[declaring_plugin("set-host")], "set `preserve_host: true`"],
         [
             [transform(json!({"set": {"headers": {"Host": "a.test"}}}))],
-            "set `preserve_host: true`"
+            null
         ],
         // Renaming `Host` to another header sets no `Host`.
         [

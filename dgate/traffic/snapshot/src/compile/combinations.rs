@@ -133,7 +133,9 @@ impl Compilation<'_> {
             problems.extend(find_supplied_credentials(&members));
         }
         if let Some(Spec::Route(spec)) = self.state.get(key).map(|stored| &stored.spec) {
-            problems.extend(ineffective_plugins::plugin_problems(spec, &members));
+            problems.extend(ineffective_plugins::plugin_problems(
+                self.state, spec, &members,
+            ));
         }
         problems.extend(members.iter().filter_map(check_denied_groups));
         for plugin in &listed {

@@ -3,12 +3,16 @@
 //! checked, because inherited plugins may still be effective on other routes.
 
 use super::super::order::{ChainMember, PluginProblem};
-use dgate_core::plugin::Behavior;
-use dgate_model::resource::{Kind, Route};
+use dgate_core::plugin::{Behavior, Effect, Fact};
+use dgate_model::resource::{Key, Kind, Route, Spec, State};
 use http::Method;
 
 /// Checks a route's plugins. `members` must be in execution order.
-pub(super) fn plugin_problems(route: &Route, members: &[ChainMember<'_>]) -> Vec<PluginProblem> {
+pub(super) fn plugin_problems(
+    state: &State,
+    route: &Route,
+    members: &[ChainMember<'_>],
+) -> Vec<PluginProblem> {
     let mut problems = Vec::new();
     for (position, member) in members.iter().enumerate() {
         if member.listing.owner != Some(Kind::Route) {
@@ -21,6 +25,12 @@ pub(super) fn plugin_problems(route: &Route, members: &[ChainMember<'_>]) -> Vec
             problems.extend(detail.map(|detail| {
                 PluginProblem::new(member, pointer, &detail).defeating_protection(defeats_check)
             }));
+        }
+        // A plugin that writes for the upstream forwards its `Host` with `AssignedHost`.
+        let assigns_host = member.declares(&Behavior::WritesForUpstream);
+        if sets_host(member) && !assigns_host && discards_host(state, route) {
+            let detail = "the modified `Host` header is not sent to the upstream: set `preserve_host: true` on the route";
+            problems.push(PluginProblem::new(member, "", detail));
         }
     }
     problems
@@ -80,4 +90,31 @@ fn accepts_get(route: &Route) -> bool {
 fn sets_method(member: &ChainMember<'_>) -> bool {
     let mut behaviors = member.role.behaviors.iter();
     behaviors.any(|(_, behavior)| matches!(behavior, Behavior::SetsMethod(_)))
+}
+
+fn sets_host(member: &ChainMember<'_>) -> bool {
+    let host = Fact::header("host");
+    // Both removing a header and setting it from a consumer field are declared as `Overwrites`.
+    // Only a plugin that reads the consumer can be setting it.
+    let reads_consumer = member
+        .role
+        .inputs
+        .iter()
+        .any(|input| input.fact == Fact::Consumer);
+    member.role.outputs.iter().any(|output| {
+        host.includes(&output.fact) && (output.effect != Effect::Overwrites || reads_consumer)
+    })
+}
+
+/// Returns whether the endpoint's host replaces the `Host` header, with no module that could read
+/// it first.
+fn discards_host(state: &State, route: &Route) -> bool {
+    let Some(name) = &route.service else {
+        return false;
+    };
+    let stored = state.get(&Key::new(Kind::Service, &*route.namespace, &**name));
+    let Some(Spec::Service(service)) = stored.map(|stored| &stored.spec) else {
+        return false;
+    };
+    route.modules.is_empty() && !route.preserve_host.unwrap_or(service.preserve_host)
 }

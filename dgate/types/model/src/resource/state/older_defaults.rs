@@ -26,7 +26,7 @@ impl PluginUse {
             {
                 pins.push(("placeholders", Json::from(false)));
             }
-            "@dgate/bandwidth-limit" if !config["limit_from"].is_null() => {
+            "dgate/bandwidth-limit" if !config["limit_from"].is_null() => {
                 pins.push(("by", Json::from("client_ip")));
             }
             "rate-limit" => {
