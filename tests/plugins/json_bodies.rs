@@ -21,7 +21,7 @@ async fn transformed(config: Value, types: &str, body: &[u8]) -> Vec<String> {
     ] {
         let mut headers = HeaderMap::new();
         for line in types.lines() {
-            headers.append("content-type", line.parse().unwrap());
+            headers.append("content-type", line.as_bytes().try_into().unwrap());
         }
         headers.insert("content-length", body.len().into());
         let result = transform

@@ -127,7 +127,7 @@ impl BasicAuth {
     fn create(config: BasicAuthConfig, setup: &Setup) -> Result<Self, FieldError> {
         let quoted = config.realm.replace('\\', r"\\").replace('"', "\\\"");
         let challenge = format!("Basic realm=\"{quoted}\", charset=\"UTF-8\"");
-        let challenge = match HeaderValue::from_str(&challenge) {
+        let challenge = match HeaderValue::from_bytes(challenge.as_bytes()) {
             Ok(challenge) if config.realm.is_ascii() => challenge,
             _ => {
                 return Err(FieldError::new(

@@ -66,7 +66,7 @@ impl Reporter {
         if matches!(result, CacheResult::Stale | CacheResult::Revalidated) {
             ctx.trace_note(|| format!("served {} ({parameters})", result.as_str()));
         }
-        let value = HeaderValue::try_from(format!("dgate; {parameters}"));
+        let value = HeaderValue::from_bytes(format!("dgate; {parameters}").as_bytes());
         self.record(
             ctx,
             result,

@@ -181,7 +181,7 @@ impl PreparedPage {
                     "expected a status from 200 to 203 or 400 to 599; a redirect requires `Location` in `headers`",
                 )),
             });
-        let content_type = HeaderValue::try_from(content_type);
+        let content_type = HeaderValue::from_bytes(content_type.as_bytes());
         let none = BTreeMap::new();
         let headers = HeaderOperations::new(Operations {
             remove: &page.remove_headers,

@@ -237,7 +237,7 @@ impl Plugin for Files {
             })
         });
         let cache_control = configured(config.cache_control)
-            .map(HeaderValue::try_from)
+            .map(|text| HeaderValue::from_bytes(text.as_bytes()))
             .transpose();
         let origin = config
             .redirect_origin

@@ -22,8 +22,12 @@ impl MediaTypes {
         types: &BTreeMap<String, String>,
         default_type: Option<&str>,
     ) -> Result<Self, FieldError> {
-        let default = HeaderValue::try_from(default_type.unwrap_or("application/octet-stream"))
-            .map_err(|_| FieldError::new("/default_type", "invalid header value"))?;
+        let default = HeaderValue::from_bytes(
+            default_type
+                .unwrap_or("application/octet-stream")
+                .as_bytes(),
+        )
+        .map_err(|_| FieldError::new("/default_type", "invalid header value"))?;
         let mut listed = BTreeMap::new();
         for (extension, media_type) in types {
             let pointer = format!("/types/{}", extension.replace('~', "~0").replace('/', "~1"));
@@ -33,7 +37,7 @@ impl MediaTypes {
                 let detail = "expected one extension without a dot, such as `html`, or `*` for all other files";
                 return Err(FieldError::new(pointer, detail));
             }
-            let value = HeaderValue::try_from(media_type).ok();
+            let value = HeaderValue::from_bytes(media_type.as_bytes()).ok();
             let value = value.filter(|_| media_type.contains('/')).ok_or_else(|| {
                 FieldError::new(pointer, "expected a media type, such as `text/plain`")
             })?;

@@ -24,7 +24,8 @@ impl SetHeaders {
                     "connection-specific headers cannot be set: remove this header",
                 ));
             }
-            HeaderValue::try_from(value).map_err(|_| invalid("invalid header value"))?;
+            HeaderValue::from_bytes(value.as_bytes())
+                .map_err(|_| invalid("invalid header value"))?;
             let template = template(setup, &pointer, value, Escape::of_header(&name))?;
             headers.push((name, template));
         }

@@ -90,7 +90,8 @@ pub(crate) fn headers(
         .map_or("/", |target| target.as_str());
     headers.insert(METHOD, req.method().as_str().parse()?);
     headers.insert(PROTO, HeaderValue::from_static(scheme));
-    headers.insert(URI, target.parse()?);
+    let target_value = HeaderValue::from_bytes(target.as_bytes())?;
+    headers.insert(URI, target_value.clone());
     // Send the host that was used for routing. Many load balancers forward a client-supplied
     // `X-Forwarded-Host`, which would let the client select another site's access rules.
     let host = host(req);
@@ -108,11 +109,12 @@ pub(crate) fn headers(
         drop_all(&mut headers, |name| {
             is_same_name(name.as_str(), REDIRECT.as_str())
         });
-        headers.insert(REDIRECT, target.parse()?);
+        headers.insert(REDIRECT, target_value.clone());
         headers.insert(ORIGINAL_METHOD, req.method().as_str().parse()?);
-        headers.insert(ORIGINAL_URI, target.parse()?);
+        headers.insert(ORIGINAL_URI, target_value);
         if let Some(host) = host {
-            headers.insert(ORIGINAL_URL, format!("{scheme}://{host}{target}").parse()?);
+            let url = format!("{scheme}://{host}{target}");
+            headers.insert(ORIGINAL_URL, HeaderValue::from_bytes(url.as_bytes())?);
         }
     }
     Ok(headers)

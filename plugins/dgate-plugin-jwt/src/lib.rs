@@ -263,7 +263,7 @@ impl Plugin for Jwt {
         let settings = config.clone();
         let searched = locations.clone();
         setup.recognizes(Arc::new(move |field, value, consumers| {
-            let Ok(value) = HeaderValue::from_str(value) else {
+            let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) else {
                 return CredentialMatch::Refused;
             };
             match searched.token_in_constant(field, &value) {
@@ -483,7 +483,7 @@ impl Keys {
             return invalid("/key_claim", detail);
         }
         let rules = match &config.issuer {
-            Some(issuer) if HeaderValue::from_str(issuer).is_err() => {
+            Some(issuer) if HeaderValue::from_bytes(issuer.as_bytes()).is_err() => {
                 return invalid("/issuer", "expected visible ASCII characters");
             }
             Some(issuer) => rules.issuer(issuer),

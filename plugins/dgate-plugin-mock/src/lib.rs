@@ -135,7 +135,8 @@ impl Plugin for Mock {
                     invalid("this header belongs to the connection and cannot be set").into(),
                 );
             }
-            let value = HeaderValue::from_str(text).map_err(|_| invalid("invalid header value"))?;
+            let value = HeaderValue::from_bytes(text.as_bytes())
+                .map_err(|_| invalid("invalid header value"))?;
             if name == header::CONTENT_TYPE {
                 escape = Escape::from_content_type(text);
             }

@@ -161,7 +161,7 @@ pub(crate) fn set(site: &Site, name: &str, value: &str, max_age: u64) -> Option<
     let text = format!(
         "{prefix}{PREFIX}{name}={value}{domain}; Path=/; Max-Age={max_age}; HttpOnly; SameSite=Lax{secure}"
     );
-    let mut header = HeaderValue::try_from(text).ok()?;
+    let mut header = HeaderValue::from_bytes(text.as_bytes()).ok()?;
     header.set_sensitive(true);
     Some(header)
 }

@@ -108,7 +108,7 @@ pub(crate) fn redirect(
     url: &str,
     cookies: impl IntoIterator<Item = HeaderValue>,
 ) -> Result<Response, Error> {
-    let location = HeaderValue::try_from(url)
+    let location = HeaderValue::from_bytes(url.as_bytes())
         .map_err(|error| Error::new(ErrorKind::Internal).with_cause(error))?;
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::FOUND;

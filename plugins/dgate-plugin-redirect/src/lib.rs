@@ -87,7 +87,7 @@ impl Plugin for Redirect {
                 format!("invalid URL `{text}`: percent-encode all characters except visible ASCII");
             return Err(FieldError::new("/location", detail).into());
         }
-        let location = HeaderValue::from_str(text)?;
+        let location = HeaderValue::from_bytes(text.as_bytes())?;
         if !matches!(config.status, 301..=303 | 307 | 308) {
             let text = "expected one of 301, 302, 303, 307, 308";
             return Err(FieldError::new("/status", text).into());

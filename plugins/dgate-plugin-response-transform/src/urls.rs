@@ -52,7 +52,7 @@ impl UrlRule {
     ) -> Result<Self, FieldError> {
         let from_pointer = format!("/replace_urls/{index}/from");
         let to_pointer = format!("/replace_urls/{index}/to");
-        if HeaderValue::from_str(&config.to).is_err() {
+        if HeaderValue::from_bytes(config.to.as_bytes()).is_err() {
             let detail = "invalid URL: remove the control characters";
             return Err(FieldError::new(to_pointer, detail));
         }

@@ -407,6 +407,22 @@ async fn expands_headers_queries_and_locations_by_default() {
 }
 
 #[tokio::test]
+async fn configured_header_values_can_contain_utf_8() {
+    let headers = |name: &str| json!({"headers": {name: "Grüße"}});
+    let plugins = json!([
+        {"name": "response-transform", "config": {"set": headers("X-Set")}},
+        {"name": "mock", "config": headers("X-Mock")},
+    ]);
+    let bundle = json!({"routes": [{"name": "r", "paths": ["/"], "plugins": plugins}]});
+    let config = json!({"proxy": {"response_headers": {"X-Proxy": "Grüße"}}});
+    let gateway = TestGateway::configured(bundle, config);
+    let response = send_to_url(gateway.addr(), "/", "").await;
+    for name in ["x-set", "x-mock", "x-proxy"] {
+        assert_eq!(response.header(name), Some("Grüße"), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn keeps_strings_literal_when_disabled() {
     let upstream = TestUpstream::echo();
     let text = r#"{client.ip} {name} {client.contry} {{client.ip}} {"a":{"b":{}}}"#;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// The name is not valid in a header.
 pub fn identity_from_claims(claims: Claims) -> Result<AuthenticationResult, InvalidToken> {
     let issuer = claims.get("iss").and_then(Value::as_str);
-    let credential = issuer.and_then(|issuer| HeaderValue::from_str(issuer).ok());
+    let credential = issuer.and_then(|issuer| HeaderValue::from_bytes(issuer.as_bytes()).ok());
     let name = match claims.get("sub") {
         None => issuer
             .filter(|name| is_valid_name(name))

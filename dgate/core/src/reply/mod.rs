@@ -107,7 +107,7 @@ fn problem_with_detail(error: &Error, detail: &str, request_id: &str) -> Respons
     *response.status_mut() = error.status();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, content_type);
-    if let Ok(id) = HeaderValue::from_str(request_id) {
+    if let Ok(id) = HeaderValue::from_bytes(request_id.as_bytes()) {
         headers.insert("x-request-id", id);
     }
     for (name, value) in error.headers() {

@@ -51,7 +51,7 @@ fn value_parser(
     setup: &Setup,
 ) -> impl Fn(&String, &HeaderName, &str) -> Result<Text<HeaderValue>, String> {
     move |text: &String, name: &HeaderName, pointer: &str| {
-        let value = HeaderValue::from_str(text).map_err(|_| "invalid header value")?;
+        let value = HeaderValue::from_bytes(text.as_bytes()).map_err(|_| "invalid header value")?;
         let template = setup.template(has_placeholders, pointer, text, Escape::of_header(name));
         let template = template.map_err(|error| error.to_string())?;
         Ok(template.map_or(Text::Literal(value), Text::Template))

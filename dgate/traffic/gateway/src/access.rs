@@ -87,7 +87,7 @@ pub(super) fn check(
         && !tls
         && !is_forwarded_https(req)
         && !skips_redirect()
-        && let Ok(location) = HeaderValue::from_str(&location(host, https, req))
+        && let Ok(location) = HeaderValue::from_bytes(location(host, https, req).as_bytes())
     {
         return Ok(Some(Pipeline::of(Redirect(location))));
     }

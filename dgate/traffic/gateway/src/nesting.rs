@@ -42,7 +42,7 @@ pub(super) fn adopt_prefix(req: &mut Request, client: &mut Client) {
         .as_ref()
         .and_then(|address| address.prefix.as_deref());
     let combined = [outer.unwrap_or("").trim_end_matches('/'), &prefix].concat();
-    if let Ok(value) = HeaderValue::from_str(&combined) {
+    if let Ok(value) = HeaderValue::from_bytes(combined.as_bytes()) {
         req.headers_mut().insert("x-forwarded-prefix", value);
     }
     if let Some(address) = &mut client.address {

@@ -99,7 +99,7 @@ impl Settings {
                 }
                 _ => text.clone(),
             };
-            if let Ok(value) = HeaderValue::from_str(literal.trim_ascii()) {
+            if let Ok(value) = HeaderValue::from_bytes(literal.trim_ascii().as_bytes()) {
                 response_headers.append(name, value);
             }
         }

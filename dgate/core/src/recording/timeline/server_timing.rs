@@ -106,7 +106,7 @@ pub(super) fn add(headers: &mut HeaderMap, value: &str) {
         "no-store"
     });
     if headers.try_insert(CACHE_CONTROL, control).is_ok()
-        && let Ok(value) = HeaderValue::from_str(value)
+        && let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
     {
         // Fails only if the map is full.
         let _ = headers.try_append(SERVER_TIMING, value);

@@ -141,7 +141,7 @@ impl StickySessions {
         let name = &self.name;
         let value = all.join(".");
         let text = format!("{name}={value}{attributes}");
-        let Ok(cookie) = HeaderValue::try_from(text) else {
+        let Ok(cookie) = HeaderValue::from_bytes(text.as_bytes()) else {
             return;
         };
         if ctx.locals().get::<SuppressStickyCookies>().is_none() {

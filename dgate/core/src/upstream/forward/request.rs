@@ -180,9 +180,9 @@ fn add_prefix(headers: &mut HeaderMap, stripped: &str, ctx: &Exchange) {
         .as_ref()
         .and_then(|a| a.prefix.as_deref());
     let value = match (headers.get(X_FORWARDED_PREFIX), outer) {
-        (None, _) => HeaderValue::from_str(stripped),
+        (None, _) => HeaderValue::from_bytes(stripped.as_bytes()),
         (Some(value), Some(outer)) if value == outer => {
-            HeaderValue::try_from([outer.trim_end_matches('/'), stripped].concat())
+            HeaderValue::from_bytes([outer.trim_end_matches('/'), stripped].concat().as_bytes())
         }
         _ => return,
     };

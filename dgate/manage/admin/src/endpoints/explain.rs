@@ -120,7 +120,8 @@ impl Url {
         }
         let target = encode_target(target);
         Ok(Self {
-            host: HeaderValue::from_str(host).map_err(|_| "the host has a control character")?,
+            host: HeaderValue::from_bytes(host.as_bytes())
+                .map_err(|_| "the host has a control character")?,
             port: port.ok_or("the port is not between 1 and 65535")?,
             server_name: is_https.then(|| name.to_owned()),
             target: target

@@ -143,5 +143,5 @@ fn parse_header(pair: &[String]) -> Option<(HeaderName, HeaderValue)> {
     let [name, value] = pair else {
         return None;
     };
-    Some((name.parse().ok()?, value.parse().ok()?))
+    Some((name.parse().ok()?, value.as_bytes().try_into().ok()?))
 }

@@ -111,7 +111,10 @@ pub(super) async fn list(call: Call<UsageQuery>) -> ApiResult {
         .map(|(position, total)| json!(to_usage_item(position, &total)).to_string())
         .collect();
     let mut response = raw_page(&items, next, control.state().revision());
-    for warning in warnings.into_iter().flat_map(HeaderValue::try_from) {
+    for warning in warnings
+        .iter()
+        .flat_map(|text| HeaderValue::from_bytes(text.as_bytes()))
+    {
         response.headers_mut().append(WARNING_HEADER, warning);
     }
     Ok(response)

@@ -35,7 +35,7 @@ pub(super) fn warning_headers(warnings: &[Warning]) -> HeaderMap {
     }
     let mut headers = HeaderMap::new();
     for text in texts {
-        if let Ok(value) = HeaderValue::try_from(text) {
+        if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
             headers.append(WARNING_HEADER, value);
         }
     }

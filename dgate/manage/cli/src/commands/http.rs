@@ -181,7 +181,7 @@ impl Connection {
     fn credentials(&self) -> Result<HeaderMap, Failure> {
         let mut headers = HeaderMap::new();
         let mut add = |name: HeaderName, option: &str, value: String| {
-            let Ok(mut value) = HeaderValue::from_str(&value) else {
+            let Ok(mut value) = HeaderValue::from_bytes(value.as_bytes()) else {
                 let cause =
                     "it contains a character that is not allowed in a header, such as a line break";
                 let hint = "check the variable or file that it comes from";

@@ -296,7 +296,7 @@ fn empty(status: StatusCode) -> Response {
 }
 
 fn redirect(status: StatusCode, location: &str) -> Response {
-    let Ok(location) = HeaderValue::try_from(location) else {
+    let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) else {
         return empty(StatusCode::BAD_REQUEST);
     };
     let mut response = empty(status);

@@ -513,7 +513,7 @@ impl<'js> Response<'js> {
                 )
             })?;
         let mut headers = HeaderMap::new();
-        let location = HeaderValue::from_str(&location)
+        let location = HeaderValue::from_bytes(location.as_bytes())
             .map_err(|_| Exception::throw_type(&ctx, "the URL is not a valid header value"))?;
         headers.insert(LOCATION, location);
         Ok(Self::from_parts(status, headers, BodyCell::default()))

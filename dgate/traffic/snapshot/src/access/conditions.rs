@@ -50,7 +50,7 @@ impl ConditionSample {
     fn add(&mut self, route: &Route, index: usize) {
         for (name, condition) in &route.headers {
             if let Ok(name) = HeaderName::try_from(name.as_str())
-                && let Ok(value) = HeaderValue::try_from(value_for(condition, index))
+                && let Ok(value) = HeaderValue::from_bytes(value_for(condition, index).as_bytes())
             {
                 // If the header map is full, the sample fails the condition, which the audit
                 // reports.

@@ -94,7 +94,12 @@ impl Split {
             pairing: Pairing::new(&live, &candidate),
             live,
             candidate: Site::new(candidate),
-            preview: preview.and_then(|p| p.header.parse().ok().zip(p.value.parse().ok())),
+            preview: preview.and_then(|p| {
+                p.header
+                    .parse()
+                    .ok()
+                    .zip(p.value.as_bytes().try_into().ok())
+            }),
             header: rollout.id.into(),
             metrics,
             forks: consumer::Forks::default(),

@@ -134,7 +134,7 @@ impl OtlpConfig {
     pub fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
         let name = HeaderName::try_from(name).map_err(|_| "invalid header name")?;
         // A secret from a file often ends with a line break.
-        let mut value = HeaderValue::try_from(value.trim())
+        let mut value = HeaderValue::from_bytes(value.trim().as_bytes())
             .map_err(|_| "a header value must not contain line breaks or control characters")?;
         value.set_sensitive(true);
         Ok((name, value))

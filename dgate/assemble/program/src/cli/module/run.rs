@@ -99,7 +99,7 @@ fn parse_request_line(text: &str) -> Result<(Method, Uri), String> {
 fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     let (name, value) = text.split_once(':').ok_or("expected `Name: value`")?;
     let name = name.trim().parse().map_err(|e| format!("{e}"))?;
-    let value = HeaderValue::from_str(value.trim()).map_err(|e| format!("{e}"))?;
+    let value = HeaderValue::from_bytes(value.trim().as_bytes()).map_err(|e| format!("{e}"))?;
     Ok((name, value))
 }
 

@@ -258,7 +258,7 @@ async fn send(
     };
     let invalid = |error: http::Error| Error::new(ErrorKind::Internal).with_cause(error);
     let host = probe.host(active);
-    let host = HeaderValue::from_str(host).map_err(|error| invalid(error.into()))?;
+    let host = HeaderValue::from_bytes(host.as_bytes()).map_err(|error| invalid(error.into()))?;
     let request = request.header(
         header::USER_AGENT,
         concat!("dgate/", env!("CARGO_PKG_VERSION")),

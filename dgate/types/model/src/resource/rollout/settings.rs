@@ -189,7 +189,7 @@ impl Settings {
             if preview.header.parse::<HeaderName>().is_err() {
                 error("/preview/header", "invalid header name");
             }
-            if preview.value.parse::<HeaderValue>().is_err() {
+            if HeaderValue::from_bytes(preview.value.as_bytes()).is_err() {
                 error("/preview/value", "invalid header value");
             }
         }

@@ -79,7 +79,8 @@ impl HeaderChange {
     pub(super) fn new(stage: Stage, name: &str, value: &str) -> Result<Self, String> {
         // A long policy is often written on several lines.
         let value = Vec::from_iter(value.trim().lines().map(str::trim)).join(" ");
-        HeaderValue::try_from(&value).map_err(|_| format!("the value of `{name}` is invalid"))?;
+        HeaderValue::from_bytes(value.as_bytes())
+            .map_err(|_| format!("the value of `{name}` is invalid"))?;
         Ok(Self {
             stage,
             name: name
