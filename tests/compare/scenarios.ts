@@ -271,7 +271,7 @@ export const SCENARIOS: Scenario[] = [
   }),
   worker("agent", "a function reads a User-Agent with ua-parser-js and isbot", {
     headers: { "User-Agent": USER_AGENT },
-    response: { browser: "Chrome", system: "Android", device: "mobile" },
+    response: { browser: "Mobile Chrome", system: "Android", device: "mobile" },
     connections: 8,
   }),
   worker("template", "a function renders 30 rows with Mustache", {
