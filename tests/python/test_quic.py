@@ -104,8 +104,8 @@ class Client:
 
     @property
     def error(self):
-        """The code with which the connection was closed. aioquic's event comes only some round trips later."""
-        return self.quic._close_event and self.quic._close_event.error_code
+        """The code with which the connection was closed."""
+        return self.quic.closing_event and self.quic.closing_event.error_code
 
     def run(self, done=lambda: False):
         """Runs until `done` is true or the connection is closed."""
