@@ -1,6 +1,6 @@
 // Renders a page with LiquidJS, inside a layout of Eta.
 
-import { Eta } from "eta";
+import { Eta } from "eta/core";
 import { Liquid } from "liquidjs";
 
 const LIST = `{% assign sorted = items | sort: "v" | reverse %}{% for item in sorted limit: 8 %}

@@ -4,7 +4,7 @@ import Negotiator from "negotiator";
 import normalizeUrl from "normalize-url";
 import { compile, match } from "path-to-regexp";
 
-const PATHS = ["/users/:id(\\d+)", "/files/:path*", "/:lang(en|de)/:page?", "/packages/router/:shop/:item(\\d+)"];
+const PATHS = ["/users/:id", "/files{/*path}", "/docs/:lang{/:page}", "/packages/router/:shop/:item"];
 const routes = PATHS.map((path) => match(path, { decode: decodeURIComponent }));
 const link = compile("/shops/:shop/items/:item", { encode: encodeURIComponent });
 
