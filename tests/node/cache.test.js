@@ -9,6 +9,7 @@ import config from "http-cache-tests/server/handle-config.mjs";
 import state from "http-cache-tests/server/handle-state.mjs";
 import respond from "http-cache-tests/server/handle-test.mjs";
 import suites from "http-cache-tests/tests/index.mjs";
+// Version 3 converts the value of Content-Encoding to lower case, but the suite compares it exactly.
 import fetch from "node-fetch";
 import { gateway, listen } from "./world.js";
 

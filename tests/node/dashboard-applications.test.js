@@ -133,7 +133,6 @@ test("a host and an upstream work as people type them, or have an error at their
 
 test("HTTPS and a login work in all combinations, each as one revision", async (t) => {
   const { gateway, page } = await dashboard(t, { config: HTTPS });
-  const Upstream = await upstream(t);
   let revision = 0;
   for (const isSecure of [true, false]) {
     for (const Authentication of ["None", "User and password"]) {
@@ -141,7 +140,7 @@ test("HTTPS and a login work in all combinations, each as one revision", async (
       const login = Authentication === "None" ? {} : { "User name": user, Password: " open sesame " };
       const command = await another(page, {
         Host: `a${revision}.localhost`,
-        Upstream,
+        Upstream: await upstream(t),
         HTTPS: isSecure,
         Authentication,
         ...login,
@@ -262,7 +261,7 @@ test("an application below a wildcard keeps that domain, and its login outranks 
     routes: [{ namespace: "shop", name: "all", paths: ["/**"], priority: 9, service: "all" }],
   };
   const { gateway, page } = await dashboard(t, { config: { ...HTTPS, resources }, at: FORM });
-  await review(page, { Host: "a.shop.localhost", Upstream: url, Authentication: "API key" });
+  await review(page, { Host: "a.shop.localhost", Upstream: await upstream(t), Authentication: "API key" });
   await page.getByRole("dialog").getByText("the new domain reassigns it").waitFor();
   await press(page, "Cancel");
   const command = await add(page, { Namespace: "shop" });
