@@ -168,24 +168,26 @@ async fn closes_idle_connection_when_full() {
 #[tokio::test]
 async fn closes_connection_cleanly_after_many_broken_streams() {
     let upstream = TestUpstream::echo();
-    let gateway = Http3Gateway::with_limits(upstream.url(), json!({"idle_timeout": "1h"}));
+    let limits = json!({"idle_timeout": "1h", "max_uri": "1KiB"});
+    let gateway = Http3Gateway::with_limits(upstream.url(), limits);
     let (quic, _socket) = gateway.connect_quic().await;
     // Four rounds of 512 empty streams reach the limit of 2048 failed streams. Empty streams count
     // as a flood once they outnumber started requests by more than 1024, so the last two rounds
-    // also start requests. Their path is invalid, so they get a 400 without an upstream.
-    let invalid_path = fields(&[
+    // also start requests. Their path is too long, so they get a 414 without an upstream.
+    let path = "/a".repeat(600);
+    let too_long = fields(&[
         (":method", "GET"),
         (":scheme", "https"),
         (":authority", HOST),
-        (":path", "/%00"),
+        (":path", &path),
     ]);
     let send_on_512_streams =
         async |sent: &[u8]| join_all((0..512).map(|_| exchange(&quic, sent))).await;
     for round in 0..4 {
         if round > 1 {
             assert_eq!(
-                send_on_512_streams(&invalid_path).await,
-                [End::Status(400); 512]
+                send_on_512_streams(&too_long).await,
+                [End::Status(414); 512]
             );
         }
         let incomplete = End::Reset(Code::H3_REQUEST_INCOMPLETE);
