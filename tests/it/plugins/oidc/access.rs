@@ -2,7 +2,7 @@
 //! The `acr` claim states the strength of a login, such as `mfa`.
 
 use super::sessions::wait_for_refresh;
-use super::{Shop, add_route, oidc};
+use super::{Shop, add_route, oidc, oidc_proxy};
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -119,8 +119,10 @@ async fn shop_denying_group(group: &str, config: Value) -> Shop {
     let shop = Shop::start(json!({}));
     let plugins =
         json!([oidc(&shop.provider, config.clone()), {"name": "acl", "config": {"deny": [group]}}]);
-    shop.apply(config, |bundle| add_route(bundle, "staff", plugins))
-        .await;
+    let mut bundle = oidc_proxy(shop.upstream.url(), &shop.provider, config);
+    add_route(&mut bundle, "staff", plugins);
+    // New input cannot deny a group that ends with a space.
+    shop.gateway.restore(bundle).await;
     shop
 }
 
