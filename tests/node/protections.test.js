@@ -311,7 +311,8 @@ test("the protected files", async (t) => {
 
 test("the services with require_auth", async (t) => {
   const { apply, assertRejects, send } = await start(t);
-  apply(example("operate/require-auth.md", "/wp-admin"));
+  // If both services had the same address, `blog` would bypass the setting of `billing`.
+  apply(example("operate/require-auth.md", "/wp-admin").replace("127.0.0.1:3000", "localhost:9"));
   assert.equal((await send()).status, 200);
   await assertRejects("wp-admin", 401);
 });
