@@ -523,8 +523,9 @@ async fn rejects_auth_that_a_split_would_skip() {
     let upstream = empty_upstream();
     let gateway = TestGateway::start(json!({}));
     let members = |plugins: Value| json!({"services": [{"name": "members", "urls": [upstream.url()], "plugins": plugins}]});
-    gateway.apply(layout_bundle(&upstream, "| split")).await;
-    assert_warning(&gateway, members(json!([])), NO_WARNING).await;
+    let mut unprotected = layout_bundle(&upstream, "| split");
+    unprotected["services"][1]["plugins"] = json!([]);
+    assert_warning(&gateway, unprotected, NO_WARNING).await;
     assert_outdated(&gateway, members(json!(["jwt"])), "without the `jwt`").await;
 }
 
