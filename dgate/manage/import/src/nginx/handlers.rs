@@ -38,7 +38,7 @@ fn base_action(request: &SymbolicRequest<'_>) -> Action {
 /// Returns the smallest applicable body limit. nginx checks it in every location that a request
 /// enters, except named locations.
 fn max_body(request: &SymbolicRequest<'_>) -> u64 {
-    let own_scope = Some(&request.scope).filter(|_| request.entered_scopes.is_empty());
+    let own_scope = request.entered_scopes.is_empty().then_some(&request.scope);
     let scopes = request.entered_scopes.iter().chain(own_scope);
     let sizes = scopes.map(|scope| scope.value("client_max_body_size").and_then(units::bytes));
     let limits = sizes.map(|size| size.unwrap_or(DEFAULT_MAX_BODY));
