@@ -81,7 +81,7 @@ fn writer_process() {
         return;
     };
     let store = open(Path::new(&dir));
-    for n in stored_number(&store, "at/0") + 1.. {
+    for n in stored_number(&store, "at/0") + 1..=u64::MAX {
         let mut batch = Batch::new();
         for key in 0..KEYS_PER_BATCH {
             // Some values are larger and need several chunks.

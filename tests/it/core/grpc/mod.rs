@@ -292,7 +292,7 @@ impl Reply {
     fn unread(&self) -> Vec<u8> {
         let mut all = self.raw.clone();
         if self.header("content-type").starts_with(TEXT) {
-            let groups = self.raw.chunks_exact(4);
+            let groups = self.raw.as_chunks::<4>().0.iter();
             let groups = groups.flat_map(|group| BASE64.decode(group).unwrap());
             all = groups.collect();
         }

@@ -101,10 +101,8 @@ pub(crate) fn random_u128() -> u128 {
 /// Writes 16 hex digits. Every request needs this, and `format!` takes five times as long.
 pub(crate) fn write_hex(to: &mut [u8], value: u64) {
     const ONES: u64 = 0x0101_0101_0101_0101;
-    for (half, bits) in to
-        .chunks_exact_mut(8)
-        .zip([value >> 32, value & 0xffff_ffff])
-    {
+    let (halves, _) = to.as_chunks_mut::<8>();
+    for (half, bits) in halves.iter_mut().zip([value >> 32, value & 0xffff_ffff]) {
         // Spread each nibble into its own byte, then convert all eight to ASCII digits in parallel.
         let bits = (bits | (bits << 16)) & 0x0000_ffff_0000_ffff;
         let bits = (bits | (bits << 8)) & 0x00ff_00ff_00ff_00ff;

@@ -8,33 +8,35 @@ pub(super) const CHECKS: &[Check] = &[check_clock];
 
 fn check_clock(_: &Components) -> Option<Condition> {
     let mut severity = Severity::Warning;
-    let summary;
-    let detail;
-    match clock::doubt()? {
+    let (summary, detail) = match clock::doubt()? {
         Doubt::Unset => {
-            summary = "the system clock is not set".to_owned();
-            detail = "it shows a year before 2024: synchronize it, for example with NTP";
+            let summary = "the system clock is not set".to_owned();
+            let detail = "it shows a year before 2024: synchronize it, for example with NTP";
+            (summary, detail)
         }
         Doubt::Differs(seconds) => {
             let direction = if seconds > 0 { "ahead of" } else { "behind" };
             let offset = format_seconds(seconds);
-            summary = format!("the system clock is {offset} {direction} gateway time");
-            detail = "synchronize the clock. If it is right, restart a standalone gateway or check the clocks of the other nodes";
+            let summary = format!("the system clock is {offset} {direction} gateway time");
+            let detail = "synchronize the clock. If it is right, restart a standalone gateway or check the clocks of the other nodes";
+            (summary, detail)
         }
         Doubt::BeforeStoredTime(seconds) => {
             let offset = format_seconds(seconds);
-            summary = format!("the system clock is {offset} behind the last stored change");
-            detail =
+            let summary = format!("the system clock is {offset} behind the last stored change");
+            let detail =
                 "synchronize the clock. If it is right, this warning ends 10 minutes after startup";
+            (summary, detail)
         }
         Doubt::LongAfterStoredTime(seconds) => {
             // A gateway can also be idle for that long.
             severity = Severity::Notice;
             let offset = format_seconds(seconds);
-            summary = format!("the system clock is {offset} ahead of the last stored change");
-            detail = "check the date: expired documents and usage totals are deleted 10 minutes after startup";
+            let summary = format!("the system clock is {offset} ahead of the last stored change");
+            let detail = "check the date: expired documents and usage totals are deleted 10 minutes after startup";
+            (summary, detail)
         }
-    }
+    };
     let detail = Some(detail.to_owned());
     problem(severity, "proxy", "clock_doubtful", &summary, detail)
 }

@@ -103,7 +103,8 @@ impl Block {
     fn entries(&self) -> Vec<Entry> {
         let differences = parse_vlq_segment(&self.differences).unwrap_or_default();
         let mut values = [0; 5];
-        let entries = differences.chunks_exact(5).map(|differences| {
+        let (chunks, _) = differences.as_chunks::<5>();
+        let entries = chunks.iter().map(|differences| {
             for (value, difference) in values.iter_mut().zip(differences) {
                 *value += difference;
             }
