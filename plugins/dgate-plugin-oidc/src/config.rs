@@ -311,7 +311,7 @@ impl OidcConfig {
             .is_some_and(|text| text.parse::<u64>().is_err())
         {
             let detail = "`max_age` is not checked: write a number of seconds, such as `\"300\"`";
-            setup.warn("/parameters/max_age", detail);
+            setup.warn_outdated("/parameters/max_age", detail);
         }
     }
 }

@@ -59,10 +59,11 @@ fn warn_about_client_values(
 ) {
     let check = |part: &str, name: &str, fact: Fact, text: &str| {
         let pointer = entry_pointer(operation, part, name);
-        let value = if setup.is_secret(&pointer) {
-            "your secret"
-        } else if config.placeholders && uses_identity(text) {
+        let is_identity = config.placeholders && uses_identity(text);
+        let value = if is_identity {
             "an authenticated value"
+        } else if setup.is_secret(&pointer) {
+            "your secret"
         } else if part == "headers" && is_credential(name) && is_constant(config, text) {
             "your credential"
         } else {
@@ -71,7 +72,11 @@ fn warn_about_client_values(
         let detail = format!(
             "`{operation}` keeps a `{name}` that the client sends, and the upstream treats it as {value}: use `set`"
         );
-        setup.warn_unless_removed(pointer, fact, detail);
+        if is_identity {
+            setup.reject_unless_removed(pointer, fact, detail);
+        } else {
+            setup.warn_unless_removed(pointer, fact, detail);
+        }
     };
     for (name, text) in &values.headers {
         // An appended cookie is meant to coexist with the client's cookies.

@@ -356,8 +356,6 @@ async fn warns_without_quoting_value_when_client_can_override_it() {
         [[add, transform(json!({"remove": {"headers": ["Other"]}}))], "as your secret"],
         // A client can authenticate with `apikey`, and still send its own `X-Key`.
         [[key_auth(json!(["x-key", "apikey"])), add], "as your secret"],
-        [["key-auth", transform(add_header("X-User", "{consumer.name}"))], "an authenticated value"],
-        [[transform(add_header("X-User", "{client.cert.subject}"))], "an authenticated value"],
         // A fixed value counts as a credential because of the header's name.
         [[transform(add_header("Authorization", "Bearer of-the-provider"))], "as your credential"],
         [[transform(add_header("X-Goog-Api-Key", "of-the-provider"))], "as your credential"],
@@ -399,6 +397,23 @@ async fn warns_without_quoting_value_when_client_can_override_it() {
         }
         // The secret and the fixed credentials all contain this text.
         assert!(!warnings.contains("of-the-provider"), "{warnings}");
+    }
+}
+
+#[tokio::test]
+async fn rejects_an_identity_that_the_client_can_override() {
+    let gateway = TestGateway::start(json!({}));
+    let remove = transform(json!({"remove": {"headers": ["x-user"]}}));
+    for text in ["{consumer.name}", "{client.cert.subject}"] {
+        let add = transform(json!({"add": {"headers": {"X-User": text}}}));
+        let bundle = |plugins| bundle_with_ann("http://127.0.0.1:9".to_owned(), plugins);
+        let forgeable = Some(bundle(json!(["key-auth", add])));
+        let reply = gateway.admin("POST", "/api/v1/apply", forgeable).await;
+        assert_eq!(reply.status, 422, "{}", reply.text());
+        assert!(reply.text().contains("an authenticated value"));
+        gateway
+            .apply(bundle(json!(["key-auth", remove, add])))
+            .await;
     }
 }
 

@@ -135,6 +135,7 @@ impl Setup {
             parameter,
             unless_served: None,
             unless_removed: None,
+            is_outdated: false,
         };
         self.link.declared.lock().notices.push(notice);
     }
@@ -148,6 +149,7 @@ impl Setup {
             parameter: None,
             unless_served: Some((host.to_owned(), path.to_owned())),
             unless_removed: None,
+            is_outdated: false,
         };
         self.link.declared.lock().notices.push(notice);
     }
@@ -165,12 +167,16 @@ impl Setup {
         fact: Fact,
         detail: impl Into<String>,
     ) {
+        let notice = PluginWarning::unless_removed(pointer.into(), fact, detail.into());
+        self.link.declared.lock().notices.push(notice);
+    }
+
+    /// Like [`Self::warn_unless_removed`], for a value with which a client could forge an identity.
+    /// It is an error in new input, as with [`Self::warn_outdated`].
+    pub fn reject_unless_removed(&self, pointer: String, fact: Fact, detail: String) {
         let notice = PluginWarning {
-            pointer: pointer.into(),
-            detail: detail.into(),
-            parameter: None,
-            unless_served: None,
-            unless_removed: Some(fact),
+            is_outdated: true,
+            ..PluginWarning::unless_removed(pointer, fact, detail)
         };
         self.link.declared.lock().notices.push(notice);
     }
@@ -291,7 +297,7 @@ impl Setup {
     }
 
     /// Like [`Self::warn`], for a value that was valid only in earlier releases. The value still
-    /// works in files and stored data, but the Admin API rejects writes that introduce it.
+    /// works in stored data, but it is an error in new input.
     pub fn warn_outdated(&self, pointer: &str, detail: &str) {
         self.warn(pointer, detail);
         let error = FieldError::new(pointer, detail);
@@ -943,6 +949,21 @@ pub struct PluginWarning {
     /// If set, the warning applies only if no earlier plugin removes the client's value of this
     /// fact.
     pub unless_removed: Option<Fact>,
+    /// Whether the warning is an error in new input.
+    pub is_outdated: bool,
+}
+
+impl PluginWarning {
+    fn unless_removed(pointer: String, fact: Fact, detail: String) -> Self {
+        Self {
+            pointer,
+            detail,
+            parameter: None,
+            unless_served: None,
+            unless_removed: Some(fact),
+            is_outdated: false,
+        }
+    }
 }
 
 /// The handler of [`Setup::admin`].

@@ -382,7 +382,7 @@ async fn rejects_invalid_configurations() {
             "/callback_host",
             "cannot set cookies"
         ],
-        [config_with("parameters", json!({"max_age": "5m"})), null, "a number of seconds"],
+        [config_with("parameters", json!({"max_age": "5m"})), "/parameters/max_age", "a number of seconds"],
         [config_with("session", json!("1s")), "/session", "at least 5s"],
         [config_with("path", json!("auth/{id}")), "/path", "expected a path"],
     ]);

@@ -209,7 +209,7 @@ pub(super) struct Artifacts {
     has_slow_module: bool,
     /// The outdated values that the compiler has found. Plugins keep their own.
     outdated: SharedMap<Key, Arc<Vec<Problem>>>,
-    /// The outdated values among `combination_warnings`, which each compilation groups again.
+    /// The outdated values that depend on other plugins, which each compilation finds again.
     outdated_combinations: HashMap<Key, Vec<Problem>>,
 }
 

@@ -72,7 +72,11 @@ impl Compilation<'_> {
                 self.artifacts.unreachable.insert(key.clone(), notices);
             }
         }
-        let mut notices = self.plugin_notices(domains);
+        let (mut notices, outdated) = self.plugin_notices(domains);
+        for problem in outdated {
+            let all = &mut self.artifacts.outdated_combinations;
+            all.entry(problem.key.clone()).or_default().push(problem);
+        }
         notices.extend(self.artifacts.unreachable.values().flatten().cloned());
         notices.append(&mut self.artifacts.app.notices);
         notices.sort_by(|(a, a_pointer), (b, b_pointer)| {
@@ -189,9 +193,14 @@ impl Compilation<'_> {
     }
 
     /// Returns the warnings that plugins declared at setup. A plugin cannot see its route or other
-    /// plugins, so it may attach conditions to a warning, which are evaluated here.
-    fn plugin_notices(&self, domains: &DomainTable<Arc<MatchedDomain>>) -> Vec<Notice> {
+    /// plugins, so it may attach conditions to a warning, which are evaluated here. Also
+    /// returns the ones that are errors in new input.
+    fn plugin_notices(
+        &self,
+        domains: &DomainTable<Arc<MatchedDomain>>,
+    ) -> (Vec<Notice>, Vec<Problem>) {
         let mut notices = Vec::new();
+        let mut outdated = Vec::new();
         let mut served = HashMap::new();
         let routes_by_service = LazyCell::new(|| self.routes_by_service());
         let global = Key::globals();
@@ -253,14 +262,14 @@ impl Compilation<'_> {
                     declared.detail.clone()
                 };
                 let detail = format!("plugin `{}`: {detail}", plugin.usage.name);
-                notices.push(notice(
-                    key,
-                    format!("/plugins/{at}/config{}", declared.pointer),
-                    detail,
-                ));
+                let pointer = format!("/plugins/{at}/config{}", declared.pointer);
+                if declared.is_outdated {
+                    outdated.push(Problem::invalid(key, pointer.clone(), detail.clone()));
+                }
+                notices.push(notice(key, pointer, detail));
             }
         }
-        notices
+        (notices, outdated)
     }
 }
 
