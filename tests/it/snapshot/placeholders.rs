@@ -145,12 +145,12 @@ async fn expands_consumer_after_authentication() {
     let text = "{consumer.name}|{consumer.groups}|{consumer.metadata.ids}|{consumer.metadata.org.city}|{request.header.apikey}";
     let transform = with_placeholders(
         "request-transform",
-        json!({"remove": {"headers": ["apikey"]}, "add": {"headers": {"X-Who": text}}}),
+        json!({"remove": {"headers": ["apikey"]}, "set": {"headers": {"X-Who": text}}}),
     );
     // As a namespace plugin, this one is listed before the route's `key-auth`.
     let early = with_placeholders(
         "request-transform",
-        json!({"add": {"headers": {"X-Early": "{consumer.name}"}}}),
+        json!({"set": {"headers": {"X-Early": "{consumer.name}"}}}),
     );
     let mut bundle = proxy_to(upstream.url());
     bundle["routes"][0]["plugins"] = json!([{"name": "key-auth"}, transform]);
