@@ -168,13 +168,13 @@ async fn closes_idle_connection_when_full() {
 #[tokio::test]
 async fn closes_connection_cleanly_after_many_broken_streams() {
     let upstream = TestUpstream::echo();
-    let limits = json!({"idle_timeout": "1h", "max_uri": "1KiB"});
+    let limits = json!({"idle_timeout": "1h", "max_uri": 64});
     let gateway = Http3Gateway::with_limits(upstream.url(), limits);
     let (quic, _socket) = gateway.connect_quic().await;
     // Four rounds of 512 empty streams reach the limit of 2048 failed streams. Empty streams count
     // as a flood once they outnumber started requests by more than 1024, so the last two rounds
     // also start requests. Their path is too long, so they get a 414 without an upstream.
-    let path = "/a".repeat(600);
+    let path = "/a".repeat(50);
     let too_long = fields(&[
         (":method", "GET"),
         (":scheme", "https"),
