@@ -206,8 +206,8 @@ pub use dgate_core::{
     Setup, Target, Upstream,
 };
 pub use dgate_core::{
-    authenticate, body, consumer, cookie, exchange, expiring, hook, layer, plugin, query, reply,
-    units, upstream,
+    authenticate, body, consumer, cookie, exchange, expiring, factory, hook, layer, plugin, query,
+    reply, units, upstream,
 };
 
 #[cfg(feature = "admin")]

@@ -58,6 +58,7 @@ pub mod reply;
 
 pub mod layer;
 
+pub mod factory;
 pub mod hook;
 pub mod plugin;
 #[doc(hidden)]
@@ -73,11 +74,6 @@ pub mod upstream;
 
 #[doc(hidden)]
 pub mod internal;
-
-/// The functions that create a plugin from your application's state, for `Builder::plugin_with`.
-pub mod factory {
-    pub use crate::registry::{Awaited, Factory, Immediate, Mode};
-}
 
 // Re-exported at the crate root, so that the grouping directories do not appear in module paths.
 pub use context::consumer;

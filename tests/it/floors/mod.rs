@@ -36,7 +36,14 @@ const CORE_FLOORS: &[&[&str]] = &[
         "reply",
     ],
     &["layer"],
-    &["hook", "plugin", "registry", "shadow", "transform"],
+    &[
+        "factory",
+        "hook",
+        "plugin",
+        "registry",
+        "shadow",
+        "transform",
+    ],
     &["jwt", "upstream"],
     &["internal"],
 ];

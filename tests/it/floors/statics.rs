@@ -83,7 +83,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "client/workers.rs WORKERS", "exported.rs EXPORTERS", "recent.rs ALL_READERS", "invocation/instance.rs COUNT",
     ]),
     ("A thread or a runtime that is started once, and keeps no state of a gateway.", &[
-        "registry/factory.rs RUNTIME", "client/workers.rs RUNTIME", "sandbox/mod.rs RUNTIME",
+        "src/factory.rs RUNTIME", "client/workers.rs RUNTIME", "sandbox/mod.rs RUNTIME",
         "engine/watchdog.rs SENDER", "scheduled.rs RUNTIME", "sweeper.rs SWEEPER",
     ]),
     ("Limits threads, child processes or CPU time, which all gateways share. Callers wait.", &[

@@ -71,9 +71,10 @@ impl HashKey {
         }
     }
 
-    /// Hashes a request like [`Keys::shared`](crate::key::Keys::shared): anonymous consumers and
-    /// requests without the key are grouped by IP address, and each `purpose` has independent
-    /// results. A credential counts as the client sent it, even if authentication has removed it.
+    /// Hashes a request like [`KeyHasher::shared`](crate::key::KeyHasher::shared): anonymous
+    /// consumers and requests without the key are grouped by IP address, and each `purpose` has
+    /// independent results. A credential counts as the client sent it, even if authentication has
+    /// removed it.
     pub fn client_hash(
         &self,
         purpose: &str,

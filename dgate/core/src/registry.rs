@@ -1,10 +1,7 @@
 //! The registry of available native plugins. Applications register their plugins explicitly.
 
-mod factory;
-
-pub use factory::{Awaited, Factory, Immediate, Mode};
-
 use crate::body::BoxError;
+use crate::factory::{Factory, Mode};
 use crate::hook::HookSet;
 use crate::plugin::{CacheRole, Placement, Plugin, PluginInstance, Position, Setup};
 use serde_json::Value;

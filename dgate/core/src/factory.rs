@@ -1,4 +1,5 @@
-//! Plugin factories: application-provided constructors, which may be asynchronous.
+//! Plugin factories for `Builder::plugin_with`: your application's constructors, which may be
+//! asynchronous.
 //!
 //! Configurations are compiled synchronously, sometimes outside a runtime, so factories run on a
 //! dedicated runtime. It never shuts down, so tasks and connection pools outlive the factory call
