@@ -7,7 +7,7 @@ import { echoHeaders, finish, range, serve, upstream } from "./traffic.js";
 
 const tagging = (tag) => ({
   name: "request-transform",
-  config: { placeholders: true, add: { headers: { "x-tag": tag } } },
+  config: { placeholders: true, set: { headers: { "x-tag": tag } } },
 });
 const route = (name, more) => ({ name, paths: [`/${name}`], service: "app", ...more });
 

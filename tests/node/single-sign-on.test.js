@@ -43,6 +43,8 @@ const provider = await start(
         getResourceServerInfo: () => ({ scope: "api", accessTokenFormat: "jwt", accessTokenTTL: 600 }),
       },
     },
+    // By default, the provider sends no logout to a loopback address.
+    fetch: (url, options) => fetch(url, { ...options, dispatcher: undefined }),
     acrValues: ["mfa"],
     extraTokenClaims: (_, token) => ({ realm_access: { roles: [token.accountId ? "editor" : "batch"] } }),
   }),
