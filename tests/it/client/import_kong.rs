@@ -276,7 +276,7 @@ consumers:
             ["true", "", "", "guest"],
         ),
         (
-            "X-Anonymous-Consumer: true\napikey: a",
+            "X-Anonymous-Consumer: true\nX-User: root\napikey: a",
             ["", "c1", "7", "ann"],
         ),
     ];

@@ -225,8 +225,8 @@ async fn reports_user_errors_without_quoting_secret() {
 #[tokio::test]
 async fn maps_file_users_to_consumers() {
     let dir = TestDir::new().file("users", &format!("ann:{SHA_HASH}\nbob:{SHA_HASH}\n"));
-    let add = json!({"headers": {"X-User": "{consumer.name}/{consumer.metadata.plan}"}});
-    let plugins = json!([users_file(&dir), {"name": "request-transform", "config": {"placeholders": true, "add": add}}]);
+    let set = json!({"headers": {"X-User": "{consumer.name}/{consumer.metadata.plan}"}});
+    let plugins = json!([users_file(&dir), {"name": "request-transform", "config": {"placeholders": true, "set": set}}]);
     let consumers = json!([
         {"name": "ann", "groups": ["staff"], "metadata": {"plan": "gold"}},
         {"name": "cy", "credentials": [{"basic": {"username": "cy", "password_hash": SHA_HASH}}]},

@@ -44,8 +44,8 @@ fn plugin_for(word: &str, url: &str) -> Value {
     let overwrite = |name: &str, value: &str| {
         transform(json!({"remove": {"headers": [name]}, "add": {"headers": {name: value}}}))
     };
-    let add_plan_and_remove =
-        |removed: Value| transform(json!({"placeholders": true, "add": plan, "remove": removed}));
+    let set_plan_and_remove =
+        |removed: Value| transform(json!({"placeholders": true, "set": plan, "remove": removed}));
     let key = json!({"apikey": "the-key-of-ann"});
     let (name, config) = match word {
         // Limits, by what they count.
@@ -90,8 +90,8 @@ fn plugin_for(word: &str, url: &str) -> Value {
         ),
         "append-ann" => transform(json!({"append": {"query": key}})),
         "default-ann" => transform(json!({"add": {"headers": key}})),
-        "no-name+plan" => add_plan_and_remove(json!({"headers": ["x-consumer-username"]})),
-        "no-query-key+plan" => add_plan_and_remove(json!({"query": ["apikey"]})),
+        "no-name+plan" => set_plan_and_remove(json!({"headers": ["x-consumer-username"]})),
+        "no-query-key+plan" => set_plan_and_remove(json!({"query": ["apikey"]})),
         // Further access checks.
         "basic?" => ("basic-auth", json!({"anonymous": "guest"})),
         "jwks" => (
@@ -115,7 +115,7 @@ fn plugin_for(word: &str, url: &str) -> Value {
         "no-query-key" => transform(json!({"remove": {"query": ["apikey"]}})),
         "plan" => transform(json!({"placeholders": true, "set": plan})),
         "rename+plan" => transform(
-            json!({"placeholders": true, "add": plan, "rename": {"headers": {"x-token": "apikey"}}}),
+            json!({"placeholders": true, "set": plan, "rename": {"headers": {"x-token": "apikey"}}}),
         ),
         "add-json" => transform(json!({"add": {"json": {"/a": 1}}})),
         "validate" => (

@@ -228,6 +228,7 @@ async fn end_of(mut recv: RecvStream) -> End {
         [0xd9, ..] => 200,
         [0xff, 4, ..] => 400,
         [0x5f, 9, 0x83, 0x68, 0x2c, 0xff, ..] => 413,
+        [0x5f, 9, 0x83, 0x68, 0x2d, 0x7f, ..] => 414,
         [0x5f, 9, 3, b'4', b'3', b'1', ..] | [0x5f, 9, 0x83, 0x69, 0x90, 0xff, ..] => 431,
         _ => panic!("unknown status in {bytes:x?}"),
     })

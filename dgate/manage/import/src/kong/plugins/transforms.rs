@@ -152,11 +152,7 @@ fn add_item(translator: &mut PluginTranslator, lists: &Entity, item: &Item, conf
         name.to_owned()
     };
     if operation == "remove" {
-        match &mut config[operation][part] {
-            Value::Array(names) => names.push(json!(key)),
-            missing => *missing = json!([key]),
-        }
-        return;
+        return remove(config, part, &key);
     }
     if !config[operation][part][&key].is_null() {
         return translator.note(
@@ -166,8 +162,26 @@ fn add_item(translator: &mut PluginTranslator, lists: &Entity, item: &Item, conf
     }
     if is_request && item.value.contains("$(") {
         config["placeholders"] = json!(true);
+        let is_identity = value
+            .as_str()
+            .is_some_and(|text| text.contains("{consumer."));
+        if is_identity && matches!(operation, "add" | "append") {
+            remove(config, part, &key);
+            let text =
+                format!("the client's `{name}` is removed, so that it cannot forge this identity");
+            translator.note(operation, &text);
+        }
     }
     config[operation][part][key] = value;
+}
+
+/// Adds a name to the list of `remove`, unless it is already there.
+fn remove(config: &mut Value, part: &str, name: &str) {
+    match &mut config["remove"][part] {
+        Value::Array(names) if names.iter().any(|listed| listed == name) => {}
+        Value::Array(names) => names.push(json!(name)),
+        missing => *missing = json!([name]),
+    }
 }
 
 fn translate_value(item: &Item, is_request: bool) -> Option<Value> {
