@@ -58,6 +58,17 @@ fn reads_bundle_in_every_encoding() {
 }
 
 #[test]
+fn module_run_reads_config_in_every_encoding() {
+    let module = "export const requestHandler = (ctx) => new Response(ctx.config.word);";
+    let dir = TestDir::new().file("m.js", module);
+    for bytes in encodings("word: grüß\r\n") {
+        write_bytes(&dir, "c.yaml", &bytes);
+        let response = assert_succeeds(&dir, &["module", "run", "m.js", "--config", "@c.yaml"]);
+        assert!(response.contains("grüß"), "{bytes:x?}: {response}");
+    }
+}
+
+#[test]
 fn reports_same_error_position_in_every_encoding() {
     for (name, text, position) in [
         ("a.yaml", "version: 1\nproxy:\n  listne: 1\n", "a.yaml:3:3"),

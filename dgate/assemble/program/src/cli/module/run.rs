@@ -15,7 +15,7 @@ use dgate_core::{Body, HookLayer, Request, Response};
 use dgate_gateway::Gateway;
 use dgate_js::{Engine, HostEnvironment, LogRecord, MemorySecrets};
 use dgate_model::StartError;
-use dgate_model::config::{Format, parse};
+use dgate_model::config::{Format, parse, text};
 use dgate_model::resource::{Key, Kind};
 use http::{HeaderName, HeaderValue, Method, Uri, Version, header};
 use http_body_util::BodyExt;
@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use tower_service::Service;
@@ -105,7 +105,7 @@ fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
 
 fn parse_config(argument: &str) -> Result<Value, String> {
     let text = match argument.strip_prefix('@') {
-        Some(file) => std::fs::read_to_string(file).map_err(|error| format!("{file}: {error}"))?,
+        Some(file) => text::read(Path::new(file)).map_err(|error| format!("{file}: {error}"))?,
         None => argument.to_owned(),
     };
     match parse(&text, Format::Yaml).map(|node| node.to_json()) {
