@@ -10,7 +10,7 @@ pub(crate) struct ClientHasher(HashKey);
 
 impl ClientHasher {
     pub(crate) fn parse(by: &str) -> Result<Self, FieldError> {
-        // Release 3.3 rejects `path` and `query:NAME` here. The cluster's compatibility check
+        // Release 3.5 rejects `path` and `query:NAME` here. The cluster's compatibility check
         // cannot detect new values in a free-form string, so accepting them could break older nodes
         // during a rolling upgrade.
         match by.parse::<HashKey>() {

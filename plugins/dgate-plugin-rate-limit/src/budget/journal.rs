@@ -45,7 +45,7 @@ const MAX_TTL: f64 = 10.0 * 366.0 * 86_400.0;
 /// budgets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum JournalKind {
-    /// All budgets, in one pool. Nodes before release 3.3 read only these records.
+    /// All budgets, in one pool.
     Budgets,
     /// Long per-consumer windows with a fixed limit, with one pool per entry.
     FixedWindows,
