@@ -8,6 +8,7 @@ use super::{Storage, condition, expect_status};
 
 const URL: &str = "http://127.0.0.1:9";
 const STAMP: &str = "export function responseModifier() {}";
+const FUNCTION: &str = "export const requestHandler = () => 'own';";
 
 fn plugin(name: &str, config: Value) -> Value {
     json!({"name": name, "config": config})
@@ -84,6 +85,14 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
         ),
         ("it never runs", with_plugins(json!(["mock", allowlist()]))),
         ("it never runs", with_plugins(json!([redirect, limit]))),
+        (
+            "it never runs",
+            with_module(FUNCTION, json!({"plugins": ["module/m", limit]})),
+        ),
+        (
+            "it never runs",
+            with_module(FUNCTION, json!({"plugins": ["module/m", "csrf"]})),
+        ),
         (
             "it never runs",
             with_service("plugins", json!(["mock", "key-auth"]), json!({})),
@@ -263,6 +272,11 @@ async fn similar_values_that_work_are_accepted() {
     for bundle in [
         with_plugins(json!([allowlist(), "mock"])),
         with_plugins(json!([maintenance, allowlist()])),
+        with_module(FUNCTION, json!({"plugins": ["module/m", allowlist()]})),
+        with_module(
+            FUNCTION,
+            json!({"plugins": ["module/m", "csrf"], "request_handlers": "last"}),
+        ),
         with_service("plugins", json!(["mock"]), json!({"plugins": ["key-auth"]})),
         route_with(json!({"paths": ["/users/:id"]})),
         route_with(json!({"paths": ["~^/users/:id$"], "plugins": ["key-auth"]})),

@@ -58,7 +58,8 @@ pub(crate) struct ConfigSummary {
     pub(crate) declares_position: bool,
     /// Whether that position is `before-auth`.
     pub(crate) must_see_rejections: bool,
-    /// Whether a module's request handler appears never to pass a request on. Only for warnings.
+    /// Whether a module's request handler appears never to pass a request on. Only for checks of
+    /// the configuration.
     pub(crate) handler_never_forwards: bool,
 }
 

@@ -362,9 +362,15 @@ fn check_plugins_after_function(
             it.declared.outer.is_empty() && it.plugged.hooks.handler_position() == Position::Listed
         });
     skipped
-        .map(|member| PluginProblem {
-            is_acceptable_on_some_routes: true,
-            ..PluginProblem::new(member, "", &detail)
+        .map(|member| {
+            // Users cannot interleave lists, and custom code may be no guard at all.
+            let is_same_list = member.listing.owner == function.listing.owner;
+            let is_error = is_same_list && member.protects() && !member.may_reject;
+            PluginProblem {
+                is_acceptable_on_some_routes: !is_error,
+                defeats_protection: is_error,
+                ..PluginProblem::new(member, "", &detail)
+            }
         })
         .collect()
 }
