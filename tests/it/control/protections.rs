@@ -75,6 +75,10 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
     let redirect = plugin("redirect", json!({"location": "/new"}));
     let blocked = plugin("mock", json!({"status": 403}));
     let redaction = plugin("response-transform", json!({"remove": {"json": ["/key"]}}));
+    let optional_key = plugin("key-auth", json!({"anonymous": "guest"}));
+    let denylist = plugin("acl", json!({"deny": ["banned"]}));
+    let mut early_denylist = with_plugins(json!([optional_key, denylist, "basic-auth"]));
+    early_denylist["consumers"] = json!([{"name": "guest"}]);
     let mirror = plugin("mirror", json!({"service": "members"}));
     let operation = json!({"post": {"requestBody": {"$ref": "#/missing"}}});
     let document = json!({"openapi": "3.1.0", "info": {}, "paths": {"/r": operation}});
@@ -134,6 +138,7 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             "identifies users",
             alone("cache", json!({"ignore_headers": ["Authorization"]})),
         ),
+        ("too early", early_denylist),
         ("white space", deny("a ")),
         ("regular expression", deny("a|b")),
         ("one group", deny("a, b")),

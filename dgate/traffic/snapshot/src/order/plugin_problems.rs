@@ -92,7 +92,10 @@ pub(crate) fn find_plugin_problems(
                 active_plugins[found.after].name()
             );
             let problem = PluginProblem::new(member, "", &detail);
-            problems.push(problem.defeating_protection(found.admits_everyone));
+            let admits_denied_groups =
+                denies_groups(member) && !active_plugins[found.after..].iter().any(denies_groups);
+            let is_error = found.admits_everyone || admits_denied_groups;
+            problems.push(problem.defeating_protection(is_error));
         }
         let earlier = &active_plugins[..position];
         problems.extend(check_unseen_rejections(earlier, member));
@@ -135,6 +138,11 @@ pub(crate) fn find_plugin_problems(
         }
     }
     problems
+}
+
+fn denies_groups(member: &ChainMember<'_>) -> bool {
+    let rule = member.role.group_rule.as_ref();
+    rule.is_some_and(|rule| !rule.deny.is_empty())
 }
 
 /// Returns the top-level configuration field that requires `input`, as the subject of a warning.
