@@ -113,6 +113,12 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
         ),
         ("is one path", protected("paths", json!(["/a,/b"]))),
         ("begins with `~`", protected("paths", json!(["/^/api$/"]))),
+        ("begins with `~`", protected("paths", json!(["/(a|b)/**"]))),
+        ("begins with `~`", protected("paths", json!(["/a/[0-9]+"]))),
+        ("begins with `~`", protected("paths", json!(["/admin$"]))),
+        ("`~^/admin`", protected("paths", json!(["~^admin"]))),
+        ("`{_id}`", protected("paths", json!(["/users/:_id"]))),
+        ("is one method", protected("methods", json!(["GET|POST"]))),
         ("`POST`", protected("methods", json!(["PSOT"]))),
         (
             "not a wildcard",

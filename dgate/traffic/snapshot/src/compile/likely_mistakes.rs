@@ -271,6 +271,11 @@ fn check_method(method: &str) -> Option<String> {
             "`{method}` is matched literally: omit `methods` to match every method"
         ));
     }
+    if method.contains('|') {
+        return Some(format!(
+            "`{method}` is one method: use a separate list item for each method"
+        ));
+    }
     let is_similar = |standard: &&str| strsim::osa_distance(&upper, standard) == 1;
     let suggestion = METHODS.into_iter().find(is_similar)?;
     Some(format!(
@@ -305,10 +310,21 @@ fn is_slash_delimited_regex(path: &str) -> bool {
     path.starts_with("/^") || path.ends_with("$/") && !path.starts_with('~')
 }
 
+/// Whether a literal path has the syntax of a regular expression.
+fn is_unmarked_regex(path: &str) -> bool {
+    !has_regex(path) && (path.contains('|') || path.contains("]+") || path.ends_with('$'))
+}
+
 fn check_path(path: &str) -> Vec<String> {
-    if is_slash_delimited_regex(path) {
+    if is_slash_delimited_regex(path) || is_unmarked_regex(path) {
         return vec![format!(
             "`{path}` is matched literally: a regular expression in a path begins with `~`, as in `~^/api$`"
+        )];
+    }
+    let anchored = path.strip_prefix("~^").unwrap_or_default();
+    if anchored.starts_with(char::is_alphanumeric) && !anchored.contains('|') {
+        return vec![format!(
+            "`{path}` matches nothing, because every path begins with `/`: write `~^/{anchored}`"
         )];
     }
     if has_regex(path) {
@@ -358,7 +374,7 @@ fn foreign_parameter(segment: &str) -> Option<&str> {
         ("[", rest) => rest.strip_suffix(']')?.trim_matches(['[', ']', '.']),
         _ => return None,
     };
-    let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic())
+    let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     is_name.then_some(name)
 }
