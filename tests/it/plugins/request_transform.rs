@@ -109,6 +109,13 @@ async fn rejects_wildcards_that_would_match_nothing() {
         [{"rename": {"query": {"a": "b*"}}}, "/rename/query/a", "the whole name"],
         [{"set": {"json": {"/*/a": 1}}}, "/set/json/~1*~1a", "only in `remove`"],
         [{"remove": {"json": ["/**/a"]}}, "/remove/json/0", "for each level"],
+        [{"remove": {"json": ["/users[0]/a"]}}, "/remove/json/0", "for each level"],
+        [{"remove": {"json": ["/users/.*/a"]}}, "/remove/json/0", "regular expression"],
+        [{"remove": {"json": ["/a, /b"]}}, "/remove/json/0", "is one name"],
+        [{"remove": {"headers": ["X-Internal-.*"]}}, "/remove/headers/0", "regular expression"],
+        [{"remove": {"headers": ["X-A|X-B"]}}, "/remove/headers/0", "regular expression"],
+        [{"remove": {"query": ["^utm_"]}}, "/remove/query/0", "regular expression"],
+        [{"remove": {"query": ["filter.*", "a, b"]}}, "/remove/query/1", "is one name"],
     ]);
     assert_diagnostics("request-transform", rows).await;
 }

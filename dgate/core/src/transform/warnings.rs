@@ -17,13 +17,10 @@ impl<V> Operations<'_, V> {
         }
     }
 
-    /// Rejects new input with a wildcard that would match nothing.
+    /// Rejects new input with a wildcard or another pattern that would match nothing.
     fn reject_wildcards(&self, part: &str, setup: &Setup) {
         for (index, name) in self.remove.iter().enumerate() {
-            if part == "json" && (name.contains("**") || name.contains("[*]")) {
-                let detail = format!(
-                    "the wildcard in `{name}` is not supported: write one `*` for each level, as in `/users/*/password`"
-                );
+            if let Some(detail) = removal_problem(part, name) {
                 setup.warn_outdated(&entry_pointer("remove", part, &index.to_string()), &detail);
             }
         }
@@ -63,6 +60,30 @@ impl<V> Operations<'_, V> {
             setup.warn(entry_pointer("replace", part, name), detail);
         }
     }
+}
+
+/// Returns why an entry of `remove` would not remove what it appears to name.
+fn removal_problem(part: &str, name: &str) -> Option<String> {
+    let contains_any = |parts: &[&str]| parts.iter().any(|text| name.contains(text));
+    let is_json = part == "json";
+    if is_json && contains_any(&["**", "[*]", "]/"]) {
+        return Some(format!(
+            "the wildcard or index in `{name}` is not supported: write one `*` for each level, as in `/users/*/password`"
+        ));
+    }
+    // Parameters and fields can have dots in their names, so `filter.*` is a valid wildcard.
+    let is_regex = name.starts_with(['^', '~'])
+        || name.starts_with(".*")
+        || contains_any(&["|", "/^", ".+", "/.*", "-.*", "_.*"])
+        || part == "headers" && name.contains(".*");
+    if is_regex {
+        return Some(format!(
+            "`{name}` is a name, not a regular expression: list each name, or use `*` alone as a wildcard"
+        ));
+    }
+    let is_list =
+        contains_any(&[",/", ", /", " - /"]) || part == "query" && contains_any(&[",", " - "]);
+    is_list.then(|| format!("`{name}` is one name: use a separate list item for each name"))
 }
 
 fn reject_wildcard(operation: &str, part: &str, name: &str, setup: &Setup) {
