@@ -137,7 +137,7 @@ fn lists_other_sources(text: &str) -> bool {
 impl DnsConfig {
     /// Uses the given servers without search domains, because only the system's own servers accept
     /// queries for the system's search domains.
-    fn with_servers(addresses: &[SocketAddr]) -> Result<Self, String> {
+    pub(super) fn with_servers(addresses: &[SocketAddr]) -> Result<Self, String> {
         let server = |address: &SocketAddr| {
             let mut config = NameServerConfig::udp_and_tcp(address.ip());
             for connection in &mut config.connections {

@@ -31,6 +31,7 @@ pub(super) async fn look_up(system_config: &SystemConfig, host: &str, entry: &su
     if let Ok(parsed) = &parsed
         && let Some(records) = look_up_in_hosts_file(system_config, parsed)
     {
+        entry.discard_dns_addresses();
         return entry.complete_lookup(records);
     }
     let mut last = [Records::Empty, Records::Empty];
@@ -40,14 +41,16 @@ pub(super) async fn look_up(system_config: &SystemConfig, host: &str, entry: &su
                 let records = query_addresses(dns, &candidate, entry).await;
                 let found = records.iter().any(|h| matches!(h, Records::Addresses(..)));
                 let failed = records.iter().any(|h| matches!(h, Records::Failed(_)));
-                // Prefer stale addresses to addresses from a different search domain.
-                if found || entry.keeps_addresses(&records) {
+                // If the name that gave the addresses fails, prefer them to addresses from a later
+                // search domain. Other search domains may fail permanently.
+                if found || (entry.has_source(&candidate) && entry.keeps_addresses(&records)) {
                     return entry.complete_lookup(records);
                 }
                 if failed {
                     last = records;
                 }
             }
+            entry.discard_dns_addresses();
         }
         (Err(reason), _) => last = [Records::Failed(reason.clone()), Records::Empty],
         (_, Err(error)) => last = [Records::Failed(error.to_string()), Records::Empty],
@@ -57,6 +60,9 @@ pub(super) async fn look_up(system_config: &SystemConfig, host: &str, entry: &su
     } else {
         None
     };
+    if others.is_some() {
+        entry.discard_dns_addresses();
+    }
     entry.complete_lookup(others.unwrap_or(last));
 }
 
@@ -274,7 +280,7 @@ async fn query_addresses(dns: &DnsConfig, fqdn: &Name, entry: &super::CacheEntry
                 let now = std::time::Instant::now();
                 let ttl = answer.valid_until().saturating_duration_since(now);
                 if !addresses.is_empty() {
-                    entry.add(family, addresses.clone());
+                    entry.add(fqdn, family, addresses.clone());
                 }
                 Records::new(addresses, ttl)
             }
@@ -304,7 +310,82 @@ async fn look_up_with_getaddrinfo(host: &str) -> Option<[Records; 2]> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::CacheEntry;
     use super::*;
+    use parking_lot::Mutex;
+    use std::sync::Arc;
+    use tokio::net::UdpSocket;
+
+    /// A name server's response for one name.
+    #[derive(Clone, Copy, Debug)]
+    enum Reply {
+        /// The address `10.0.0.N`.
+        Address(u8),
+        ServFail,
+        NxDomain,
+    }
+
+    /// Responds for `api.one`, `api.two` and all other names with the three `replies`.
+    async fn serve_dns(socket: UdpSocket, replies: Arc<Mutex<[Reply; 3]>>) {
+        const HEADER: usize = 12;
+        let mut query = [0; 512];
+        while let Ok((_, client)) = socket.recv_from(&mut query).await {
+            let name = query[HEADER..].split(|byte| *byte == 0).next().unwrap();
+            let index = match name {
+                b"\x03api\x03one" => 0,
+                b"\x03api\x03two" => 1,
+                _ => 2,
+            };
+            // The name is followed by its terminator, the type and the class.
+            let mut response = query[..HEADER + name.len() + 5].to_vec();
+            let is_ipv4_query = response.ends_with(&[0, 1, 0, 1]);
+            response[2..HEADER].copy_from_slice(&[0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0]);
+            let reply = replies.lock()[index];
+            match reply {
+                Reply::Address(host) if is_ipv4_query => {
+                    response[7] = 1;
+                    response.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 10, 0, 0, host]);
+                }
+                Reply::Address(_) => {}
+                Reply::ServFail => response[3] |= 2,
+                Reply::NxDomain => response[3] |= 3,
+            }
+            socket.send_to(&response, client).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn keeps_stale_addresses_only_if_the_name_that_gave_them_fails() {
+        use Reply::{Address, NxDomain, ServFail};
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let mut dns = DnsConfig::with_servers(&[socket.local_addr().unwrap()]).unwrap();
+        dns.search = vec![parse("one.").unwrap(), parse("two.").unwrap()];
+        dns.ndots = 5;
+        let system_config = SystemConfig {
+            hosts: hickory_resolver::Hosts::default(),
+            dns: Ok(dns),
+            has_other_sources: false,
+        };
+        let replies = Arc::new(Mutex::new([NxDomain; 3]));
+        tokio::spawn(serve_dns(socket, replies.clone()));
+
+        let entry = CacheEntry::default();
+        for (step, host, is_stale) in [
+            ([ServFail, Address(1), Address(9)], Some(1), false),
+            ([ServFail, Address(2), Address(9)], Some(2), false),
+            ([NxDomain, ServFail, Address(9)], Some(2), true),
+            ([ServFail, ServFail, ServFail], Some(2), true),
+            ([ServFail, NxDomain, Address(9)], Some(9), false),
+            ([ServFail, NxDomain, NxDomain], None, false),
+        ] {
+            *replies.lock() = step;
+            look_up(&system_config, "api", &entry).await;
+            let expected = host.map(|host: u8| IpAddr::from([10, 0, 0, host]));
+            let state = entry.state.lock();
+            assert_eq!(state.cached.concat(), expected.as_slice(), "{step:?}");
+            assert_eq!(state.is_stale, is_stale, "{step:?}");
+        }
+    }
 
     #[test]
     fn accepts_underscores_in_names() {

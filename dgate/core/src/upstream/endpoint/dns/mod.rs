@@ -18,6 +18,7 @@ use crate::upstream::client::{LOOKUP_TIMEOUT, Resolve, Resolved};
 use crate::upstream::srv::SrvRecord;
 use crate::values::backoff::ExponentialBackoff;
 use files::{FileStamp, SystemFiles};
+use hickory_resolver::proto::rr::Name;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -200,6 +201,9 @@ struct CacheEntry {
 struct LookupState {
     /// The most recent IP addresses, indexed by `Family`.
     cached: [Vec<IpAddr>; 2],
+    /// The fully qualified name for which DNS returned `cached`. `None` for other sources, such as
+    /// the hosts file.
+    source: Option<Name>,
     /// The start of the current lookup, if there is one.
     running_since: Option<Instant>,
     /// The time at which this lookup found its first addresses.
@@ -228,9 +232,20 @@ impl CacheEntry {
             .any(|(cached, records)| !cached.is_empty() && matches!(records, Records::Failed(_)))
     }
 
-    /// Stores the addresses of one family. The other one may take longer.
-    fn add(&self, family: Family, addresses: Vec<IpAddr>) {
+    /// Whether DNS returned the cached addresses for `fqdn`.
+    fn has_source(&self, fqdn: &Name) -> bool {
+        self.state.lock().source.as_ref() == Some(fqdn)
+    }
+
+    /// Discards the cached addresses if they came from DNS.
+    fn discard_dns_addresses(&self) {
+        self.state.lock().set_source(None);
+    }
+
+    /// Stores the addresses of one family of `fqdn`. The other one may take longer.
+    fn add(&self, fqdn: &Name, family: Family, addresses: Vec<IpAddr>) {
         let mut state = self.state.lock();
+        state.set_source(Some(fqdn));
         state.cached[family as usize] = addresses;
         state.first_found.get_or_insert_with(Instant::now);
         drop(state);
@@ -280,6 +295,14 @@ impl CacheEntry {
 }
 
 impl LookupState {
+    /// Discards the addresses of any other source, because they may belong to a different server.
+    fn set_source(&mut self, source: Option<&Name>) {
+        if self.source.as_ref() != source {
+            self.source = source.cloned();
+            self.cached = Default::default();
+        }
+    }
+
     /// Marks a lookup as running if one is due and returns its start time. The caller must then
     /// perform the lookup.
     fn begin_if_due(&mut self, stamp: FileStamp) -> Option<Instant> {
@@ -411,12 +434,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_address_family_waits_briefly_for_the_other() {
         let entry = running_lookup();
+        let fqdn = Name::from_str_relaxed("shop.test.").unwrap();
         assert_eq!(current_addresses(&entry), None);
-        entry.add(Family::V4, vec![V4]);
+        entry.add(&fqdn, Family::V4, vec![V4]);
         assert_eq!(current_addresses(&entry), None);
         advance(RESOLUTION_DELAY).await;
         assert_eq!(current_addresses(&entry), Some(vec![V4]));
-        entry.add(Family::V6, vec![V6]);
+        entry.add(&fqdn, Family::V6, vec![V6]);
         assert_eq!(current_addresses(&entry), Some(vec![V6, V4]));
     }
 
