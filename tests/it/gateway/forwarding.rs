@@ -42,12 +42,11 @@ async fn sets_forwarding_headers_from_connection_of_untrusted_peer() {
         "Connection: X-Forwarded-For, X-Forwarded-Host\r\n",
     ] {
         let forwarded = forward(&gateway, &upstream, headers).await;
-        let port = gateway.addr().port().to_string();
         for (name, value) in [
             ("x-forwarded-for", "127.0.0.1"),
             ("x-forwarded-proto", "http"),
             ("x-forwarded-host", "shop.test"),
-            ("x-forwarded-port", &*port),
+            ("x-forwarded-port", "80"),
             ("x-real-ip", "127.0.0.1"),
         ] {
             assert_eq!(
@@ -113,14 +112,13 @@ async fn removes_client_ip_headers_of_untrusted_peers() {
 #[tokio::test]
 async fn derives_forwarding_headers_from_those_of_trusted_proxy() {
     let (upstream, gateway) = start_proxy(json!({"proxy": {"trusted_proxies": ["127.0.0.0/8"]}}));
-    let gateway_port = gateway.addr().port().to_string();
     // Columns: the proxy's headers, then the expected `X-Forwarded-Proto`, `X-Forwarded-Port` and
     // `X-Real-IP`.
     for (lines, proto, port, real_ip) in [
         (
             "X-Forwarded-For: 203.0.113.7\r\n",
             "http",
-            &*gateway_port,
+            "80",
             "203.0.113.7",
         ),
         ("X-Forwarded-Proto: https\r\n", "https", "443", "127.0.0.1"),
@@ -144,16 +142,11 @@ async fn derives_forwarding_headers_from_those_of_trusted_proxy() {
             "444",
             "127.0.0.1",
         ),
-        (
-            "X-Real-IP: 203.0.113.8\r\n",
-            "http",
-            &*gateway_port,
-            "203.0.113.8",
-        ),
+        ("X-Real-IP: 203.0.113.8\r\n", "http", "80", "203.0.113.8"),
         (
             "X-Real-IP: 203.0.113.8\r\nX-Forwarded-For: 203.0.113.7\r\n",
             "http",
-            &*gateway_port,
+            "80",
             "203.0.113.7",
         ),
     ] {
@@ -262,11 +255,29 @@ async fn takes_the_port_from_the_first_forwarded_host() {
 }
 
 #[tokio::test]
-async fn takes_the_port_from_the_host_behind_a_port_mapping() {
-    let (upstream, gateway) = start_proxy(json!({"proxy": {"port_mapping": true}}));
-    // `Host: shop.test` has no port, which means 80.
-    let forwarded = forward(&gateway, &upstream, "X-Forwarded-Port: 666\r\n").await;
-    assert_eq!(header_values(&forwarded, "x-forwarded-port"), ["80"]);
+async fn takes_the_port_from_the_host() {
+    let (upstream, gateway) = start_proxy(json!({}));
+    let own = gateway.addr().port().to_string();
+    for (host, port) in [
+        ("shop.test", "80"),
+        ("shop.test:8443", "8443"),
+        ("shop.test:0081", "81"),
+        ("10.0.0.7", "80"),
+        ("[::1]", "80"),
+        ("[::1]:81", "81"),
+        (&*format!("shop.test:{own}"), &*own),
+    ] {
+        let head = format!("GET / HTTP/1.1\r\nHost: {host}\r\nX-Forwarded-Port: 666\r\n\r\n");
+        assert_eq!(send_raw(gateway.addr(), head).await.status, 200, "{host}");
+        let forwarded = upstream.requests().pop().unwrap();
+        let ports = header_values(&forwarded, "x-forwarded-port");
+        assert_eq!(ports, [port], "{host}");
+    }
+
+    // Without `Host`, only the listener's port is known.
+    send_raw(gateway.addr(), "GET / HTTP/1.0\r\n\r\n").await;
+    let forwarded = upstream.requests().pop().unwrap();
+    assert_eq!(header_values(&forwarded, "x-forwarded-port"), [&*own]);
 }
 
 #[tokio::test]

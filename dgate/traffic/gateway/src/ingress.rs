@@ -5,8 +5,9 @@
 use super::Settings;
 use super::header_notes::{HeaderNotes, Removal};
 use super::origin::{
-    FOR, HOST, PORT, PROTO, REAL_IP, client_port, has_nonstandard_separator, is_origin_header,
-    is_same_origin, is_shadow_header, is_variant_of, normalize_scheme, reported_address,
+    FOR, HOST, PORT, PROTO, REAL_IP, has_nonstandard_separator, is_origin_header, is_same_origin,
+    is_shadow_header, is_variant_of, normalize_scheme, port_digits, port_or_default,
+    reported_address, reported_port,
 };
 use super::{client_ip, debug_token, trailers};
 use bytes::Bytes;
@@ -266,16 +267,8 @@ impl ForwardedHeaders<'_> {
             self.headers.insert(HOST, host.clone());
         }
         let has_port = self.is_set_by_proxy(PORT);
-        if !has_port {
-            let is_unix_socket = self.conn.is_some_and(|conn| conn.local.port() == 0);
-            // Behind a proxy, the port of this listener is not the client's. A unix socket has no
-            // port.
-            if has_scheme || is_unix_socket || self.has_port_mapping {
-                let port = client_port(self.headers, host);
-                self.headers.insert(PORT, port);
-            } else if let Some(conn) = self.conn {
-                self.headers.insert(PORT, conn.forwarded_port().clone());
-            }
+        if !has_port && let Some(port) = self.client_port(host, is_tls, has_scheme) {
+            self.headers.insert(PORT, port);
         }
         if !self.is_proxied {
             return host.map(|host| PublicAddress::new(is_tls, host.clone()));
@@ -284,6 +277,37 @@ impl ForwardedHeaders<'_> {
         address.has_reported_host = has_host;
         // With an empty host in a redirect, browsers would take the start of the path as the host.
         valid_host(address.host.as_bytes()).then_some(address)
+    }
+
+    /// The port that the client used, which differs from the listener's port behind a proxy or a
+    /// port mapping. `has_scheme` means that a trusted proxy has reported the scheme.
+    #[inline(always)]
+    fn client_port(
+        &self,
+        host: Option<&HeaderValue>,
+        is_tls: bool,
+        has_scheme: bool,
+    ) -> Option<HeaderValue> {
+        if !has_scheme && !self.has_port_mapping {
+            let conn = self.conn?;
+            let port = conn.local.port();
+            let is_from_proxy_header = port != conn.listener_port;
+            // A Unix socket has no port.
+            if port != 0 && (is_from_proxy_header || host.is_none()) {
+                return Some(conn.forwarded_port().clone());
+            }
+        }
+        if self.is_proxied {
+            return Some(reported_port(self.headers));
+        }
+        let digits = host.and_then(|host| port_digits(host.as_bytes()));
+        // The connection caches its own port's value, which saves an allocation.
+        if let Some(own) = self.conn.map(|conn| conn.forwarded_port())
+            && digits == Some(own.as_bytes())
+        {
+            return Some(own.clone());
+        }
+        Some(port_or_default(digits, is_tls))
     }
 }
 

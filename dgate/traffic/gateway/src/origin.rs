@@ -79,18 +79,31 @@ fn scheme_from_other_headers(headers: &HeaderMap) -> Option<&'static str> {
     })
 }
 
-/// The client's port according to the scheme in [`PROTO`]: the port in `host`, or the default port
-/// of the scheme.
-pub(super) fn client_port(headers: &HeaderMap, host: Option<&HeaderValue>) -> HeaderValue {
-    let host = headers.get(HOST).or(host);
+/// The client's port according to [`HOST`] and [`PROTO`].
+pub(super) fn reported_port(headers: &HeaderMap) -> HeaderValue {
     // In a list, the first entry is the host that the client requested.
-    let host = host.and_then(|hosts| hosts.as_bytes().split(|b| *b == b',').next());
-    let port = host.and_then(|host| Authority::try_from(host.trim_ascii()).ok()?.port_u16());
-    let secure = || headers.get(PROTO).is_some_and(|proto| proto == "https");
+    let hosts = headers.get(HOST);
+    let host = hosts.and_then(|hosts| hosts.as_bytes().split(|b| *b == b',').next());
+    let digits = host.and_then(|host| port_digits(host.trim_ascii()));
+    let is_https = headers.get(PROTO).is_some_and(|proto| proto == "https");
+    port_or_default(digits, is_https)
+}
+
+/// The digits after the colon in `HOST:PORT`.
+#[inline]
+pub(super) fn port_digits(host: &[u8]) -> Option<&[u8]> {
+    let last_other = host.iter().rposition(|byte| !byte.is_ascii_digit())?;
+    host[last_other..].strip_prefix(b":")
+}
+
+/// The port in `digits` if it is valid, or else the scheme's default port.
+#[inline]
+pub(super) fn port_or_default(digits: Option<&[u8]>, is_https: bool) -> HeaderValue {
+    let port = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<u16>().ok());
     match port {
         Some(port) => port.into(),
-        None if secure() => HeaderValue::from_static("443"),
-        None => HeaderValue::from_static("80"),
+        None if is_https => const { HeaderValue::from_static("443") },
+        None => const { HeaderValue::from_static("80") },
     }
 }
 

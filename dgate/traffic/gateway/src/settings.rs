@@ -54,7 +54,7 @@ pub struct Settings {
     pub(super) client_ip_headers: Option<std::sync::Arc<[HeaderName]>>,
     /// The port for redirects to HTTPS, if the configuration names one.
     pub(super) public_https_port: Option<u16>,
-    /// Whether the ports that clients connect to differ from the listeners' ports.
+    /// Whether the port in a PROXY protocol header may differ from the port that the client used.
     pub(super) has_port_mapping: bool,
     /// Whether `proxy.strict_requests` is set.
     pub(super) is_strict: bool,

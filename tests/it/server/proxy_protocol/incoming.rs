@@ -115,6 +115,13 @@ async fn reads_client_address_from_header() {
 }
 
 #[tokio::test]
+async fn takes_port_from_host_behind_a_port_mapping() {
+    let (upstream, gateway) = start_behind_balancer(json!({"port_mapping": true}));
+    send_raw(gateway.addr(), [&v2_with_fields(b"")[..], GET].concat()).await;
+    assert_eq!(last_request_header(&upstream, "x-forwarded-port"), "80");
+}
+
+#[tokio::test]
 async fn keeps_peer_address_unless_header_names_ip_client() {
     let (upstream, gateway) = start_behind_balancer(json!({}));
     for (case, header) in [
@@ -141,10 +148,9 @@ async fn keeps_peer_address_unless_header_names_ip_client() {
             "127.0.0.1",
             "{case}"
         );
-        let port = gateway.addr().port().to_string();
         assert_eq!(
             last_request_header(&upstream, "x-forwarded-port"),
-            port,
+            "80",
             "{case}"
         );
     }

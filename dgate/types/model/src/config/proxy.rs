@@ -51,8 +51,8 @@ pub struct ProxyConfig {
     pub header_case: HeaderCase,
     /// Includes module error details in responses to clients. Intended for development.
     pub expose_module_errors: bool,
-    /// Enable this when clients connect to different ports than the gateway listens on, as with
-    /// container port mappings. `X-Forwarded-Port` is then taken from `Host`.
+    /// Takes `X-Forwarded-Port` from `Host` even if a PROXY protocol header names a port. Enable
+    /// this when there is a port mapping in front of the load balancer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub port_mapping: bool,
     /// Validates requests much as nginx does. Rejects `TRACE`, methods with lowercase letters or
