@@ -124,7 +124,8 @@ impl TimeoutsConfig {
 #[serde(deny_unknown_fields, default)]
 pub struct ConnectionsConfig {
     /// How long an idle keep-alive connection stays in the pool; it may close up to 20% later. Keep
-    /// this shorter than the upstream's idle timeout. Default 55s.
+    /// this shorter than the upstream's idle timeout, unless the upstream announces that timeout in
+    /// a `Keep-Alive` header. Default 55s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<ConfigDuration>,
     /// Maximum number of idle HTTP/1.1 connections per endpoint and worker. With 0, each request

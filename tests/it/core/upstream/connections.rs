@@ -41,6 +41,26 @@ async fn closes_connections_after_idle_timeout() {
 }
 
 #[tokio::test]
+async fn stops_using_a_connection_before_its_keep_alive_timeout() {
+    let origin = RawUpstream::start(|mut conn| async move {
+        while conn.read_head().await.is_ok() {
+            conn.write("HTTP/1.1 204 No Content\r\nKeep-Alive: timeout=30\r\n\r\n")
+                .await?;
+        }
+        Ok(())
+    });
+    let upstream = plain_client(origin.url());
+    for (idle_seconds, connections) in [(0, 1), (10, 1), (29, 2)] {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(idle_seconds)).await;
+        tokio::time::resume();
+        let post = request(Method::POST, "/", Body::empty());
+        assert_eq!(call_upstream(&upstream, post).await.unwrap().status(), 204);
+        assert_eq!(origin.connections(), connections, "{idle_seconds}");
+    }
+}
+
+#[tokio::test]
 async fn keeps_pooled_connection_until_max_idle_changes() {
     let (origin, _closed) = keep_alive_upstream();
     let mut bundle = proxy_to(origin.url());

@@ -4,6 +4,7 @@ use crate::body::BoxError;
 use crate::buffer::parse_length;
 use crate::error::{Error, ErrorKind};
 use crate::headers::{self, HeadText};
+use crate::hop_by_hop::KEEP_ALIVE;
 use crate::upstream::config::MAX_HEAD;
 use crate::upstream::hop::options;
 use bytes::{Buf, Bytes};
@@ -11,11 +12,15 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header};
 use httparse::{Header, ParserConfig, Status};
 use hyper::ext::ReasonPhrase;
 use std::mem::MaybeUninit;
+use std::time::Duration;
 
 /// Number of header lines that are parsed without an allocation.
 const INLINE_HEADERS: usize = 100;
 /// Maximum number of header lines.
 pub(super) const MAX_HEADERS: usize = 4096;
+/// How long before an upstream's `Keep-Alive` timeout a connection is no longer used, because a
+/// request needs time to arrive.
+const KEEP_ALIVE_MARGIN: Duration = Duration::from_secs(1);
 
 /// How the end of a body is delimited.
 #[derive(Debug, PartialEq, Eq)]
@@ -241,9 +246,48 @@ pub(super) fn framing(
     Ok((framing, has_unambiguous_end && keep_alive && !close))
 }
 
+/// Returns how long the connection can safely be idle, if the response contains
+/// `Keep-Alive: timeout=N`.
+#[inline]
+pub(super) fn max_idle_time(headers: &HeaderMap) -> Option<Duration> {
+    // Comparing a few names is cheaper than hashing this one.
+    let name = headers.keys().find(|name| **name == KEEP_ALIVE)?;
+    let parameters = headers.get_all(name).into_iter().flat_map(options);
+    let timeout = parameters.filter_map(parse_timeout).min()?;
+    Some(timeout - KEEP_ALIVE_MARGIN.min(timeout / 2))
+}
+
+/// Parses the parameter `timeout=SECONDS`.
+fn parse_timeout(parameter: &[u8]) -> Option<Duration> {
+    let mut parts = parameter.splitn(2, |byte| *byte == b'=');
+    if !parts.next()?.trim_ascii().eq_ignore_ascii_case(b"timeout") {
+        return None;
+    }
+    parse_length(parts.next()?.trim_ascii()).map(Duration::from_secs)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn idle_time_ends_before_the_keep_alive_timeout() {
+        for (value, milliseconds) in [
+            ("timeout=5", Some(4000)),
+            ("max=100, Timeout = 2", Some(1000)),
+            ("timeout=1, max=5", Some(500)),
+            ("timeout=9, timeout=3", Some(2000)),
+            ("timeout=0", Some(0)),
+            ("timeout=-1", None),
+            ("timeout", None),
+            ("max=5", None),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(KEEP_ALIVE, HeaderValue::from_static(value));
+            let expected = milliseconds.map(Duration::from_millis);
+            assert_eq!(max_idle_time(&headers), expected, "{value}");
+        }
+    }
 
     #[test]
     fn reads_heads_in_pieces_of_any_size() {

@@ -50,6 +50,8 @@ pub(super) struct Http1Connection {
     unread: Bytes,
     pub(super) owner: Owner,
     idle_since: Instant,
+    /// How long the connection may be idle, if the upstream has announced a limit.
+    max_idle_time: Option<Duration>,
     /// Tracks TCP acknowledgements while an accepted upload is blocked on the upstream.
     ack_watch: Option<Box<DeadPeerDetector>>,
 }
@@ -63,6 +65,7 @@ impl Http1Connection {
             unread: Bytes::new(),
             owner: Owner::Anyone,
             idle_since: Instant::now(),
+            max_idle_time: None,
             ack_watch: None,
         })
     }
@@ -150,7 +153,12 @@ impl Http1Connection {
 
 impl PoolableConnection for Http1Connection {
     fn is_usable(&mut self, checks_socket: bool) -> bool {
-        self.stream.has_nothing_to_read() && !(checks_socket && self.stream.is_closed())
+        let has_expired = self
+            .max_idle_time
+            .is_some_and(|limit| self.idle_since.elapsed() >= limit);
+        !has_expired
+            && self.stream.has_nothing_to_read()
+            && !(checks_socket && self.stream.is_closed())
     }
 
     fn has_lost_runtime(&self) -> bool {
@@ -278,6 +286,9 @@ pub(super) fn send<'a>(
             h1.owner = Owner::Nobody;
         } else if is_connection_auth_challenge(head.status(), head.headers()) {
             h1.owner = Owner::client(transfer.client);
+        }
+        if let Some(limit) = head::max_idle_time(head.headers()) {
+            h1.max_idle_time = Some(limit);
         }
         let now = Instant::now();
         let is_success = head.status().is_success();
