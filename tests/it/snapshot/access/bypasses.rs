@@ -126,6 +126,11 @@ async fn explains_each_kind_of_bypass() {
             "/u/x`",
         ),
         (
+            protected_route("admin", "/report.html", no_fields()),
+            public_route("open", "/{page}", json!({"upstream_path": "/{page}.html"})),
+            "/report`",
+        ),
+        (
             protected_route(
                 "admin",
                 "/p/**",

@@ -2,6 +2,7 @@
 //! are heuristic, so callers confirm each one with the router.
 
 use dgate_pattern::route::{Pattern, Rest, Segment};
+use smallvec::SmallVec;
 use std::cmp::Ordering;
 
 /// Parameter values for sample paths. The second is a fallback in case another route matches the
@@ -97,8 +98,12 @@ pub(super) fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
     };
     let mut pairs = wide.segments.iter().zip(&narrow.segments);
     has_compatible_length
-        && pairs.all(|(left, right)| {
-            left == right || matches!(left, Segment::Parameter | Segment::Star)
+        && pairs.all(|pair| match pair {
+            (Segment::Parameter | Segment::Star, _) => true,
+            (Segment::Mixed(mixed), Segment::Static(text)) => {
+                mixed.capture(text, &mut SmallVec::new())
+            }
+            (left, right) => left == right,
         })
 }
 

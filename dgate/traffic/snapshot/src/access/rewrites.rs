@@ -5,6 +5,7 @@ use super::paths::{SAMPLE_VALUES, fill};
 use crate::route_index::WHOLE_PATH;
 use dgate_model::resource::Route;
 use dgate_pattern::route::{Pattern, Rest, Segment};
+use smallvec::SmallVec;
 use std::collections::HashMap;
 
 /// How a route rewrites the requests that match one of its path patterns.
@@ -134,8 +135,7 @@ fn from_template(template: &str, route_pattern: &Pattern) -> Option<Pattern> {
     has_only_known.then_some(forwarded)
 }
 
-/// Extracts the pattern's parameter values from `path`. Returns `None` if a parameter covers only
-/// part of a segment.
+/// Extracts the pattern's parameter values from `path`. Returns `None` if the path does not match.
 fn extract_parameters<'a>(
     pattern: &'a Pattern,
     path: &'a str,
@@ -149,7 +149,15 @@ fn extract_parameters<'a>(
         let part = parts.next()?;
         match segment {
             Segment::Parameter => drop(values.insert(names.next()?, part)),
-            Segment::Mixed(_) => return None,
+            Segment::Mixed(mixed) => {
+                let mut captured = SmallVec::new();
+                if !mixed.capture(part, &mut captured) {
+                    return None;
+                }
+                for value in captured {
+                    values.insert(names.next()?, value);
+                }
+            }
             Segment::Static(_) | Segment::Star => {}
         }
     }
