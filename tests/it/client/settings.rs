@@ -550,3 +550,36 @@ fn configuration_file_needs_its_protecting_global_plugins() {
     assert_exit_code(run(present.clone(), "diff --fail-on-open", VIEWER_KEY), 0);
     assert_exit_code(run(present, "apply", ADMIN_KEY), 0);
 }
+
+#[test]
+fn diff_of_backup_hides_values_whose_schema_was_removed() {
+    let with_passphrase =
+        |gateway: &Process| client(gateway).env("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
+    let mut config = config();
+    config["resources"] = Value::Null;
+    config["storage"] = json!({});
+    let old = start_gateway(TestDir::new(), &config);
+    let dir = with_passphrase(&old);
+    for schema in [
+        "export const configSchema = { properties: { token: { writeOnly: true }, note: {} } };",
+        "",
+    ] {
+        let source = format!("{schema}export const requestHandler = () => new Response('');");
+        let entry = json!({"name": "module/m", "config": {"token": "hush", "note": "visible"}});
+        let bundle = json!({
+            "modules": [{"name": "m", "source": source}],
+            "routes": [{"name": "r", "paths": ["/r"], "plugins": [entry]}],
+        });
+        dir.write("bundle.yaml", &bundle.to_string());
+        assert_succeeds(&dir, &["apply", "-f", "bundle.yaml"]);
+    }
+    let backup = dir.path().join("a.backup").display().to_string();
+    assert_succeeds(&dir, &["backup", &backup]);
+
+    let new = start_gateway(TestDir::new(), &config);
+    let shown = assert_succeeds(&with_passphrase(&new), &["diff", "-f", &backup]);
+    assert!(
+        shown.contains("visible") && !shown.contains("hush"),
+        "{shown}"
+    );
+}

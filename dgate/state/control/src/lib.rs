@@ -192,16 +192,18 @@ impl Control {
         let dry_run = entry.options.dry_run;
         self.fill_masks(&mut entry)?;
         let schemas_before = self.plugin_schemas();
+        let marks = masks::marks_in_dry_run(&entry);
+        let current_schemas = || self.plugin_schemas_with(marks.clone());
         let credential_check = CredentialCheck::begin(&self.ledger, &mut entry)?;
         let mut schemas: Option<dgate_snapshot::PluginSchemas> = None;
         let mut applied = self.commit_entry(entry, globals, &mut |snapshot: &Snapshot| {
-            schemas.insert(self.plugin_schemas()).add(snapshot);
+            schemas.insert(current_schemas()).add(snapshot);
             inspect(snapshot);
         })?;
         if !dry_run {
             self.record_changed_marks(&applied, schemas_before);
         }
-        applied.mask_plugins(Box::new(schemas.unwrap_or_else(|| self.plugin_schemas())));
+        applied.mask_plugins(Box::new(schemas.unwrap_or_else(current_schemas)));
         if let Some(check) = credential_check {
             check.finish(&mut applied, dry_run);
         }

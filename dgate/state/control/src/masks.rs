@@ -23,10 +23,17 @@ const KINDS_WITH_PLUGINS: [Kind; 3] = [Kind::Namespace, Kind::Service, Kind::Rou
 impl Control {
     /// Returns the schemas that determine which plugin fields are masked.
     pub fn plugin_schemas(&self) -> PluginSchemas {
+        self.plugin_schemas_with(Vec::new())
+    }
+
+    /// Like [`Self::plugin_schemas`], with marks that are not recorded.
+    pub(super) fn plugin_schemas_with(&self, unrecorded: Vec<String>) -> PluginSchemas {
         let ledger = Arc::downgrade(&self.ledger);
         let snapshot = self.snapshot.load_full();
         PluginSchemas::new(self.registry.clone(), &snapshot, move || {
-            read_marks(&*ledger.upgrade()?)
+            let mut marks = read_marks(&*ledger.upgrade()?)?;
+            marks.extend(unrecorded);
+            Some(marks)
         })
     }
 
@@ -141,6 +148,17 @@ impl Control {
             tracing::warn!(target: LOG_TARGET, %error, "cannot record which settings of modules are sensitive");
         }
     }
+}
+
+/// Returns the marks in the dry run of a restore, which does not record them.
+pub(super) fn marks_in_dry_run(entry: &Entry) -> Vec<String> {
+    if !entry.options.dry_run {
+        return Vec::new();
+    }
+    let keys = entry.change.ops.iter().map(Op::key);
+    keys.filter(|key| key.namespace == PLUGIN_RECORDS && key.place().0 == SENSITIVE_SETTINGS)
+        .map(|key| key.place().1.to_owned())
+        .collect()
 }
 
 /// Returns the recorded marks, or `None` if the storage cannot be read.
