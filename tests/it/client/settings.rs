@@ -583,3 +583,20 @@ fn diff_of_backup_hides_values_whose_schema_was_removed() {
         "{shown}"
     );
 }
+
+#[test]
+fn plugin_without_access_control_does_not_replace_one_that_a_variable_names() {
+    let mut config = config();
+    config["proxy"]["plugins"] = json!(["compress"]);
+    let gateway = start_gateway(TestDir::new(), &config);
+    config["proxy"]["plugins"] = json!(["${AUTH}"]);
+    let dir = client(&gateway)
+        .env("AUTH", "key-auth")
+        .file("other.yaml", &config.to_string());
+    assert_fails(
+        &dir,
+        &["apply", "-f", "other.yaml"],
+        1,
+        &["may become public"],
+    );
+}

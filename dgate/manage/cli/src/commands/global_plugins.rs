@@ -62,18 +62,15 @@ pub(super) fn missing(
     if let Some(settings) = &merged.backup_settings {
         expected.extend(listed_in(settings));
     }
-    expected.retain(|plugin| {
-        !WITHOUT_ACCESS_CONTROL
-            .iter()
-            .any(|known| name(plugin) == known)
-    });
+    expected.retain(may_control_access);
     let Some(route) = array_items(&merged.json["routes"]).first() else {
         return Ok(None);
     };
     if expected.is_empty() {
         return Ok(None);
     }
-    let running = running(api, route, operation)?;
+    let mut running = running(api, route, operation)?;
+    running.retain(may_control_access);
     expected.retain(|plugin| !running.iter().any(|other| is_same_plugin(plugin, other)));
     if expected.is_empty() {
         return Ok(None);
@@ -128,6 +125,12 @@ fn running(api: &Api, route: &Value, operation: &str) -> Result<Vec<Value>, Fail
 
 fn name(plugin: &Value) -> &Value {
     plugin.get("name").unwrap_or(plugin)
+}
+
+fn may_control_access(plugin: &Value) -> bool {
+    !WITHOUT_ACCESS_CONTROL
+        .iter()
+        .any(|known| name(plugin) == known)
 }
 
 fn is_same_plugin(one: &Value, other: &Value) -> bool {
