@@ -15,8 +15,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// The suffixes of precompressed copies, and of the backups that editors and users make.
-const COPY_SUFFIXES: [&str; 7] = [".gz", ".br", ".zst", "~", ".bak", ".old", ".orig"];
+/// The suffixes of precompressed copies, and of the backups that editors, package managers and users
+/// make.
+const COPY_SUFFIXES: [&str; 11] = [
+    ".gz",
+    ".br",
+    ".zst",
+    "~",
+    ".bak",
+    ".backup",
+    ".old",
+    ".orig",
+    ".save",
+    ".dpkg-old",
+    ".rpmsave",
+];
 
 /// Absolute paths whose parents contain no symbolic links, each with the file that it last named.
 static PATHS: Mutex<BTreeMap<Vec<u8>, Option<FileId>>> = Mutex::new(BTreeMap::new());
