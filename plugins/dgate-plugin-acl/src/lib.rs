@@ -24,7 +24,7 @@
 
 use dgate_core::authenticate::omits_claim;
 use dgate_core::exchange::Identity;
-use dgate_core::plugin::{Behavior, CacheRole, Fact, GroupRule};
+use dgate_core::plugin::{Behavior, CacheRole, Fact, GroupRule, Placement};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
@@ -80,6 +80,7 @@ impl Acl {
 impl Plugin for Acl {
     const NAME: &'static str = "acl";
     const CACHE_ROLE: CacheRole = CacheRole::Outside;
+    const PLACEMENT: Placement = Placement::AccessControl;
     type Config = AclConfig;
 
     fn new(config: AclConfig, setup: &Setup) -> Result<Self, BoxError> {

@@ -25,7 +25,7 @@ use dgate_core::consumer::{
 };
 use dgate_core::key::{Key, KeyHasher};
 use dgate_core::password::{self, Limits, Verdict, Verifier};
-use dgate_core::plugin::{CacheRole, CredentialMatch, Fact, Login, Sensitive};
+use dgate_core::plugin::{CacheRole, CredentialMatch, Fact, Login, Placement, Sensitive};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
@@ -337,6 +337,7 @@ fn recognize(
 impl Plugin for BasicAuth {
     const NAME: &'static str = "basic-auth";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    const PLACEMENT: Placement = Placement::AccessControl;
     const CONSUMERS: bool = true;
     type Config = BasicAuthConfig;
 

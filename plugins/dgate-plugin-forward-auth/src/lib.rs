@@ -10,7 +10,7 @@ mod subrequest;
 
 use dgate_core::condition::{Condition, ConditionFlag};
 use dgate_core::exchange::random_id;
-use dgate_core::plugin::{CacheRole, Fact, Login};
+use dgate_core::plugin::{CacheRole, Fact, Login, Placement};
 use dgate_core::reply::ResponseCause;
 use dgate_core::transform::declare_empty_body;
 use dgate_core::units::Duration;
@@ -187,6 +187,7 @@ struct ClientHeaders {
 impl Plugin for ForwardAuth {
     const NAME: &'static str = "forward-auth";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    const PLACEMENT: Placement = Placement::AccessControl;
     type Config = ForwardAuthConfig;
 
     fn new(config: ForwardAuthConfig, setup: &Setup) -> Result<Self, BoxError> {

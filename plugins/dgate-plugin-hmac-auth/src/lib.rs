@@ -9,7 +9,7 @@ mod standard;
 use dgate_core::authenticate::{self, Access, AuthenticationResult};
 use dgate_core::body::with_read_timeout;
 use dgate_core::consumer::{Consumers, Credential, DEFAULT_SCOPE};
-use dgate_core::plugin::{Behavior, CacheRole, Fact, Login};
+use dgate_core::plugin::{Behavior, CacheRole, Fact, Login, Placement};
 use dgate_core::units::Duration;
 use dgate_core::{
     Body, BoxError, Error, Exchange, FieldError, Flow, Plugin, Request, Setup, plugin,
@@ -79,6 +79,7 @@ struct ValidSignature {
 impl Plugin for HmacAuth {
     const NAME: &'static str = "hmac-auth";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    const PLACEMENT: Placement = Placement::AccessControl;
     const CONSUMERS: bool = true;
     type Config = HmacAuthConfig;
 

@@ -23,7 +23,7 @@ mod network;
 pub use network::{Network, NetworkError};
 
 use dgate_core::networks::Networks;
-use dgate_core::plugin::{Behavior, CacheRole};
+use dgate_core::plugin::{Behavior, CacheRole, Placement};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
@@ -117,6 +117,7 @@ impl IpRestriction {
 impl Plugin for IpRestriction {
     const NAME: &'static str = "ip-restriction";
     const CACHE_ROLE: CacheRole = CacheRole::Outside;
+    const PLACEMENT: Placement = Placement::AccessControl;
     type Config = IpRestrictionConfig;
 
     fn new(config: IpRestrictionConfig, setup: &Setup) -> Result<Self, BoxError> {

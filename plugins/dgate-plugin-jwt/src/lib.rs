@@ -39,7 +39,7 @@ use dgate_core::jwt::{
     Claims, InvalidToken, Issuer, RefreshPolicy, Rules, SignatureVerifier, Token, VerifyError,
     algorithm_of, identity_from_claims,
 };
-use dgate_core::plugin::{Behavior, CacheRole, CredentialMatch, Fact, Login};
+use dgate_core::plugin::{Behavior, CacheRole, CredentialMatch, Fact, Login, Placement};
 use dgate_core::units::Duration;
 use dgate_core::{
     BoxError, Error, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
@@ -244,6 +244,7 @@ fn challenge_with_metadata(url: &str) -> Result<HeaderValue, FieldError> {
 impl Plugin for Jwt {
     const NAME: &'static str = "jwt";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    const PLACEMENT: Placement = Placement::AccessControl;
     const CONSUMERS: bool = true;
     type Config = JwtConfig;
 

@@ -20,7 +20,7 @@
 
 use dgate_core::authenticate::{self, Access, AuthenticationResult};
 use dgate_core::consumer::{Consumers, DEFAULT_SCOPE, ScopedConsumers};
-use dgate_core::plugin::{CacheRole, CredentialMatch, Fact, Login};
+use dgate_core::plugin::{CacheRole, CredentialMatch, Fact, Login, Placement};
 use dgate_core::query::parameters;
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
@@ -296,6 +296,7 @@ fn recognize(place: &Fact, value: &str, consumers: ScopedConsumers<'_>) -> Crede
 impl Plugin for KeyAuth {
     const NAME: &'static str = "key-auth";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    const PLACEMENT: Placement = Placement::AccessControl;
     const CONSUMERS: bool = true;
     type Config = KeyAuthConfig;
 

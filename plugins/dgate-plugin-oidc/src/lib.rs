@@ -47,7 +47,7 @@ use browser::BrowserRequest;
 use client::{Client, Clients, Endpoint};
 use cookies::CookieJar;
 use dgate_core::authenticate::{Access, unauthorized};
-use dgate_core::plugin::{CacheRole, Fact, Login};
+use dgate_core::plugin::{CacheRole, Fact, Login, Placement};
 use dgate_core::reply::ResponseCause;
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, Flow, Guard, Interrupt, Pipeline, Plugin, Request,
@@ -83,6 +83,7 @@ struct ForbiddenPage(Mutex<Option<Link>>);
 impl Plugin for Oidc {
     const NAME: &'static str = "oidc";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    const PLACEMENT: Placement = Placement::AccessControl;
     /// The plugin identifies the consumer, so it must run before a rollout that assigns traffic by
     /// consumer.
     const CONSUMERS: bool = true;

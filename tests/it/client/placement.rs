@@ -12,6 +12,14 @@ fn gateway_with(plugins: Value) -> Process {
             "guard",
             "export const requestHandler = ({ next }) => next();",
         ),
+        (
+            "members",
+            "export const requestHandler = (ctx) => ctx.request.headers.has('x-member') ? ctx.next() : new Response(null, { status: 401 });",
+        ),
+        (
+            "download",
+            "export const requestModifier = () => Response.redirect('https://files.test/a?signature=s', 307);",
+        ),
         ("modifier", "export function requestModifier() {}"),
         ("fallback", "export function errorHandler() {}"),
         (
@@ -67,6 +75,14 @@ async fn places_each_kind_of_entry() {
         "cache +rate-limit",
         "module/signer +rate-limit",
         "module/login +acl",
+        "module/login +acl module/modifier",
+        "module/modifier +key-auth",
+        "rate-limit +key-auth module/guard module/modifier",
+        "+forward-auth module/guard rate-limit module/function",
+        "+module/login module/guard module/modifier",
+        "module/guard key-auth +acl module/modifier",
+        "module/guard dgate/ip-ban +key-auth module/modifier",
+        "+key-auth mock module/guard",
         "module/function +cors",
         "+dgate/ip-ban key-auth",
         "cors request-id dgate/http-log +dgate/ip-ban ip-restriction key-auth",
@@ -110,6 +126,13 @@ async fn added_limit_protects_function() {
     );
     assert_eq!(get(gateway.addr(), "/").await.text(), "own");
     assert_eq!(get(gateway.addr(), "/").await.status, 429);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn added_access_control_keeps_redirect_behind_its_guard() {
+    let gateway = gateway_with(json!(["module/members", "module/download"]));
+    add(&client(&gateway), &["ip-restriction", "deny=10.0.0.0/8"]);
+    assert_eq!(get(gateway.addr(), "/").await.status, 401);
 }
 
 #[test]

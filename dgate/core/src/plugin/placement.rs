@@ -11,6 +11,9 @@ pub enum Placement {
     /// Before authentication and the other entries that reject requests, because the plugin must
     /// see those requests too.
     BeforeAuth,
+    /// Before the request handlers, because the plugin authenticates requests or has a rule for
+    /// groups or IP addresses. A handler that is listed earlier would move behind later entries.
+    AccessControl,
     /// After the request handlers that may guard the route, because the plugin could change what
     /// they check, or respond in their place.
     AfterGuards,

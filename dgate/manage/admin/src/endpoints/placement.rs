@@ -17,6 +17,8 @@ enum Function {
     Exclusive,
     /// Must see the requests that other entries reject.
     BeforeAuth { may_reject: bool },
+    /// Runs before all request handlers, even those that are listed earlier.
+    AccessControl { has_handler: bool },
     /// A request handler that may pass requests on. It can be a guard or a function.
     Handler,
     /// A request handler that runs directly before the service wherever it is listed.
@@ -33,7 +35,9 @@ impl Function {
     fn may_reject(self) -> bool {
         match self {
             Self::Exclusive => false,
-            Self::Handler | Self::LastHandler | Self::Responder => true,
+            Self::AccessControl { .. } | Self::Handler | Self::LastHandler | Self::Responder => {
+                true
+            }
             Self::BeforeAuth { may_reject }
             | Self::Modifier { may_reject }
             | Self::Other { may_reject } => may_reject,
@@ -89,9 +93,16 @@ fn place(new: Function, listed: &[Entry<'_>]) -> PluginPlacement {
                 None => last(None),
             }
         }
-        Function::Other { .. } => {
+        Function::AccessControl { .. } | Function::Other { .. } => {
             let handlers = [Function::Handler, Function::Responder];
-            match start_of_tail(listed, &handlers, &[Function::LastHandler]) {
+            let tail = start_of_tail(listed, &handlers, &[Function::LastHandler]);
+            if matches!(new, Function::AccessControl { .. })
+                && let Some(index) = index_without_move(listed)
+                && index < tail.unwrap_or(listed.len())
+            {
+                return before(index, "so that the request handlers keep their position");
+            }
+            match tail {
                 Some(index) => before(index, "so that it also applies if that entry responds"),
                 None => last(None),
             }
@@ -116,6 +127,24 @@ fn place(new: Function, listed: &[Entry<'_>]) -> PluginPlacement {
             }
         }
     }
+}
+
+/// Returns the last index at which access control moves no request handler behind entries that it
+/// guards now. Existing access control, and an entry such as `ip-ban`, stay in front.
+fn index_without_move(listed: &[Entry<'_>]) -> Option<usize> {
+    let first_handler = listed.iter().position(|entry| {
+        matches!(
+            entry.function,
+            Function::Handler | Function::AccessControl { has_handler: true }
+        )
+    })?;
+    let last_in_front = listed.iter().rposition(|entry| {
+        matches!(
+            entry.function,
+            Function::AccessControl { .. } | Function::BeforeAuth { may_reject: true }
+        )
+    });
+    Some(first_handler.max(last_in_front.map_or(0, |index| index + 1)))
 }
 
 /// Returns the first of the entries at the end of the list that all have one of the `functions`.
@@ -143,6 +172,9 @@ fn native_function(registry: &Registry, name: &str) -> Option<Function> {
         // The built-in plugin with this placement, `request-id`, rejects nothing.
         Placement::BeforeAuth => Function::BeforeAuth {
             may_reject: !plugin.is_default(),
+        },
+        Placement::AccessControl => Function::AccessControl {
+            has_handler: plugin.hooks().contains(HookSet::REQUEST_HANDLER),
         },
         Placement::AfterGuards => Function::Modifier { may_reject: true },
         Placement::Responder => Function::Responder,
@@ -186,7 +218,9 @@ fn function_of_hooks(hooks: &[String], position: Option<&str>) -> Function {
     let may_reject = has("authenticate") || has("request_modifier") || has("request_handler");
     match position {
         Some("before-auth") => Function::BeforeAuth { may_reject },
-        _ if has("authenticate") => Function::Other { may_reject },
+        _ if has("authenticate") => Function::AccessControl {
+            has_handler: has("request_handler"),
+        },
         _ if !has("request_handler") && (has("request_modifier") || has("error_handler")) => {
             Function::Modifier { may_reject }
         }
