@@ -104,6 +104,23 @@ async fn tuning_snippets_keep_a_route_open_and_cannot_hide_a_restriction() {
 }
 
 #[tokio::test]
+async fn read_timeout_limits_each_attempt() {
+    for annotations in [
+        "{proxy-read-timeout: '1'}",
+        "{configuration-snippet: 'proxy_read_timeout 1s;'}",
+    ] {
+        let mut fixture = Fixture::new().await;
+        let hanging = TestUpstream::with(|_| std::future::pending::<Response<&'static str>>());
+        fixture.endpoint("a", "hanging", hanging, "{}");
+        fixture.nginx("web", annotations, &["Prefix / a"]);
+        // The endpoints take turns, so one of the requests starts with the hanging one.
+        fixture.expect(&[("/", "a"), ("/", "a")]).await;
+        let bundle = fixture.applier.to_yaml();
+        assert!(bundle.contains("3000ms"), "{bundle}");
+    }
+}
+
+#[tokio::test]
 async fn a_backend_can_use_the_target_port_and_the_cluster_ip() {
     let mut fixture = Fixture::new().await;
     let mesh = TestUpstream::named("mesh");

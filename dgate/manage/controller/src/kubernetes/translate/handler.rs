@@ -67,6 +67,11 @@ impl RouteHandler {
         self.fields.entry("timeouts").or_insert(Value::Null)[name] = duration.into();
     }
 
+    pub(super) fn sets_timeout(&self, name: &str) -> bool {
+        let timeouts = self.fields.get("timeouts");
+        timeouts.is_some_and(|timeouts| !timeouts[name].is_null())
+    }
+
     /// Adds a plugin, escaping anything in its settings that looks like a secret reference.
     pub(super) fn add_plugin(&mut self, name: &str, mut config: Value) {
         for text in strings_mut(&mut config) {

@@ -20,6 +20,9 @@ use serde_json::{Value, json};
 /// The default read and send timeout in seconds, in both ingress-nginx and DGate.
 const DEFAULT_TIMEOUT: u32 = 60;
 
+/// The default number of attempts for a request, in both ingress-nginx and DGate.
+const ATTEMPTS: u64 = 3;
+
 /// The default `proxy-body-size` of ingress-nginx.
 const DEFAULT_REQUEST_BUFFER: u64 = 1 << 20;
 
@@ -100,13 +103,21 @@ fn add_timeouts(
     }
     let read = seconds("proxy-read-timeout");
     let send = seconds("proxy-send-timeout");
-    // `request` covers both a backend that does not read the body and one that does not respond.
-    if let Some(request) = read.or(send.map(|send| send.max(DEFAULT_TIMEOUT))) {
-        handler.set_timeout("request", &format!("{request}s"));
+    // A timeout covers both a backend that does not read the body and one that does not respond.
+    if let Some(read) = read {
+        set_read_timeout(u64::from(read) * 1000, handler);
+    } else if let Some(send) = send {
+        handler.set_timeout("request", &format!("{}s", send.max(DEFAULT_TIMEOUT)));
     }
-    if let Some(idle) = read {
-        handler.set_timeout("idle", &format!("{idle}s"));
-    }
+}
+
+/// Sets nginx's read timeout. It limits each attempt, so the request gets enough time for all its
+/// attempts.
+pub(super) fn set_read_timeout(milliseconds: u64, handler: &mut RouteHandler) {
+    let total = milliseconds.saturating_mul(ATTEMPTS);
+    handler.set_timeout("attempt", &format!("{milliseconds}ms"));
+    handler.set_timeout("request", &format!("{total}ms"));
+    handler.set_timeout("idle", &format!("{milliseconds}ms"));
 }
 
 /// Parses the `backend-protocol` annotation.
@@ -260,6 +271,11 @@ pub(super) fn add_backend(
         settings.insert("tls".to_owned(), tls);
     }
     filter::add_service_settings(builder, &target, &handler.backend_settings, &mut settings)?;
+    // nginx tries the next endpoint after a read timeout. A Filter's `retry` takes precedence.
+    if handler.sets_timeout("attempt") {
+        let retry = json!({"on": ["connect_failure", "reset", "timeout"]});
+        settings.entry("retry").or_insert(retry);
+    }
     Ok(handler.add_backend(Backend::new(target, protocol, settings)))
 }
 

@@ -79,12 +79,10 @@ fn directives(ingress: &Ingress, annotation: &str) -> Vec<TuningDirective> {
 fn apply(name: &str, value: &str, is_grpc: bool, handler: &mut RouteHandler) -> Option<()> {
     match (name, is_grpc) {
         ("proxy_connect_timeout", false) | ("grpc_connect_timeout", true) => {
-            handler.set_timeout("connect", &duration(value)?)
+            handler.set_timeout("connect", &format!("{}ms", timeout_ms(value)?))
         }
         ("proxy_read_timeout", false) | ("grpc_read_timeout", true) => {
-            let timeout = duration(value)?;
-            handler.set_timeout("request", &timeout);
-            handler.set_timeout("idle", &timeout);
+            forwarding::set_read_timeout(timeout_ms(value)?, handler);
         }
         ("client_max_body_size", _) => forwarding::set_max_body(bytes(value)?, handler),
         ("gzip", _) if value == "on" => handler.add_first_plugin("compress", json!({})),
@@ -97,7 +95,6 @@ fn apply(name: &str, value: &str, is_grpc: bool, handler: &mut RouteHandler) -> 
     Some(())
 }
 
-fn duration(value: &str) -> Option<String> {
-    let time = milliseconds(value).filter(|time| *time > 0)?;
-    Some(format!("{time}ms"))
+fn timeout_ms(value: &str) -> Option<u64> {
+    milliseconds(value).filter(|time| *time > 0)
 }
