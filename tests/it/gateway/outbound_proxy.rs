@@ -11,7 +11,7 @@ use dgate_core::upstream::{Resolve, Resolved};
 use dgate_core::{Body, BoxError, BoxFuture, Error, Request, Target, Upstream};
 use dgate_tests::cli::{assert_exit_code, assert_succeeds, client};
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
-use dgate_tests::fixtures::proxy_to_service;
+use dgate_tests::fixtures::{mock_route, proxy_to_service, route_bundle};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::{ClosedPort, RawUpstream, TestProxy, TestUpstream};
@@ -269,6 +269,40 @@ async fn service_opts_in_to_the_variables() {
             is_proxied,
             "{host} {no_proxy}"
         );
+    }
+}
+
+#[tokio::test]
+async fn telemetry_and_notifications_follow_the_variables() {
+    let proxy = TestProxy::start();
+    let otlp = json!({"endpoint": "https://denied.otlp.far.test", "signals": ["metrics"], "interval": "100ms"});
+    let config = json!({
+        "version": 1, "log": {"format": "json"}, "proxy": {"listen": "127.0.0.1:0"},
+        "admin": {"listen": "127.0.0.1:0"}, "telemetry": {"otlp": otlp},
+    });
+    let gateway = TestDir::new()
+        .file("dgate.yaml", &config.to_string())
+        .env("HTTPS_PROXY", &proxy.url())
+        .env("NO_PROXY", "corp.test")
+        .serve(&[]);
+    let live = route_bundle(mock_route("shop", "live"));
+    let applied = gateway.call_api("POST", "apply", Some(live)).await;
+    assert_eq!(applied.status, 200, "{}", applied.text());
+    let rollout = json!({
+        "changes": route_bundle(mock_route("shop", "next")), "steps": ["50%"], "interval": "1h",
+        "notify": {"url": "https://denied.hooks.far.test/a"},
+    });
+    let started = gateway.call_api("POST", "rollout", Some(rollout)).await;
+    assert_eq!(started.status, 201, "{}", started.text());
+
+    for destination in ["denied.otlp.far.test:443", "denied.hooks.far.test:443"] {
+        poll_until(DEADLINE, destination, async || {
+            proxy
+                .destinations()
+                .iter()
+                .any(|asked| asked == destination)
+        })
+        .await;
     }
 }
 

@@ -9,7 +9,6 @@ use crate::plugin::HttpUrl;
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use std::sync::Arc;
 use std::time::Duration;
 
 const USER_AGENT: HeaderValue =
@@ -63,7 +62,7 @@ impl Fetcher {
             .hide_dgate_headers(true)
             .rewrite_location(false)
             .preserve_host(true)
-            .outbound_proxy(HttpsProxy::for_fetcher().map(Arc::new))
+            .outbound_proxy(HttpsProxy::for_own_requests())
             .build()?;
         Ok(Self {
             client,

@@ -123,15 +123,15 @@ impl HttpsProxy {
     }
 
     /// The proxy for the gateway's own requests: `HTTPS_PROXY`, for `https://` URLs only.
-    pub(crate) fn for_fetcher() -> Option<Self> {
+    pub fn for_own_requests() -> Option<Arc<Self>> {
         let settings = ProxySettings {
             from_environment: true,
             ..ProxySettings::default()
         };
-        Some(Self {
+        Some(Arc::new(Self {
             skips_cleartext_targets: true,
             ..Self::new(&settings).ok()??
-        })
+        }))
     }
 
     /// Connects directly to loopback and link-local addresses, even if the proxy is named.

@@ -4,7 +4,7 @@
 use super::proto::ExportResponse;
 use bytes::Bytes;
 use dgate_core::internal::retry_after;
-use dgate_core::internal::upstream::TlsFields;
+use dgate_core::internal::upstream::{HttpsProxy, TlsFields};
 use dgate_core::upstream::{Protocol, TimeoutsConfig, TlsConfig, Via};
 use dgate_core::{Body, BoxError, Error, ErrorKind, Target, Upstream};
 use dgate_model::config::{Limit, OtlpProtocol};
@@ -90,6 +90,7 @@ impl Collector {
             .hide_dgate_headers(true)
             .preserve_host(true)
             .rewrite_location(false)
+            .outbound_proxy(HttpsProxy::for_own_requests())
             .build()
     }
 
@@ -129,6 +130,7 @@ impl Collector {
     fn describe_failure(&self, error: &Error) -> String {
         let text = error.error_chain().unwrap_or_else(|| error.to_string());
         match self.protocol {
+            _ if error.kind() == ErrorKind::OutboundProxy => text,
             OtlpProtocol::Http if error.kind() == ErrorKind::UpstreamProtocol => {
                 "the collector does not respond with HTTP/1.1: set `telemetry.otlp.protocol: grpc`, or use its port for HTTP".into()
             }

@@ -11,6 +11,7 @@ use crate::{ChangeSet, Control, Rejection};
 use delivery::Delivery;
 use dgate_core::condition::ConditionFlag;
 use dgate_core::internal::gateway::GatewayContext;
+use dgate_core::internal::upstream::HttpsProxy;
 use dgate_core::{BoxError, Upstream};
 use dgate_ledger::{DeliveryReceipt, RolloutCommand};
 use dgate_model::resource::State;
@@ -119,7 +120,9 @@ impl Notifier {
         GatewayContext::current().attach_to(&mut runtime);
         Ok(Self {
             runtime: runtime.enable_all().build()?,
-            client: Upstream::builder().build()?,
+            client: Upstream::builder()
+                .outbound_proxy(HttpsProxy::for_own_requests())
+                .build()?,
             is_leader: false,
             deliveries: BTreeMap::new(),
         })
