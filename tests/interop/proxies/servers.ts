@@ -1,4 +1,4 @@
-// Starts Squid and Tinyproxy, which must be installed. Both require a password, and allow `CONNECT` to the given ports.
+// Starts Squid and Tinyproxy, which must be installed. Both require a password, and allow `CONNECT` only to the given ports.
 
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -32,7 +32,8 @@ export async function startSquid(workspace: Workspace, ports: string[]): Promise
       `acl provider dstdomain -n ${PROVIDER_HOST}`,
       `acl SSL_ports port ${ports.join(" ")}`,
       "http_access deny !users",
-      "http_access allow CONNECT provider SSL_ports",
+      "http_access deny CONNECT !SSL_ports",
+      "http_access allow provider",
       "http_access deny all",
       "visible_hostname localhost",
       "pid_filename none",

@@ -29,7 +29,7 @@ export const proxies: Suite = {
     };
     const [tls, plain] = [await startProvider("tls"), await startProvider("plain")];
     const ports = { tls, plain, closed: String(await freePort()), denied: String(await freePort()) };
-    const allowed = [ports.tls, ports.plain, ports.closed];
+    const allowed = [ports.tls, ports.closed];
     return [
       ...(await checkProxy(workspace, "squid", await startSquid(workspace, allowed), PROVIDER_HOST, ports)),
       ...(await checkProxy(workspace, "tinyproxy", await startTinyproxy(workspace, allowed), "127.0.0.1", ports)),

@@ -8,9 +8,9 @@ use std::time::Duration;
 use data_encoding::BASE64;
 use dgate_core::internal::upstream::{HttpsProxy, ProxySettings};
 use dgate_core::upstream::{Resolve, Resolved};
-use dgate_core::{Body, BoxError, BoxFuture, Error, Request, Target, Upstream};
+use dgate_core::{Body, BoxError, BoxFuture, Error, ErrorKind, Request, Target, Upstream};
 use dgate_tests::cli::{assert_exit_code, assert_succeeds, client};
-use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until, send_head, send_raw};
 use dgate_tests::fixtures::{mock_route, proxy_to_service, route_bundle};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::{Process, TestDir};
@@ -42,7 +42,7 @@ fn through(proxy_url: &str, mut service: Value) -> Value {
 }
 
 #[tokio::test]
-async fn pools_tunnels_and_keeps_the_password_from_upstream_log_and_export() {
+async fn pools_connections_and_keeps_the_password_from_upstream_log_and_export() {
     let upstream = TestUpstream::echo();
     let proxy = TestProxy::start();
     proxy.require(&basic(PASSWORD));
@@ -71,7 +71,7 @@ async fn pools_tunnels_and_keeps_the_password_from_upstream_log_and_export() {
 }
 
 #[tokio::test]
-async fn changed_secret_replaces_the_tunnels_and_cannot_be_deleted() {
+async fn changed_secret_replaces_the_connections_and_cannot_be_deleted() {
     let upstream = TestUpstream::echo();
     let proxy = TestProxy::start();
     let service = json!({"urls": [format!("http://{}", far(upstream.addr()))]});
@@ -88,6 +88,94 @@ async fn changed_secret_replaces_the_tunnels_and_cannot_be_deleted() {
         .admin("DELETE", "/api/v1/secret/default/proxy", None)
         .await;
     assert_eq!(deleted.status, 422, "{}", deleted.text());
+}
+
+#[tokio::test]
+async fn cleartext_requests_use_absolute_form_unless_they_need_a_tunnel() {
+    // Like Squid by default, this proxy opens no tunnel to port 80. It responds to other requests
+    // with their head.
+    let proxy = RawUpstream::start(|mut conn| async move {
+        while let Ok(head) = conn.read_head().await {
+            let is_tunnel = head.starts_with("CONNECT ");
+            let status = if is_tunnel { 403 } else { 200 };
+            let length = head.len();
+            conn.write(format!(
+                "HTTP/1.1 {status} X\r\nContent-Length: {length}\r\n\r\n{head}"
+            ))
+            .await?;
+        }
+        Ok(())
+    });
+    let mut bundle = through(&proxy.url(), json!({"urls": ["http://api.far.test/v1"]}));
+    let mut preserving = bundle["routes"][0].clone();
+    preserving["name"] = "preserving".into();
+    preserving["paths"] = json!(["/host"]);
+    preserving["preserve_host"] = true.into();
+    bundle["routes"].as_array_mut().unwrap().push(preserving);
+    let gateway = TestGateway::configured(bundle, json!({"proxy": {"workers": 1}}));
+    let credentials = format!("\r\nProxy-Authorization: {}\r\n", basic(PASSWORD));
+
+    for (method, path, headers) in [
+        ("GET", "/host", ""),
+        ("TRACE", "/", ""),
+        ("GET", "/", "Connection: Upgrade\r\nUpgrade: websocket\r\n"),
+        ("GET", "/", "Authorization: NTLM TlRMTVNTUAAB\r\n"),
+    ] {
+        let head = get(gateway.addr(), "/a?b=c").await.text();
+        let line = "GET http://api.far.test/v1/a?b=c HTTP/1.1\r\n";
+        assert!(head.starts_with(line), "{head}");
+        assert!(head.contains(&credentials), "{head}");
+
+        let headers = format!("Host: shop.test\r\n{headers}");
+        let reply = send_head(gateway.addr(), method, path, &headers).await;
+        assert_eq!(reply.status, 502, "{method} {path} {headers}");
+        assert_eq!(reply.json()["code"], "outbound_proxy_failed");
+    }
+    // The requests in absolute form have shared one connection.
+    assert_eq!(proxy.connections(), 5);
+}
+
+#[tokio::test]
+async fn error_pages_of_the_proxy_do_not_reach_the_client() {
+    for (head, code) in [
+        ("407 X", "outbound_proxy_failed"),
+        ("401 X\r\nServer: tinyproxy/1.11.2", "outbound_proxy_failed"),
+        (
+            "403 X\r\nX-Squid-Error: ERR_ACCESS_DENIED 0",
+            "outbound_proxy_failed",
+        ),
+        (
+            "503 X\r\nX-Squid-Error: ERR_DNS_FAIL 0",
+            "upstream_connect_failed",
+        ),
+        (
+            "502 X\r\nX-Squid-Error: ERR_ZERO_SIZE_OBJECT 0",
+            ErrorKind::UpstreamReset.code(),
+        ),
+        ("403 X", "from_endpoint"),
+        ("503 X", "from_endpoint"),
+    ] {
+        let body = r#"{"code": "from_endpoint"}"#;
+        let proxy = RawUpstream::with_response(format!("HTTP/1.1 {head}\r\n\r\n{body}"));
+        let service = json!({"urls": ["http://api.far.test"], "retry": {"attempts": 0}});
+        let gateway = TestGateway::start(through(&proxy.url(), service));
+        let reply = get(gateway.addr(), "/").await;
+        assert_eq!(reply.json()["code"], code, "{head}");
+    }
+}
+
+#[tokio::test]
+async fn post_fails_over_if_the_proxy_cannot_reach_an_endpoint() {
+    let upstream = TestUpstream::echo();
+    let closed = ClosedPort::new();
+    let proxy = TestProxy::start();
+    let backup = json!({"url": format!("http://{}", far(upstream.addr())), "backup": true});
+    let service = json!({"urls": [format!("http://{}", far(closed.addr())), backup]});
+    let gateway = TestGateway::start(through(&proxy.url(), service));
+
+    let post = "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\norder";
+    assert_eq!(send_raw(gateway.addr(), post).await.status, 200);
+    assert_eq!(&upstream.requests()[0].body[..], b"order");
 }
 
 #[tokio::test]
@@ -207,7 +295,7 @@ async fn failures_of_the_proxy_do_not_count_against_the_endpoint() {
 }
 
 #[tokio::test]
-async fn rejected_tunnel_is_retried_only_for_another_endpoint() {
+async fn rejected_request_is_retried_only_for_another_endpoint() {
     let upstream = TestUpstream::echo();
     let proxy = TestProxy::start();
     let denied = "http://denied.far.test";
@@ -235,7 +323,7 @@ async fn endpoint_that_the_proxy_cannot_reach_fails_over_and_becomes_unhealthy()
         assert_eq!(get(gateway.addr(), "/").await.status, 200);
     }
     let line = gateway.wait_for_line("endpoint gets no requests");
-    let cause = format!("cannot reach {}: CONNECT returned 503", far(closed.addr()));
+    let cause = format!("cannot reach {}: GET returned 503", far(closed.addr()));
     assert!(line.contains(&cause), "{line}");
 }
 

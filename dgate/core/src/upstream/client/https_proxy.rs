@@ -1,9 +1,8 @@
 //! Connections through an outbound HTTP proxy, for services, a module's `fetch` and the
 //! [`Fetcher`](crate::upstream::Fetcher).
 //!
-//! The proxy opens a tunnel (RFC 9110 §9.3.6) for every scheme, and everything else runs inside the
-//! tunnel as on a direct connection. The proxy's credentials therefore appear only in `CONNECT`,
-//! and its responses cannot be mistaken for an upstream's.
+//! The proxy opens a tunnel (RFC 9110 §9.3.6), and everything else runs inside the tunnel as on a
+//! direct connection. The exception is cleartext HTTP/1.1, which `absolute_form` describes.
 //!
 //! hyper-util parses the proxy's URL. Its tunnel connector is not used because its errors omit the
 //! response status.
@@ -16,7 +15,7 @@ use super::stage::{Stage, StageCell, proxy_error};
 use crate::error::{Error, ErrorKind};
 use crate::target::Target;
 use data_encoding::BASE64;
-use http::{HeaderValue, StatusCode, Uri};
+use http::{HeaderValue, Method, StatusCode, Uri};
 use hyper_util::client::proxy::matcher::Matcher;
 use smallvec::SmallVec;
 use std::fmt::Display;
@@ -79,9 +78,9 @@ pub struct HttpsProxy {
 }
 
 #[derive(PartialEq)]
-struct ProxyServer {
+pub(super) struct ProxyServer {
     address: Target,
-    authorization: Option<HeaderValue>,
+    pub(super) authorization: Option<HeaderValue>,
     is_from_environment: bool,
 }
 
@@ -268,13 +267,18 @@ impl ProxyServer {
         proxy_error(format!("{self}: {reason}"))
     }
 
-    /// The error for a response that opens no tunnel. The body is ignored, because it may quote the
-    /// request with its credentials.
-    fn rejection(&self, status: StatusCode, destination: &str) -> Error {
+    /// The error for a request that the proxy has not passed on. The response body is ignored,
+    /// because it may quote the request with its credentials.
+    pub(super) fn rejection(
+        &self,
+        method: &Method,
+        status: StatusCode,
+        destination: &str,
+    ) -> Error {
         // Proxies report an unreachable server with 500, 502, 503 or 504. Failover and health
         // checks must treat that as a failure of the endpoint.
         if matches!(status.as_u16(), 500 | 502..=504) {
-            let cause = format!("{self} cannot reach {destination}: CONNECT returned {status}");
+            let cause = format!("{self} cannot reach {destination}: {method} returned {status}");
             return Error::new(ErrorKind::UpstreamConnect).with_cause(cause);
         }
         // Tinyproxy responds to a wrong password with 401.
@@ -282,13 +286,13 @@ impl ProxyServer {
             (401 | 407, Some(_)) => "check the user name and password".to_owned(),
             (401 | 407, None) => "the proxy needs a user name and password".to_owned(),
             _ if self.is_from_environment => {
-                format!("allow CONNECT to {destination} on the proxy, or add the host to NO_PROXY")
+                format!("allow {method} to {destination} on the proxy, or add the host to NO_PROXY")
             }
             _ => format!(
-                "allow CONNECT to {destination} on the proxy, or add the host to `no_proxy`"
+                "allow {method} to {destination} on the proxy, or add the host to `no_proxy`"
             ),
         };
-        self.error(format!("CONNECT returned {status}: {advice}"))
+        self.error(format!("{method} returned {status}: {advice}"))
             .into_final()
     }
 }
@@ -303,6 +307,13 @@ impl Display for ProxyServer {
     }
 }
 
+/// Whether the proxy is asked for the host in the target's URL, and not for an address that the
+/// gateway has resolved.
+pub(super) fn is_named_by_url(target: &Target) -> bool {
+    let is_restricted = target.is_public_only() || target.excludes_local_addresses();
+    target.addresses().is_none() && (target.is_address() || !is_restricted)
+}
+
 /// Returns the `HOST:PORT` values to ask the proxy for, in order of preference.
 ///
 /// The proxy normally resolves the name. A target that is limited to certain IP addresses is
@@ -310,8 +321,7 @@ impl Display for ProxyServer {
 /// another one.
 async fn destinations(target: &Target, resolver: &dyn Resolve) -> Result<Vec<String>, Error> {
     let port = target.port();
-    let is_restricted = target.is_public_only() || target.excludes_local_addresses();
-    if !is_restricted && !target.is_address() && target.addresses().is_none() {
+    if is_named_by_url(target) && !target.is_address() {
         return Ok(vec![format!("{}:{port}", target.host())]);
     }
     let addresses = connect::addresses(target, resolver)
@@ -337,7 +347,7 @@ async fn destinations(target: &Target, resolver: &dyn Resolve) -> Result<Vec<Str
 
 /// The way to one target through the proxy.
 pub(super) struct ProxyRoute {
-    server: Arc<ProxyServer>,
+    pub(super) server: Arc<ProxyServer>,
     /// The proxy's IP addresses.
     addresses: SmallVec<IpAddr, 2>,
     destinations: Vec<String>,
@@ -356,11 +366,16 @@ impl ProxyRoute {
         result
     }
 
+    /// Connects to the proxy itself.
+    pub(super) async fn connect(&self, stage: &StageCell) -> Result<TcpStream, Error> {
+        stage.set(Stage::Proxy);
+        let connected = race(self.addresses.clone(), self.server.address.port()).await;
+        connected.map_err(|error| self.server.error(error))
+    }
+
     async fn open_to(&self, destination: &str, stage: &StageCell) -> Result<TcpStream, Error> {
         let server = &self.server;
-        stage.set(Stage::Proxy);
-        let connected = race(self.addresses.clone(), server.address.port()).await;
-        let mut stream = connected.map_err(|error| server.error(error))?;
+        let mut stream = self.connect(stage).await?;
         stage.set(Stage::Tunnel);
         let mut request = format!("CONNECT {destination} HTTP/1.1\r\nHost: {destination}\r\n");
         if let Some(authorization) = &server.authorization {
@@ -373,7 +388,7 @@ impl ProxyRoute {
         let status = read_status(&mut stream).await;
         let status = status.map_err(|error| server.error(error))?;
         if !status.is_success() {
-            return Err(server.rejection(status, destination));
+            return Err(server.rejection(&Method::CONNECT, status, destination));
         }
         Ok(stream)
     }

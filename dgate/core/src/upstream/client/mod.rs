@@ -1,6 +1,7 @@
 //! The low-level HTTP/1.1 and HTTP/2 client. It sends one request to one [`Peer`] over a pooled or
 //! new connection. Middleware and load balancing are handled by its callers.
 
+mod absolute_form;
 mod connect;
 mod connection_auth;
 mod dial;

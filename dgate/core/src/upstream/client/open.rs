@@ -1,11 +1,12 @@
 //! Opens a connection to an endpoint when no pooled one is available: HTTP/1.1, HTTP/2 or raw TCP,
 //! either directly or through an outbound proxy.
 
+use super::absolute_form::ForwardProxy;
 use super::connect::{self, Stream, connect_error, with_connect_timeout};
 use super::happy_eyeballs::race;
 use super::http1::Http1Connection;
 use super::http2::{self, ConnectionRequirements};
-use super::https_proxy::ProxyRoute;
+use super::https_proxy::{HttpsProxy, ProxyRoute};
 use super::pool::PoolableConnection;
 use super::stage::{OpeningStage, Stage, StageCell};
 use super::tls::Tls;
@@ -181,6 +182,24 @@ impl Client {
         let opened = with_connect_timeout(limit, opening).await?;
         (peer.on_connect)();
         Ok((opened, true))
+    }
+
+    /// Opens a connection on which `proxy` accepts requests for `target` in absolute form.
+    pub(super) async fn open_to_proxy(
+        &self,
+        proxy: &HttpsProxy,
+        target: &Target,
+        limit: Option<Duration>,
+        stage: &StageCell,
+    ) -> Result<Opened, Error> {
+        stage.set(Stage::Dns);
+        let route = proxy.route_to(target, &*self.resolver).await?;
+        let tcp = with_connect_timeout(limit, route.connect(stage)).await?;
+        let established = connect::establish(tcp, target, Protocol::Http1, &self.tls, &[], stage);
+        let (stream, _) = established.await.map_err(connect_error)?;
+        let mut h1 = Http1Connection::new(stream);
+        h1.forward_proxy = Some(ForwardProxy::new(route.server, target));
+        Ok(Opened::H1(h1))
     }
 
     /// Opens a connection to a `tcp://` endpoint. Without a client, its PROXY header has no

@@ -10,12 +10,13 @@ use super::connection_auth::{self, Owner};
 use super::http2::{self, ConnectionRequirements, ConnectionSharing, Reuse};
 use super::open::Opened;
 use super::outgoing::OutgoingRequest;
+use super::pool::PoolableConnection;
 use super::stage::{OpeningStage, Stage, StageCell, StageReportGuard};
 use super::transfer::{Failure, TransferContext, UnprocessedReason, UpstreamReply};
-use super::{Client, Peer, http1};
+use super::{Client, Peer, absolute_form, http1};
 use crate::body::{Body, RequestBody};
 use crate::error::{Error, ErrorKind, chain};
-use crate::upstream::config::Protocol;
+use crate::upstream::config::{Protocol, ProxyProtocol};
 use http::header::UPGRADE;
 use http::{HeaderMap, StatusCode};
 use http_body::Body as _;
@@ -49,6 +50,8 @@ pub(crate) struct Sender<'a> {
 struct ConnectionConstraints {
     http2: bool,
     is_grpc: bool,
+    /// Whether the request needs no tunnel through its outbound proxy.
+    allows_absolute_form: bool,
     reuse: Reuse,
     sharing: ConnectionSharing,
     /// Whether the method and the body allow sending the request again after the upstream may have
@@ -97,8 +100,15 @@ impl Sender<'_> {
         if self.is_repeatable {
             source.buffer_for_replay(MAX_REPLAY_BYTES);
         }
+        let allows_absolute_form =
+            self.client.https_proxy.is_some() && self.allows_absolute_form(request);
+        if allows_absolute_form {
+            // The proxy reads the body before it reports that the endpoint is unreachable.
+            source.buffer_lent_body(MAX_REPLAY_BYTES);
+        }
         let mut body = source.take();
-        let mut constraints = self.initial_constraints(request, source, &body);
+        let mut constraints =
+            self.initial_constraints(request, source, &body, allows_absolute_form);
         loop {
             let (connection, is_new) = match self.idle_connection(&constraints) {
                 Some(connection) => (connection, false),
@@ -126,6 +136,10 @@ impl Sender<'_> {
             };
             let used = UsedConnection { is_http2, is_new };
             self.update_pools(&result, used);
+            // Without a tunnel, only a response shows that the endpoint accepts connections.
+            if is_new && constraints.allows_absolute_form && result.is_ok() {
+                (self.peer.on_connect)();
+            }
             if self.was_connection_stale(&result, used)
                 && let Some(replay) = constraints.resend(source)
             {
@@ -149,6 +163,7 @@ impl Sender<'_> {
         request: &OutgoingRequest,
         source: &RequestBody,
         body: &Body,
+        allows_absolute_form: bool,
     ) -> ConnectionConstraints {
         let http2 = self.speaks_http2(request);
         let is_grpc = http2 && request.is_grpc();
@@ -163,6 +178,7 @@ impl Sender<'_> {
         ConnectionConstraints {
             http2,
             is_grpc,
+            allows_absolute_form,
             reuse: if needs_dedicated {
                 Reuse::Dedicated
             } else {
@@ -190,7 +206,13 @@ impl Sender<'_> {
             .transfer
             .client
             .filter(|client| client.had_connection_state());
-        let h1 = pools.take(owner, (!constraints.can_resend).then_some(self.begun))?;
+        let mut h1 = pools.take(owner, (!constraints.can_resend).then_some(self.begun))?;
+        // A tunnel can carry any request, but a connection to the proxy itself cannot.
+        if h1.forward_proxy.is_some() && !constraints.allows_absolute_form {
+            let idle_since = *h1.idle_since();
+            pools.put(h1, idle_since);
+            return None;
+        }
         Some(Opened::H1(h1))
     }
 
@@ -306,6 +328,14 @@ impl Sender<'_> {
             from: || stage.get(),
             to: self.stage,
         };
+        if constraints.allows_absolute_form
+            && let Some(proxy) = self.client.proxy_for(&peer.target)
+        {
+            let opening =
+                self.client
+                    .open_to_proxy(proxy, &peer.target, limit, &stage.this_request);
+            return Ok((Box::pin(opening).await?, true));
+        }
         // A busy connection is often released before a new TLS handshake completes.
         if constraints.accepts_pooled_http1() && peer.target.https() && limit.is_some() {
             self.client
@@ -314,6 +344,16 @@ impl Sender<'_> {
         } else {
             self.client.open(peer, limit, http2, &stage).await
         }
+    }
+
+    /// Returns whether the request goes through an outbound proxy, and needs no tunnel.
+    #[cold]
+    fn allows_absolute_form(&self, request: &OutgoingRequest) -> bool {
+        let target = &self.peer.target;
+        self.client.proxy_for(target).is_some()
+            && matches!(self.client.proxy_protocol, ProxyProtocol::None)
+            && !self.speaks_http2(request)
+            && absolute_form::can_forward(request, target)
     }
 
     /// Returns whether to use HTTP/2. Upgrades (RFC 9113 §8.6) and connection-based authentication

@@ -187,7 +187,7 @@ async fn reports_outbound_proxy_that_fails_requests_or_health_checks() {
                 assert_status(&gateway, "/", 200).await;
             }
         };
-        repeat_until_raised(&gateway, CODE, "CONNECT returned 407", &attempt).await;
+        repeat_until_raised(&gateway, CODE, "GET returned 407", &attempt).await;
         proxy.require("Basic YTpodW50ZXIy");
         repeat_until_healthy(&gateway, &attempt).await;
     }

@@ -11,6 +11,7 @@ pub(crate) mod fuzz;
 mod head;
 mod request;
 
+use super::absolute_form::ForwardProxy;
 use super::connect::Stream;
 use super::connection_auth::{Owner, is_connection_auth_challenge};
 use super::early_response::{self, HeldResponseEnd, PendingUpload};
@@ -49,6 +50,8 @@ pub(super) struct Http1Connection {
     /// Bytes that were read, but not used yet.
     unread: Bytes,
     pub(super) owner: Owner,
+    /// Set if the connection ends at an outbound proxy, which expects requests in absolute form.
+    pub(super) forward_proxy: Option<ForwardProxy>,
     idle_since: Instant,
     /// How long the connection may be idle, if the upstream has announced a limit.
     max_idle_time: Option<Duration>,
@@ -64,6 +67,7 @@ impl Http1Connection {
             write_error: None,
             unread: Bytes::new(),
             owner: Owner::Anyone,
+            forward_proxy: None,
             idle_since: Instant::now(),
             max_idle_time: None,
             ack_watch: None,
@@ -239,7 +243,8 @@ pub(super) fn send<'a>(
 ) -> impl Future<Output = Result<UpstreamReply, Failure>> + Send + use<'a> {
     let title_case = case == HeaderCase::Title;
     let has_body = !http_body::Body::is_end_stream(&body);
-    h1.writer = Some(RequestWriter::new(head, body, title_case));
+    let proxy = h1.forward_proxy.as_ref();
+    h1.writer = Some(RequestWriter::new(head, body, title_case, proxy));
     let method = head.method.clone();
     let invalid = head::invalid_head;
     async move {
@@ -279,6 +284,11 @@ pub(super) fn send<'a>(
                 head.map(|()| Body::empty()),
                 connection,
             ));
+        }
+        if let Some(proxy) = &h1.forward_proxy
+            && let Some(error) = proxy.own_error(&head, &method)
+        {
+            return Err(Failure::Failed(error));
         }
         let (framing, reusable) =
             head::framing(&head, &method).map_err(|e| Failure::Failed(invalid(e)))?;

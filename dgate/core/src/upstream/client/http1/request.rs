@@ -1,6 +1,7 @@
 //! Serializes and writes HTTP/1.1 requests. Body framing is decided only here, so the framing
 //! headers always match the body.
 
+use super::super::absolute_form::ForwardProxy;
 use super::super::connect::Stream;
 use super::super::outgoing::OutgoingRequest;
 use crate::body::Body;
@@ -63,7 +64,12 @@ pub(super) enum SendError {
 impl RequestWriter {
     /// Serializes the request head. With `title_case`, header names are written like
     /// `Content-Type`.
-    pub(super) fn new(head: &OutgoingRequest, body: Body, title_case: bool) -> Self {
+    pub(super) fn new(
+        head: &OutgoingRequest,
+        body: Body,
+        title_case: bool,
+        proxy: Option<&ForwardProxy>,
+    ) -> Self {
         let remaining = if body.is_end_stream() {
             Some(0)
         } else {
@@ -72,6 +78,9 @@ impl RequestWriter {
         let mut text = Vec::with_capacity(1024);
         text.extend_from_slice(head.method.as_str().as_bytes());
         text.push(b' ');
+        if let Some(proxy) = proxy {
+            proxy.put_origin(&mut text);
+        }
         text.extend_from_slice(head.path.path().as_bytes());
         if let Some(query) = head.path.query() {
             text.push(b'?');
@@ -90,6 +99,9 @@ impl RequestWriter {
                 _ => {}
             }
             put_header(&mut text, name.as_str(), value.as_bytes(), title_case);
+        }
+        if let Some(proxy) = proxy {
+            proxy.put_credentials(&mut text);
         }
         match remaining {
             Some(0) if !has_framing_header => {}
