@@ -15,7 +15,7 @@ use crate::custom_headers::{
     ADDED_CREDENTIALS, CREDENTIALS, CUSTOM, SELECTION_CONTEXT, is_synthetic_header,
 };
 use crate::entry::{Entry, read_tags, remove_tags};
-use crate::policy::IdentityLevel;
+use crate::policy::{IdentityLevel, LifetimeSource, ReusePolicy};
 use crate::vary::CacheKey;
 use dgate_core::Next;
 use dgate_core::exchange::SelectionInputs;
@@ -116,12 +116,12 @@ impl CacheableRequest {
     }
 
     /// Returns the synthetic `Vary` header that separates users, if the response needs one.
-    /// `audience` is the highest identity level that the response may be served to.
     pub(crate) fn synthetic_vary_header(
         &self,
-        audience: IdentityLevel,
+        reuse: &ReusePolicy,
         next: &Next,
     ) -> Option<HeaderName> {
+        let audience = reuse.audience;
         // A hit skips the handler, so even a `public` response is restricted to the credentials
         // that the handler accepted.
         if self.has_reached_handler() {
@@ -136,10 +136,13 @@ impl CacheableRequest {
         if audience == IdentityLevel::Consumer {
             return Some(CUSTOM);
         }
-        // Otherwise, separate users only if a module may authenticate them with a custom header,
-        // and the response is not explicitly shareable.
-        let is_for_all_users = audience == IdentityLevel::Authenticated;
-        if is_for_all_users || !next.route_may_authenticate() {
+        // The response is explicitly shareable.
+        if audience == IdentityLevel::Authenticated {
+            return None;
+        }
+        // A module may authenticate users with a custom header. So may an upstream that has not
+        // declared its response cacheable.
+        if reuse.source == LifetimeSource::Response && !next.route_may_authenticate() {
             return None;
         }
         Some(CUSTOM)

@@ -8,7 +8,9 @@
 use crate::conditions;
 use crate::config::CacheConfig;
 use crate::consumers::{self, UrlGenerations};
-use crate::custom_headers::{self, ADDED_CREDENTIALS, CUSTOM, SELECTION_CONTEXT};
+use crate::custom_headers::{
+    self, ADDED_CREDENTIALS, CREDENTIALS, CUSTOM, SELECTION_CONTEXT, is_synthetic_header,
+};
 use crate::entry::Entry;
 use crate::flights::Flights;
 use crate::policy::{IdentityLevel, Policy};
@@ -117,8 +119,9 @@ impl CacheState {
         let address = ctx.client().address.as_ref();
         let https = address.is_some_and(|address| address.https);
         let prefix = address.and_then(|address| address.prefix.as_deref());
+        let host = host.map(HeaderValue::as_bytes).unwrap_or_default();
         self.seed
-            .key((https, host.map(HeaderValue::as_bytes), prefix, target))
+            .url(https, host, prefix.unwrap_or_default(), target)
     }
 }
 
@@ -340,28 +343,46 @@ impl CacheableRequest {
     /// Computes the variant key from the request's values for the `vary` headers.
     pub(crate) fn variant_key(&self, vary: &[HeaderName], headers: &HeaderMap) -> CacheKey {
         // A synthetic header name, if present, is always last.
-        let Some(last) = vary.last() else {
+        let Some((last, others)) = vary.split_last() else {
             return self.origin;
         };
+        let covers_credentials = last != CUSTOM;
+        if covers_credentials && !is_synthetic_header(last) {
+            return self.key_for_names(vary, headers);
+        }
         let seed = &self.shared.seed;
-        let mut key = seed.variant(self.origin, vary, &self.ctx, headers);
-        if vary.contains(&SELECTION_CONTEXT) {
-            key = seed.key((key, self.selection_context));
-        }
-        let ignored = &self.shared.policy.ignore_headers;
-        let Some(custom) = custom_headers::represented_by(last, ignored, &self.ctx, headers) else {
-            return key;
-        };
-        if last == ADDED_CREDENTIALS {
-            let added = consumers::credentials(seed, &self.shared.policy, &self.ctx, headers);
-            key = seed.key((key, added));
-        }
-        if last != CUSTOM {
+        let policy = &self.shared.policy;
+        let mut key = self.key_for_names(others, headers);
+        let with_credentials = covers_credentials && last == CREDENTIALS;
+        let custom = custom_headers::in_request(policy, &self.ctx, headers, with_credentials);
+        let consumer = self.ctx.identity().map(|identity| &identity.name);
+        if covers_credentials {
+            if last == ADDED_CREDENTIALS {
+                let added = consumers::credentials(seed, policy, &self.ctx, headers);
+                key = seed.key((key, added));
+            }
             // The gateway's credential may have replaced the client's.
             key = seed.key((key, self.client_identity_level));
+        } else if custom.is_empty() && consumer.is_none() {
+            // The fast path for hits under `ttl` needs no further hash. A request with a client
+            // certificate does not get such an entry, because its identity level is too high.
+            return key;
         }
-        let consumer = self.ctx.identity().map(|identity| &identity.name);
         seed.key((key, custom, consumer, self.ctx.identity_key()))
+    }
+
+    /// Computes the part of a variant key that precedes the synthetic header.
+    #[inline]
+    fn key_for_names(&self, names: &[HeaderName], headers: &HeaderMap) -> CacheKey {
+        if names.is_empty() {
+            return self.origin;
+        }
+        let seed = &self.shared.seed;
+        let key = seed.variant(self.origin, names, &self.ctx, headers);
+        if names.contains(&SELECTION_CONTEXT) {
+            return seed.key((key, self.selection_context));
+        }
+        key
     }
 
     /// Returns the space-separated request targets that a purge matches against.

@@ -9,7 +9,7 @@
 use crate::cacheable::CacheableRequest;
 use crate::conditions::{PARTIAL_HEADERS, complete_length, etags_match};
 use crate::constraints::HandlerConstraints;
-use crate::custom_headers::ADDED_CREDENTIALS;
+use crate::custom_headers::{self, ADDED_CREDENTIALS, is_synthetic_header};
 use crate::directives::Directives;
 use crate::entry::{Entry, EntryDraft, StoredHead};
 use crate::fill::{Fill, FillStop, MAX_FILL_TIME};
@@ -481,7 +481,7 @@ impl Fetch {
         if reuse.audience < cacheable.identity_level && self.next.route_may_authenticate() {
             vary.push(header::COOKIE);
         }
-        vary.extend(cacheable.synthetic_vary_header(reuse.audience, &self.next));
+        vary.extend(cacheable.synthetic_vary_header(&reuse, &self.next));
         // If the gateway added a credential, later requests will carry it too, so raise the
         // audience to let them match. This is safe because the credential is now part of the
         // variant key.
@@ -546,6 +546,7 @@ impl Fetch {
             cacheable
                 .ctx
                 .trace_note(|| format!("stored for {} s", entry.reuse.lifetime.as_secs()));
+            self.explain_custom_headers(entry);
         }
         let reuse = &entry.reuse;
         shared.flights.set_shared(
@@ -553,6 +554,21 @@ impl Fetch {
             reuse.age < reuse.lifetime + reuse.stale_while_revalidate,
         );
         is_stored
+    }
+
+    /// Names the custom headers in an entry's key, because one that changes with each request
+    /// prevents all hits.
+    fn explain_custom_headers(&self, entry: &Entry) {
+        let ctx = &self.cacheable.ctx;
+        if !ctx.is_traced() || !entry.vary.last().is_some_and(is_synthetic_header) {
+            return;
+        }
+        let policy = &self.cacheable.shared.policy;
+        let custom = custom_headers::in_request(policy, ctx, self.request_head.headers(), false);
+        let names: Vec<_> = custom.iter().map(|(name, _)| name.as_str()).collect();
+        if !names.is_empty() {
+            ctx.trace_note(|| format!("custom headers in the key: {}", names.join(", ")));
+        }
     }
 
     /// Records an uncacheable response and removes the stale entry, unless the response is specific

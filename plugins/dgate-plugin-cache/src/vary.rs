@@ -6,7 +6,7 @@ use dgate_core::authenticate::original_header_values;
 use dgate_core::content::{is_encoded, list_items};
 use dgate_core::key::IdentityHasher;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher, RandomState};
 
 /// A hash of the parts of a request that select a response.
 pub(crate) type CacheKey = u128;
@@ -21,11 +21,21 @@ impl Seed {
     pub(crate) fn key(&self, parts: impl Hash) -> CacheKey {
         let mut hasher = self.0.build_hasher();
         parts.hash(&mut hasher);
-        let high = hasher.finish();
-        // Derive the second 64 bits as SipHash-128 does, by mixing in a constant and finalizing
-        // again. The internal state is wide enough to provide both halves.
-        hasher.write_u8(0xee);
-        CacheKey::from(high) << 64 | CacheKey::from(hasher.finish())
+        finish(hasher)
+    }
+
+    /// Hashes a URL. Every hit does this, and each write to the hasher has a fixed cost, so one
+    /// word delimits all parts.
+    pub(crate) fn url(&self, https: bool, host: &[u8], prefix: &str, target: &str) -> CacheKey {
+        let mut hasher = self.0.build_hasher();
+        let lengths = ((host.len() as u64) << 32) | ((prefix.len() as u64) << 1);
+        hasher.write_u64(lengths | u64::from(https));
+        hasher.write(host);
+        if !prefix.is_empty() {
+            hasher.write(prefix.as_bytes());
+        }
+        hasher.write(target.as_bytes());
+        finish(hasher)
     }
 
     /// Computes the variant key from the request's values for the headers in `names` (RFC 9111
@@ -48,6 +58,15 @@ impl Seed {
             ))
         })
     }
+}
+
+#[inline]
+fn finish(mut hasher: DefaultHasher) -> CacheKey {
+    let high = hasher.finish();
+    // Derive the second 64 bits as SipHash-128 does, by mixing in a constant and finalizing again.
+    // The internal state is wide enough to provide both halves.
+    hasher.write_u8(0xee);
+    CacheKey::from(high) << 64 | CacheKey::from(hasher.finish())
 }
 
 /// Normalizes insignificant differences in a header value. Returns `None` if the header is absent.
@@ -95,4 +114,23 @@ pub(crate) fn names(headers: &HeaderMap, configured: &[HeaderName]) -> Option<Bo
         names.push(HeaderName::from_bytes(name).ok()?);
     }
     Some(names.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::HashSet;
+
+    #[test]
+    fn distinguishes_urls_whose_parts_join_to_the_same_string() {
+        let seed = Seed::default();
+        let keys = HashSet::from([
+            seed.url(false, b"a", "", "/b/c"),
+            seed.url(true, b"a", "", "/b/c"),
+            seed.url(false, b"a", "/b", "/c"),
+            seed.url(false, b"a/b", "", "/c"),
+            seed.url(false, b"", "a", "/b/c"),
+        ]);
+        assert_eq!(keys.len(), 5);
+    }
 }

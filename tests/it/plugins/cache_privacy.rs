@@ -8,7 +8,7 @@
 use super::{Site, header_driven_upstream};
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
-use dgate_tests::tables::assert_responses;
+use dgate_tests::tables::{assert_responses, send};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 
@@ -51,6 +51,77 @@ async fn does_not_apply_ttl_to_request_with_cookie() {
         ["GET /\nCookie: id=ann", 200, {"body": "3"}],
     ]);
     site_with_ttl().assert_responses(rows).await;
+}
+
+/// The upstream may check a custom header itself, and has not allowed sharing the response.
+#[tokio::test]
+async fn separates_custom_headers_where_configuration_gives_lifetime() {
+    for (config, headers) in [
+        (json!({"ttl": "1h"}), "Say-Vary: Accept-Language"),
+        (json!({"ttl_by_status": {"404": "1h"}}), "Status: 404"),
+        (json!({"ttl": "1h", "force_ttl": true}), FRESH),
+    ] {
+        let site = Site::with(json!([{"name": "cache", "config": config}]));
+        for (custom_headers, body) in [
+            ("\nX-Api-Key: ann", "1"),
+            ("\nX-Api-Key: bob", "2"),
+            ("", "3"),
+            ("\nX-Api-Key: ann\nX-Shop: 1", "4"),
+            ("\nX-Shop: 1\nX-Api-Key: ann", "4"),
+            ("\nX-Api-Key: ann", "1"),
+            ("\nX-Api-Key: bob", "2"),
+            ("", "3"),
+        ] {
+            let request = format!("GET /\n{headers}{custom_headers}");
+            let reply = send(&site.gateway, &request).await;
+            assert_eq!(reply.text(), body, "{config}: {request}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn shares_response_between_custom_headers_if_upstream_allows_it() {
+    let rows = json!([
+        [format!("GET /a\n{FRESH}\nX-Api-Key: ann"), 200],
+        ["GET /a\nX-Api-Key: bob", 200, {"body": "1"}],
+        ["GET /b\nSay-Cache-Control: public\nX-Api-Key: ann", 200],
+        ["GET /b\nX-Api-Key: bob", 200, {"body": "2"}],
+    ]);
+    site_with_ttl().assert_responses(rows).await;
+}
+
+#[tokio::test]
+async fn hits_despite_headers_of_browsers_proxies_and_tracers_but_not_their_identities() {
+    let usual = "Accept Accept-Encoding Accept-Language User-Agent Referer Origin DNT Priority Sec-CH-UA \
+        Sec-Fetch-Mode Sec-GPC Sec-Purpose Save-Data Upgrade-Insecure-Requests \
+        Via CF-Ray CF-Visitor CF-IPCountry CF-Connecting-IP True-Client-IP Fastly-FF X-Timer X-Varnish \
+        X-Amz-Cf-Id CloudFront-Viewer-Country CloudFront-Is-Mobile-Viewer X-Amzn-Trace-Id X-Azure-Ref \
+        X-Request-Id X-Request-Start X-Envoy-Attempt-Count Fly-Request-Id X-Vercel-Id \
+        Traceparent Tracestate Baggage B3 X-B3-TraceId Uber-Trace-Id Sentry-Trace X-Datadog-Parent-Id \
+        X-Cloud-Trace-Context Elastic-Apm-Traceparent";
+    let identities = "Cf-Access-Jwt-Assertion CloudFront-Viewer-Cert-Subject X-Amzn-Oidc-Identity \
+        X-Goog-Authenticated-User-Id X-Ms-Client-Principal X-Client-Id";
+    let site = site_with_ttl();
+    send(&site.gateway, "GET /").await;
+    for (names, is_hit) in [(usual, true), (identities, false)] {
+        for name in names.split(' ') {
+            let reply = send(&site.gateway, &format!("GET /\n{name}: 1")).await;
+            assert_eq!(reply.text() == "1", is_hit, "{name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn separates_forwarded_hosts_that_plugin_sets() {
+    let headers = json!({"x-forwarded-host": "{request.header.referer}"});
+    let set_host = json!({"name": "request-transform", "config": {"placeholders": true, "set": {"headers": headers}}});
+    Site::with(json!([set_host, {"name": "cache", "config": {"ttl": "1h"}}]))
+        .assert_responses(json!([
+            ["GET /\nReferer: ann.test", 200, {"body": "1"}],
+            ["GET /\nReferer: bob.test", 200, {"body": "2"}],
+            ["GET /\nReferer: ann.test", 200, {"body": "1"}],
+        ]))
+        .await;
 }
 
 #[tokio::test]
@@ -191,7 +262,7 @@ async fn separates_responses_of_rollout_candidate() {
 
     // Each version receives about half of the requests, and caches its own response.
     for _ in 0..60 {
-        bodies.insert(dgate_tests::tables::send(&site.gateway, "GET /").await.body);
+        bodies.insert(send(&site.gateway, "GET /").await.body);
     }
     assert_eq!(bodies.len(), 2, "one body for each version");
     assert_eq!(candidate_upstream.requests().len(), 1);
@@ -200,7 +271,9 @@ async fn separates_responses_of_rollout_candidate() {
 #[tokio::test]
 async fn does_not_share_response_when_credential_header_is_renamed() {
     let rename = json!({"name": "request-transform", "config": {"rename": {"headers": {"authorization": "x-token", "cookie": "x-cookie"}}}});
-    Site::with(json!([rename, {"name": "cache", "config": {"ttl": "1h"}}]))
+    // As custom headers, the new names would separate the responses anyway.
+    let config = json!({"ttl": "1h", "ignore_headers": ["x-token", "x-cookie"]});
+    Site::with(json!([rename, {"name": "cache", "config": config}]))
         .assert_responses(json!([
             ["GET /\nAuthorization: Bearer ann", 200],
             ["GET /\nCookie: id=ann", 200, {"body": "2"}],

@@ -98,16 +98,18 @@ async fn decides_storage_by_status_headers_or_size() {
     .into_iter()
     .enumerate()
     {
-        let first = send(&site.gateway, &format!("GET /{index}\n{headers}")).await;
-        let second = send(&site.gateway, &format!("GET /{index}")).await;
+        let request = format!("GET /{index}\n{headers}");
+        let first = send(&site.gateway, &request).await;
+        let second = send(&site.gateway, &request).await;
         assert_eq!(first.body == second.body, is_stored, "{headers}");
     }
 }
 
 #[tokio::test]
 async fn keeps_each_variant_until_successful_write() {
-    let site =
-        Site::with(json!([{"name": "cache", "config": {"ttl": "1h", "vary_headers": ["x-plan"]}}]));
+    let config =
+        json!({"ttl": "1h", "vary_headers": ["x-plan"], "ignore_headers": ["say-vary", "service"]});
+    let site = Site::with(json!([{"name": "cache", "config": config}]));
     site.assert_responses(json!([
         // Each value of `Service`, even a missing or empty one, or of `X-Plan` is a variant.
         ["GET /\nService: a\nSay-Vary: Service", 200, {"body": "1"}],
@@ -318,7 +320,8 @@ async fn counts_variants_towards_size_limit() {
 
 #[tokio::test]
 async fn does_not_serve_gzip_to_other_clients_when_upstream_omits_vary() {
-    Site::with(json!([{"name": "cache", "config": {"ttl": "1h"}}]))
+    let config = json!({"ttl": "1h", "ignore_headers": ["say-content-encoding"]});
+    Site::with(json!([{"name": "cache", "config": config}]))
         .assert_responses(json!([
             ["GET /\nAccept-Encoding: gzip\nSay-Content-Encoding: gzip", 200],
             ["GET /", 200, {"body": "2", "content-encoding": null}],

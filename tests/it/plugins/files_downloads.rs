@@ -183,7 +183,9 @@ async fn asks_upstream_for_each_download_despite_cache() {
         // This download is public, but `CDN-Cache-Control` takes precedence.
         "Authorization: ann\nSend-Cache-Control: public, max-age=60\nSend-CDN-Cache-Control: no-store",
     ] {
-        let site = download_site(&[json!({"name": "cache", "config": {"ttl": "1h"}})], &[]);
+        // Custom headers in the key would hide a stored download from the second request.
+        let config = json!({"ttl": "1h", "ignore_headers": ["send-file", "x-token"]});
+        let site = download_site(&[json!({"name": "cache", "config": config})], &[]);
         // The second request names no file, so a hit would show as the file's content.
         let rows = json!([
             [format!("GET /\nSend-File: /in/a.txt\n{headers}"), 200, {"body": "0123456789"}],

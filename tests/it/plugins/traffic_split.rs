@@ -151,7 +151,8 @@ async fn uses_settings_of_chosen_service() {
 async fn separates_services_in_outer_cache() {
     let upstreams = [TestUpstream::named("old"), TestUpstream::named("new")];
     let mut bundle = split_bundle(&upstreams, weights(1, 1));
-    bundle["namespaces"][0]["plugins"] = json!([{"name": "cache", "config": {"ttl": "1h"}}]);
+    let config = json!({"ttl": "1h", "ignore_headers": ["x-user"]});
+    bundle["namespaces"][0]["plugins"] = json!([{"name": "cache", "config": config}]);
     let gateway = TestGateway::start(bundle);
     for user in 0..20 {
         send(&gateway, &format!("GET /\nX-User: {user}")).await;

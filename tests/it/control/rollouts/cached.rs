@@ -26,7 +26,8 @@ async fn roll_out(next: &TestUpstream, steps: Value) -> Value {
     let site = Site::new().await;
     let live = flaky_upstream(1);
     let mut bundle = proxy_to(live.url());
-    bundle["routes"][0]["plugins"] = json!([{"name": "cache", "config": {"ttl": "1h"}}]);
+    let config = json!({"ttl": "1h", "ignore_headers": ["x-user"]});
+    bundle["routes"][0]["plugins"] = json!([{"name": "cache", "config": config}]);
     site.apply(bundle).await;
 
     // Fill the cache of the live version. A page is requested again until the upstream succeeds.

@@ -400,7 +400,8 @@ async fn service_behind_a_cache_keeps_its_proof_from_an_earlier_step() {
     let [old, new] = [200, 200].map(upstream_with_status);
     let bundle = |url: String| {
         let mut bundle = two_services(&url, &old.url());
-        bundle["routes"][0]["plugins"] = json!([plugin("cache", json!({"ttl": "1h"}))]);
+        let config = json!({"ttl": "1h", "ignore_headers": ["x-user"]});
+        bundle["routes"][0]["plugins"] = json!([plugin("cache", config)]);
         bundle
     };
     site.apply(bundle(old.url())).await;
