@@ -66,25 +66,14 @@ enum FetchOutcome {
     Forwarded(Response),
 }
 
-/// Whether a status lets `stale-if-error` apply (RFC 5861 §4).
-fn is_failure(status: StatusCode) -> bool {
+/// Whether a status is an error in the sense of `stale-if-error` (RFC 5861 §4).
+fn is_outage(status: StatusCode) -> bool {
     matches!(status.as_u16(), 500 | 502..=504)
 }
 
 /// Whether a status says that the resource no longer exists.
 fn is_gone(status: StatusCode) -> bool {
     matches!(status.as_u16(), 404 | 410 | 451)
-}
-
-fn failure_in(result: &Result<FetchOutcome, Error>) -> Option<Failure> {
-    match result {
-        Ok(FetchOutcome::Received(response, _)) if is_failure(response.status()) => {
-            Some(Failure::Status(response.status()))
-        }
-        Ok(FetchOutcome::Fallback(_)) => Some(Failure::Error(ErrorKind::CircuitOpen)),
-        Err(error) if error.origin() != Origin::Client => Some(Failure::Error(error.kind())),
-        _ => None,
-    }
 }
 
 /// Returns how long to buffer the body. A response with neither a lifetime nor a length is probably
@@ -168,10 +157,30 @@ impl Fetch {
             None => self.fetch_upstream(req).await,
         };
         let result = result.map_err(Error::classify);
-        if let Some(failure) = failure_in(&result) {
+        if let Some(failure) = self.failure_in(&result) {
             self.fail(failure);
         }
         result
+    }
+
+    /// Whether a status says nothing about the resource, so that a stored response is preferable.
+    /// A handler's own 429 is no failure, because a stale response would bypass its limit.
+    fn is_failure(&self, status: StatusCode) -> bool {
+        if status == StatusCode::TOO_MANY_REQUESTS {
+            return !self.cacheable.was_rejected(status);
+        }
+        is_outage(status)
+    }
+
+    fn failure_in(&self, result: &Result<FetchOutcome, Error>) -> Option<Failure> {
+        match result {
+            Ok(FetchOutcome::Received(response, _)) if self.is_failure(response.status()) => {
+                Some(Failure::Status(response.status()))
+            }
+            Ok(FetchOutcome::Fallback(_)) => Some(Failure::Error(ErrorKind::CircuitOpen)),
+            Err(error) if error.origin() != Origin::Client => Some(Failure::Error(error.kind())),
+            _ => None,
+        }
     }
 
     fn fail(&self, failure: Failure) {
@@ -349,6 +358,9 @@ impl Fetch {
         if !self.cacheable.may_store(status) {
             return Err(DEPENDS_ON_CLIENT);
         }
+        if self.is_failure(status) && self.has_usable_entry(arrived) {
+            return Err("an error does not replace a response that can still be served");
+        }
         if !policy.stores_type(headers) {
             return Err("the Content-Type is not in `content_types`");
         }
@@ -369,6 +381,22 @@ impl Fetch {
             is_from_files: false,
             tags,
             arrived,
+        })
+    }
+
+    /// Whether this fetch's response would replace an entry that is no failure, and is fresh or may
+    /// be served stale.
+    fn has_usable_entry(&self, now: Instant) -> bool {
+        let cacheable = &self.cacheable;
+        let Some(variants) = cacheable.shared.store.get(cacheable.url) else {
+            return false;
+        };
+        variants.entries.iter().any(|entry| {
+            let reuse = &entry.reuse;
+            let stale_window = reuse.stale_while_revalidate.max(reuse.stale_if_error);
+            entry.age(now) < reuse.lifetime + stale_window
+                && !self.is_failure(entry.status)
+                && cacheable.matches_entry(entry, self.request_head.headers())
         })
     }
 
@@ -576,7 +604,7 @@ impl Fetch {
     fn record_not_stored(&self, status: StatusCode) {
         let cacheable = &self.cacheable;
         let shared = &self.cacheable.shared;
-        if is_failure(status) {
+        if is_outage(status) {
             return;
         }
         shared.flights.set_shared(self.flight_key, false);
@@ -694,7 +722,7 @@ impl Fetch {
             Some(deadline) => self.send_until(req, deadline).await,
             None => self.send(req, None).await,
         };
-        if let Some(failure) = failure_in(&result)
+        if let Some(failure) = self.failure_in(&result)
             && let Some(stale_fallback) = self.stale_fallback(&directives)
         {
             self.record_hidden_failure(failure);
@@ -864,7 +892,7 @@ impl Fetch {
             Err(error) => return self.log_failure(RefreshFailure::Request(&error)),
         };
         let (head, body) = response.into_parts();
-        if is_failure(head.status) {
+        if self.is_failure(head.status) {
             return self.log_error_status(head.status);
         }
         let Some(mut draft) = self.draft(head.status, &head.headers, tags) else {

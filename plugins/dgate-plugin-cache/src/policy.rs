@@ -331,6 +331,12 @@ impl Policy {
         if !self.stores_status(status) {
             return Err("the status is not in `statuses`");
         }
+        // RFC 6585 forbids storing these statuses, so only the configuration can ask for it.
+        if matches!(status.as_u16(), 428 | 429 | 431 | 511)
+            && self.ttl(status).is_none_or(|ttl| ttl.is_zero())
+        {
+            return Err("the status applies to one client, and is not in `ttl_by_status`");
+        }
         let targeted = Directives::targeted(headers);
         let directives = targeted.unwrap_or_else(|| Directives::from_headers(headers));
         check_directives(&directives, status, identity_level)?;

@@ -553,6 +553,20 @@ async fn withholds_stale_page_when_authentication_throws() {
         .await;
 }
 
+/// Unlike the upstream's 429, a handler's 429 rejects the client.
+#[tokio::test]
+async fn withholds_stale_page_when_handler_throttles() {
+    // Only the second request is conditional, because the cache revalidates.
+    let source = worker(
+        "if (request.headers.has('if-none-match')) return new Response('no', { status: 429 });
+        return new Response('page', { headers: { etag: '\"1\"', 'cache-control': 'max-age=0, stale-if-error=600' } })",
+    );
+    let rows = json!([["GET /", 200, {"cache-status": STORED}], ["GET /", 429]]);
+    site_with_modules(json!([cache()]), &[&source])
+        .assert_responses(rows)
+        .await;
+}
+
 #[tokio::test]
 async fn does_not_vary_by_custom_request_id_header() {
     let id = json!({"name": "request-id", "config": {"header_name": "x-req"}});

@@ -3,7 +3,7 @@
 //! Requests control the upstream: the request header `Say-X` sets the response header `X`, and
 //! `Status` sets the status. A body starts with the number of the upstream request.
 
-use super::header_driven_upstream;
+use super::{Site, header_driven_upstream};
 use dgate_core::layer::TimeoutLayer;
 use dgate_core::{
     Body, BoxError, Error, ErrorKind, HookLayer, Pipeline, Plugin, Request, Response, Setup,
@@ -187,6 +187,46 @@ async fn serves_expired_response_after_plugin_or_service_timeout() {
         assert_responses(&TestGateway::start(bundle), rows).await;
     };
     join_all(cases.map(assert_serves_stale)).await;
+}
+
+#[tokio::test]
+async fn serves_expired_response_when_upstream_throttles() {
+    let stale = json!({"body": "1", "cache-status": "dgate; fwd=stale; fwd-status=429"});
+    let rows = json!([
+        [format!("GET /\n{EXPIRED}"), 200],
+        ["GET /\nStatus: 429\nSay-Cache-Control: max-age=600", 200, stale],
+        ["GET /\nStatus: 429", 200, stale],
+        ["GET /", 200, {"body": "4"}],
+    ]);
+    Site::with(json!(["cache"])).assert_responses(rows).await;
+}
+
+#[tokio::test]
+async fn keeps_fresh_response_when_reload_gets_cacheable_error() {
+    let config = json!({"ttl_by_status": {"429": "1h", "503": "1h"}});
+    let site = Site::with(json!([{"name": "cache", "config": config}]));
+    let fresh = "Say-Cache-Control: max-age=600";
+    for status in [429, 503] {
+        let failing = format!("Status: {status}\n{fresh}");
+        site.assert_responses(json!([
+            [format!("GET /{status}\n{fresh}"), 200],
+            [format!("GET /{status}\nCache-Control: no-cache\n{failing}"), status],
+            [format!("GET /{status}"), 200, {"cache-status": "dgate; hit"}],
+            // Without a better response, the error is stored.
+            [format!("GET /new/{status}\n{failing}"), status],
+            [format!("GET /new/{status}"), status, {"cache-status": "dgate; hit"}],
+        ]))
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn does_not_store_429_because_of_its_max_age() {
+    let rows = json!([
+        ["GET /\nStatus: 429\nSay-Cache-Control: max-age=600", 429],
+        ["GET /", 200],
+    ]);
+    Site::with(json!(["cache"])).assert_responses(rows).await;
 }
 
 #[tokio::test]
