@@ -1,9 +1,9 @@
 //! Defines the state of a `cache` instance, and `CacheableRequest`, which computes a request's
 //! cache keys and builds responses from cached entries.
 //!
-//! Three hashes select an entry: `url` identifies the public URL, `origin` identifies the route and
-//! service that produce the response, and the variant key covers the request's values for the
-//! `Vary` headers.
+//! Three hashes select an entry: `url` identifies the public URL with the values of `vary_headers`,
+//! `origin` identifies the route and service that produce the response, and the variant key covers
+//! the request's values for the `Vary` headers.
 
 use crate::conditions;
 use crate::config::CacheConfig;
@@ -40,7 +40,8 @@ pub(crate) struct CacheState {
     pub(crate) policy: Policy,
     pub(crate) seed: Seed,
     pub(crate) store: Arc<Store>,
-    /// Present with `per_consumer`.
+    per_consumer: bool,
+    /// Present with `per_consumer` or `vary_headers`, which give one URL many keys.
     generations: Option<UrlGenerations>,
     pub(crate) flights: Arc<Flights>,
     pub(crate) reporter: Reporter,
@@ -61,13 +62,15 @@ impl CacheState {
         let max_urls = (max_size.as_usize() / 1024).min(1 << 22);
         let per_consumer = config.per_consumer;
         let policy = Policy::new(config)?;
+        let has_partitions = per_consumer || !policy.vary_headers.is_empty();
         let size = setup.gauge(
             "dgate_cache_size_bytes",
             &[("namespace", &setup.namespace), ("place", &setup.place)],
         );
         Ok(Self {
             store: Arc::new(Store::new(max_size.bytes(), policy.max_body as u64, size)?),
-            generations: per_consumer.then(|| UrlGenerations::new(max_urls)),
+            per_consumer,
+            generations: has_partitions.then(|| UrlGenerations::new(max_urls)),
             seed: Seed::default(),
             flights: Arc::new(Flights::new(
                 (max_size.as_usize() / 8192).clamp(256, 1 << 16),
@@ -85,7 +88,7 @@ impl CacheState {
 
     /// Hashes the request's credentials. Returns 0 unless `per_consumer` is enabled.
     pub(crate) fn credentials(&self, ctx: &Exchange, req: &Request) -> CacheKey {
-        if self.generations.is_none() {
+        if !self.per_consumer {
             return 0;
         }
         consumers::credentials(&self.seed, &self.policy, ctx, req.headers())
@@ -106,7 +109,7 @@ impl CacheState {
         self.seed.key((consumer, ctx.identity_key(), &*state))
     }
 
-    /// Invalidates all responses for a URL, including per-consumer responses.
+    /// Invalidates all responses for a URL, for every consumer and value of `vary_headers`.
     pub(crate) fn invalidate(&self, url: CacheKey) {
         self.store.invalidate(url);
         if let Some(generations) = &self.generations {
@@ -254,17 +257,29 @@ impl CacheableRequest {
         }
     }
 
-    /// Adds the consumer to the cache key if `per_consumer` is enabled.
-    pub(crate) fn separate_by_consumer(&mut self, client_credentials: CacheKey, req: &Request) {
+    /// Adds the values of `vary_headers` to the URL key, and the consumer if `per_consumer` is
+    /// enabled. As variants, they would soon exceed the limit for one URL.
+    pub(crate) fn partition(&mut self, client_credentials: CacheKey, req: &Request) {
         let shared = &self.shared;
-        if let Some(generations) = &shared.generations
-            && let Some(consumer) = self.ctx.consumer_key()
-        {
-            let generation = generations.current(self.url);
+        let Some(generations) = &shared.generations else {
+            return;
+        };
+        let names = &shared.policy.vary_headers;
+        let consumer = if shared.per_consumer {
+            self.ctx.consumer_key()
+        } else {
+            None
+        };
+        if consumer.is_none() && names.is_empty() {
+            return;
+        }
+        // The URL key is a secret hash, so the sum cannot be made to equal another URL's.
+        let generation = CacheKey::from(generations.current(self.url));
+        let url = self.url.wrapping_add(generation);
+        self.url = shared.seed.variant(url, names, &self.ctx, req.headers());
+        if let Some(consumer) = consumer {
             let credentials = [client_credentials, shared.credentials(&self.ctx, req)];
-            self.url = shared
-                .seed
-                .key((self.url, generation, credentials, consumer));
+            self.url = shared.seed.key((self.url, credentials, consumer));
             self.identity_level = IdentityLevel::Consumer;
             self.client_identity_level = IdentityLevel::Consumer;
         }

@@ -96,7 +96,7 @@ impl HandlerConstraints {
             (name, values)
         };
         // Ignore `Accept-Encoding`, because the handler encodes the response for each request.
-        let vary = vary::names(headers, &[])?
+        let vary = vary::names(headers)?
             .into_iter()
             .filter(|name| name != header::ACCEPT_ENCODING)
             .map(with_values)
@@ -134,7 +134,7 @@ impl HandlerConstraints {
             draft.reuse = merge_policies(draft.reuse, handler_policy);
         }
         for (name, values) in &self.vary {
-            if draft.vary.contains(name) {
+            if draft.vary.contains(name) || policy.vary_headers.contains(name) {
                 continue;
             }
             // The cache key can only include the subrequest's headers.

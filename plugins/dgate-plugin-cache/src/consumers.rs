@@ -1,5 +1,5 @@
-//! Cache keys for `per_consumer`. Each consumer gets a separate URL key, because the number of
-//! variants per URL is limited.
+//! Cache keys for `per_consumer` and `vary_headers`. Each consumer and each header value gets a
+//! separate URL key, because the number of variants per URL is limited.
 
 use crate::policy::Policy;
 use crate::vary::{CacheKey, CacheKeyHasher, Seed};
@@ -10,8 +10,8 @@ use quick_cache::sync::{Cache, DefaultLifecycle, GuardResult};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// A generation number per URL, included in every consumer's key. Removing the generation
-/// invalidates the URL for all consumers.
+/// A generation number per URL, included in each of its separate keys. Removing the generation
+/// invalidates all of them.
 pub(crate) struct UrlGenerations {
     by_url: Cache<CacheKey, u64, UnitWeighter, CacheKeyHasher>,
     next: AtomicU64,

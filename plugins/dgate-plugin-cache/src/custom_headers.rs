@@ -46,7 +46,9 @@ pub(crate) fn in_request<'a>(
             "authorization" | "cookie" => with_credentials,
             other => !is_non_identifying(other),
         };
-        if is_in_key && !policy.ignore_headers.contains(name) {
+        // The URL key already covers `vary_headers`.
+        if is_in_key && !policy.ignore_headers.contains(name) && !policy.vary_headers.contains(name)
+        {
             found.push((name, value));
         }
     }

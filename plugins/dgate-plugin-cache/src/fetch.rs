@@ -373,7 +373,7 @@ impl Fetch {
         }
         Ok(EntryDraft {
             reuse,
-            vary: vary::names(headers, &policy.vary_headers)
+            vary: vary::names(headers)
                 .ok_or("the response has an unusable Vary, such as `*`")?
                 .into_vec(),
             headers: headers.clone(),

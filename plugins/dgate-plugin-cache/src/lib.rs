@@ -2,7 +2,7 @@
 //!
 //! - `config`, `warnings`, `policy`: the settings, and what may be stored for how long
 //! - `directives`, `vary`, `conditions`: the headers of requests and responses
-//! - `consumers`: the keys for `per_consumer`
+//! - `consumers`: the keys for `per_consumer` and `vary_headers`
 //! - `entry`, `store`, `invalidations`, `flights`: cached responses and in-flight fetches
 //! - `client_request`, `cacheable`, `lookup`, `fetch`, `stale_if_error`, `fill`, `status`,
 //!   `refresh_log`: request processing

@@ -122,7 +122,6 @@ pub(crate) async fn serve(
     let mut cacheable =
         CacheableRequest::new(shared, ctx, original_target, target, &req, identity_level);
     cacheable.ignore_added_credentials(before_plugins);
-    cacheable.separate_by_consumer(credentials, &req);
     auth_handlers.attach(&mut cacheable, &mut next);
     if cacheable.will_be_compressed && !is_signed(&req) {
         // One uncompressed response serves all encodings.
@@ -130,6 +129,7 @@ pub(crate) async fn serve(
         cacheable.original_accept_encoding =
             req.headers_mut().insert(header::ACCEPT_ENCODING, identity);
     }
+    cacheable.partition(credentials, &req);
 
     let cached_entry = find_in_any_encoding(&mut cacheable, req.headers_mut());
     let now = Instant::now();
@@ -249,7 +249,7 @@ fn flight_key(cacheable: &CacheableRequest, headers: &HeaderMap) -> CacheKey {
         .iter()
         .flat_map(|all| &*all.entries)
         .find(|entry| entry.origin == cacheable.origin);
-    let names = stored.map_or(&*shared.policy.vary_headers, |entry| &entry.vary);
+    let names = stored.map(|entry| &*entry.vary).unwrap_or_default();
     let variant = cacheable.variant_key(names, headers);
     let encodings = if cacheable.will_be_compressed {
         headers.get(header::ACCEPT_ENCODING)

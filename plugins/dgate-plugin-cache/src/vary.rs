@@ -96,10 +96,9 @@ fn normalized<'a>(
     Some(items.join(&b','))
 }
 
-/// Returns the `configured` names followed by the names in `Vary`, or `None` if no request can
-/// match, as with `*`.
-pub(crate) fn names(headers: &HeaderMap, configured: &[HeaderName]) -> Option<Box<[HeaderName]>> {
-    let mut names = configured.to_vec();
+/// Returns the names in `Vary`, or `None` if no request can match, as with `*`.
+pub(crate) fn names(headers: &HeaderMap) -> Option<Box<[HeaderName]>> {
+    let mut names = Vec::new();
     let lists_encoding = || {
         list_items(headers, header::VARY).any(|name| name.eq_ignore_ascii_case(b"accept-encoding"))
     };

@@ -73,6 +73,22 @@ async fn separates_one_consumers_requests_by_credentials_and_custom_headers() {
 }
 
 #[tokio::test]
+async fn combines_consumer_and_vary_headers() {
+    let site = per_consumer_site();
+    let config = json!({"ttl": "1h", "per_consumer": true, "vary_headers": ["accept-language"]});
+    let change = json!({"plugins": [{"name": "cache", "config": config}, "key-auth"]});
+    let route = "/api/v1/route/default/all";
+    site.gateway.admin("PATCH", route, Some(change)).await;
+    site.assert_responses(json!([
+        [format!("{ANN}\nAccept-Language: de"), 200, {"body": "1"}],
+        [format!("{ANN}\nAccept-Language: fr"), 200, {"body": "2"}],
+        [format!("{BOB}\nAccept-Language: de"), 200, {"body": "3"}],
+        [format!("{ANN}\nAccept-Language: de"), 200, {"body": "1"}],
+    ]))
+    .await;
+}
+
+#[tokio::test]
 async fn invalidates_response_after_write_by_other_consumer() {
     let rows = json!([
         [ANN, 200, {"body": "1"}],

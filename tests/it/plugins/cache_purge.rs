@@ -88,6 +88,38 @@ async fn purges_by_tag_or_path_as_dry_run_predicts() {
     }
 }
 
+/// Requests `/` for each tenant, and returns the number of hits.
+async fn hits_of_tenants(site: &Site, tenants: usize) -> usize {
+    let mut hits = 0;
+    for tenant in 0..tenants {
+        let request = format!(
+            "GET /\nX-Tenant: {tenant}\nSay-Owner: {tenant}\nSay-Cache-Control: max-age=600"
+        );
+        let reply = send(&site.gateway, &request).await;
+        assert_eq!(reply.header("owner").unwrap(), tenant.to_string());
+        hits += usize::from(reply.header("cache-status") == Some("dgate; hit"));
+    }
+    hits
+}
+
+#[tokio::test]
+async fn keeps_purges_and_invalidates_every_value_of_vary_headers() {
+    // More than the variants of one URL.
+    let tenants = 100;
+    let site = Site::with(json!([{"name": "cache", "config": {"vary_headers": ["x-tenant"]}}]));
+    assert_eq!(hits_of_tenants(&site, tenants).await, 0);
+    assert_eq!(hits_of_tenants(&site, tenants).await, tenants);
+
+    let purged = purge(&site, "default/all?path=/").await;
+    assert_eq!(purged, json!({"purged": tenants}));
+    assert_eq!(hits_of_tenants(&site, tenants).await, 0);
+
+    // One tenant's write invalidates the URL for all tenants.
+    send(&site.gateway, "PUT /\nX-Tenant: 7\n\nchange").await;
+    assert_eq!(hits_of_tenants(&site, tenants).await, 0);
+    assert_eq!(hits_of_tenants(&site, tenants).await, tenants);
+}
+
 #[tokio::test]
 async fn hides_cache_tags_from_clients() {
     let site = caching_site();
