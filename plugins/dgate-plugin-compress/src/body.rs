@@ -92,14 +92,14 @@ pub(crate) async fn compress(
             else {
                 return Ok(skip_compression(rules, head, Body::from(prefix.data)));
             };
-            set_encoding_headers(&mut head.headers, encoding, Some(compressed.len()));
+            set_encoding_headers(rules, &mut head.headers, encoding, Some(compressed.len()));
             return Ok(Response::from_parts(head, Body::from(compressed)));
         }
     }
     let Some((encoding, permit)) = reserve_stream_encoder(negotiated).await else {
         return Ok(skip_compression(rules, head, reassemble_body(prefix, body)));
     };
-    set_encoding_headers(&mut head.headers, encoding, None);
+    set_encoding_headers(rules, &mut head.headers, encoding, None);
     let state = CompressedStream {
         encoder: Some((Encoder::new(encoding, rules.levels, None)?, permit)),
         input: prefix.data,

@@ -18,8 +18,8 @@ pub struct CompressConfig {
     pub content_types: Vec<String>,
     /// Compression levels. Higher levels produce smaller bodies but take more time.
     pub levels: Levels,
-    /// Removes the `W/` prefix from ETags in `If-Match` before forwarding. Disable this if the
-    /// upstream's own ETags are weak, as in OData and FHIR.
+    /// Marks the ETags that compression weakens, so that the upstream gets its strong tag in
+    /// `If-Match`. If disabled, compression only adds `W/`.
     pub restore_if_match: bool,
     /// Whether to compress responses to proxied requests, which are identified by a `Via` header.
     pub proxied: bool,

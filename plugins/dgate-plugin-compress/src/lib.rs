@@ -23,6 +23,7 @@ mod capacity;
 mod config;
 mod encoder;
 mod rules;
+mod tags;
 
 pub use config::{CompressConfig, Encoding, Levels};
 
@@ -34,7 +35,7 @@ use dgate_core::{
     BoxError, BoxFuture, Exchange, FieldError, Flow, Guard, Pipeline, PipelineLayer, Plugin,
     Request, Response, Setup, plugin,
 };
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, IF_NONE_MATCH};
 use rules::CompressionRules;
 use std::sync::Arc;
 use tower_layer::Layer;
@@ -144,6 +145,11 @@ impl Answer for Compress {
         // uncompressed copy for all encodings.
         Encodings::set_compression_enabled(&ctx, rules.is_enabled());
         let request_info = rules.request_info(&req);
+        // Plugins that are listed earlier compare these tags too, so this cannot wait for `guard`.
+        // `is_signed` has ruled out a signature that covers them.
+        if request_info.has_weak_tag {
+            tags::restore(req.headers_mut(), IF_NONE_MATCH);
+        }
         if rules.is_enabled() && !self.layer.has_guard {
             rules.prepare_request(&ctx, &mut req);
         }

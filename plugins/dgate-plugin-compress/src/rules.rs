@@ -1,9 +1,10 @@
 //! Decides whether and how a response is compressed, and sets its headers.
 
 use crate::config::{CompressConfig, Encoding, Levels};
+use crate::tags;
 use dgate_core::content::{
     MediaTypes, accepted_encodings, declared_length, invalidate_body_headers, is_encoded,
-    is_stream, list_items, restore_if_match,
+    is_stream, list_items,
 };
 use dgate_core::hook::require_whole_body;
 use dgate_core::metrics::Counter;
@@ -37,7 +38,7 @@ pub(crate) struct RequestInfo {
     encoding: Option<Negotiated>,
     is_head: bool,
     /// Whether `If-None-Match` contains a weak ETag, which compressed responses use.
-    has_weak_tag: bool,
+    pub(crate) has_weak_tag: bool,
 }
 
 impl CompressionRules {
@@ -70,7 +71,9 @@ impl CompressionRules {
 
     /// Adjusts request preconditions that may refer to a compressed response.
     pub(crate) fn prepare_request(self: &Arc<Self>, ctx: &Exchange, req: &mut Request) {
-        self.restore_tags(req.headers_mut());
+        if req.headers().contains_key(header::IF_MATCH) {
+            tags::restore(req.headers_mut(), header::IF_MATCH);
+        }
         // Only a strong ETag proves that the client is resuming the uncompressed body, because both
         // representations have the same date.
         let condition = req.headers().get(header::IF_RANGE);
@@ -101,15 +104,12 @@ impl CompressionRules {
             && !status.is_informational()
     }
 
-    /// Restores strong ETags in `If-Match`. The plugin only weakens ETags for clients that accept
-    /// compression.
-    fn restore_tags(&self, headers: &mut HeaderMap) {
-        if self.restores_if_match
-            && headers.contains_key(header::IF_MATCH)
-            && self.negotiate(headers).is_some()
-        {
-            restore_if_match(headers);
+    /// Weakens the ETag and removes the headers that describe the uncompressed bytes.
+    fn invalidate_headers(&self, headers: &mut HeaderMap, is_empty: bool) {
+        if self.restores_if_match {
+            tags::mark(headers);
         }
+        invalidate_body_headers(headers, is_empty);
     }
 
     pub(crate) fn request_info(&self, req: &Request) -> RequestInfo {
@@ -176,7 +176,7 @@ impl CompressionRules {
         let encoding = request_info.encoding?;
         if status == StatusCode::NOT_MODIFIED && request_info.has_weak_tag {
             // The client cached a compressed response, so the 304 must carry the same weak ETag.
-            invalidate_body_headers(headers, true);
+            self.invalidate_headers(headers, true);
         }
         let has_full_body = !matches!(status.as_u16(), 204..=206 | 304)
             && !headers.contains_key(header::CONTENT_RANGE);
@@ -185,7 +185,7 @@ impl CompressionRules {
             return None;
         }
         if request_info.is_head {
-            set_encoding_headers(headers, encoding.preferred, None);
+            set_encoding_headers(self, headers, encoding.preferred, None);
             return None;
         }
         Some(encoding)
@@ -233,12 +233,12 @@ impl Weights {
 
 /// Sets the headers of a compressed body.
 pub(crate) fn set_encoding_headers(
+    rules: &CompressionRules,
     headers: &mut HeaderMap,
     encoding: Encoding,
     length: Option<usize>,
 ) {
-    // Weaken the ETag and remove headers that describe the uncompressed bytes.
-    invalidate_body_headers(headers, false);
+    rules.invalidate_headers(headers, false);
     headers.insert(
         header::CONTENT_ENCODING,
         HeaderValue::from_static(encoding.name()),

@@ -97,7 +97,7 @@ async fn sets_headers_for_sent_representation() {
     };
     let uncompressed = json!({"content-encoding": null, "etag": "\"1\"", "accept-ranges": "bytes"});
     site.assert_responses(json!([
-        [gzip_request(LARGE_TEXT), 200, {"content-encoding": "gzip", "etag": "W/\"1\"", "accept-ranges": null}],
+        [gzip_request(LARGE_TEXT), 200, {"content-encoding": "gzip", "etag": "W/\"1~compressed\"", "accept-ranges": null}],
         [gzip_request(&format!("{LARGE_TEXT}\nSay-Vary: Origin")), 200, {"vary": "Origin, Accept-Encoding"}],
         [gzip_request(&format!("{LARGE_TEXT}\nSay-Vary: accept-encoding, Origin")), 200, {"vary": "accept-encoding, Origin"}],
         // Encoded, `no-transform` and partial responses are not compressed.
@@ -108,29 +108,52 @@ async fn sets_headers_for_sent_representation() {
         [gzip_request("Say-Content-Type: text/plain\nSize: 1023"), 200, uncompressed],
         [gzip_request("Say-Content-Type: video/mp4\nSize: 5000"), 200, {"content-length": "5000", "accept-ranges": "bytes", "vary": null}],
         // A 304 repeats the form of the tag that the client has: weak if its copy is compressed.
-        [gzip_request("Status: 304\nIf-None-Match: W/\"1\""), 304, {"etag": "W/\"1\"", "vary": "Accept-Encoding", "content-encoding": null}],
+        [gzip_request("Status: 304\nIf-None-Match: W/\"1~compressed\""), 304, {"etag": "W/\"1~compressed\"", "vary": "Accept-Encoding", "content-encoding": null}],
         [gzip_request("Status: 304\nIf-None-Match: \"1\""), 304, {"etag": "\"1\""}],
     ])).await;
 }
 
-/// Compression weakens an ETag, but `If-Match` needs the upstream's strong one. A client that
-/// accepts no compression cannot have its weak tag from the plugin, so that tag is left unchanged.
+/// `If-Match` needs a strong tag that compression has weakened, and a weak one unchanged.
 #[tokio::test]
-async fn restores_strong_if_match_only_for_client_that_accepts_compression() {
+async fn returns_upstream_etag_in_if_match() {
     let site = Site::with(json!(["compress"]));
-    site.assert_responses(json!([
-        ["PUT /\nIf-Match: W/\"1\"", 200],
-        ["PUT /\nIf-Match: W/\"1\"\nAccept-Encoding: gzip", 200],
-    ]))
-    .await;
+    for upstream_tag in [r#""1""#, r#"W/"1""#] {
+        let read = format!("GET /\nAccept-Encoding: gzip\nSay-ETag: {upstream_tag}\n{LARGE_TEXT}");
+        let reply = send(&site.gateway, &read).await;
+        assert_eq!(reply.header("content-encoding"), Some("gzip"));
+        let tag = reply.header("etag").unwrap();
+        for accepted in ["gzip", "identity"] {
+            let write = format!("PUT /\nAccept-Encoding: {accepted}\nIf-Match: W/\"a,b\", {tag}");
+            send(&site.gateway, &write).await;
+            let requests = site.upstream.requests();
+            let forwarded = requests.last().unwrap().header("if-match").unwrap();
+            assert_eq!(forwarded, format!("W/\"a,b\", {upstream_tag}"));
+        }
+    }
+}
 
-    let forwarded_etags: Vec<_> = site
-        .upstream
-        .requests()
-        .iter()
-        .filter_map(|req| req.headers.get("if-match").cloned())
-        .collect();
-    assert_eq!(forwarded_etags, ["W/\"1\"", "\"1\""]);
+#[tokio::test]
+async fn revalidates_compressed_response_wherever_plugin_is_listed() {
+    let root = tempfile::tempdir().unwrap();
+    std::fs::write(root.path().join("a.txt"), "text ".repeat(1000)).unwrap();
+    let files = json!({"name": "files", "config": {"root": root.path()}});
+    for plugins in [json!([files, "compress"]), json!(["compress", files])] {
+        let site = Site::with(plugins);
+        let request = "GET /a.txt\nAccept-Encoding: gzip";
+        let reply = send(&site.gateway, request).await;
+        assert_eq!(reply.header("content-encoding"), Some("gzip"));
+        let tag = reply.header("etag").unwrap();
+        let rows = json!([[format!("{request}\nIf-None-Match: {tag}"), 304, {"etag": tag}]]);
+        site.assert_responses(rows).await;
+    }
+}
+
+#[tokio::test]
+async fn only_weakens_etag_without_restore_if_match() {
+    let site = Site::with(json!([{"name": "compress", "config": {"restore_if_match": false}}]));
+    let request = format!("GET /\nAccept-Encoding: gzip\nSay-ETag: \"1\"\n{LARGE_TEXT}");
+    site.assert_responses(json!([[request, 200, {"etag": "W/\"1\""}]]))
+        .await;
 }
 
 #[tokio::test]
