@@ -110,7 +110,7 @@ async fn json_bodies() {
     assert_eq!(got.body(), r#"{"a":1.0,"edge":true}"#);
     let is = |name: &str| got.headers().get(name).map(|v| v.to_str().unwrap());
     assert_eq!(is("content-length"), Some("21"));
-    assert!(is("etag").unwrap().starts_with("W/\"v1~dg"));
+    assert!(is("etag").unwrap().starts_with("\"v1~dg"));
     assert_eq!((is("accept-ranges"), is("digest")), (None, None));
     assert_eq!(is("asked-for"), Some("identity"));
 }
@@ -177,8 +177,10 @@ async fn restores_the_original_tags_for_the_service() {
             std::future::ready(Ok::<_, BoxError>(([("seen", tags)], "")))
         }));
     for (sent, seen) in [
-        (r#"W/"v1""#, r#""v1""#),
-        (r#""a", W/"bW/",W/"c""#, r#""a", "bW/","c""#),
+        (r#""v1~dg0123456789abcdef""#, r#""v1""#),
+        // OData and FHIR servers expect their weak tags unchanged.
+        (r#"W/"v1~dg0123456789abcdef""#, r#"W/"v1""#),
+        (r#""a", W/"b""#, r#""a", W/"b""#),
         ("*", "*"),
     ] {
         let request = http::Request::put("/").header("if-match", sent);

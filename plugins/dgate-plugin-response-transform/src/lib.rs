@@ -25,7 +25,7 @@ mod validators;
 pub use text::TextReplacement;
 pub use urls::UrlReplacement;
 
-use dgate_core::content::{is_encoded, restore_if_match, tag_suffix};
+use dgate_core::content::{is_encoded, tag_suffix};
 use dgate_core::hook::require_whole_body;
 use dgate_core::plugin::{Behavior, CacheRole};
 use dgate_core::reply::{OnResponseLayer, is_for_error};
@@ -273,7 +273,6 @@ impl ResponseTransform {
             header::ACCEPT_ENCODING,
             HeaderValue::from_static("identity"),
         );
-        restore_if_match(headers);
         tag_suffix::restore_if_match(headers);
         if !self.0.body.is_empty() {
             // A partial body could contain a field that is to be removed.

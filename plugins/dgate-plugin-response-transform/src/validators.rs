@@ -11,10 +11,12 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 /// Replaces the original body's validators. `hash` identifies the transformation.
 pub(crate) fn update_for_transformed_body(headers: &mut HeaderMap, hash: u64, is_empty: bool) {
-    // Weaken the ETag and remove headers that describe the original bytes.
+    // The suffix identifies the new bytes, so a strong tag stays strong. A weakened tag could not be
+    // told from the upstream's own weak tags in `If-Match`.
+    let original_tag = headers.remove(ETAG);
     invalidate_body_headers(headers, is_empty);
     headers.remove(LAST_MODIFIED);
-    if let Some(tag) = headers.remove(ETAG)
+    if let Some(tag) = original_tag
         && let Some(tag) = tag_suffix::append(&tag, hash)
     {
         headers.insert(ETAG, tag);
