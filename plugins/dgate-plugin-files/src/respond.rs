@@ -54,7 +54,8 @@ impl Responder {
         headers.insert(header::CONTENT_TYPE, content_type);
         headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         if self.precompressed {
-            if let Some(variant) = open_preferred(root, &found.name, &head.headers).await {
+            let preferred = open_preferred(root, &found.name, &file.metadata, &head.headers).await;
+            if let Some(variant) = preferred {
                 headers.insert(
                     header::CONTENT_ENCODING,
                     HeaderValue::from_static(variant.coding),

@@ -3,7 +3,10 @@
 use crate::root::{Entry, OpenFile, Root};
 use dgate_core::content::accepted_encodings;
 use http::HeaderMap;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Content codings and their file extensions. Among equal weights, the first one wins.
 const CODINGS: [(&str, &str); 3] = [("zstd", ".zst"), ("br", ".br"), ("gzip", ".gz")];
@@ -20,11 +23,28 @@ pub(crate) struct Variant {
     pub(crate) file: Arc<OpenFile>,
 }
 
+/// Whether the file was modified after its variant. Compressors copy the file's modification time,
+/// but some truncate it to seconds or milliseconds.
+fn is_outdated(variant: &Metadata, original: &Metadata) -> bool {
+    let (Ok(variant_time), Ok(original_time)) = (variant.modified(), original.modified()) else {
+        return true;
+    };
+    let resolution = if variant.mtime_nsec() == 0 {
+        Duration::from_secs(1)
+    } else {
+        Duration::from_millis(1)
+    };
+    original_time
+        .duration_since(variant_time)
+        .is_ok_and(|lag| lag >= resolution)
+}
+
 /// Opens the variant that the client prefers. Returns `None` if the uncompressed file should be
 /// sent.
 pub(crate) async fn open_preferred(
     root: &Root,
     name: &str,
+    original: &Metadata,
     request: &HeaderMap,
 ) -> Option<Variant> {
     let mut ranked = CODINGS.map(|(coding, extension)| (coding, extension, 0.0_f32));
@@ -47,7 +67,9 @@ pub(crate) async fn open_preferred(
             break;
         }
         // An unreadable variant is skipped.
-        if let Ok(Entry::File(file)) = root.open(&[name, extension].concat()).await {
+        if let Ok(Entry::File(file)) = root.open(&[name, extension].concat()).await
+            && !is_outdated(&file.metadata, original)
+        {
             return Some(Variant { coding, file });
         }
     }

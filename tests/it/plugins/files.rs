@@ -393,6 +393,26 @@ async fn sends_the_best_compressed_variant_that_exists() {
 }
 
 #[tokio::test]
+async fn skips_compressed_variant_that_is_older_than_its_file() {
+    let site = site_dir();
+    let gateway = serve_site(&site, json!({}));
+    write_dated_file(&site, "app.js", "plain", 2_000_000.5);
+    for (br_time, gzip_time, body) in [
+        (2_000_001.5, 2_000_000.5, "br"),
+        (2_000_000.5, 2_000_000.5, "br"),
+        // The compressor has truncated the file's time to seconds.
+        (2_000_000.0, 2_000_000.5, "br"),
+        (2_000_000.25, 2_000_000.5, "gzip"),
+        (1_999_999.0, 1_000_000.5, "plain"),
+    ] {
+        write_dated_file(&site, "app.js.br", "br", br_time);
+        write_dated_file(&site, "app.js.gz", "gzip", gzip_time);
+        let rows = json!([["GET /app.js\nAccept-Encoding: br, gzip", 200, {"body": body}]]);
+        assert_responses(&gateway, rows).await;
+    }
+}
+
+#[tokio::test]
 async fn sends_plain_file_when_precompressed_is_off() {
     let site = site_dir();
     let rows = json!([["GET /app.js\nAccept-Encoding: gzip", 200, {"body": "app.js", "content-encoding": null}]]);
@@ -439,7 +459,10 @@ async fn serves_file_replaced_by_older_one() {
 async fn changes_etag_despite_fixed_file_time() {
     let sites = [site_dir(), site_dir()];
     let [gateway, other_gateway] = sites.each_ref().map(|site| serve_site(site, json!({})));
-    // The compressed file is tested first, while its plain file still has a real modification time.
+    // The compressed file is tested first, and must not be older than its plain file.
+    for site in &sites {
+        write_dated_file(site, "app.js", "plain", -7200.0);
+    }
     for (name, encoding) in [("app.js.gz", "gzip"), ("app.js", "identity")] {
         for (time, date) in [
             // Times in whole seconds may be the same in every release, so they must not validate.
