@@ -38,9 +38,8 @@ pub(crate) fn in_request<'a>(
     for (name, value) in headers {
         let is_in_key = match name.as_str() {
             // Every request has these headers, so they are tested first.
-            "host" | "x-forwarded-for" | "x-forwarded-port" | "x-forwarded-proto" | "x-real-ip" => {
-                false
-            }
+            "host" | "traceparent" | "x-request-id" | "x-forwarded-for" | "x-forwarded-port"
+            | "x-forwarded-proto" | "x-real-ip" => false,
             // The URL covers the public host, but a plugin may have named a tenant instead.
             "x-forwarded-host" => public_host != Some(value),
             "authorization" | "cookie" => with_credentials,
