@@ -203,10 +203,10 @@ async fn serves_expired_response_when_upstream_throttles() {
 
 #[tokio::test]
 async fn keeps_fresh_response_when_reload_gets_cacheable_error() {
-    let config = json!({"ttl_by_status": {"429": "1h", "503": "1h"}});
+    let config = json!({"ttl_by_status": {"429": "1h", "500": "1h"}});
     let site = Site::with(json!([{"name": "cache", "config": config}]));
     let fresh = "Say-Cache-Control: max-age=600";
-    for status in [429, 503] {
+    for status in [429, 500] {
         let failing = format!("Status: {status}\n{fresh}");
         site.assert_responses(json!([
             [format!("GET /{status}\n{fresh}"), 200],
