@@ -25,6 +25,8 @@ use tokio::runtime::Handle;
 const HOOK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Higher costs are mistakes, and their sums could overflow.
 const MAX_COST: f64 = 1e15;
+/// The model for which a hook returns its fallback price, like the pattern in `prices`.
+const ANY_MODEL: &str = "*";
 
 /// An access record, which is written when its last clone is dropped.
 pub(crate) type AccessRecordGuard = Arc<dyn Send + Sync>;
@@ -190,14 +192,17 @@ impl Bill {
 
     /// Asks each instance of the plugin for a cost: first its hook, then its price list.
     async fn quote(&self, item: &BillItem) -> Quote {
+        let model = item.model.as_deref().unwrap_or_default();
+        let mut working_hooks = Vec::new();
         for prices in &self.prices {
             if let Some(hook) = &prices.hook {
-                match self.call_hook(hook, item).await {
+                match self.call_hook(hook, model, item).await {
                     Ok(quote) => {
                         prices.record_hook_success();
                         if let Some(quote) = quote {
                             return quote;
                         }
+                        working_hooks.push((prices, hook));
                     }
                     Err(error) => prices.record_hook_failure(&self.ctx, &error),
                 }
@@ -206,11 +211,35 @@ impl Bill {
                 return quote;
             }
         }
-        self.quote_unpriced(item)
+        let unpriced = self.quote_unpriced(item);
+        if unpriced.source != PriceSource::Missing {
+            return unpriced;
+        }
+        // No price is listed, so only a hook can keep the call from being free.
+        for (prices, hook) in working_hooks {
+            match self.call_hook(hook, ANY_MODEL, item).await {
+                Ok(Some(quote)) => {
+                    let reason = "the model has no price, so the module's price for `*` applies";
+                    return Quote {
+                        cost: quote.cost,
+                        source: PriceSource::Highest,
+                        estimate_reason: Some(reason.to_owned()),
+                    };
+                }
+                Ok(None) => {}
+                Err(error) => prices.record_hook_failure(&self.ctx, &error),
+            }
+        }
+        unpriced
     }
 
-    async fn call_hook(&self, hook: &CostHook, item: &BillItem) -> Result<Option<Quote>, BoxError> {
-        let call = self.describe_call(item);
+    async fn call_hook(
+        &self,
+        hook: &CostHook,
+        model: &str,
+        item: &BillItem,
+    ) -> Result<Option<Quote>, BoxError> {
+        let call = self.describe_call(model, item);
         let pending = hook.call(&self.ctx, self.service.as_deref(), &call);
         let result = tokio::time::timeout(HOOK_TIMEOUT, pending)
             .await
@@ -232,9 +261,9 @@ impl Bill {
     }
 
     /// Builds the argument of `tokenCost`, as in `dgate.d.ts`.
-    fn describe_call(&self, item: &BillItem) -> Value {
+    fn describe_call(&self, model: &str, item: &BillItem) -> Value {
         let mut call = json!({
-            "model": item.model.as_deref().unwrap_or_default(),
+            "model": model,
             "path": self.hook_path,
             "tokens": {
                 "input": item.tokens.uncached,

@@ -59,7 +59,7 @@ pub(crate) enum PriceSource {
     Known,
     /// A price with `estimated: true`.
     Estimated,
-    /// The model has no price, so the highest listed one applies.
+    /// The model has no price, so the highest listed one applies, or else a hook's price for `*`.
     Highest,
     /// The model has no price, and none is listed.
     Missing,

@@ -119,6 +119,10 @@ test("an unknown model is left to `prices`", () => {
   expect(cost("")).toBe(undefined);
 });
 
+test("the fallback for an unknown model is the highest price", () => {
+  expect(cost("*")).toBe("~0.21");
+});
+
 test("the most specific override replaces the catalogue", () => {
   const overrides = {
     "gpt-*": { input: 1, output: 0 },

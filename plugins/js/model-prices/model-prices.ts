@@ -21,6 +21,8 @@ import { raise } from "dgate/conditions";
 
 /** The release date of the bundled version of genai-prices. Change it with that version. */
 export const CATALOGUE_DATE = "2026-10-15";
+/** The model with that version's highest prices. */
+const MOST_EXPENSIVE_MODEL = "o1-pro";
 const DEFAULT_MAX_AGE_DAYS = 120;
 const DAY_MS = 86_400_000;
 
@@ -89,6 +91,11 @@ export function tokenCost(call: ModelCall, ctx: Pick<Context<Config | undefined>
   if (stated !== undefined) return stated;
 
   reportAge(ctx.config?.max_age_days ?? DEFAULT_MAX_AGE_DAYS);
+  // Without `prices`, `token-usage` asks for `*` after a model that has no price.
+  if (call.model === "*") {
+    const highest = calcPrice(totals(call), MOST_EXPENSIVE_MODEL, { providerId: "openai" });
+    return highest === null ? undefined : marked(highest.total_price, false);
+  }
   const details = readableDetails(call);
   const usage = { ...details, ...searches(call), ...totals(call) };
   const result = lookUp(call, usage);

@@ -226,3 +226,17 @@ async fn charges_highest_listed_price_for_model_without_one() {
         assert!(listed.contains("new-model"), "{listed}");
     }
 }
+
+#[tokio::test]
+async fn hook_gives_fallback_price_unless_prices_are_listed() {
+    let hook = "if (call.model === '*') return call.tokens.input / 500;";
+    for (prices, cost) in [(json!({}), 2.0), (one_price(), 0.001)] {
+        let site = EchoSite::start(prices, Some(hook));
+        let record = site.call_model("new-model", 1000).await;
+        assert_eq!(record["cost"], cost);
+        assert_eq!(record["tokens.estimated"], true);
+        assert_eq!(site.condition("model_unpriced").await, None);
+        let listed = site.condition("model_price_estimated").await.unwrap();
+        assert!(listed.contains("new-model"), "{listed}");
+    }
+}
