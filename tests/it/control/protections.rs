@@ -120,6 +120,7 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
         ("`{_id}`", protected("paths", json!(["/users/:_id"]))),
         ("is one method", protected("methods", json!(["GET|POST"]))),
         ("`POST`", protected("methods", json!(["PSOT"]))),
+        ("`DELETE`", protected("methods", json!(["DEL"]))),
         (
             "not a wildcard",
             protected("headers", json!({"x-role": "admin*"})),

@@ -277,7 +277,9 @@ fn check_method(method: &str) -> Option<String> {
         ));
     }
     let is_similar = |standard: &&str| strsim::osa_distance(&upper, standard) == 1;
-    let suggestion = METHODS.into_iter().find(is_similar)?;
+    let is_abbreviated = |standard: &&str| upper.len() >= 3 && standard.starts_with(&upper);
+    let abbreviated = METHODS.into_iter().find(is_abbreviated);
+    let suggestion = abbreviated.or_else(|| METHODS.into_iter().find(is_similar))?;
     Some(format!(
         "`{method}` is not a standard method: did you mean `{suggestion}`?"
     ))
