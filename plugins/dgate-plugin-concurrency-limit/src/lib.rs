@@ -158,6 +158,12 @@ impl Plugin for ConcurrencyLimitLayer {
         if let Some(fact) = Fact::from_key(&config.by) {
             setup.reads_even_if_hidden("/by", fact);
         }
+        if let Key::Header(name) = &config.by
+            && name.as_str().contains(['*', '^', '|', '~'])
+        {
+            let detail = "`by` takes one header name, not a wildcard or a regular expression: write the whole name";
+            setup.warn_outdated("/by", detail);
+        }
         if let Some(zone) = &config.zone {
             setup.needs_gateway("/zone", "each layer has its own slots");
             return Ok(Self(Slots::Own(zones::limiters(zone, &config, setup)?)));

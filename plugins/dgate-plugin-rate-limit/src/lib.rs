@@ -198,6 +198,12 @@ impl Plugin for RateLimitLayer {
         if let Some(fact) = Fact::from_key(&config.by) {
             setup.reads_even_if_hidden("/by", fact);
         }
+        if let Key::Header(name) = &config.by
+            && name.as_str().contains(['*', '^', '|', '~'])
+        {
+            let detail = "`by` takes one header name, not a wildcard or a regular expression: write the whole name";
+            setup.warn_outdated("/by", detail);
+        }
         if config.limit_from.is_some() && !config.is_by_consumer() {
             setup.reads("/limit_from", Fact::Consumer);
         }

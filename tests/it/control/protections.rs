@@ -145,6 +145,20 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             "identifies users",
             alone("cache", json!({"ignore_headers": ["Authorization"]})),
         ),
+        (
+            "one header name",
+            alone(
+                "rate-limit",
+                json!({"limit": 1, "window": "1s", "by": "header:x-*"}),
+            ),
+        ),
+        (
+            "one header name",
+            alone(
+                "concurrency-limit",
+                json!({"max_inflight": 1, "by": "header:x-a|x-b"}),
+            ),
+        ),
         ("too early", early_denylist),
         ("white space", deny("a ")),
         ("regular expression", deny("a|b")),
