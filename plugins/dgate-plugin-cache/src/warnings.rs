@@ -107,7 +107,14 @@ fn report_ignored_headers(config: &CacheConfig, setup: &Setup) {
 fn report_names(config: &CacheConfig, setup: &Setup) {
     for (index, pattern) in config.bypass.cookies.iter().enumerate() {
         let name = pattern.strip_suffix('*').unwrap_or(pattern);
-        if name.contains(['*', '=', ';', ' ', ',', '|', '/']) || name.starts_with(['^', '~']) {
+        if !name
+            .chars()
+            .all(|c| c == ' ' || c.is_ascii_graphic() || c.is_alphanumeric())
+        {
+            let detail = "the cookie name contains an invisible character: type it again";
+            setup.warn_outdated(&format!("/bypass/cookies/{index}"), detail);
+        } else if name.contains(['*', '=', ';', ' ', ',', '|', '/']) || name.starts_with(['^', '~'])
+        {
             let detail = format!(
                 "`{pattern}` is compared literally with cookie names: use a single name, optionally ending in `*`"
             );

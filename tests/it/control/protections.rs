@@ -159,6 +159,17 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
                 json!({"max_inflight": 1, "by": "header:x-a|x-b"}),
             ),
         ),
+        (
+            "invisible character",
+            alone(
+                "response-transform",
+                json!({"remove": {"json": ["/key\u{200b}"]}}),
+            ),
+        ),
+        (
+            "invisible character",
+            alone("cache", json!({"bypass": {"cookies": ["session\u{a0}"]}})),
+        ),
         ("too early", early_denylist),
         ("white space", deny("a ")),
         ("regular expression", deny("a|b")),

@@ -65,6 +65,9 @@ impl<V> Operations<'_, V> {
 /// Returns why an entry of `remove` would not remove what it appears to name.
 fn removal_problem(part: &str, name: &str) -> Option<String> {
     let contains_any = |parts: &[&str]| parts.iter().any(|text| name.contains(text));
+    if name.contains(['\n', '\u{a0}', '\u{ad}', '\u{200b}', '\u{2060}', '\u{feff}']) {
+        return Some("the name contains an invisible character: type it again".to_owned());
+    }
     let is_json = part == "json";
     if is_json && contains_any(&["**", "[*]", "]/"]) {
         return Some(format!(
