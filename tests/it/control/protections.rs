@@ -8,6 +8,7 @@ use super::{Storage, condition, expect_status};
 
 const URL: &str = "http://127.0.0.1:9";
 const STAMP: &str = "export function responseModifier() {}";
+const GUARD: &str = "export const requestHandler = (ctx) => ctx.next();";
 const FUNCTION: &str = "export const requestHandler = () => 'own';";
 
 fn plugin(name: &str, config: Value) -> Value {
@@ -48,6 +49,14 @@ fn with_service(field: &str, value: Value, route: Value) -> Value {
 fn with_module(source: &str, route: Value) -> Value {
     let mut bundle = route_with(route);
     bundle["modules"] = json!([{"name": "m", "source": format!("{STAMP} {source}")}]);
+    bundle
+}
+
+/// A route with these plugins, where `m` is a function and `other` has this source.
+fn with_function_and(source: &str, plugins: Value) -> Value {
+    let mut bundle = with_module(FUNCTION, json!({"plugins": plugins}));
+    let other = json!({"name": "other", "source": source});
+    bundle["modules"].as_array_mut().unwrap().push(other);
     bundle
 }
 
@@ -169,6 +178,10 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
         (
             "invisible character",
             alone("cache", json!({"bypass": {"cookies": ["session\u{a0}"]}})),
+        ),
+        (
+            "handler never runs",
+            with_function_and(GUARD, json!(["module/m", "module/other"])),
         ),
         ("too early", early_denylist),
         ("white space", deny("a ")),
@@ -309,6 +322,8 @@ async fn similar_values_that_work_are_accepted() {
     for bundle in [
         with_plugins(json!([allowlist(), "mock"])),
         with_plugins(json!([maintenance, allowlist()])),
+        with_function_and(GUARD, json!(["module/other", "module/m"])),
+        with_function_and(FUNCTION, json!(["module/m", "module/other"])),
         with_module(FUNCTION, json!({"plugins": ["module/m", allowlist()]})),
         with_module(
             FUNCTION,

@@ -358,29 +358,52 @@ fn check_plugins_after_function(
         return Vec::new();
     };
     let name = function.name();
-    let detail = format!(
-        "it never runs, because the request handler of `{name}` responds first: list it before `{name}`, or set `request_handlers: last`"
-    );
+    let cause =
+        format!("because the request handler of `{name}` responds first: list it before `{name}`");
+    let mut problems = Vec::new();
+    let handlers = after.iter().filter(|stage| stage.is_handler());
+    for guard in handlers
+        .filter_map(member)
+        .filter(|it| guards_in_handler(it))
+    {
+        let is_same_list = guard.listing.owner == function.listing.owner;
+        let detail = format!("its request handler never runs, {cause}, or remove it");
+        problems.push(PluginProblem {
+            is_acceptable_on_some_routes: !is_same_list,
+            defeats_protection: is_same_list,
+            ..PluginProblem::new(guard, "", &detail)
+        });
+    }
+    let detail = format!("it never runs, {cause}, or set `request_handlers: last`");
     let skipped = after
         .iter()
         .filter(|stage| !stage.is_handler() && before.iter().all(|it| it.entry != stage.entry))
         .filter_map(member)
+        .filter(|it| !guards_in_handler(it))
         // An outer layer wraps all plugins, and a plugin such as `cache` only prepares its handler.
         .filter(|it| {
             it.declared.outer.is_empty() && it.plugged.hooks.handler_position() == Position::Listed
         });
-    skipped
-        .map(|member| {
-            // Users cannot interleave lists, and custom code may be no guard at all.
-            let is_same_list = member.listing.owner == function.listing.owner;
-            let is_error = is_same_list && member.protects() && !member.may_reject;
-            PluginProblem {
-                is_acceptable_on_some_routes: !is_error,
-                defeats_protection: is_error,
-                ..PluginProblem::new(member, "", &detail)
-            }
-        })
-        .collect()
+    for member in skipped {
+        // Users cannot interleave lists, and custom code may be no guard at all.
+        let is_same_list = member.listing.owner == function.listing.owner;
+        let is_error = is_same_list && member.protects() && !member.may_reject;
+        problems.push(PluginProblem {
+            is_acceptable_on_some_routes: !is_error,
+            defeats_protection: is_error,
+            ..PluginProblem::new(member, "", &detail)
+        });
+    }
+    problems
+}
+
+/// Returns whether a plugin's own request handler may reject some requests and pass others on.
+fn guards_in_handler(member: &ChainMember<'_>) -> bool {
+    let exported = member.settings.module_hooks;
+    member.is_guard()
+        && member.protects()
+        && !member.settings.handler_never_forwards
+        && exported.is_none_or(|hooks| hooks.contains(HookSet::REQUEST_HANDLER))
 }
 
 /// Detects a guard that never runs, because an earlier plugin in the same list always responds.
