@@ -390,3 +390,32 @@ async fn stored_mistake_admits_no_further_guard() {
     let change = with_plugins(json!(["mock", allowlist(), "key-auth"]));
     expect_status(gateway.admin_addr(), "POST", "apply", Some(change), 422).await;
 }
+
+/// A public `/**` and a protected `/admin/**` with these fields, to one service.
+fn site_with_admin(mut admin: Value) -> Value {
+    admin["paths"] = json!(["/admin/**"]);
+    admin["plugins"] = json!(["key-auth"]);
+    let mut bundle = route_with(admin);
+    let site = json!({"name": "site", "paths": ["/**"], "service": "app"});
+    bundle["routes"].as_array_mut().unwrap().push(site);
+    bundle
+}
+
+#[tokio::test]
+async fn protected_route_beside_public_one_needs_a_host_of_its_namespace() {
+    let domain = |host: &str| json!({"namespace": "shop", "name": "d", "patterns": [host]});
+    let gateway = TestGateway::start(json!({
+        "namespaces": [{"name": "default"}, {"name": "shop"}],
+        "domains": [domain("shop.test")],
+    }));
+    let foreign = site_with_admin(json!({"hosts": ["shop.test"]}));
+    let rejected = gateway.admin("POST", "/api/v1/apply", Some(foreign)).await;
+    assert_eq!(rejected.status, 422, "{}", rejected.text());
+    assert!(rejected.text().contains("belong to other namespaces"));
+
+    gateway
+        .apply(site_with_admin(json!({"hosts": ["shop.test", "own.test"]})))
+        .await;
+    // The route does not keep another namespace from taking its last host.
+    gateway.apply(json!({"domains": [domain("*.test")]})).await;
+}

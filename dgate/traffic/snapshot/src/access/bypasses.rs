@@ -5,6 +5,7 @@
 //! | --- | --- | --- |
 //! | precedence | `/admin/**` | `/**` for one host |
 //! | fallthrough | `/admin/**` with `clients` | `/**` |
+//! | unreachable | `/admin/**` for a host of another namespace | `/**` |
 //! | subpath | `/api` | `/**` |
 //! | path info | `/login.php` | `/**` |
 //! | regular expression | `/admin/**` | `~\.css$` |
@@ -229,6 +230,7 @@ fn find_between<'a>(
     let bypass = pair
         .check_path_pairs(RoutePair::by_precedence)
         .or_else(|| pair.check_path_pairs(RoutePair::by_fallthrough))
+        .or_else(|| pair.check_path_pairs(RoutePair::by_unreachable))
         .or_else(|| pair.check_path_pairs(RoutePair::by_subpath))
         .or_else(|| pair.by_path_info())
         .or_else(|| pair.by_regex())
@@ -378,6 +380,41 @@ impl RoutePair<'_, '_> {
             ),
             remedy: "replace `clients` with the plugin `ip-restriction`, which rejects them"
                 .to_owned(),
+        })
+    }
+
+    /// Finds a request that a wider public route serves, while no request can reach the protected
+    /// route.
+    fn by_unreachable(
+        &self,
+        public_path: &Pattern,
+        protected_path: &Pattern,
+    ) -> Option<AuthBypass> {
+        if !paths::compare(public_path, protected_path).is_gt() {
+            return None;
+        }
+        let (reason, remedy) = if self.protected.has_only_foreign_hosts() {
+            (
+                "its hosts belong to other namespaces",
+                "correct its `hosts`, or first add them to a domain of its namespace",
+            )
+        } else {
+            return None;
+        };
+        let table = self.public.version.table;
+        let examples = common_examples(public_path, protected_path);
+        let probe = self.public.requests().find(&examples, |probe| {
+            let intended = self.protected.with_own_address(probe);
+            self.exposes(probe)
+                && self.matches_protected(&intended)
+                && intended.matches_route(table, self.public.route)
+                && !self.has_narrower_path(probe, protected_path)
+        })?;
+        let name = self.protected.name();
+        Some(AuthBypass {
+            probe,
+            cause: format!("because the protected route `{name}` gets no requests: {reason}"),
+            remedy: remedy.to_owned(),
         })
     }
 

@@ -424,6 +424,32 @@ impl<'a> RouteVersion<'a> {
         !self.spec.hosts.is_empty() && self.hosts().iter().all(is_exact)
     }
 
+    /// Returns whether other namespaces get the requests for all of the route's hosts.
+    pub(super) fn has_only_foreign_hosts(&self) -> bool {
+        let snapshot = self.version.snapshot;
+        let namespace = self.version.namespace();
+        let is_foreign =
+            |host: &DomainPattern| snapshot.site_in(namespace, host.as_str()).is_none();
+        self.has_only_exact_hosts() && self.hosts().iter().all(is_foreign)
+    }
+
+    /// Returns `probe` with a host and a port that this route matches.
+    pub(super) fn with_own_address(&self, probe: &Probe) -> Probe {
+        let mut own = probe.clone();
+        if !self.has_host(&probe.host)
+            && let Some(host) = self.hosts().iter().find_map(hosts::example)
+        {
+            own.host = host;
+        }
+        own.port = self.spec.ports.first().copied().unwrap_or(probe.port);
+        own
+    }
+
+    /// Returns sample hosts, ports, methods and conditions with which requests can reach this route.
+    pub(super) fn requests(&self) -> Overlap {
+        self.overlap(self)
+    }
+
     fn methods(&self) -> Vec<Method> {
         let methods = self.spec.methods.iter();
         let mut methods: Vec<_> = methods
