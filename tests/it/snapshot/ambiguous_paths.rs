@@ -309,3 +309,43 @@ async fn letter_case_follows_changes_of_the_routes() {
     gateway.apply(json!({"routes": [admin]})).await;
     assert_eq!(forwarded_path(&gateway, "/admin").await, "/admin");
 }
+
+#[tokio::test]
+async fn rejects_a_protected_path_with_another_trailing_slash() {
+    // The protected path, a request that misses it by a slash, and an unrelated one.
+    for (protected, other_form, unrelated) in [
+        ("/users", "/users/", "/about/"),
+        ("/users", "/users//", "/users/x"),
+        ("/users", "/Users/", "/"),
+        ("/users", "/users%2F", "/about%2F"),
+        ("/users/", "/users", "/about"),
+        ("/users/{id}", "/users/7/", "/users/"),
+        (r"/{*file:.+\.sql}", "/a/dump.sql/", "/a/dump.txt/"),
+        ("~^/users$", "/users/", "/users/x/"),
+    ] {
+        let mut route = blocked_route("protected", protected);
+        route["methods"] = json!(["GET"]);
+        let all = json!({"name": "all", "paths": ["/**"], "tags": ["opens:*"]});
+        let (_upstream, gateway) = start_proxy("", json!([all, route]));
+        let status = forwarded_path(&gateway, other_form).await;
+        assert_eq!(status, 400, "{protected} {other_form}");
+        assert_eq!(forwarded_path(&gateway, unrelated).await, unrelated);
+    }
+}
+
+#[tokio::test]
+async fn trailing_slash_does_not_affect_public_exceptions() {
+    let mut list = blocked_route("list", "/users");
+    list["priority"] = 1.into();
+    let (_upstream, gateway) = start_proxy(
+        "",
+        json!([
+            {"name": "public", "paths": ["/users/", "/health", "/docs/{page}"], "tags": ["opens:*"]},
+            blocked_route("all", "/**"),
+            list,
+        ]),
+    );
+    for path in ["/users/", "/health", "/docs/a"] {
+        assert_eq!(forwarded_path(&gateway, path).await, path);
+    }
+}

@@ -15,8 +15,9 @@
 //!
 //! Most paths contain none of these sequences (see [`path::is_plain`]) and skip this check.
 //!
-//! Uppercase letters are common, so `check_letter_case` is narrower: the other route must have an
-//! access check that the selected route lacks. A namespace without access checks skips it.
+//! Uppercase letters and trailing slashes are common, so `check_letter_case` is narrower: the other
+//! route must have an access check that the selected route lacks. A namespace without access checks
+//! skips it.
 
 use super::CompiledRoute;
 use super::router::Match;
@@ -189,7 +190,8 @@ pub(super) fn check(
     Ok(dots)
 }
 
-/// Checks each interpretation of a path against the routes that it misses only by letter case.
+/// Checks each interpretation of a path against the routes that it misses only by letter case or
+/// a trailing slash.
 ///
 /// # Errors
 /// Such a route would take precedence, and has an access check that the `selected` route lacks.
@@ -201,7 +203,7 @@ pub(super) fn check_letter_case<'t>(
     lookup: &Lookup<'_>,
     selected: &Match<'t, '_, Arc<CompiledRoute>>,
 ) -> Result<(), Error> {
-    if !table.checked_routes.may_differ_in_case_from(raw_path) {
+    if !table.checked_routes.may_be_missed_by(raw_path, is_plain) {
         return Ok(());
     }
     let route = table.redirect_target(selected.value());
@@ -225,10 +227,13 @@ pub(super) fn check_letter_case<'t>(
         return Ok(());
     };
     let reason = format!(
-        "some servers ignore letter case, and the path then goes to route `{}` in namespace `{}`",
+        "some servers ignore letter case and a trailing slash, and the path then goes to route `{}` in namespace `{}`",
         other.info.name, other.info.namespace
     );
-    Err(ambiguous_path_error("check its letter case", reason))
+    Err(ambiguous_path_error(
+        "check its letter case and trailing slash",
+        reason,
+    ))
 }
 
 impl Table {

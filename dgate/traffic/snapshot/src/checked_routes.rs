@@ -1,5 +1,5 @@
 //! Counts a namespace's routes with access checks, so that most requests can skip the search for
-//! [another letter case](crate::ambiguity) of a protected path.
+//! [another spelling](crate::ambiguity) of a protected path.
 
 use super::CompiledRoute;
 use super::order::Checks;
@@ -8,8 +8,10 @@ use dgate_pattern::path::may_have_uppercase;
 #[derive(Clone, Copy, Default)]
 pub(super) struct CheckedRoutes {
     all: isize,
-    /// The routes that a lowercase path may miss because of its case.
-    with_uppercase: isize,
+    /// The routes that a lowercase path without a trailing slash may miss because of its spelling.
+    with_uppercase_or_slash: isize,
+    /// The routes that a path may miss because of its trailing slash.
+    without_catch_all: isize,
 }
 
 impl CheckedRoutes {
@@ -36,8 +38,15 @@ impl CheckedRoutes {
             return;
         }
         self.all += change;
-        if route.info.paths.iter().any(|text| may_have_uppercase(text)) {
-            self.with_uppercase += change;
+        let paths = &route.info.paths;
+        if paths
+            .iter()
+            .any(|text| may_have_uppercase(text) || has_trailing_slash(text))
+        {
+            self.with_uppercase_or_slash += change;
+        }
+        if paths.iter().any(|text| !text.ends_with("/**")) {
+            self.without_catch_all += change;
         }
     }
 
@@ -46,10 +55,18 @@ impl CheckedRoutes {
         self.all == 0
     }
 
-    /// Returns `false` if `path` cannot miss a route with an access check because of its case.
-    pub(super) fn may_differ_in_case_from(self, path: &str) -> bool {
-        self.with_uppercase > 0 || may_have_uppercase(path)
+    /// Returns `false` if `path` cannot miss a route with an access check because of its spelling.
+    pub(super) fn may_be_missed_by(self, path: &str, is_plain: bool) -> bool {
+        // Some servers read `/a%2F` and `/a/;x` as `/a/`.
+        let may_end_in_slash = !is_plain || has_trailing_slash(path);
+        self.with_uppercase_or_slash > 0
+            || self.without_catch_all > 0 && may_end_in_slash
+            || may_have_uppercase(path)
     }
+}
+
+fn has_trailing_slash(path: &str) -> bool {
+    path != "/" && path.ends_with('/')
 }
 
 impl CompiledRoute {

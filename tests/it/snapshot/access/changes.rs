@@ -290,23 +290,27 @@ async fn does_not_warn_when_maintenance_page_ends() {
 #[tokio::test]
 async fn warns_when_route_is_slightly_narrowed() {
     let fixture = AccessFixture::new();
-    let file = |fields| protected_route("admin", "/a.json", fields);
+    // A prefix becomes a list of the usual depths and methods.
     let fixed_depths = json!({"paths": ["/admin", "/admin/{a}", "/admin/{a}/{b}"], "methods": ["GET", "POST", "PUT", "PATCH", "DELETE"]});
-    let cases = [
-        // A prefix becomes a list of the usual depths and methods.
-        (admin(), protected_route("admin", "/", fixed_depths)),
-        // `/a.json/` is no longer protected.
-        (file(json!({"trailing_slash": "ignore"})), file(json!({}))),
-    ];
-    for (before, after) in cases {
-        let warnings = verified_warnings(
-            &fixture,
-            json!({"routes": [site(), before]}),
-            json!({"routes": [site(), after]}),
-        )
+    let warnings = verified_warnings(
+        &fixture,
+        json!({"routes": [site(), admin()]}),
+        json!({"routes": [site(), protected_route("admin", "/", fixed_depths)]}),
+    )
+    .await;
+    assert_eq!(warnings, ["opened site around admin"]);
+}
+
+#[tokio::test]
+async fn path_stays_protected_when_its_trailing_slash_is_no_longer_ignored() {
+    let fixture = AccessFixture::new();
+    let routes = |fields| json!([site(), protected_route("admin", "/a.json", fields)]);
+    fixture
+        .set_routes(routes(json!({"trailing_slash": "ignore"})))
         .await;
-        assert_eq!(warnings, ["opened site around admin"], "{after}");
-    }
+    let warnings = fixture.set_routes(routes(json!({}))).await;
+    assert!(warnings.is_empty(), "{warnings:?}");
+    assert_eq!(fixture.status_with("/a.json/", "").await, 400);
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
-//! Looks up a request as a router that ignores letter case would, such as that of Express. This
-//! only detects [ambiguous paths](crate::ambiguity), and never selects a request's route.
+//! Looks up a request as a router that ignores letter case and a trailing slash would, such as that
+//! of Express. This only detects [ambiguous paths](crate::ambiguity), and never selects a request's
+//! route.
 //!
 //! The order of precedence is that of `search`. Nodes whose paths differ only in case are visited
 //! together, so `/api/admin/**` precedes `/Api/**`. Among equal patterns, the exact spelling wins.
@@ -7,7 +8,7 @@
 use super::search::{split_segment, trim_leading_slashes};
 use super::trie::{Node, Nodes, Route, Trie};
 use dgate_pattern::path::fold_case;
-use dgate_pattern::path_regex::RegexInput;
+use dgate_pattern::path_regex::{PathRegex, RegexInput};
 use dgate_pattern::route::Rest;
 use std::sync::Arc;
 
@@ -16,6 +17,8 @@ pub(super) struct SearchIgnoringCase<'r, 's, T> {
     /// The route that the path matches as it is spelled. It need not satisfy `predicate`.
     selected: Option<&'r Route<T>>,
     predicate: &'s dyn Fn(&Route<T>) -> bool,
+    /// `false` if the selected route lists this very path, and so tells its two forms apart.
+    ignores_slash: bool,
     /// The best route so far.
     found: Option<&'r Route<T>>,
 }
@@ -28,6 +31,7 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
         Self {
             selected,
             predicate,
+            ignores_slash: selected.is_none_or(|route| !route.is_fixed),
             found: None,
         }
     }
@@ -53,13 +57,20 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
         let lowercase = RegexInput::lowercase(path);
         let set = trie.set_ignoring_case.as_ref();
         let matches = set.map(|set| set.matches(&lowercase));
+        let slashless = self.without_slash(&lowercase);
+        let slashless_matches = set.zip(slashless).map(|(set, input)| set.matches(input));
         for (at, route) in trie.regex_routes.iter().enumerate() {
             if to_beat > Some((route.priority, false)) {
                 return;
             }
             let is_match = match (&matches, &route.regex) {
-                (Some(matches), _) => matches.matched(at),
-                (None, Some(regex)) => regex.is_match_ignoring_case(&lowercase),
+                (Some(matches), _) => {
+                    matches.matched(at)
+                        || slashless_matches
+                            .as_ref()
+                            .is_some_and(|all| all.matched(at))
+                }
+                (None, Some(regex)) => self.matches_regex(regex, &lowercase),
                 (None, None) => false,
             };
             if self.is_selected(route) || is_match && (self.predicate)(route) {
@@ -80,9 +91,29 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
                 self.try_routes(&node.terminal_routes, "");
             }
         }
+        if self.ignores_slash {
+            self.try_other_slash_form(nodes, remaining);
+        }
         let tail = trim_leading_slashes(remaining.unwrap_or_default());
         for node in nodes {
             self.try_routes(&node.catch_all_routes, tail);
+        }
+    }
+
+    /// Tries `/a` for the path `/a/`, and `/a/` for the path `/a`.
+    fn try_other_slash_form(&mut self, nodes: &[&'r Node<T>], remaining: Option<&str>) {
+        let mut ends = Nodes::new();
+        match remaining {
+            Some("") => ends.extend(nodes.iter().copied()),
+            Some(_) => {}
+            None => {
+                for node in nodes {
+                    node.add_children_ignoring_case("", "", &mut ends);
+                }
+            }
+        }
+        for node in ends {
+            self.try_routes(&node.terminal_routes, "");
         }
     }
 
@@ -118,15 +149,26 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
                 let regex = route.regex.as_ref();
                 (route.rest != Some(Rest::Named) || !tail.is_empty())
                     && (self.predicate)(route)
-                    && regex.is_none_or(|regex| {
-                        regex.is_match_ignoring_case(&RegexInput::lowercase(tail))
-                    })
+                    && regex
+                        .is_none_or(|regex| self.matches_regex(regex, &RegexInput::lowercase(tail)))
             };
             if self.is_selected(route) || matches() {
                 self.found = Some(route);
                 return;
             }
         }
+    }
+
+    fn matches_regex(&self, regex: &PathRegex, lowercase: &[u8]) -> bool {
+        let slashless = self.without_slash(lowercase);
+        regex.is_match_ignoring_case(lowercase)
+            || slashless.is_some_and(|input| regex.is_match_ignoring_case(input))
+    }
+
+    /// Removes a trailing slash. Returns `None` if there is no such slash to ignore.
+    fn without_slash<'p>(&self, path: &'p [u8]) -> Option<&'p [u8]> {
+        let slashless = path.strip_suffix(b"/")?;
+        (self.ignores_slash && !slashless.is_empty()).then_some(slashless)
     }
 
     fn is_selected(&self, route: &Route<T>) -> bool {
