@@ -349,3 +349,24 @@ async fn trailing_slash_does_not_affect_public_exceptions() {
         assert_eq!(forwarded_path(&gateway, path).await, path);
     }
 }
+
+#[tokio::test]
+async fn another_letter_case_does_not_skip_csrf() {
+    let (_upstream, gateway) = start_proxy(
+        "",
+        json!([
+            {"name": "all", "paths": ["/**"]},
+            {"name": "forms", "paths": ["/forms/**"], "plugins": ["csrf"]},
+        ]),
+    );
+    for (path, status) in [("/forms/x", 403), ("/FORMS/x", 400), ("/OTHER/x", 200)] {
+        let head = format!(
+            "POST {path} HTTP/1.1\r\nHost: h\r\nSec-Fetch-Site: cross-site\r\nContent-Length: 0\r\n\r\n"
+        );
+        assert_eq!(
+            send_raw(gateway.addr(), head).await.status,
+            status,
+            "{path}"
+        );
+    }
+}

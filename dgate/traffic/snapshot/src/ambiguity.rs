@@ -262,7 +262,10 @@ impl CompiledRoute {
                 && variables != other.spec().map(|spec| &spec.module_env)
                 && self.has_access_check()
         };
-        self.has_check_missing_from(other.order.checks()) || has_other_variables()
+        let other_checks = other.order.checks();
+        self.has_check_missing_from(other_checks)
+            || self.order.checks().blocks_cross_site && !other_checks.blocks_cross_site
+            || has_other_variables()
     }
 
     fn is_no_stricter_than(&self, other: &Self) -> bool {

@@ -34,7 +34,7 @@ impl CheckedRoutes {
     }
 
     fn add(&mut self, route: &CompiledRoute, change: isize) {
-        if !route.has_access_check() {
+        if !route.has_access_check() && !route.order.checks().blocks_cross_site {
             return;
         }
         self.all += change;

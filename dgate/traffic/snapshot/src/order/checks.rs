@@ -194,6 +194,9 @@ pub(crate) struct Checks {
     all: Vec<Check>,
     /// Whether a plugin responds to every request, so that nothing runs after it.
     short_circuits: bool,
+    /// Whether a plugin blocks cross-site requests, as `csrf` does. Such a plugin is not a `Check`,
+    /// because it admits unauthenticated clients.
+    pub(crate) blocks_cross_site: bool,
 }
 
 impl Checks {
@@ -227,6 +230,9 @@ impl Checks {
         Self {
             all,
             short_circuits: plan.responder().is_some(),
+            blocks_cross_site: members
+                .iter()
+                .any(|member| member.declares(&Behavior::TrustsSafeMethods)),
         }
     }
 
