@@ -600,3 +600,22 @@ fn plugin_without_access_control_does_not_replace_one_that_a_variable_names() {
         &["may become public"],
     );
 }
+
+#[test]
+fn folder_needs_the_global_plugins_of_its_settings_file() {
+    let gateway = start_gateway(TestDir::new(), &config());
+    let dir = client(&gateway).file(
+        "site/routes.yaml",
+        "routes: [{name: new, paths: [/new], service: svc}]",
+    );
+    dir.write(
+        "site/dgate.yaml",
+        "version: 1\nproxy: {plugins: [basic-auth]}",
+    );
+    assert_fails(&dir, &["apply", "-f", "site"], 1, &["may become public"]);
+    dir.write(
+        "site/dgate.yaml",
+        "version: 1\nproxy: {plugins: [key-auth]}",
+    );
+    assert_succeeds(&dir, &["apply", "-f", "site"]);
+}

@@ -21,6 +21,7 @@ use dgate_api::endpoints::{GET_RESOURCE, LIST_PLUGINS};
 use dgate_api::messages::{Plugins, ServerSettings};
 use dgate_model::config::joined::{
     BundleReader, JoinedBundle, Mask, OnUnsetVariable, PackedDocument, expand_folders,
+    skipped_global_plugins,
 };
 use dgate_model::config::{self, ConfigError, Diagnostic, Environment, Files, Node, Span};
 use dgate_model::resource::{Identity, Key};
@@ -206,6 +207,9 @@ impl FileArgs {
         };
         let gateway = GatewayLookup::new(program, connection, operation);
         let mut joined = gateway.finish(reader.hiding(masks_variables), unset)?;
+        joined
+            .global_plugins
+            .extend(skipped_global_plugins(&self.files));
         joined.stub_omitted_secrets(|key| gateway.stored(key))?;
         #[cfg(feature = "js")]
         super::sources::StoredModules::new(connection, operation)

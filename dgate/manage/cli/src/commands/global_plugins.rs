@@ -44,7 +44,7 @@ pub(super) fn require(api: &Api, merged: &MergedBundle, operation: &str) -> Resu
     let alternative = if merged.is_restore() {
         "pass --allow-open to `dgate restore`"
     } else {
-        "remove `proxy.plugins` from the file"
+        "omit the configuration file or its `proxy.plugins`"
     };
     let hint = format!(
         "nothing was changed: set the same `proxy.plugins` in the gateway's own file and run `dgate reload`, or {alternative} if the routes are protected in another way"

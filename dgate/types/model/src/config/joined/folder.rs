@@ -4,9 +4,11 @@ use std::collections::{HashSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use serde_json::Value as Json;
+
 use super::super::load::{ConfigError, has_default_name, read_file};
-use super::reader::{has_resources, has_settings};
-use crate::input::Format;
+use super::reader::{has_resources, has_settings, parse_without_documents};
+use crate::input::{Format, Node};
 
 /// The maximum number of directory entries to scan. A larger directory was probably given by
 /// mistake.
@@ -32,7 +34,6 @@ pub struct FolderScan {
 /// # Errors
 /// Fails if a directory is unreadable, contains a broken link, or contains no YAML files.
 pub fn expand_folders(paths: &[PathBuf], except: &[PathBuf]) -> Result<Vec<PathBuf>, ConfigError> {
-    let is_folder = |path: &Path| path != Path::new("-") && path.is_dir();
     let explicit_files = paths.iter().chain(except).filter(|path| !is_folder(path));
     let mut seen: HashSet<_> = explicit_files
         .filter_map(|path| path.canonicalize().ok())
@@ -64,6 +65,27 @@ pub fn expand_folders(paths: &[PathBuf], except: &[PathBuf]) -> Result<Vec<PathB
         }
     }
     Ok(expanded_paths)
+}
+
+/// Returns the entries of `proxy.plugins` in the configuration files that [`expand_folders`] skips,
+/// with their variables unexpanded.
+pub fn skipped_global_plugins(paths: &[PathBuf]) -> Vec<Json> {
+    let folders = paths.iter().filter(|path| is_folder(path));
+    let files = folders.flat_map(|folder| scan_folder(folder).files);
+    let mut plugins = Vec::new();
+    for file in files.filter(|file| has_only_settings(file)) {
+        let bytes = read_file(&file).unwrap_or_default();
+        for tree in parse_without_documents(&file, &bytes).unwrap_or_default() {
+            if let Some(Json::Array(listed)) = tree.at("/proxy/plugins").map(Node::to_json) {
+                plugins.extend(listed);
+            }
+        }
+    }
+    plugins
+}
+
+fn is_folder(path: &Path) -> bool {
+    path != Path::new("-") && path.is_dir()
 }
 
 /// Whether a file is a `dgate.yaml` without resources, which may be stored beside the bundles.

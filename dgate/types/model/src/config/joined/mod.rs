@@ -27,7 +27,7 @@ use crate::input::{Diagnostic, DiagnosticKind, Node, Span, Value, steps};
 use crate::resource::{Key, Kind};
 use source_files::SourceFiles;
 
-pub use folder::{FolderScan, expand_folders, scan_folder};
+pub use folder::{FolderScan, expand_folders, scan_folder, skipped_global_plugins};
 pub use mask::Mask;
 pub use packed::PackedDocument;
 pub use reader::{
