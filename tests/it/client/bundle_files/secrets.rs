@@ -233,3 +233,44 @@ fn hides_private_key_given_as_path() {
         "{message}"
     );
 }
+
+#[test]
+fn dry_run_of_one_resource_hides_variables() {
+    let gateway = gateway();
+    let file = "urls: ['http://127.0.0.1:9/${TOKEN}']";
+    let old = client(&gateway)
+        .env("TOKEN", "old-token")
+        .file("s.yaml", file);
+    assert_succeeds(&old, &["put", "service", "s", "-f", "s.yaml"]);
+
+    let dir = client(&gateway)
+        .env("TOKEN", "new-token")
+        .file("s.yaml", file);
+    let dry_run = |command: &str, code: i32| {
+        let line = format!("{command} -f s.yaml --dry-run");
+        let args: Vec<_> = line.split(' ').collect();
+        let output = assert_exit_code(dir.run(&args), code);
+        output.stdout + &output.stderr
+    };
+    for command in [
+        "put service s",
+        "patch service s",
+        "put service s --rollout",
+        "patch service s --rollout",
+    ] {
+        let output = dry_run(command, 0);
+        assert!(
+            output.contains("${TOKEN} (old value)") && !output.contains("-token"),
+            "{command}: {output}"
+        );
+    }
+
+    dir.write(
+        "s.yaml",
+        "urls: ['http://127.0.0.1:9']\nprotocol: '${TOKEN}'",
+    );
+    let output = dry_run("put service s", 78);
+    assert!(!output.contains("-token"), "{output}");
+    let output = dry_run("put service s protocol=http2", 0);
+    assert!(output.contains("protocol: http2"), "{output}");
+}

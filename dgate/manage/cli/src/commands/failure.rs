@@ -12,6 +12,7 @@ use super::json_report;
 use super::output::{OutputFormat, format_record, print, sanitize_lines};
 use crate::INVALID;
 use dgate_api::messages::{self, Referrer};
+use dgate_model::config::joined::Mask;
 use dgate_model::config::{Diagnostic, is_name, schema_at_with_items, steps, types};
 use dgate_model::input::DiagnosticKind;
 use dgate_model::resource::Kind;
@@ -342,6 +343,15 @@ impl Problem {
             if let Some(rest) = error.pointer.strip_prefix(pointer) {
                 error.pointer = rest.to_owned();
             }
+        }
+        self
+    }
+
+    /// Hides the values of variables in the messages.
+    pub(super) fn masked(mut self, mask: &Mask) -> Self {
+        self.detail = mask.text(&self.detail);
+        for error in &mut self.errors {
+            error.detail = mask.text(&error.detail);
         }
         self
     }

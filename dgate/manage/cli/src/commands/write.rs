@@ -25,7 +25,7 @@ use dgate_api::Endpoint;
 use dgate_api::endpoints::{APPLY, PATCH_RESOURCE, PUT_RESOURCE};
 use dgate_api::merge_patch::replace_module_origin;
 use dgate_api::messages::{Applied, ApplyQuery, WriteQuery};
-use dgate_model::config::joined::is_get_output;
+use dgate_model::config::joined::{Mask, is_get_output};
 use dgate_model::config::{self, Diagnostic, Environment, Files, InstalledPackage, Node};
 use dgate_model::input::DiagnosticKind;
 use dgate_model::resource::{Kind, is_read_only};
@@ -54,6 +54,14 @@ pub struct Write {
     rollout: RolloutFlag,
     #[command(flatten)]
     client: Client,
+}
+
+/// The `--file` argument after variable substitution.
+struct ResourceFile {
+    node: Node,
+    /// The files that it refers to.
+    files: Files,
+    mask: Mask,
 }
 
 /// The name and parsed contents of the `--file` argument.
@@ -113,7 +121,7 @@ impl Write {
         if let Some(rollout) = rollout {
             return rollout.put_all(&api, body, &explain);
         }
-        self.put_bundle(&api, &body, &explain)
+        self.put_bundle(&api, &body, &Mask::default(), &explain)
     }
 
     /// Writes the resources of a bundle as one change.
@@ -121,6 +129,7 @@ impl Write {
         &self,
         api: &Api,
         bundle: &Value,
+        mask: &Mask,
         explain: &dyn Fn(Problem) -> Failure,
     ) -> Result<ExitCode, Failure> {
         let output = &self.client.output;
@@ -130,8 +139,11 @@ impl Write {
             ..ApplyQuery::default()
         });
         let response = api.call(&line, Some(bundle))?;
-        let response = response.json().map_err(|problem| explain(*problem))?;
+        let mut response = response
+            .json()
+            .map_err(|problem| explain(problem.masked(mask)))?;
         if self.options.dry_run {
+            mask.response(&mut response);
             return show_dry_run(output, &response).map(|()| ExitCode::SUCCESS);
         }
         warn(&response);
@@ -162,7 +174,7 @@ impl Write {
         let target = Target::parse(self.kind, key)?;
         let operation = format!("{command} {target}");
         let output = &self.client.output;
-        let rollout = self
+        let mut rollout = self
             .rollout
             .requested(self.kind, &operation, &self.options, output)?;
         let read = self.file.as_ref().map(|path| {
@@ -174,7 +186,11 @@ impl Write {
                 &operation,
             )
         });
-        let (node, files) = read.transpose()?.unzip();
+        let (node, files, mut mask) = match read.transpose()? {
+            Some(file) if self.options.dry_run => (Some(file.node), Some(file.files), file.mask),
+            Some(file) => (Some(file.node), Some(file.files), Mask::default()),
+            None => (None, None, Mask::default()),
+        };
         // Asset folders need `put`: a merge patch would keep assets that were deleted from the
         // folder, and would overwrite the stored source with an empty one if the file specifies
         // none.
@@ -192,7 +208,12 @@ impl Write {
         let is_put = endpoint.method == PUT_RESOURCE.method;
         let has_plugins = matches!(target.kind, Kind::Route | Kind::Service | Kind::Namespace);
         let (plugin_fields, resource_fields) = self.split_fields(is_put && has_plugins);
+        let from_file = body.clone();
         fields::set(&mut body, &resource_fields, &target.kind.schema())?;
+        mask.skip_overridden(&from_file, &body);
+        if let Some(rollout) = &mut rollout {
+            rollout.mask.clone_from(&mask);
+        }
         if resource_fields
             .iter()
             .any(|field| field.starts_with("credentials"))
@@ -252,7 +273,7 @@ impl Write {
                     check_rollout(&bundle, &operation)?;
                     rollout.put_all(&api, bundle, &explain)
                 }
-                None => self.put_bundle(&api, &bundle, &explain),
+                None => self.put_bundle(&api, &bundle, &mask, &explain),
             };
         }
         let source = source_file.as_deref().zip(body["source"].as_str());
@@ -261,7 +282,10 @@ impl Write {
         if !is_put && let Some(rollout) = &rollout {
             let live = api.call(&target.get(), None)?.json();
             let live = live.map_err(|problem| explain(*problem))?;
-            self.note_removed_items(&live, &body, &body);
+            // A removed item may be the old value of a variable.
+            if mask.is_empty() {
+                self.note_removed_items(&live, &body, &body);
+            }
             return rollout.patch(&api, &target, live, body.clone(), &explain);
         }
         // Fetch the current resource, to report removed fields and detect a no-op from its
@@ -286,8 +310,11 @@ impl Write {
         }
         let response = api.call(&target.line(endpoint, &query(&self.options)), Some(&body))?;
         let created = response.status == StatusCode::CREATED;
-        let value = response.json().map_err(|problem| explain(*problem))?;
+        let mut value = response
+            .json()
+            .map_err(|problem| explain(problem.masked(&mask)))?;
         if self.options.dry_run {
+            mask.response(&mut value);
             return show_dry_run(output, &value).map(|()| ExitCode::SUCCESS);
         }
         warn(&value);
@@ -547,7 +574,7 @@ fn read_resource_file(
     program: &Program,
     connection: &super::http::Connection,
     operation: &str,
-) -> Result<(Node, Files), Failure> {
+) -> Result<ResourceFile, Failure> {
     let resource = bundle::read(path)
         .map_err(|error: config::ConfigError| bundle::read_failure(operation, &[error]))?;
     let mut maps = ["", "/tls", "/mtls"]
@@ -583,11 +610,20 @@ fn read_resource_file(
             );
             super::output::note(&line);
         }
-        return Ok((declared, Files::new()));
+        return Ok(ResourceFile {
+            node: declared,
+            files: Files::new(),
+            mask: Mask::default(),
+        });
     }
+    let mask = Mask::for_single_resource(kind, tree.clone(), &environment);
     let (tree, files) =
         bundle::with_variables(path, tree, references_files, program, connection, operation)?;
-    Ok((single_resource(&tree), files))
+    Ok(ResourceFile {
+        node: single_resource(&tree),
+        files,
+        mask,
+    })
 }
 
 #[cfg(test)]

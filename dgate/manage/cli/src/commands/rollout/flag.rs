@@ -21,6 +21,7 @@ use crate::commands::{WriteOptions, changes};
 use dgate_api::endpoints::ABORT_ROLLOUT;
 use dgate_api::merge_patch::merge;
 use dgate_api::messages::{Change, Rollout};
+use dgate_model::config::joined::Mask;
 use dgate_model::resource::Kind;
 use dgate_model::resource::rollout::supports_rollout;
 
@@ -69,6 +70,7 @@ impl RolloutFlag {
             operation,
             options,
             output,
+            mask: Mask::default(),
         }))
     }
 }
@@ -85,6 +87,8 @@ pub(in crate::commands) struct NewRollout<'a> {
     operation: &'a str,
     options: &'a WriteOptions,
     output: &'a Output,
+    /// Hides the values of variables in a dry run.
+    pub(in crate::commands) mask: Mask,
 }
 
 impl NewRollout<'_> {
@@ -203,10 +207,11 @@ impl NewRollout<'_> {
             start::show_unchanged(&unchanged, self.output)?;
             return Ok(None);
         }
-        let response = response
-            .json()
-            .map_err(|problem| self.failure(*problem, input_pointer, to_failure))?;
+        let mut response = response.json().map_err(|problem| {
+            self.failure(problem.masked(&self.mask), input_pointer, to_failure)
+        })?;
         if self.options.dry_run {
+            self.mask.response(&mut response);
             show_dry_run(self.output, &response)?;
             return Ok(None);
         }

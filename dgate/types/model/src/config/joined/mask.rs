@@ -21,11 +21,13 @@ use crate::resource::Kind;
 const MIN_SUBSTRING_LEN: usize = 6;
 
 /// Replaces the values of variables with their `${NAME}` expressions.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Mask {
     /// Maps a resource's kind and path to the pointer and unexpanded value of each field with
     /// variables.
     fields: HashMap<(Kind, String), Vec<(String, String)>>,
+    /// Like `fields`, for the file of a single resource, which need not contain the key.
+    single_resource: Option<(Kind, Vec<(String, String)>)>,
     /// Each variable's value and its `${NAME}` expression, longest value first.
     values: Vec<(String, String)>,
     /// Maps expanded field values to their unexpanded form.
@@ -48,9 +50,31 @@ impl Mask {
         mask
     }
 
+    /// Creates the mask for an unexpanded bundle that contains one resource of this kind.
+    pub fn for_single_resource(kind: Kind, mut bundle: Node, env: &Environment) -> Self {
+        let mut found = SubstitutionReport::default();
+        env.substitute_at(&mut bundle, "", &mut found);
+        let mut mask = Self::default();
+        mask.add_values(&found.uses);
+        let mut fields = Vec::new();
+        for usage in found.uses {
+            let (_, field) = split_resource_pointer(&usage.pointer);
+            fields.push((field.to_owned(), usage.template));
+        }
+        mask.single_resource = (!fields.is_empty()).then_some((kind, fields));
+        mask
+    }
+
+    /// Stops masking the fields of a single resource in which `sent` differs from the file.
+    pub fn skip_overridden(&mut self, file: &Json, sent: &Json) {
+        if let Some((_, fields)) = &mut self.single_resource {
+            fields.retain(|(pointer, _)| file.pointer(pointer) == sent.pointer(pointer));
+        }
+    }
+
     /// Whether the files use no variables.
     pub fn is_empty(&self) -> bool {
-        self.fields.is_empty() && self.values.is_empty()
+        self.fields.is_empty() && self.single_resource.is_none() && self.values.is_empty()
     }
 
     /// Adds the values of the variables in trees that are not part of the bundle.
@@ -168,7 +192,10 @@ impl Mask {
         let Some(key) = change["key"].as_str() else {
             return;
         };
-        let fields = self.fields.get(&(kind, key.to_owned()));
+        let fields = match &self.single_resource {
+            Some((own_kind, fields)) if *own_kind == kind => Some(fields),
+            _ => self.fields.get(&(kind, key.to_owned())),
+        };
         let fields = fields.map(Vec::as_slice).unwrap_or_default();
         if change["op"] == "delete" {
             // Hide the whole resource, because no file shows which of its values came from
