@@ -274,3 +274,31 @@ fn dry_run_of_one_resource_hides_variables() {
     let output = dry_run("put service s protocol=http2", 0);
     assert!(output.contains("protocol: http2"), "{output}");
 }
+
+#[test]
+fn diff_hides_old_value_of_renamed_or_removed_field() {
+    let gateway = gateway();
+    let route_yaml = |fields: &str| {
+        format!(
+            "services: [{{name: s, urls: ['http://127.0.0.1:9'], tags: ['${{TAG}}']}}]\nroutes: [{{name: r, paths: [/], service: s, {fields}}}]"
+        )
+    };
+    let before = route_yaml("headers: {x-old: '${TOKEN}'}, plugins: [compress]");
+    let old = client(&gateway)
+        .env("TAG", "t")
+        .env("TOKEN", "old-token")
+        .file("a.yaml", &before);
+    assert_succeeds(&old, &["apply", "-f", "a.yaml"]);
+
+    let dir = client(&gateway).env("TAG", "t").env("TOKEN", "new-token");
+    for fields in ["headers: {x-new: '${TOKEN}'}", "priority: 1"] {
+        dir.write("a.yaml", &route_yaml(fields));
+        for output in masked_diff_output(&dir, 0) {
+            assert!(!output.contains("-token"), "{output}");
+            assert!(
+                output.contains("x-old") && output.contains("compress"),
+                "{output}"
+            );
+        }
+    }
+}

@@ -209,6 +209,7 @@ impl Mask {
             mask: self,
             fields: Vec::new(),
             literal_values: HashSet::new(),
+            new_paths: HashSet::new(),
         };
         // In the new version, replace each field that uses variables with its template.
         for (pointer, template) in fields {
@@ -226,7 +227,8 @@ impl Mask {
             .fields
             .iter()
             .any(|field| field.new_value.is_none());
-        each_scalar(&mut after, "", &mut |_, value| {
+        each_scalar(&mut after, "", &mut |pointer, value| {
+            old_mask.new_paths.insert(field_path(pointer));
             if has_moved && let Json::String(text) = value {
                 *text = self.hide_long_values(text);
             }
@@ -272,6 +274,8 @@ struct OldValueMask<'a> {
     fields: Vec<MaskedField<'a>>,
     /// The JSON-encoded values that appear literally in the files.
     literal_values: HashSet<String>,
+    /// The paths of all fields in the new version, without list indices.
+    new_paths: HashSet<Vec<String>>,
 }
 
 impl OldValueMask<'_> {
@@ -295,8 +299,20 @@ impl OldValueMask<'_> {
         } else if let Some(MaskedField { template, .. }) = related().next() {
             *value = format!("{template} (old value)").into();
         } else if let Json::String(text) = value {
-            *text = self.mask.hide_long_values(text);
+            *text = if self.may_be_removed_variable(&current_path) {
+                "(old value)".to_owned()
+            } else {
+                self.mask.hide_long_values(text)
+            };
         }
+    }
+
+    /// Whether a field that no longer exists may have had a variable, which no file shows any more.
+    /// Top-level fields and the names of plugins stay visible, because a reviewer needs them to see
+    /// who gains access.
+    fn may_be_removed_variable(&self, path: &[String]) -> bool {
+        let is_setting = path.len() > 1 && path != ["plugins", "name"];
+        is_setting && !self.mask.is_empty() && !self.new_paths.contains(path)
     }
 }
 
