@@ -569,6 +569,8 @@ fn diff_of_backup_hides_values_whose_schema_was_removed() {
         let bundle = json!({
             "modules": [{"name": "m", "source": source}],
             "routes": [{"name": "r", "paths": ["/r"], "plugins": [entry]}],
+            "collections": [{"name": "c"}],
+            "documents": [{"collection": "c", "id": "a", "data": "x".repeat(20_000)}, {"collection": "c", "id": "b", "data": "x".repeat(20_000)}],
         });
         dir.write("bundle.yaml", &bundle.to_string());
         assert_succeeds(&dir, &["apply", "-f", "bundle.yaml"]);
@@ -576,12 +578,16 @@ fn diff_of_backup_hides_values_whose_schema_was_removed() {
     let backup = dir.path().join("a.backup").display().to_string();
     assert_succeeds(&dir, &["backup", &backup]);
 
-    let new = start_gateway(TestDir::new(), &config);
-    let shown = assert_succeeds(&with_passphrase(&new), &["diff", "-f", &backup]);
-    assert!(
-        shown.contains("visible") && !shown.contains("hush"),
-        "{shown}"
-    );
+    // With the lower limit, the backup is sent in parts.
+    for max_body in ["1MiB", "32KiB"] {
+        config["admin"]["max_body"] = max_body.into();
+        let new = start_gateway(TestDir::new(), &config);
+        let shown = assert_succeeds(&with_passphrase(&new), &["diff", "-f", &backup]);
+        assert!(
+            shown.contains("visible") && !shown.contains("hush"),
+            "{max_body}: {shown}"
+        );
+    }
 }
 
 #[test]

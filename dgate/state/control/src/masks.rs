@@ -8,10 +8,11 @@
 
 use super::{Applied, ChangeSet, Control, Ledger, Op, Options, Rejection};
 use super::{file_resource, write_documents};
-use dgate_ledger::inventory::SENSITIVE_SETTINGS;
 use dgate_ledger::{DocumentQuery, Entry};
 use dgate_model::resource::masks::{fill, has_masks};
-use dgate_model::resource::{Document, Kind, PLUGIN_RECORDS, Spec, State, document_id_error};
+use dgate_model::resource::{
+    Document, Kind, PLUGIN_RECORDS, SENSITIVE_SETTINGS, Spec, State, document_id_error,
+};
 use dgate_snapshot::PluginSchemas;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! Add every new kind of stored data here. `tests/it/cluster/backup/inventory.rs` fails if an item
 //! is missing, or if a backed-up item does not survive a restore.
 
-use dgate_model::resource::{Key, is_plugin_record};
+use dgate_model::resource::{Key, SENSITIVE_SETTINGS, is_plugin_record};
 
 /// The plugin record collection that stores usage counters for calendar quotas.
 pub const USAGE_RECORDS: &str = "dgate.usage";
@@ -13,9 +13,6 @@ pub const USAGE_FOLDS: &str = "dgate.usage.folds";
 
 /// The plugin record collection that stores the IDs under which nodes write their usage.
 pub const USAGE_WRITERS: &str = "dgate.usage.writers";
-
-/// The plugin record collection that lists the settings that modules have marked as `writeOnly`.
-pub const SENSITIVE_SETTINGS: &str = "dgate.sensitive";
 
 /// The plugin record collection that lists the documents that a restore must not bring back.
 pub(super) const DELETION_RECORDS: &str = "dgate.deletions";

@@ -257,7 +257,8 @@ impl<'a> PartSender<'a> {
         } else {
             self.applied_count = Some(pass.sent_count);
         }
-        let documents = self.documents(|_| true);
+        let has_sent_marks = self.sends_marks_with_resources();
+        let documents = self.documents(|json| !has_sent_marks || !restore::is_sensitive_mark(json));
         let result = documents.and_then(|documents| self.send_in_batches(&mut pass, documents));
         // Print the resources' warnings despite the failure. The resources are already applied, so
         // a retry would find them unchanged and report nothing.
@@ -312,13 +313,24 @@ impl<'a> PartSender<'a> {
     fn send_resources(&self, dry_run: bool) -> Result<Value, Failure> {
         let none = Map::new();
         let resources = self.merged.json.as_object().unwrap_or(&none);
-        let inline_documents: Vec<_> = self
+        let mut inline_documents: Vec<_> = self
             .inline_documents
             .iter()
             .map(|at| UnsentDocument::at(self.merged, *at))
             .collect();
+        if self.sends_marks_with_resources() {
+            for mark in self.documents(restore::is_sensitive_mark)? {
+                inline_documents.push(mark?);
+            }
+        }
         let result = self.post(resources, &inline_documents, dry_run, PartKind::Resources)?;
         result.map_err(|problem| self.to_failure(*problem, &inline_documents))
+    }
+
+    /// A dry run stores no records, so the gateway needs a backup's marks in the same request to
+    /// hide sensitive settings in its response.
+    fn sends_marks_with_resources(&self) -> bool {
+        self.query.dry_run && self.merged.is_restore()
     }
 
     /// Iterates over the documents accepted by `predicate`, excluding any that are sent with the

@@ -10,7 +10,7 @@ use super::http::Api;
 use super::table::array_items;
 use dgate_api::messages::ApplyQuery;
 use dgate_model::resource::{
-    Authorship, Identity, Key, Kind, Ownership, PLUGIN_RECORDS, RestoreStage,
+    Authorship, Identity, Key, Kind, Ownership, PLUGIN_RECORDS, RestoreStage, SENSITIVE_SETTINGS,
 };
 
 /// The fields of a document in a backup, without its data.
@@ -123,6 +123,12 @@ pub(super) fn identity_of_part<'a>(
 pub(super) fn is_record(json: &str) -> bool {
     json.contains(PLUGIN_RECORDS)
         && parse_metadata(json).is_some_and(|metadata| metadata.namespace == PLUGIN_RECORDS)
+}
+
+/// Whether a document is the record that marks a module's setting as sensitive.
+pub(super) fn is_sensitive_mark(json: &str) -> bool {
+    is_record(json)
+        && parse_metadata(json).is_some_and(|metadata| metadata.collection == SENSITIVE_SETTINGS)
 }
 
 fn parse_metadata(json: &str) -> Option<DocumentMetadata> {

@@ -69,7 +69,7 @@ pub use module::{
 pub use namespace::Namespace;
 pub use net::{NetPermission, NetPermissionError};
 pub use outbound_proxy::OutboundProxy;
-pub use plugin_record::{PLUGIN_RECORDS, is_plugin_record, is_sealed_record};
+pub use plugin_record::{PLUGIN_RECORDS, SENSITIVE_SETTINGS, is_plugin_record, is_sealed_record};
 pub use route::{Route, TrailingSlash};
 pub use secret::{MAX_SECRET, Secret};
 pub use service::{Balancing, Endpoint, LoadBalancer, RequireAuth, Service, WeightedEndpoint};

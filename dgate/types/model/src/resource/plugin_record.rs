@@ -6,6 +6,9 @@ use super::{Key, Kind};
 /// The reserved namespace. It is a valid resource name, so that a bundle can restore the records.
 pub const PLUGIN_RECORDS: &str = "plugins.dgate.internal";
 
+/// The plugin record collection that lists the settings that modules have marked as `writeOnly`.
+pub const SENSITIVE_SETTINGS: &str = "dgate.sensitive";
+
 /// The name suffix of collections with encrypted records. Plugin names cannot contain dots, so it
 /// is unambiguous.
 const SEALED: &str = ".sealed";
