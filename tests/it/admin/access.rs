@@ -229,3 +229,26 @@ async fn rejects_a_deletion_that_uncovers_a_bypass() {
     let reply = gateway.admin("DELETE", path, None).await;
     assert_eq!(reply.status, 422, "{}", reply.text());
 }
+
+#[tokio::test]
+async fn a_source_tag_alone_does_not_allow_a_bypass() {
+    let gateway = TestGateway::start(json!({}));
+    let mut resources = bundle_with_auth_bypass();
+    resources["routes"][1]["tags"] = json!(["source:HTTPRoute/shop/site"]);
+    for path in ["/api/v1/apply", "/api/v1/apply?owner=git"] {
+        let reply = gateway.admin("POST", path, Some(resources.clone())).await;
+        assert_eq!(reply.status, 422, "{}", reply.text());
+    }
+
+    // A public route that the controller owns does not block a new protected route.
+    let public = app_bundle(vec![resources["routes"][1].take()]);
+    let path = "/api/v1/apply?owner=k8s&part=changes";
+    let reply = gateway.admin("POST", path, Some(public)).await;
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    let protected = json!({"routes": [resources["routes"][0]]});
+    let reply = gateway
+        .admin("POST", "/api/v1/apply", Some(protected))
+        .await;
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    assert!(reply.text().contains("side_door"), "{}", reply.text());
+}

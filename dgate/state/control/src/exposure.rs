@@ -51,8 +51,16 @@ pub(super) fn check(
         let added = all().filter(|new| {
             new.is_error() && known.is_complete && !pairs.contains(&(&new.warning.key, &new.around))
         });
-        bypasses = added.take(MAX_EXPOSURE_WARNINGS).cloned().collect();
+        bypasses = added.cloned().collect();
     }
+    // The author cannot add an `opens:` tag to a resource that the controller owns.
+    bypasses.retain(|bypass| {
+        let key = &bypass.warning.key;
+        let is_owned_elsewhere =
+            current.has_named_owner(key) && !planned.input_pointers.contains_key(key);
+        !(bypass.is_from_kubernetes && is_owned_elsewhere)
+    });
+    bypasses.truncate(MAX_EXPOSURE_WARNINGS);
     if bypasses.is_empty() {
         return Ok(());
     }
@@ -71,8 +79,8 @@ fn bypass_problem(bypass: &AccessFinding) -> Problem {
     }
 }
 
-/// Adds warnings to `planned` for the exposures that the change introduces. Returns the first of
-/// those that are errors in new input.
+/// Adds warnings to `planned` for the exposures that the change introduces. Returns those that
+/// are errors in new input.
 pub(super) fn warn(
     writer: &Writer,
     planned: &mut PlannedChange,
@@ -100,7 +108,7 @@ pub(super) fn warn(
         .retain(|note| planned.may_access(&note.key.namespace));
     planned.warnings.extend(capped_warnings(&exposures));
     let errors = exposures.all.iter().filter(|exposure| exposure.is_error());
-    let errors = errors.take(MAX_EXPOSURE_WARNINGS).cloned().collect();
+    let errors = errors.cloned().collect();
     exposures.all.truncate(MAX_EXPOSURE_WARNINGS);
     planned.openings = exposures.all;
     errors

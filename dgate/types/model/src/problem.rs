@@ -104,10 +104,9 @@ impl AccessFinding {
     /// A change made a protected route public. Reported only for that change.
     pub const OPENED: &'static str = "opened";
 
-    /// Whether new input with this finding is rejected. The `opens:` tag is the only way to allow a
-    /// bypass, so a resource that cannot get one is exempt.
+    /// Whether new input with this finding is rejected.
     pub fn is_error(&self) -> bool {
-        self.code == Self::AUTH_BYPASS && !self.is_from_kubernetes
+        self.code == Self::AUTH_BYPASS
     }
 
     /// Returns the protected route's namespace if it differs from the public route's. Viewing the

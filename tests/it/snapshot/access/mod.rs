@@ -62,14 +62,12 @@ impl AccessFixture {
     }
 
     /// Replaces the configuration, and returns the response of the Admin API. Asserts that new input
-    /// is rejected exactly if it creates a bypass, which is then restored as if from a backup. A
-    /// resource that comes from Kubernetes is exempt.
+    /// is rejected exactly if it creates a bypass, which is then restored as if from a backup.
     async fn try_set(&self, bundle: Value) -> Reply {
         let bundle = Some(self.with_defaults(bundle));
         let path = "/api/v1/apply?prune=true";
         let reply = self.gateway.admin("POST", path, bundle.clone()).await;
-        let is_exempt = reply.text().contains(" comes from ");
-        if is_exempt || !reply.text().contains("side_door") {
+        if !reply.text().contains("side_door") {
             return reply;
         }
         assert_eq!(reply.status, 422, "{}", reply.text());
