@@ -40,6 +40,7 @@ fn serve_own_directory() -> Process {
         .file("gate.yaml", &config.to_string())
         .file("gate.yaml.gz", "a compressed copy")
         .file("gate.yaml.save", "an editor's copy")
+        .file("#gate.yaml#", "an editor's unsaved changes")
         .file("token.txt", "hush")
         .file("users", USERS)
         .file("site.js", MODULE)
@@ -66,7 +67,7 @@ async fn serves_no_configuration_keys_or_storage() {
     gateway.dir().write("saved", "version: 1");
     fs::rename(gateway.dir().path().join("saved"), config).unwrap();
 
-    let private = "gate.yaml gate.yaml.gz gate.yaml.save soft.txt hard.txt token.txt users site.js data/secret.key data/state/db";
+    let private = "gate.yaml gate.yaml.gz gate.yaml.save %23gate.yaml%23 soft.txt hard.txt token.txt users site.js data/secret.key data/state/db";
     for (route, prefix) in [
         ("all", ""),
         ("linked", "/linked"),

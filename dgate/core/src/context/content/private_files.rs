@@ -87,9 +87,17 @@ impl Index {
         let original = suffixes.find_map(|suffix| path.strip_suffix(suffix.as_bytes()));
         self.paths.contains(path)
             || original.is_some_and(|original| self.paths.contains(original))
+            || original_of_auto_save(path).is_some_and(|original| self.paths.contains(&original))
             || id.is_some_and(|id| self.ids.contains(&id))
             || self.prefixes.iter().any(|prefix| path.starts_with(prefix))
     }
+}
+
+/// Returns `DIR/NAME` for `DIR/#NAME#`, in which Emacs saves unsaved changes.
+fn original_of_auto_save(path: &[u8]) -> Option<Vec<u8>> {
+    let path = path.strip_suffix(b"#")?;
+    let (folder, name) = path.split_at(path.iter().rposition(|byte| *byte == b'/')? + 1);
+    Some([folder, name.strip_prefix(b"#")?].concat())
 }
 
 /// Prevents this process from serving a file, and copies such as `NAME.gz` and `NAME.bak`. A final
