@@ -242,6 +242,7 @@ fn dry_run_of_one_resource_hides_variables() {
         .env("TOKEN", "old-token")
         .file("s.yaml", file);
     assert_succeeds(&old, &["put", "service", "s", "-f", "s.yaml"]);
+    assert_succeeds(&old, &["put", "route", "r", "paths=/", "service=s"]);
 
     let dir = client(&gateway)
         .env("TOKEN", "new-token")
@@ -271,8 +272,8 @@ fn dry_run_of_one_resource_hides_variables() {
     );
     let output = dry_run("put service s", 78);
     assert!(!output.contains("-token"), "{output}");
-    let output = dry_run("put service s protocol=http2", 0);
-    assert!(output.contains("protocol: http2"), "{output}");
+    let output = dry_run("put service s protocol=h2c", 0);
+    assert!(output.contains("protocol: h2c"), "{output}");
 }
 
 #[test]

@@ -143,7 +143,9 @@ impl Write {
             .json()
             .map_err(|problem| explain(problem.masked(mask)))?;
         if self.options.dry_run {
-            mask.response(&mut response);
+            if !mask.is_empty() {
+                mask.response(&mut response);
+            }
             return show_dry_run(output, &response).map(|()| ExitCode::SUCCESS);
         }
         warn(&response);
@@ -314,7 +316,9 @@ impl Write {
             .json()
             .map_err(|problem| explain(problem.masked(&mask)))?;
         if self.options.dry_run {
-            mask.response(&mut value);
+            if !mask.is_empty() {
+                mask.response(&mut value);
+            }
             return show_dry_run(output, &value).map(|()| ExitCode::SUCCESS);
         }
         warn(&value);

@@ -211,7 +211,9 @@ impl NewRollout<'_> {
             self.failure(problem.masked(&self.mask), input_pointer, to_failure)
         })?;
         if self.options.dry_run {
-            self.mask.response(&mut response);
+            if !self.mask.is_empty() {
+                self.mask.response(&mut response);
+            }
             show_dry_run(self.output, &response)?;
             return Ok(None);
         }
