@@ -195,19 +195,20 @@ async fn matches_operation_despite_trailing_slash_and_forwards_path_unchanged() 
 #[tokio::test]
 async fn prevents_route_bypass_by_trailing_slash() {
     let upstream = header_driven_upstream();
-    let paths = json!({"/teas": {"get": {}}, "/admin": {"get": {}}});
+    let paths = json!({"/teas": {"get": {}}, "/admin": {"get": {}}, "/staff": {"get": {}}});
     let mut resources = proxy_with_plugins(upstream.url(), json!([]));
     resources["services"][0]["plugins"] = json!([plugin(json!({"document": document(paths)}))]);
     let service = &resources["services"][0]["name"];
     resources["routes"] = json!([
-        {"name": "open", "paths": ["/**"], "service": service, "tags": ["opens:admin"]},
-        {"name": "admin", "paths": ["/admin"], "service": service, "plugins": ["key-auth"]},
+        {"name": "open", "paths": ["/**", "/staff/"], "service": service, "tags": ["opens:admin"]},
+        {"name": "admin", "paths": ["/admin", "/staff"], "service": service, "plugins": ["key-auth"]},
     ]);
     let rows = json!([
         ["GET /teas/", 200],
         ["GET /admin", 401],
-        // This path matches the route `open`, so it must not reach the operation `/admin`.
-        ["GET /admin/", 404]
+        ["GET /admin/", 400],
+        // The route `open` lists this path, but it must not reach the operation `/staff`.
+        ["GET /staff/", 404]
     ]);
     assert_responses(&TestGateway::start(resources), rows).await;
 }
