@@ -130,6 +130,7 @@ impl Clients {
         config: OidcConfig,
         setup: &Setup,
     ) -> Result<Arc<Client>, BoxError> {
+        setup.owns_cookies(cookies::PREFIX);
         let namespace = zoned_namespace(&setup.namespace, &config);
         let token_settings = token_settings(&config, &namespace);
         let all_settings = json!([

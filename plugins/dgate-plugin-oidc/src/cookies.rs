@@ -8,7 +8,7 @@ use dgate_core::cookie::{self, Cookie};
 use http::{HeaderMap, HeaderValue, header};
 use std::borrow::Cow;
 
-const PREFIX: &str = "dgate_oidc_";
+pub(crate) const PREFIX: &str = "dgate_oidc_";
 /// Browsers accept a cookie with this prefix only from its own host, so a subdomain cannot plant a
 /// session.
 const HOST_ONLY: &str = "__Host-";

@@ -4,3 +4,4 @@ pub mod consumer;
 pub mod content;
 pub mod exchange;
 pub mod key;
+pub(crate) mod own_cookies;

@@ -15,6 +15,7 @@ use super::role::{
 use super::secret_key::SecretKey;
 use crate::body::{BoxError, BoxFuture, Response};
 use crate::condition::{ConditionFlag, ConditionRegistry, ConditionWatch};
+use crate::context::own_cookies::{CookieClaim, OwnCookie};
 use crate::handover::Handover;
 use crate::metrics::{Counter, Gauge, SeriesClaim};
 use crate::pipeline::outline::warn_developer;
@@ -737,6 +738,14 @@ impl Setup {
         declared.role.login = Some(login);
     }
 
+    /// Declares that the cookies whose names start with `prefix` belong to this plugin, even after
+    /// `__Host-` or `__Secure-`. While the plugin is configured, no upstream receives them, on any
+    /// route of the gateway.
+    pub fn owns_cookies(&self, prefix: &str) {
+        let claim = OwnCookie::Prefix(prefix.into()).claim();
+        self.link.declared.lock().cookie_claims.push(claim);
+    }
+
     /// Like [`Self::reads`], for a plugin that uses [`original_header_values`](crate::authenticate::original_header_values) to read
     /// credentials even after an authentication plugin has removed them.
     pub fn reads_even_if_hidden(&self, pointer: impl Into<String>, fact: Fact) {
@@ -927,6 +936,8 @@ pub struct Declarations {
     pub role: Role,
     /// Keeps the plugin's credentials out of live traces.
     credential_names: Vec<CredentialName>,
+    /// Withholds the plugin's cookies from upstreams.
+    cookie_claims: Vec<CookieClaim>,
     /// Whether the plugin has asked for storage, keys, shared values, conditions or metrics.
     uses_gateway: bool,
     /// The claims of the plugin's counters and gauges.

@@ -1,7 +1,7 @@
 //! Tests of the OIDC session cookie, and of the refresh of its tokens.
 
 use super::provider::{Browser, Provider};
-use super::{Shop, oidc_proxy};
+use super::{Shop, add_route, oidc_proxy};
 use dgate_tests::client::{Conn, DEADLINE, Reply, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
@@ -40,6 +40,17 @@ pub(super) async fn with_short_tokens(config: serde_json::Value) -> (Shop, Brows
     let browser = shop.logged_in().await;
     shop.provider.behaviour().tokens = json!({});
     (shop, browser)
+}
+
+#[tokio::test]
+async fn withholds_session_cookie_on_route_without_plugin() {
+    let shop = Shop::start(json!({}));
+    shop.apply(json!({}), |bundle| add_route(bundle, "blog", json!([])))
+        .await;
+    let mut browser = shop.logged_in().await;
+    browser.cookies.insert("a".to_owned(), "1".to_owned());
+    assert_eq!(browser.fetch("/blog").await.status, 200);
+    assert_eq!(shop.last_forwarded().header("cookie"), Some("a=1"));
 }
 
 #[tokio::test]

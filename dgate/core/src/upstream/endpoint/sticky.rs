@@ -6,6 +6,7 @@
 //! the endpoints are built, so requests only compare them.
 
 use super::balance::{LoadBalancerConfig, StickyCookieConfig};
+use crate::context::own_cookies::{CookieClaim, OwnCookie, STICKY_DIGITS as DIGITS};
 use crate::cookie::{self, Cookie};
 use crate::exchange::Exchange;
 use hmac::{Hmac, KeyInit, Mac};
@@ -18,8 +19,6 @@ use std::sync::{Arc, LazyLock};
 
 /// Maximum number of digests in a cookie.
 const MAX_DIGESTS: usize = 8;
-/// The length of a digest in hexadecimal digits.
-const DIGITS: usize = 16;
 
 type Digests = SmallVec<u64, MAX_DIGESTS>;
 
@@ -29,6 +28,8 @@ pub(super) struct StickySessions {
     config: Box<StickyCookieConfig>,
     /// One digest per endpoint, in endpoint order.
     digests: Box<[u64]>,
+    /// Withholds the cookie from the other services on the host.
+    _claim: CookieClaim,
 }
 
 /// The digests that the client sent, by cookie name. They are stored for retries because the first
@@ -86,6 +87,7 @@ impl StickySessions {
             name: name.into(),
             digests: labels.iter().map(digest).collect(),
             config,
+            _claim: OwnCookie::Sticky(name.into()).claim(),
         })
     }
 

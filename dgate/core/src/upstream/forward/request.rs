@@ -2,6 +2,7 @@
 //! and adds this hop's headers.
 
 use super::ForwardLayer;
+use crate::context::own_cookies;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::exchange::features::shadow::Shadow;
@@ -109,6 +110,9 @@ pub(super) fn outgoing(
     }
     for name in &hop_headers {
         headers.remove(name);
+    }
+    if cookie_lines > 0 {
+        own_cookies::remove(&mut headers);
     }
     let upgrade =
         upgrade.filter(|protocol| upgrading && may_upgrade(ctx) && !tunnels_http(protocol));

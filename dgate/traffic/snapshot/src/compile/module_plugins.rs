@@ -77,6 +77,8 @@ impl Compilation<'_> {
         use dgate_core::internal::plugin::DeclaredCredential;
         use dgate_core::plugin::{Fact, Login, PluginInstance, Setup};
         use dgate_model::resource::masks::{is_mask, marked_fields};
+        use dgate_model::resource::{Kind, Spec};
+        use dgate_model::shipped;
 
         let modules = self.artifacts.modules.get(&owner.namespace)?;
         let module = modules.compiled.get(usage.module()?)?;
@@ -140,6 +142,15 @@ impl Compilation<'_> {
             };
             setup.authenticates(login);
             setup.provides(Fact::Consumer);
+        }
+        let module_key = Key::new(Kind::Module, &*owner.namespace, usage.module()?);
+        if let Some(stored) = self.state.get(&module_key)
+            && let Spec::Module(spec) = &stored.spec
+            && let Some(plugin) = spec.package.as_deref().and_then(shipped::find)
+        {
+            for cookie in plugin.cookies() {
+                setup.owns_cookies(&cookie);
+            }
         }
         for detail in &uncalled_hooks {
             setup.warn_outdated("", detail);

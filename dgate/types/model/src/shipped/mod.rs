@@ -28,7 +28,7 @@ pub struct ShippedPlugin {
     /// The name without [`PREFIX`], which is also the default name of its module.
     pub name: &'static str,
     pub source: &'static str,
-    /// The plugin's `plugin.json`, with the module's fields and its collections.
+    /// The plugin's `plugin.json`, with the module's fields, its collections and its cookies.
     manifest: &'static str,
 }
 
@@ -139,6 +139,11 @@ impl ShippedPlugin {
             Json::Array(collections) => collections,
             _ => Vec::new(),
         }
+    }
+
+    /// The cookies that belong to the plugin, which no upstream receives.
+    pub fn cookies(&self) -> Vec<String> {
+        serde_json::from_value(self.manifest()["cookies"].take()).unwrap_or_default()
     }
 
     /// Tells the user how to enable the plugin.
