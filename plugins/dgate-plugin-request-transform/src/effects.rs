@@ -50,6 +50,38 @@ pub(crate) fn declare(config: &RequestTransformConfig, setup: &Setup) {
         config.placeholders,
         setup,
     );
+    declare_identity_headers(config, setup);
+}
+
+/// Declares the headers that contain the client's identity, or may contain a copy of it.
+fn declare_identity_headers(config: &RequestTransformConfig, setup: &Setup) {
+    let declare_copy = |from: &str, to: &str| {
+        let from = from.to_owned();
+        let to = to.to_owned();
+        setup.declare("", Behavior::CopiesHeader { from, to });
+    };
+    for (old, new) in &config.rename.headers {
+        declare_copy(old, new);
+    }
+    if !config.placeholders {
+        return;
+    }
+    let written_headers = [&config.replace, &config.set, &config.add, &config.append]
+        .into_iter()
+        .flat_map(|values| &values.headers);
+    for (name, text) in written_headers {
+        let Ok(template) = Template::parse(text, Escape::None) else {
+            continue;
+        };
+        if template.reads_identity() {
+            setup.declare("", Behavior::ReservesHeader(name.clone()));
+        }
+        for (written, _) in template.placeholders() {
+            if let Some((_, source)) = written.trim_end_matches('}').split_once("request.header.") {
+                declare_copy(source, name);
+            }
+        }
+    }
 }
 
 /// Declares the operations on either headers or query parameters. `to_fact` converts a field name

@@ -28,6 +28,7 @@ mod files_private;
 mod forward_auth;
 mod hmac_auth;
 mod htpasswd;
+mod identity_headers;
 mod jwt;
 mod jwt_scopes;
 mod jwt_without_issuer;

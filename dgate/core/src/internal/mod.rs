@@ -107,7 +107,7 @@ pub mod placeholder {
     pub use crate::placeholder::foreign::foreign_variable;
     pub use crate::placeholder::values::{
         GeoLocator, RequestParts, read_original_head, record_original_uri, record_raw_parameter,
-        set_locator,
+        replace_original_headers, set_locator,
     };
 }
 

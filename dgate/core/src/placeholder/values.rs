@@ -6,7 +6,7 @@ use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::{Exchange, split_host};
 use crate::pipeline::{Answer, Pipeline};
 use crate::{clock, cookie, query};
-use http::{HeaderMap, HeaderValue, Method, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use serde_json::Value as Json;
 use std::borrow::Cow;
@@ -89,6 +89,32 @@ pub fn read_original_head<T>(
 ) -> Option<T> {
     let head = ctx.call_var::<OriginalHead>()?;
     Some(read(&head.uri, head.headers.as_ref()?))
+}
+
+/// Gives placeholders the current values of some headers, in place of the client's.
+pub fn replace_original_headers(
+    ctx: &Exchange,
+    current: &HeaderMap,
+    is_replaced: impl Fn(&HeaderName) -> bool,
+) {
+    let Some(head) = ctx.call_var::<OriginalHead>() else {
+        return;
+    };
+    let Some(original) = &head.headers else {
+        return;
+    };
+    let unchanged = original.iter().filter(|&(name, _)| !is_replaced(name));
+    let replaced = current.iter().filter(|&(name, _)| is_replaced(name));
+    let mut headers = HeaderMap::new();
+    for (name, value) in unchanged.chain(replaced) {
+        headers.append(name, value.clone());
+    }
+    ctx.locals().insert(OriginalHead {
+        method: head.method.clone(),
+        uri: head.uri.clone(),
+        host: head.host.clone(),
+        headers: Some(headers),
+    });
 }
 
 struct CaptureHead {

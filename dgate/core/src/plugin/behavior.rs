@@ -66,4 +66,16 @@ pub enum Behavior {
     /// The plugin authenticates accounts that anyone can create. The gateway rejects a new route on
     /// which no plugin, such as `acl`, [allows only some groups](super::Setup::checks_groups).
     AdmitsPublicAccounts,
+    /// The upstream may trust this header as the client's identity, so the gateway removes it from
+    /// clients' requests on all routes to that upstream. A trailing `*` matches any suffix. This is
+    /// implied for the headers that an authentication plugin [provides](super::Setup::provides).
+    ReservesHeader(String),
+    /// The plugin copies one request header into another, which is then
+    /// [reserved](Self::ReservesHeader) if the first one is.
+    CopiesHeader {
+        /// The header that is read.
+        from: String,
+        /// The header that is written.
+        to: String,
+    },
 }

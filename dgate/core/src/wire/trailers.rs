@@ -42,10 +42,10 @@ pub fn remove_connection_fields(trailers: &mut HeaderMap) {
 
 /// A body that removes hop-by-hop fields from its trailers. Unlike `BodyExt::map_frame`, it
 /// preserves the body's length.
-pub struct CleanTrailers<B> {
+pub struct CleanTrailers<B, F = fn(&mut HeaderMap)> {
     body: B,
     listed: Vec<HeaderName>,
-    remove_more: fn(&mut HeaderMap),
+    remove_more: F,
 }
 
 impl<B> CleanTrailers<B> {
@@ -59,15 +59,16 @@ impl<B> CleanTrailers<B> {
     }
 
     /// Also applies `remove_more` to the trailers.
-    pub fn and(self, remove_more: fn(&mut HeaderMap)) -> Self {
-        Self {
+    pub fn and<F: Fn(&mut HeaderMap)>(self, remove_more: F) -> CleanTrailers<B, F> {
+        CleanTrailers {
+            body: self.body,
+            listed: self.listed,
             remove_more,
-            ..self
         }
     }
 }
 
-impl<B: Body + Unpin> Body for CleanTrailers<B> {
+impl<B: Body + Unpin, F: Fn(&mut HeaderMap) + Unpin> Body for CleanTrailers<B, F> {
     type Data = B::Data;
     type Error = B::Error;
 

@@ -62,6 +62,7 @@ pub mod endpoint_states;
 pub mod explain;
 pub mod extractors;
 mod host_groups;
+mod identity_headers;
 mod on_request;
 mod order;
 mod route_index;
@@ -193,6 +194,8 @@ pub struct CompiledRoute {
     is_unavailable: bool,
     /// Parsed on first use by the access audit.
     parsed_patterns: OnceLock<Box<access::ParsedPatterns>>,
+    /// Set when a route of the configuration first enters a table.
+    identity: OnceLock<identity_headers::RouteIdentity>,
 }
 
 impl CompiledRoute {
@@ -216,6 +219,7 @@ impl CompiledRoute {
             is_behind_require_auth: false,
             is_unavailable: false,
             parsed_patterns: OnceLock::new(),
+            identity: OnceLock::new(),
         }
     }
 
@@ -462,10 +466,11 @@ impl Site {
         let found = self.find_route(host, ctx, req);
         let (routed, hook_path) =
             found.inspect_err(|error| log_ambiguous_path(ctx, self.namespace(), req, error))?;
-        if let Some(hook_path) = hook_path
-            && let Resolved::Route(route, _) = &routed
-        {
-            route.replace_path(ctx, req, &hook_path);
+        if let Resolved::Route(route, _) = &routed {
+            self.table.remove_identity_headers(route, req);
+            if let Some(hook_path) = hook_path {
+                route.replace_path(ctx, req, &hook_path);
+            }
         }
         Ok(routed)
     }
@@ -603,8 +608,8 @@ impl Site {
         stack::reject(&[], outer, error)
     }
 
-    /// Finds the route of a request. Hooks see a path with dot segments in its normalised form, and
-    /// the exchange stores the original one.
+    /// Finds the route of a request, and removes the identity headers of its upstreams. Hooks see a
+    /// path with dot segments in its normalised form, and the exchange stores the original one.
     ///
     /// # Errors
     /// The path is ambiguous, and one interpretation leads to a protected route.

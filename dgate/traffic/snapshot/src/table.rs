@@ -2,6 +2,7 @@
 
 use super::checked_routes::CheckedRoutes;
 use super::consumers::ConsumerVersion;
+use super::identity_headers::IdentityHeaders;
 use super::route_index::RouteIndex;
 use super::router::{Conditions, HostRouter, Match, Methods};
 use super::{CompiledRoute, stack};
@@ -23,6 +24,7 @@ pub(super) struct Table {
     pub(super) declared: SharedMap<Arc<str>, Arc<CompiledRoute>>,
     pub(super) index: RouteIndex,
     pub(super) checked_routes: CheckedRoutes,
+    pub(super) identity_headers: IdentityHeaders,
     /// The routes defined in code.
     pub(super) app_routes: Vec<Arc<CompiledRoute>>,
     /// The namespace and global exclusive plugins, which apply to errors when no route matches.
@@ -109,6 +111,16 @@ impl Table {
         match (&route.latest, &self.consumers) {
             (Some(latest), Some(consumers)) => consumers.attach_to(&route.info, latest),
             _ => route.info.clone(),
+        }
+    }
+
+    /// Removes the headers that any route gives the upstreams of `route` as the client's identity.
+    #[inline]
+    pub(super) fn remove_identity_headers(&self, route: &CompiledRoute, req: &mut Request) {
+        if !self.identity_headers.is_empty()
+            && let Some(identity) = route.identity.get()
+        {
+            self.identity_headers.remove(identity, req);
         }
     }
 

@@ -27,6 +27,7 @@ mod env;
 mod error_counters;
 mod errors;
 mod handler_order;
+mod identity_headers;
 mod ineffective_plugins;
 #[cfg(feature = "js")]
 mod jobs;

@@ -124,6 +124,9 @@ impl Compilation<'_> {
             || CheckedRoutes::new(app_routes.iter().map(|(_, route)| &**route)),
             |table| table.checked_routes,
         );
+        let mut identity_headers = previous
+            .map(|table| table.identity_headers.clone())
+            .unwrap_or_default();
         for (name, old, new) in changed {
             checked_routes.update(old.map(|old| &*old.route), new.map(|new| &*new.route));
             index.update(old.map(|old| &*old.route), new.map(|new| &*new.route));
@@ -132,6 +135,11 @@ impl Compilation<'_> {
                 None => drop(declared.remove(name)),
             }
             let key = Key::new(Kind::Route, namespace, &**name);
+            let identity = new.map(|new| {
+                let identity = &new.route.identity;
+                identity.get_or_init(|| self.route_identity(&key, new))
+            });
+            identity_headers.update(old.and_then(|old| old.route.identity.get()), identity);
             let mut entries = |run: &mut Self, artifact: Option<&RouteArtifact>| {
                 let mut entries = Vec::new();
                 if let Some(artifact) = artifact
@@ -179,6 +187,7 @@ impl Compilation<'_> {
             declared,
             index,
             checked_routes,
+            identity_headers,
             app_routes: app_routes.collect(),
             exclusive_plugins,
             outer,

@@ -112,6 +112,15 @@ impl Snapshot {
                 if let Some(hook_path) = hook_path {
                     route.replace_path(context.ctx, &mut req, &hook_path);
                 }
+                let sent: Vec<_> = req.headers().keys().cloned().collect();
+                site.table.remove_identity_headers(&route, &mut req);
+                for name in sent {
+                    if !req.headers().contains_key(&name) {
+                        report.notes.push(format!(
+                            "the gateway removes the header `{name}`, because a route gives it to this upstream as the client's identity"
+                        ));
+                    }
+                }
                 if let Some(explained_route) = &mut report.route {
                     explained_route.params.extend(params.iter().cloned());
                     if !is_plugin_endpoint(site, &route) {

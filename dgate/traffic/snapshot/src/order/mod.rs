@@ -32,6 +32,7 @@ pub(crate) use plugin_problems::{PluginProblem, find_plugin_problems};
 pub(crate) use steps::Step;
 pub(crate) use supplied_credentials::find_supplied_credentials;
 
+use crate::identity_headers::update_placeholders;
 use constants::{ConstantCredential, constants_for};
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::{HookSet, Hooks};
@@ -140,7 +141,7 @@ impl PluginOrder {
     }
 
     /// Finds the authentication plugins, and reorders plugins that cannot work in their listed
-    /// position.
+    /// position. Placeholders after an authentication plugin then see the headers that it sets.
     pub(crate) fn repair(&mut self, all: &[ChainMember<'_>]) {
         let listed = self.arrange(all);
         let mut members = listed.clone();
@@ -191,6 +192,7 @@ impl PluginOrder {
         self.module_positions = (0..members.len())
             .filter(|at| members[*at].is_module())
             .collect();
+        self.wrap_plugins(all, |member| update_placeholders(member.role));
     }
 
     /// Returns the plugins that actually run, in execution order.

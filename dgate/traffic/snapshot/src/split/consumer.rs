@@ -52,7 +52,7 @@ impl Split {
         self: &Arc<Self>,
         site: &Site,
         ctx: &Exchange,
-        req: &Request,
+        req: &mut Request,
         max_body: Option<u64>,
     ) -> Option<Resolved> {
         if path::has_dot_segments(req.uri().path()) {
@@ -67,7 +67,15 @@ impl Split {
             return None;
         }
         let (candidate, params) = find_route(&self.candidate)?;
+        // The version is not known yet, so the identity headers of both are removed.
+        let remove_identity_headers = |req: &mut Request| {
+            self.live.remove_identity_headers(&live, req);
+            self.candidate
+                .table
+                .remove_identity_headers(&candidate, req);
+        };
         if Arc::ptr_eq(&live, &candidate) {
+            remove_identity_headers(req);
             return Some(Resolved::Route(live, live_params));
         }
         // Both versions must have identical plugins, in the same order, up to the fork. Running the
@@ -85,6 +93,7 @@ impl Split {
         if !live.outer.without(&candidate.outer).is_empty() {
             return None;
         }
+        remove_identity_headers(req);
         let key = (route_id(Some(&live)), route_id(Some(&candidate)), max_body);
         let forked_route = self.forks.load().get(&key).cloned().unwrap_or_else(|| {
             let route = Arc::new(build_forked_route(&live, &candidate, max_body));

@@ -1,0 +1,253 @@
+//! Removes identity headers from clients' requests. An *identity header* tells an upstream who the
+//! client is, like the `Remote-User` of `forward-auth`. An upstream cannot see which route a request
+//! took, so a header that one route gives it is removed on all routes to it.
+//!
+//! The routing table keeps the headers in an [`IdentityHeaders`] index, which the router consults
+//! before the route's stack runs. A route's stack therefore does not depend on other routes.
+
+use crate::on_request::on_request;
+use dgate_core::authenticate::{claims_identity, drop_all, is_same_name};
+use dgate_core::internal::placeholder::replace_original_headers;
+use dgate_core::internal::plugin::Role;
+use dgate_core::internal::trailers::CleanTrailers;
+use dgate_core::plugin::{AuthenticationObserver, Behavior, Effect, Fact};
+use dgate_core::transform::is_framing;
+use dgate_core::{Body, Request};
+use dgate_model::resource::SharedMap;
+use http::{HeaderMap, HeaderName, Version};
+use http_body::Body as _;
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Headers that are never identity headers, whatever a plugin writes into them. They describe the
+/// request, are set by the gateway, or carry a credential that the upstream verifies itself.
+const ORDINARY_HEADERS: [&str; 24] = [
+    "accept",
+    "accept-encoding",
+    "accept-language",
+    "authorization",
+    "cache-control",
+    "cdn-loop",
+    "content-encoding",
+    "content-type",
+    "cookie",
+    "host",
+    "origin",
+    "proxy-authorization",
+    "referer",
+    "traceparent",
+    "tracestate",
+    "user-agent",
+    "via",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-port",
+    "x-forwarded-prefix",
+    "x-forwarded-proto",
+    "x-real-ip",
+    "x-request-id",
+];
+
+/// Ingress has already removed a client's `X-Consumer-*`, so any that remain are genuine.
+fn is_exempt(name: &HeaderName) -> bool {
+    ORDINARY_HEADERS.contains(&name.as_str()) || is_framing(name) || claims_identity(name)
+}
+
+/// A lowercase header name, or the prefix of such names.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct HeaderPattern {
+    name: Arc<str>,
+    is_prefix: bool,
+}
+
+impl HeaderPattern {
+    /// Parses `Remote-User` or `Remote-*`. Returns `None` if no identity header can match.
+    fn parse(text: &str) -> Option<Self> {
+        let start = text.strip_suffix('*');
+        let name: HeaderName = start.unwrap_or(text).parse().ok()?;
+        let is_prefix = start.is_some();
+        if !is_prefix && is_exempt(&name) {
+            return None;
+        }
+        let name = name.as_str().into();
+        Some(Self { name, is_prefix })
+    }
+
+    /// Any separator matches, as in `Remote_User`.
+    fn matches(&self, name: &HeaderName) -> bool {
+        let text = name.as_str();
+        let start = text.get(..self.name.len()).filter(|_| self.is_prefix);
+        is_same_name(start.unwrap_or(text), &self.name) && !is_exempt(name)
+    }
+}
+
+/// The headers that a plugin sets as the result of authentication.
+fn authentication_headers(role: &Role) -> impl Iterator<Item = HeaderPattern> {
+    role.outputs.iter().filter_map(move |output| {
+        let Fact::Header(name) = &output.fact else {
+            return None;
+        };
+        if role.login.is_none() || output.effect != Effect::Provides {
+            return None;
+        }
+        HeaderPattern::parse(name)
+    })
+}
+
+/// Returns the identity headers that a chain of plugins gives its upstream.
+pub(crate) fn given_by(chain: &[&Role]) -> BTreeSet<HeaderPattern> {
+    let mut given: BTreeSet<HeaderPattern> = BTreeSet::new();
+    for role in chain {
+        given.extend(authentication_headers(role));
+        for (_, behavior) in &role.behaviors {
+            if let Behavior::ReservesHeader(name) = behavior {
+                given.extend(HeaderPattern::parse(name));
+            }
+        }
+    }
+    // A separate pass, because a transform may be listed before the authentication that it follows.
+    for (_, behavior) in chain.iter().flat_map(|role| &role.behaviors) {
+        if let Behavior::CopiesHeader { from, to } = behavior
+            && let Ok(from) = from.parse::<HeaderName>()
+            && (claims_identity(&from) || given.iter().any(|pattern| pattern.matches(&from)))
+        {
+            given.extend(HeaderPattern::parse(to));
+        }
+    }
+    given
+}
+
+/// Returns the headers for which a plugin needs the client's value: credentials that it verifies,
+/// and its own identity headers if it reads them before it replaces them.
+pub(crate) fn needed_by(role: &Role) -> Vec<HeaderName> {
+    let own = given_by(&[role]);
+    let is_own = |name: &HeaderName| own.iter().any(|pattern| pattern.matches(name));
+    let header_name = |fact: &Fact| match fact {
+        Fact::Header(name) => name.parse::<HeaderName>().ok(),
+        _ => None,
+    };
+    let mut needed = Vec::new();
+    if let Some(login) = &role.login {
+        let credentials = login.credentials.iter().filter_map(header_name);
+        needed.extend(credentials.filter(|name| !login.is_delegated || is_own(name)));
+    }
+    let inputs = role.inputs.iter();
+    let read = inputs.filter_map(|input| header_name(&input.fact));
+    needed.extend(read.filter(is_own));
+    needed
+}
+
+/// Returns layers after which `{request.header.NAME}` has the value that an authentication plugin
+/// has set.
+pub(crate) fn update_placeholders(role: &Role) -> Option<AuthenticationObserver> {
+    let patterns: Vec<_> = authentication_headers(role).collect();
+    if patterns.is_empty() {
+        return None;
+    }
+    let after = on_request(move |ctx, req| {
+        replace_original_headers(ctx, req.headers(), |name| {
+            patterns.iter().any(|pattern| pattern.matches(name))
+        });
+    });
+    Some(AuthenticationObserver::new(on_request(|_, _| {}), after))
+}
+
+/// A key of the index.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Recipient {
+    /// A hash of a service's name, or one of the [keys](crate::destination::Destination::keys) of a
+    /// destination. Services that share a server thus share their identity headers.
+    Known(u64),
+    /// Whichever service a module selects. Its headers are removed on all routes.
+    Chosen,
+    /// Has the headers of all recipients, for the routes whose modules select a service.
+    All,
+}
+
+/// What one route adds to the index, and what it reads from it.
+pub(crate) struct RouteIdentity {
+    pub(crate) given: Box<[(Recipient, HeaderPattern)]>,
+    /// The recipients whose headers the route removes.
+    pub(crate) recipients: Box<[Recipient]>,
+    /// The headers that the route's plugins [need](needed_by).
+    pub(crate) needed: Box<[HeaderName]>,
+}
+
+/// Each header, with the number of times that routes give it.
+type Counts = Arc<BTreeMap<HeaderPattern, usize>>;
+
+fn has_match(counts: &Counts, name: &HeaderName) -> bool {
+    counts.keys().any(|pattern| pattern.matches(name))
+}
+
+/// The identity headers of one namespace. An updated index shares its unchanged parts with the
+/// previous one.
+#[derive(Clone, Default)]
+pub(crate) struct IdentityHeaders(SharedMap<Recipient, Counts>);
+
+impl IdentityHeaders {
+    /// Replaces a version of a route.
+    pub(crate) fn update(&mut self, old: Option<&RouteIdentity>, new: Option<&RouteIdentity>) {
+        for (route, change) in [(old, -1), (new, 1)] {
+            let Some(route) = route else { continue };
+            for (recipient, pattern) in &route.given {
+                self.count(*recipient, pattern, change);
+                self.count(Recipient::All, pattern, change);
+            }
+        }
+    }
+
+    fn count(&mut self, recipient: Recipient, pattern: &HeaderPattern, change: isize) {
+        let mut is_empty = false;
+        self.0.update(&recipient, |counts| {
+            let counts = Arc::make_mut(counts);
+            let count = counts.entry(pattern.clone()).or_default();
+            *count = count.saturating_add_signed(change);
+            if *count == 0 {
+                counts.remove(pattern);
+            }
+            is_empty = counts.is_empty();
+        });
+        if is_empty {
+            self.0.remove(&recipient);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Removes the identity headers of the route's upstreams from a request, and from its trailers,
+    /// which some servers treat as headers.
+    #[inline(never)]
+    pub(crate) fn remove(&self, route: &RouteIdentity, req: &mut Request) {
+        let mut found: SmallVec<&Counts, 4> = SmallVec::new();
+        for recipient in &route.recipients {
+            if let Some(counts) = self.0.get(recipient)
+                && !found.iter().any(|known| known.keys().eq(counts.keys()))
+            {
+                found.push(counts);
+            }
+        }
+        if found.is_empty() {
+            return;
+        }
+        drop_all(req.headers_mut(), |name| {
+            found.iter().any(|counts| has_match(counts, name)) && !route.needed.contains(name)
+        });
+        let is_chunked =
+            req.version() >= Version::HTTP_2 || req.body().size_hint().exact().is_none();
+        if is_chunked && !req.body().is_end_stream() {
+            let found: Vec<Counts> = found.into_iter().cloned().collect();
+            let remove = move |trailers: &mut HeaderMap| {
+                drop_all(trailers, |name| {
+                    found.iter().any(|counts| has_match(counts, name))
+                });
+            };
+            let body = std::mem::take(req.body_mut());
+            *req.body_mut() = Body::new(CleanTrailers::new(body, Vec::new()).and(remove));
+        }
+    }
+}
