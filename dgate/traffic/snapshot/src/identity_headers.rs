@@ -129,8 +129,10 @@ pub(crate) fn needed_by(role: &Role) -> Vec<HeaderName> {
     };
     let mut needed = Vec::new();
     if let Some(login) = &role.login {
+        let is_replaced =
+            |name: &HeaderName| authentication_headers(role).any(|pattern| pattern.matches(name));
         let credentials = login.credentials.iter().filter_map(header_name);
-        needed.extend(credentials.filter(|name| !login.is_delegated || is_own(name)));
+        needed.extend(credentials.filter(|name| !login.is_delegated || is_replaced(name)));
     }
     let inputs = role.inputs.iter();
     let read = inputs.filter_map(|input| header_name(&input.fact));
