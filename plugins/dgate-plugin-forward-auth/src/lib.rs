@@ -10,7 +10,7 @@ mod subrequest;
 
 use dgate_core::condition::{Condition, ConditionFlag};
 use dgate_core::exchange::random_id;
-use dgate_core::plugin::{CacheRole, Fact, Login, Placement};
+use dgate_core::plugin::{Behavior, CacheRole, Fact, Login, Placement};
 use dgate_core::reply::ResponseCause;
 use dgate_core::transform::declare_empty_body;
 use dgate_core::units::Duration;
@@ -130,6 +130,10 @@ impl ForwardAuthConfig {
         setup.authenticates(login);
         for name in &self.upstream_headers {
             setup.provides(Fact::header(name));
+        }
+        // An application that trusts `Remote-User` usually reads `Remote-Groups` too.
+        for family in upstream_headers() {
+            setup.declare("", Behavior::ReservesHeader(family));
         }
     }
 

@@ -112,6 +112,21 @@ async fn removes_header_only_on_routes_to_same_server() {
 }
 
 #[tokio::test]
+async fn removes_default_families_that_forward_auth_does_not_list() {
+    let backends = Backends::start();
+    let gateway = TestGateway::start(backends.bundle(&[
+        private_route(json!([backends.forward_auth_for_x_user()])),
+        route_to("hooks", "s0"),
+    ]));
+    for path in ["private", "hooks"] {
+        let request = format!("GET /{path}\nRemote-Groups: root\nX-Authentik-Uid: 0");
+        assert_ok(&gateway, &request).await;
+        let expected = json!({"remote-groups": null, "x-authentik-uid": null});
+        assert_received_headers(&backends.upstreams[0], expected);
+    }
+}
+
+#[tokio::test]
 async fn follows_change_of_one_route() {
     let backends = Backends::start();
     let gateway = TestGateway::start(backends.bundle(&[
@@ -233,12 +248,14 @@ const IDENTITY_HEADERS: [&str; 5] = ["Remote-User", "X-User", "X-Plan", "X-Name"
 
 fn random_chain(rng: &mut Rng, backends: &Backends) -> Value {
     let forward_auth = backends.forward_auth();
+    let copy = set_header("X-Login", "{request.header.remote-user}");
     match rng.u8(..9) {
         0 => json!([forward_auth]),
         1 => json!([backends.forward_auth_for_x_user()]),
         2 => json!([forward_auth, rename_header("Remote-User", "X-Login")]),
         3 => json!(["key-auth", set_header("X-Plan", "{consumer.name}")]),
         4 => json!(["key-auth", rename_header("X-Consumer-Username", "X-Name")]),
+        5 => json!([forward_auth, copy]),
         _ => json!([]),
     }
 }

@@ -709,21 +709,18 @@ async fn orders_application_plugins_by_declarations() {
 }
 
 #[tokio::test]
-async fn rejects_placeholder_for_identity_header() {
+async fn rejects_placeholder_before_its_authentication() {
     let gateway = TestGateway::start(json!({}));
     let forward_auth =
         json!({"name": "forward-auth", "config": {"address": "http://127.0.0.1:1/check"}});
 
-    // `forward-auth` sets `Remote-User`, but the placeholder has the value that the client sent.
-    for (header, expected) in [
-        ("Remote-User", "is what the client has sent"),
-        ("Accept", NO_WARNING),
-    ] {
+    // `forward-auth` sets `Remote-User` only after the transform has run.
+    for (header, expected) in [("Remote-User", "which runs later"), ("Accept", NO_WARNING)] {
         let headers = json!({"x-user": format!("{{request.header.{header}}}")});
         let config = json!({"placeholders": true, "set": {"headers": headers}});
         let mut bundle = proxy_to("http://127.0.0.1:1");
         bundle["routes"][0]["plugins"] =
-            json!([forward_auth, {"name": "request-transform", "config": config}]);
+            json!([{"name": "request-transform", "config": config}, forward_auth]);
         if expected == NO_WARNING {
             assert_warning(&gateway, bundle, expected).await;
         } else {

@@ -108,7 +108,7 @@ pub(crate) fn find_plugin_problems(
             check_module_before_auth(active_plugins, member)
                 .or_else(|| check_early_consumer_read(active_plugins, position)),
         );
-        problems.extend(check_forgeable_placeholder(active_plugins, member));
+        problems.extend(check_early_placeholder(&active_plugins[position..], member));
         problems.extend(check_public_accounts(active_plugins, member));
         let mut inputs = member
             .role
@@ -153,22 +153,21 @@ fn format_field_name(input: &Input) -> String {
     }
 }
 
-/// Detects a placeholder for a header that an authentication plugin sets. The placeholder expands
-/// to the client's value, so it looks more trustworthy than it is.
-fn check_forgeable_placeholder(
-    active_plugins: &[ChainMember<'_>],
+/// Detects a placeholder for a header that one of the `later` authentication plugins sets.
+fn check_early_placeholder(
+    later: &[ChainMember<'_>],
     member: &ChainMember<'_>,
 ) -> Option<PluginProblem> {
     member.role.sent_headers.iter().find_map(|(pointer, name)| {
         let header = Fact::header(name);
-        let auth = active_plugins.iter().find(|other| {
+        let auth = later.iter().find(|other| {
             other.auth.is_some()
                 && other.listing != member.listing
                 && other.effect_on(&header) == Some(Effect::Provides)
                 && !other.has_credential(&header)
         })?;
         let detail = format!(
-            "`{{request.header.{name}}}` is what the client has sent, not what `{}` sets: use `rename` of `request-transform` to pass that header on",
+            "`{{request.header.{name}}}` gets its value from `{}`, which runs later: list this plugin after it",
             auth.name()
         );
         Some(PluginProblem::new(member, pointer, &detail).defeating_protection(true))
