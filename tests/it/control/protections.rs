@@ -2,6 +2,7 @@
 //! they are stored.
 
 use dgate_tests::gateway::TestGateway;
+use dgate_tests::process::TestDir;
 use serde_json::{Value, json};
 
 use super::{Storage, condition, expect_status};
@@ -418,4 +419,27 @@ async fn protected_route_beside_public_one_needs_a_host_of_its_namespace() {
         .await;
     // The route does not keep another namespace from taking its last host.
     gateway.apply(json!({"domains": [domain("*.test")]})).await;
+}
+
+#[test]
+fn protected_route_beside_public_one_needs_a_listener_outside_a_cluster() {
+    let cluster = json!({"listen": "127.0.0.1:7000", "secret": "0123456789abcdef0123456789abcdef"});
+    for (ports, is_in_cluster, is_valid) in [
+        (json!([443]), false, false),
+        (json!([443, 8081]), false, true),
+        (json!([443]), true, true),
+    ] {
+        let resources = site_with_admin(json!({"ports": ports}));
+        let mut config =
+            json!({"version": 1, "proxy": {"listen": "127.0.0.1:8081"}, "resources": resources});
+        if is_in_cluster {
+            config["storage"] = json!({"path": "data"});
+            config["cluster"] = cluster.clone();
+        }
+        let dir = TestDir::new().file("dgate.yaml", &config.to_string());
+        let output = dir.run(&["check", "dgate.yaml"]);
+        assert_eq!(output.code == Some(0), is_valid, "{config}: {output:?}");
+        let is_reported = output.stderr.contains("none of its `ports` has a listener");
+        assert_eq!(is_reported, !is_valid, "{config}: {output:?}");
+    }
 }

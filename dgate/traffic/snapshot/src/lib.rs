@@ -136,6 +136,8 @@ pub struct Snapshot {
     pub candidate_errors: BTreeMap<u64, CandidateError>,
     /// Whether the application has layers around the router, which may set the consumer.
     has_app_layers: bool,
+    /// The ports of all HTTP and HTTPS listeners that serve this configuration, if they are known.
+    http_ports: Option<Vec<u16>>,
     /// The plugins of the application's layers.
     layer_host: Weak<LayerHost>,
     /// The authentication bypasses, computed on first use.

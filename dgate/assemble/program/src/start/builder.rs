@@ -91,6 +91,8 @@ pub struct Builder {
     pub(crate) open_admin: Option<std::net::SocketAddr>,
     /// Whether the caller audits the gateway itself, and never serves it.
     pub(crate) allows_bypasses: bool,
+    /// Whether the caller checks the complete configuration of a gateway without a cluster.
+    pub(crate) checks_only_node: bool,
     /// Retains the modules that a rehearsal has compiled.
     #[cfg(feature = "js")]
     pub(super) rehearsed_engine: Option<dgate_js::Engine>,
@@ -795,6 +797,8 @@ impl Builder {
             && self.listeners.iter().all(is_cleartext);
         compiler.has_stream_listeners = !config.proxy.streams.listen.is_empty();
         compiler.http_ports = self.http_ports(config);
+        compiler.is_only_node =
+            self.checks_only_node || self.is_started_by_run && config.cluster.is_none();
         compiler.has_application_layers = !self.layers.is_empty();
         compiler.is_behind_proxy =
             !config.proxy.trusted_proxies.is_empty() || !config.proxy.proxy_protocol.is_empty();

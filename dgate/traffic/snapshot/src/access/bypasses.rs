@@ -5,7 +5,7 @@
 //! | --- | --- | --- |
 //! | precedence | `/admin/**` | `/**` for one host |
 //! | fallthrough | `/admin/**` with `clients` | `/**` |
-//! | unreachable | `/admin/**` for a host of another namespace | `/**` |
+//! | unreachable | `/admin/**` for a host of another namespace, or a port without a listener | `/**` |
 //! | subpath | `/api` | `/**` |
 //! | path info | `/login.php` | `/**` |
 //! | regular expression | `/admin/**` | `~\.css$` |
@@ -397,6 +397,11 @@ impl RoutePair<'_, '_> {
             (
                 "its hosts belong to other namespaces",
                 "correct its `hosts`, or first add them to a domain of its namespace",
+            )
+        } else if self.protected.has_only_closed_ports() {
+            (
+                "none of its `ports` has a listener",
+                "set its `ports` to the port that the listener binds",
             )
         } else {
             return None;

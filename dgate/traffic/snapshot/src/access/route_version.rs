@@ -433,6 +433,15 @@ impl<'a> RouteVersion<'a> {
         self.has_only_exact_hosts() && self.hosts().iter().all(is_foreign)
     }
 
+    /// Returns whether the route has `ports`, and is known to have no listener on any of them.
+    pub(super) fn has_only_closed_ports(&self) -> bool {
+        let Some(open) = &self.version.snapshot.http_ports else {
+            return false;
+        };
+        let ports = &self.spec.ports;
+        !ports.is_empty() && !ports.iter().any(|port| open.contains(port))
+    }
+
     /// Returns `probe` with a host and a port that this route matches.
     pub(super) fn with_own_address(&self, probe: &Probe) -> Probe {
         let mut own = probe.clone();
@@ -447,7 +456,11 @@ impl<'a> RouteVersion<'a> {
 
     /// Returns sample hosts, ports, methods and conditions with which requests can reach this route.
     pub(super) fn requests(&self) -> Overlap {
-        self.overlap(self)
+        let mut requests = self.overlap(self);
+        if let Some(open) = &self.version.snapshot.http_ports {
+            requests.ports = intersect(open.clone(), self.spec.ports.clone(), &[0]);
+        }
+        requests
     }
 
     fn methods(&self) -> Vec<Method> {

@@ -134,13 +134,15 @@ pub struct Compiler {
     /// Incremented when the global settings change. Routes from an older generation are not reused.
     generation: u64,
     /// Whether the process is known to have no HTTPS listener. This field and the following ones
-    /// affect only warnings.
+    /// affect only checks of the configuration.
     pub lacks_tls: bool,
     /// Whether streams can terminate TLS without an HTTPS listener.
     pub has_stream_listeners: bool,
     /// The HTTP and HTTPS listener ports, or `None` if they are unknown until the listeners are
     /// bound.
     pub http_ports: Option<Vec<u16>>,
+    /// Whether no other node can serve the configuration on ports that `http_ports` lacks.
+    pub is_only_node: bool,
     /// Whether a trusted proxy may serve HTTPS instead.
     pub is_behind_proxy: bool,
     /// Whether `proxy.tls.acme` was configured at startup without `on_demand`, which would support
@@ -234,6 +236,7 @@ impl Compiler {
             lacks_tls: false,
             has_stream_listeners: false,
             http_ports: None,
+            is_only_node: false,
             is_behind_proxy: false,
             has_acme: false,
             open_admin: None,
@@ -513,6 +516,11 @@ impl<'a> Compilation<'a> {
             streams: self.streams(&domains),
             layer_host: self.compiler.layer_host.clone(),
             has_app_layers: self.compiler.has_application_layers,
+            http_ports: self
+                .compiler
+                .http_ports
+                .clone()
+                .filter(|_| self.compiler.is_only_node),
             domains,
             ..Snapshot::default()
         }

@@ -363,6 +363,7 @@ fn check_config(
     // Compiles everything like `serve`, but without listeners, storage, cluster and Redis.
     loaded.config.counters = None;
     loaded.config.storage = None;
+    builder.checks_only_node = loaded.config.cluster.is_none();
     loaded.config.cluster = None;
     let admin = loaded.config.admin.clone();
     builder.open_admin = admin.unauthenticated_address();
