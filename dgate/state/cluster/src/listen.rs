@@ -275,8 +275,7 @@ pub(super) async fn handle_message(
             wire::message(&cluster.grant(&claims))
         }
         "buckets" => {
-            let changes = wire::parse_head(&frames).map_err(malformed)?;
-            cluster.buckets.merge(changes);
+            cluster.buckets.merge(&frames).map_err(malformed)?;
             wire::message(&())
         }
         "change" => {

@@ -8,13 +8,20 @@
 //! Buckets are measured in nanoseconds, as in the generic cell rate algorithm (GCRA):
 //! `Claim::interval` is the time to refill one token, `Claim::capacity` the time to refill an empty
 //! bucket, and `Grant::full` the time until the bucket is full again.
+//!
+//! A bucket is *refundable* if nodes return tokens to it. Such buckets refill slowly, so a count
+//! that is too high would last for days. One that is too low is harmless, because a replicated
+//! account enforces the same limit.
 
 use super::peers::Recipient;
 use super::{Cluster, Node, tasks, wire};
+use bytes::Bytes;
 use dgate_core::BoxFuture;
 use dgate_core::quota::{Claim, Grant, Source};
 use parking_lot::Mutex;
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -25,6 +32,9 @@ const MAX_BUCKETS: usize = 200_000;
 /// Maximum number of claims in a message.
 const MAX_CLAIMS: usize = 1024;
 
+/// The time in which the nodes' accounts learn of each other's requests, in nanoseconds.
+const ACCOUNT_LAG: u64 = 3_000_000_000;
+
 type PendingClaim = (Claim, oneshot::Sender<Grant>);
 
 /// The token buckets, each stored as the time at which it will be full, in nanoseconds since
@@ -34,6 +44,19 @@ struct Buckets {
     full_at: HashMap<u128, u64>,
     /// The buckets that have changed since they were last replicated.
     changed: HashSet<u128>,
+    /// The refundable buckets in `changed`.
+    changed_refundable: HashSet<u128>,
+    /// What this node has set aside in refundable buckets while it had no leader.
+    other_shares: HashMap<u128, OtherShares>,
+}
+
+/// The part of a bucket's refill time that stands for the other nodes' shares, which they may not
+/// have used.
+#[derive(Default)]
+struct OtherShares {
+    refill_time: u64,
+    /// When the accounts contain what the other nodes have really used.
+    expires_at: u64,
 }
 
 impl Buckets {
@@ -42,6 +65,8 @@ impl Buckets {
             started: Instant::now(),
             full_at: HashMap::new(),
             changed: HashSet::new(),
+            changed_refundable: HashSet::new(),
+            other_shares: HashMap::new(),
         }
     }
 
@@ -55,6 +80,11 @@ impl Buckets {
     fn take(&mut self, claim: &Claim, requested_tokens: u64, cost_per_token: u64) -> Grant {
         let now = self.now();
         let interval = claim.interval.max(1);
+        let is_leader = cost_per_token == 1;
+        let full_before = self.full_at.get(&claim.bucket).copied();
+        if is_leader {
+            self.release_other_shares(claim.bucket, now);
+        }
         // First credit any unused tokens that the node gives back.
         if let Some(returned) = claim.returned
             && let Some(full) = self.full_at.get_mut(&claim.bucket)
@@ -82,13 +112,37 @@ impl Buckets {
             .saturating_sub(claim.capacity.saturating_sub(interval));
         if grant.tokens > 0 {
             self.postpone_full_time(claim.bucket, now.saturating_add(grant.full));
-            // Replicate only the leader's grants. Local grants are multiplied by the number of
-            // nodes, so replicating them would consume the other nodes' shares.
-            if cost_per_token == 1 {
-                self.changed.insert(claim.bucket);
+        }
+        if self.full_at.get(&claim.bucket).copied() == full_before {
+            return grant;
+        }
+        // Replicate only the leader's changes. Local grants are multiplied by the number of nodes,
+        // so replicating them would consume the other nodes' shares.
+        if is_leader {
+            self.changed.insert(claim.bucket);
+            if claim.returned.is_some() {
+                self.changed_refundable.insert(claim.bucket);
             }
+        } else if let Some(returned) = claim.returned {
+            let time_per_token = interval.saturating_mul(cost_per_token - 1);
+            let shares = self.other_shares.entry(claim.bucket).or_default();
+            shares.refill_time = shares
+                .refill_time
+                .saturating_add(grant.tokens.saturating_mul(time_per_token))
+                .saturating_sub(returned.saturating_mul(time_per_token));
+            shares.expires_at = now.saturating_add(ACCOUNT_LAG);
         }
         grant
+    }
+
+    /// Gives back what this node has set aside for the others before it became the leader.
+    fn release_other_shares(&mut self, bucket: u128, now: u64) {
+        if let Entry::Occupied(shares) = self.other_shares.entry(bucket)
+            && shares.get().expires_at <= now
+            && let Some(full) = self.full_at.get_mut(&bucket)
+        {
+            *full = full.saturating_sub(shares.remove().refill_time);
+        }
     }
 
     /// Postpones the time at which a bucket is full, unless it is already later.
@@ -100,6 +154,8 @@ impl Buckets {
                 .now()
                 .max(*times.select_nth_unstable(MAX_BUCKETS / 4).1);
             self.full_at.retain(|_, full| *full > limit);
+            self.other_shares
+                .retain(|bucket, _| self.full_at.contains_key(bucket));
         }
         let previous = self.full_at.entry(bucket).or_default();
         *previous = full.max(*previous);
@@ -111,7 +167,7 @@ impl Buckets {
         let changed = std::mem::take(&mut self.changed);
         changed
             .into_iter()
-            .filter_map(|bucket| Some((bucket, self.full_at.get(&bucket)?.checked_sub(now)?)))
+            .filter_map(|bucket| Some((bucket, self.full_at.get(&bucket)?.saturating_sub(now))))
             .collect()
     }
 }
@@ -143,17 +199,38 @@ impl SharedBuckets {
             .collect()
     }
 
-    fn take_changes(&self) -> Vec<(u128, u64)> {
-        self.0.lock().take_changes()
+    /// Returns a message with the changed buckets, if there are any. Its second frame, which nodes
+    /// of release 3.5 neither send nor read, lists the refundable ones.
+    fn take_changes(&self) -> Option<Bytes> {
+        let mut buckets = self.0.lock();
+        let changes = buckets.take_changes();
+        let refundable = std::mem::take(&mut buckets.changed_refundable);
+        drop(buckets);
+        if changes.is_empty() {
+            return None;
+        }
+        let frames = [wire::message(&changes), wire::message(&refundable)];
+        Some(Bytes::from(frames.concat()))
     }
 
-    /// Merges bucket changes replicated from another node.
-    pub(super) fn merge(&self, changes: Vec<(u128, u64)>) {
+    /// Merges a message from [`Self::take_changes`] on another node. A refundable bucket takes the
+    /// sender's count, and any other bucket the higher count.
+    pub(super) fn merge(&self, frames: &[Bytes]) -> io::Result<()> {
+        let changes: Vec<(u128, u64)> = wire::parse_head(frames)?;
+        let refundable: Vec<u128> = match frames {
+            [_, rest @ ..] if !rest.is_empty() => wire::parse_head(rest)?,
+            _ => Vec::new(),
+        };
         let mut buckets = self.0.lock();
+        for bucket in refundable {
+            buckets.full_at.remove(&bucket);
+            buckets.other_shares.remove(&bucket);
+        }
         let now = buckets.now();
         for (bucket, full) in changes {
             buckets.postpone_full_time(bucket, now.saturating_add(full));
         }
+        Ok(())
     }
 }
 
@@ -261,11 +338,9 @@ impl Cluster {
     pub(super) async fn replicate_buckets(self: Arc<Self>) {
         loop {
             sleep(self.config.heartbeat.get()).await;
-            let changes = self.buckets.take_changes();
-            if changes.is_empty() {
+            let Some(message) = self.buckets.take_changes() else {
                 continue;
-            }
-            let message = wire::message(&changes);
+            };
             let time_limit = self.leader_timeout();
             for (_, to) in self.other_nodes().recipients() {
                 let peers = self.peers.clone();
@@ -275,5 +350,67 @@ impl Cluster {
                 });
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    const NODES: u64 = 3;
+    const LIMIT: u64 = 20;
+    const DAY: u64 = 86_400_000_000_000;
+
+    /// A claim on a refundable bucket that refills one token a day.
+    fn claim(needed: u64, returned: u64) -> [Claim; 1] {
+        let mut claim = Claim::default();
+        claim.bucket = u128::MAX;
+        claim.interval = DAY;
+        claim.capacity = LIMIT * DAY;
+        claim.needed = needed;
+        claim.returned = Some(returned);
+        [claim]
+    }
+
+    fn remaining(leader: &SharedBuckets) -> u64 {
+        leader.grant_as_leader(&claim(0, 0), NODES)[0].remaining
+    }
+
+    fn changes(leader: &SharedBuckets) -> Vec<Bytes> {
+        wire::frames(leader.take_changes().unwrap()).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_leader_knows_the_refunds() {
+        for returned in [6, 7] {
+            let leader = SharedBuckets::new();
+            let follower = SharedBuckets::new();
+            leader.grant_as_leader(&claim(7, 0), NODES);
+            follower.merge(&changes(&leader)).unwrap();
+            tokio::time::advance(Duration::from_secs(1)).await;
+            leader.grant_as_leader(&claim(0, returned), NODES);
+            follower.merge(&changes(&leader)).unwrap();
+            assert_eq!(remaining(&follower), LIMIT - 7 + returned);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_the_single_frame_of_release_3_5() {
+        let leader = SharedBuckets::new();
+        let follower = SharedBuckets::new();
+        leader.grant_as_leader(&claim(7, 0), NODES);
+        follower.merge(&changes(&leader)[..1]).unwrap();
+        assert_eq!(remaining(&follower), LIMIT - 7);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_during_an_election_count_once_afterwards() {
+        let node = SharedBuckets::new();
+        node.grant_local_share(&claim(5, 0), NODES);
+        node.grant_local_share(&claim(0, 1), NODES);
+        assert_eq!(remaining(&node), LIMIT - 4 * NODES);
+        tokio::time::advance(Duration::from_nanos(ACCOUNT_LAG)).await;
+        assert_eq!(remaining(&node), LIMIT - 4);
     }
 }
