@@ -36,6 +36,21 @@ test("the overview has the lowest quotas first, and a consumer has its own, also
   assert.match(await table.locator("tbody tr").innerText(), /^ann.*46/s);
 });
 
+test("the overview and a consumer's page show the plan, including an unlimited one", async (t) => {
+  async function prepare(gateway) {
+    const quota = { name: "rate-limit", config: { limit: 1, period: "month", plans: { pro: 4, enterprise: "none" } } };
+    const routes = [{ name: "api", paths: ["/**"], plugins: ["key-auth", quota, "mock"] }];
+    const member = (name, group) => ({ name, groups: [group], credentials: [{ key: keyOf(name) }] });
+    await gateway.api("POST", "apply", { consumers: [member("ann", "pro"), member("eve", "enterprise")], routes });
+    await (await fetch(gateway.proxy, { headers: { apikey: keyOf("eve") } })).text();
+  }
+  const { page } = await dashboard(t, { prepare });
+  const table = page.getByRole("table", { name: "Quotas" });
+  assert.match(await table.innerText(), /ann.*4 requests per month \(pro\).*eve.*Unlimited \(enterprise\)/s);
+  await page.evaluate(() => location.assign("#/resources/consumer/default/eve"));
+  await page.getByRole("img", { name: "1 requests (enterprise)" }).waitFor();
+});
+
 test("a consumer's page shows its quota and usage, and resets and disables it", async (t) => {
   let send;
   async function prepare(gateway) {

@@ -1,13 +1,15 @@
 //! Configuration for the `rate-limit` plugin. [`Fields`] is the deserialized form, which accepts
 //! fractional and larger limits than the public fields of [`RateLimitConfig`] can hold.
 
+use crate::plans::{Plan, PlanLimit, Plans};
 use dgate_core::quota::Period;
 use dgate_core::units::Duration;
-use dgate_core::{FieldError, Key, Setup};
+use dgate_core::{Exchange, FieldError, Key, Setup};
 use http::StatusCode;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 const MIN_AMOUNT: f64 = 0.000_001;
@@ -50,6 +52,7 @@ pub struct RateLimitConfig {
     pub period: Option<Period>,
     /// Whether requests above the limit are rejected.
     pub enforce: bool,
+    pub(crate) plans: Option<Plans>,
     has_explicit_window: bool,
     /// The configured limit, if `limit` cannot represent it exactly.
     wide_limit: Option<f64>,
@@ -81,7 +84,8 @@ struct Fields {
     /// The key to limit by: `client_ip` (the /64 network for IPv6), `consumer`, `metadata:NAME`
     /// (consumers with the same value in that field share a limit), `header:NAME`, `route` or
     /// `global` (one limit for all requests). Requests without the consumer or header are limited
-    /// by IP address. By default, `consumer` if `limit_from` is set, and otherwise `client_ip`.
+    /// by IP address. By default, `consumer` if `plans` or `limit_from` is set, and otherwise
+    /// `client_ip`.
     by: Option<Key>,
     /// With `node`, each gateway has its own counter. With `cluster`, all gateways in a cluster, or
     /// with the same `counters` server, share one counter. By default, `cluster` if `period` is
@@ -99,7 +103,11 @@ struct Fields {
     /// Default `requests`.
     #[serde(default)]
     count: Count,
-    /// A numeric field in the consumer's `metadata` that overrides `limit`, for per-consumer tiers.
+    /// The limit of each consumer group, or `none` for no limit. The highest of a consumer's plans
+    /// applies. Consumers without a plan get `limit`.
+    #[schemars(with = "Option<BTreeMap<String, PlanLimit>>")]
+    plans: Option<Plans>,
+    /// A numeric field in the consumer's `metadata` that overrides `limit` and `plans`.
     #[serde(default)]
     #[schemars(length(min = 1))]
     limit_from: Option<String>,
@@ -150,7 +158,7 @@ impl From<Fields> for RateLimitConfig {
         } else {
             Scope::Node
         };
-        let default_key = if fields.limit_from.is_some() {
+        let default_key = if fields.plans.is_some() || fields.limit_from.is_some() {
             Key::Consumer
         } else {
             Key::ClientIp
@@ -167,6 +175,7 @@ impl From<Fields> for RateLimitConfig {
             status: fields.status,
             legacy_headers: fields.legacy_headers,
             count: fields.count,
+            plans: fields.plans,
             limit_from: fields.limit_from,
             zone: fields.zone,
             reserve: fields.reserve,
@@ -255,6 +264,7 @@ impl RateLimitConfig {
             status: too_many(),
             legacy_headers: false,
             count: Count::default(),
+            plans: None,
             limit_from: None,
             zone: None,
             reserve: 0,
@@ -332,9 +342,24 @@ impl RateLimitConfig {
         if self.enforce { "" } else { " trial" }
     }
 
+    /// The name of the setting that lets the limit differ between consumers, if any.
+    pub(crate) fn consumer_limit_setting(&self) -> Option<&'static str> {
+        if self.plans.is_some() {
+            return Some("plans");
+        }
+        self.limit_from.is_some().then_some("limit_from")
+    }
+
+    /// Returns the plan of the request's consumer.
+    pub(crate) fn plan(&self, ctx: &Exchange) -> Option<Plan<'_>> {
+        self.plans.as_ref()?.highest(&ctx.identity()?.groups)
+    }
+
     /// Whether every key gets the same number of requests in a `window`.
     pub(crate) fn is_fixed_window(&self) -> bool {
-        self.count == Count::Requests && self.limit_from.is_none() && self.period.is_none()
+        self.count == Count::Requests
+            && self.consumer_limit_setting().is_none()
+            && self.period.is_none()
     }
 
     /// Names the limit in logs, metrics and the Admin API.
@@ -367,12 +392,17 @@ impl RateLimitConfig {
             };
             return Err(FieldError::new(pointer, expected));
         }
-        if self.limit_from.is_some() && matches!(self.by, Key::Route | Key::Global) {
+        if let Some(plans) = &self.plans {
+            plans.validate(self.count == Count::Cost)?;
+        }
+        if let Some(setting) = self.consumer_limit_setting()
+            && matches!(self.by, Key::Route | Key::Global)
+        {
             let detail = format!(
                 "with `by: {}`, consumers share a count, so they cannot have their own limits: set `by: consumer`",
                 self.by
             );
-            return Err(FieldError::new("/limit_from", detail));
+            return Err(FieldError::new(format!("/{setting}"), detail));
         }
         self.validate_period()?;
         self.validate_reserve()?;
@@ -405,11 +435,11 @@ impl RateLimitConfig {
         if self.reserve == 0 {
             return Ok(());
         }
-        let is_variable = self.count != Count::Requests || self.limit_from.is_some();
+        let is_variable = self.count != Count::Requests || self.consumer_limit_setting().is_some();
         let detail = if self.zone.is_none() {
             "`reserve` requires a zone: set `zone`, or lower `burst` instead"
         } else if is_variable || self.scope == Scope::Cluster {
-            "a reserve works only for requests with `scope: node`, and without `limit_from`: remove it"
+            "a reserve works only for requests with `scope: node`, and without `plans` or `limit_from`: remove it"
         } else if f64::from(self.reserve) >= self.exact_burst() {
             "`reserve` must be below `burst`, or every request would be rejected"
         } else {
@@ -422,13 +452,14 @@ impl RateLimitConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     #[test]
     fn defaults_depend_on_what_is_limited() {
         for (mut fields, by, scope) in [
             (json!({}), Key::ClientIp, Scope::Node),
             (json!({"limit_from": "plan"}), Key::Consumer, Scope::Node),
+            (json!({"plans": {"pro": 2}}), Key::Consumer, Scope::Node),
             (json!({"count": "tokens"}), Key::ClientIp, Scope::Cluster),
             (json!({"count": "cost"}), Key::ClientIp, Scope::Cluster),
             (
@@ -441,5 +472,38 @@ mod tests {
             let config: RateLimitConfig = serde_json::from_value(fields).unwrap();
             assert_eq!((config.by, config.scope), (by, scope));
         }
+    }
+
+    fn is_valid(mut config: Value) -> bool {
+        config["limit"] = json!(1);
+        serde_json::from_value::<RateLimitConfig>(config)
+            .is_ok_and(|config| config.validate().is_ok())
+    }
+
+    #[test]
+    fn a_plan_is_an_amount_or_none() {
+        for limit in [json!(0), json!(5), json!("none")] {
+            assert!(is_valid(json!({"plans": {"pro": limit}})), "{limit}");
+        }
+        for limit in [
+            json!(null),
+            json!(-1),
+            json!(0.5),
+            json!("50k"),
+            json!(1e15),
+        ] {
+            assert!(!is_valid(json!({"plans": {"pro": limit}})), "{limit}");
+        }
+        assert!(is_valid(json!({"plans": {"pro": 0.5}, "count": "cost"})));
+        assert!(!is_valid(json!({"plans": {"": 5}})));
+    }
+
+    #[test]
+    fn plans_need_separate_counts() {
+        let plans = json!({"pro": 5});
+        assert!(is_valid(json!({"plans": plans, "by": "metadata:team"})));
+        assert!(!is_valid(json!({"plans": plans, "by": "global"})));
+        let reserve = json!({"plans": plans, "zone": "a", "burst": 5, "reserve": 1});
+        assert!(!is_valid(reserve));
     }
 }

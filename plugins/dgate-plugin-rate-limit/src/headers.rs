@@ -17,8 +17,8 @@ pub(crate) struct RateLimitHeaders {
     configured: (AdvertisedPolicy, HeaderValue),
 }
 
-/// The numbers in `RateLimit-Policy`. They vary with `limit_from`, and with the length of the
-/// month.
+/// The numbers in `RateLimit-Policy`. They vary with the consumer's limit, and with the length of
+/// the month.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AdvertisedPolicy {
     pub(crate) limit: u64,

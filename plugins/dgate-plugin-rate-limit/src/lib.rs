@@ -25,6 +25,7 @@ pub mod gcra;
 mod headers;
 mod lease;
 mod overage;
+mod plans;
 mod versions;
 mod zones;
 
@@ -204,12 +205,16 @@ impl Plugin for RateLimitLayer {
             let detail = "`by` takes one header name, not a wildcard or a regular expression: write the whole name";
             setup.warn_outdated("/by", detail);
         }
-        if config.limit_from.is_some() && !config.is_by_consumer() {
-            setup.reads("/limit_from", Fact::Consumer);
-        }
-        if config.limit_from.is_some() && config.by == Key::ClientIp {
-            let detail = "`limit_from` takes the limit from the consumer, but requests are counted by IP address: set `by: consumer`";
-            setup.warn("/limit_from", detail);
+        if let Some(setting) = config.consumer_limit_setting() {
+            if !config.is_by_consumer() {
+                setup.reads(format!("/{setting}"), Fact::Consumer);
+            }
+            if config.by == Key::ClientIp {
+                let detail = format!(
+                    "`{setting}` takes the limit from the consumer, but requests are counted by IP address: set `by: consumer`"
+                );
+                setup.warn(format!("/{setting}"), detail);
+            }
         }
         if config.legacy_headers && config.count == Count::Cost {
             let detail = "`legacy_headers` has no effect with `count: cost`: remove it";

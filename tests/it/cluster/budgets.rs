@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::plugins::budgets::{provider, token_usage};
+use crate::plugins::quotas::plans::{api_with_plan, expect_reported_plan, long_limits_with_plans};
 use crate::plugins::quotas::{
     expect_remaining, expect_returned_token, expect_statuses, expect_stored_writers, expect_usage,
     long_limits, monthly, paid_api, reset, restart, window_before_node_limit,
@@ -133,6 +134,22 @@ async fn assert_leader_saves_usage_at_shutdown(first: Process) {
 }
 
 #[tokio::test]
+async fn usage_continues_on_another_node_with_another_plan() {
+    let (first, second) = start_two_nodes().await;
+    for entry in long_limits_with_plans() {
+        // `free` allows two requests, and `pro` two more.
+        for (node, plan) in [(&second, "free"), (&first, "pro")] {
+            let bundle = Some(api_with_plan(&entry, plan));
+            let applied = call_with_retry(node, "POST", "apply", bundle).await;
+            assert_eq!(applied.status, 200, "{}", applied.text());
+            expect_remaining(node.admin_addr(), 2.0).await;
+            expect_statuses(node.addr(), &[200, 200, 429]).await;
+        }
+    }
+    expect_reported_plan(second.admin_addr(), 4, "pro", json!(4)).await;
+}
+
+#[tokio::test]
 async fn usage_requires_quorum_unless_stale_is_allowed() {
     let (first, second) = start_two_nodes().await;
     call_with_retry(&first, "POST", "apply", Some(paid_api(monthly(5)))).await;
@@ -149,8 +166,8 @@ async fn usage_requires_quorum_unless_stale_is_allowed() {
     assert!(problem["code"].is_string(), "{problem}");
 
     let stale = dir.run(&["usage", "--admin", &admin, "-o", "csv", "--allow-stale"]);
-    // The row ends with the usage and the limit.
-    assert!(stale.stdout.ends_with(",2,5\n"), "{}", stale.stdout);
+    // The row ends with the usage, the limit and an empty plan.
+    assert!(stale.stdout.ends_with(",2,5,\n"), "{}", stale.stdout);
     assert!(stale.stderr.contains("no quorum"), "{}", stale.stderr);
 }
 

@@ -7,6 +7,7 @@ use crate::control::clock::{HOUR, dir_with_clock, shift_clock};
 use crate::plugins::quotas::edits::{
     expect_a_short_wait_after_lowering, expect_counts_to_follow_their_entry,
 };
+use crate::plugins::quotas::plans::{api_with_plan, expect_reported_plan, long_limits_with_plans};
 use crate::plugins::quotas::{
     consumer, expect_remaining, expect_returned_token, expect_statuses, expect_usage,
     get_as_consumer, long_limits, monthly, paid_api, reset, restart, window_before_node_limit,
@@ -48,6 +49,28 @@ async fn assert_second_gateway_shares_quota(redis: &Redis, limit_plugin: &Value,
     expect_statuses(second.addr(), &[200]).await;
     // The usage is that of the monthly quota: 40 requests before the reset, and one after it.
     expect_usage(first.admin_addr(), "", 41).await;
+}
+
+#[tokio::test]
+async fn usage_continues_on_another_gateway_with_another_plan() {
+    let redis = Redis::running().await;
+    for entry in long_limits_with_plans() {
+        let start = |plan: &str| {
+            let resources = api_with_plan(&entry, plan);
+            Process::start(json!({"counters": redis.counters(), "resources": resources}))
+        };
+        let free = start("free");
+        expect_statuses(free.addr(), &[200, 200, 429]).await;
+        let pro = start("pro");
+        expect_remaining(pro.admin_addr(), 2.0).await;
+        expect_statuses(pro.addr(), &[200, 200, 429]).await;
+        // The restart sends the last charges, so that the next gateway's are the newest.
+        drop(restart(pro));
+        let enterprise = start("enterprise");
+        expect_statuses(enterprise.addr(), &[200; 3]).await;
+        // Only the quota has a row in the report.
+        expect_reported_plan(free.admin_addr(), 7, "enterprise", Value::Null).await;
+    }
 }
 
 #[tokio::test]

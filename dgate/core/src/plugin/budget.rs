@@ -30,6 +30,14 @@ pub trait BudgetView: Send + Sync {
     fn limit_field(&self) -> Option<&str> {
         None
     }
+    /// Whether the limit depends on the consumer's groups.
+    fn has_plans(&self) -> bool {
+        false
+    }
+    /// Returns the name of the plan that would apply to an account's next request.
+    fn plan(&self, _account: &BudgetAccount) -> Option<String> {
+        None
+    }
     /// Returns the team whose account a consumer uses, if the budget is `by: metadata:NAME` and the
     /// consumer has that field.
     fn team(&self, _consumer: &Identity) -> Option<Identity> {
@@ -116,7 +124,7 @@ pub enum BudgetAccount {
 /// An account's limit and spending, in the budget's unit.
 #[derive(Clone, Copy, Debug)]
 pub struct BudgetBalance {
-    /// The amount that is refilled per window.
+    /// The amount that is refilled per window, or [`UNLIMITED`](crate::quota::UNLIMITED).
     pub limit: f64,
     /// The maximum balance that the account can hold.
     pub burst: f64,

@@ -309,6 +309,7 @@ impl Counts {
             key: charge.key,
             used: 0.0,
             limit: charge.limit,
+            plan: charge.plan.cloned(),
             at: charge.at,
             owner,
         });
@@ -555,6 +556,7 @@ mod tests {
             key: ACCOUNT,
             amount: 3.0,
             limit: 9.0,
+            plan: None,
             at: 0,
             owner: &|| AccountOwner::Shared,
         };

@@ -1,15 +1,16 @@
-//! Computes the limit that applies to a request, from `limit` or the consumer's `limit_from`
-//! override, and checks usage against it.
+//! Computes the limit that applies to a request, from the consumer's `limit_from` override, its
+//! plan or `limit`, and checks usage against it.
 //!
 //! With a `window`, usage drains continuously at `rate`, as in a leaky bucket of size `burst`. With
 //! a calendar `period`, which has a `Meter`, usage resets when the period ends.
 
 use crate::config::{Count, MAX_AMOUNT, RateLimitConfig};
 use crate::gcra::Verdict;
+use crate::plans::Plan;
 use dgate_core::Exchange;
 use dgate_core::condition::{Condition, ConditionFlag};
 use dgate_core::log_limit::NamespaceRateLimit;
-use dgate_core::quota::{Meter, parse_limit};
+use dgate_core::quota::{Meter, UNLIMITED, parse_limit};
 use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::plugins::rate_limit";
@@ -49,15 +50,17 @@ impl Allowance {
             .limit_from
             .as_ref()
             .and_then(|name| metadata_limit(ctx, name, invalid_limit));
-        Self::with_override(config, meter, limit_override)
+        Self::with_override(config, meter, limit_override, config.plan(ctx))
     }
 
     pub(super) fn with_override(
         config: &RateLimitConfig,
         meter: Option<&Meter>,
         limit_override: Option<f64>,
+        plan: Option<Plan<'_>>,
     ) -> Self {
-        let mut limit = limit_override.unwrap_or(config.exact_limit());
+        let plan_limit = plan.map_or(config.exact_limit(), |plan| plan.limit);
+        let mut limit = limit_override.unwrap_or(plan_limit);
         if config.count != Count::Cost {
             limit = limit.floor();
         }
@@ -90,6 +93,10 @@ impl Allowance {
 
     pub(super) fn is_zero(self) -> bool {
         self.limit == 0.0
+    }
+
+    pub(super) fn is_unlimited(self) -> bool {
+        self.limit >= UNLIMITED
     }
 
     /// The highest spent amount at which a request passes.
@@ -160,7 +167,8 @@ fn metadata_limit(ctx: &Exchange, name: &str, invalid_limit: &ConditionFlag) -> 
     if metadata_limit.is_none()
         && let Some(suppressed) = WARNING_LIMIT.admit(ctx.namespace().as_deref())
     {
-        let summary = "a consumer's own limit is not a number, so the default limit applies";
+        let summary =
+            "a consumer's own limit is not a number, so its plan or the default limit applies";
         let detail = format!("correct `{name}` in the metadata of {:?}", consumer.name);
         let condition = Condition::warning("consumer_limit_invalid", summary).with_detail(detail);
         invalid_limit.raise_for(INVALID_LIMIT_DURATION, condition);

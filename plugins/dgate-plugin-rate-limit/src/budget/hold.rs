@@ -232,9 +232,12 @@ impl BudgetReservation {
             .get_or_insert_default::<CountedAccounts>()
             .close(key, &self.budget, is_charged);
         let is_charged = is_charged && !(was_charged && self.is_quota());
+        let plan = self.budget.config.plan(&self.ctx).map(|plan| plan.name);
         let mut holds = self.budget.holds.shard(key);
         if is_charged {
-            accounts.charge(self.account, 1.0, self.limit, &|| accounts.owner(&self.ctx));
+            accounts.charge(self.account, 1.0, self.limit, plan, &|| {
+                accounts.owner(&self.ctx)
+            });
         }
         if let Entry::Occupied(mut open) = holds.entry(key) {
             *open.get_mut() -= 1;

@@ -4,6 +4,7 @@
 //! memory.
 
 use super::allowance::Allowance;
+use crate::config::RateLimitConfig;
 use crate::gcra::SHARDS;
 use dgate_core::authenticate::original_header_values;
 use dgate_core::consumer::IdentitySource;
@@ -13,6 +14,7 @@ use http::HeaderMap;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 use std::time::Instant;
 
 const HOLDERS_PER_SHARD: usize = 16_384 / SHARDS;
@@ -24,6 +26,8 @@ struct LastUse {
     holder: BudgetHolder,
     /// The consumer's `limit_from` override.
     limit_override: Option<f64>,
+    /// The name of the consumer's plan.
+    plan: Option<Arc<str>>,
     at: Instant,
 }
 
@@ -40,21 +44,26 @@ impl RecentHolders {
     pub(super) fn record(
         &self,
         budget_id: u64,
-        by: &Key,
+        config: &RateLimitConfig,
         key: u128,
         allowance: Allowance,
         ctx: &Exchange,
         headers: &HeaderMap,
     ) {
+        let by = &config.by;
         if matches!(by, Key::Global | Key::Route) {
             return;
         }
         let at = ctx.started();
         let limit_override = allowance.limit_override;
+        let plan = config.plan(ctx).map(|plan| plan.name);
         let mut shard = self.shard(key);
         if let Some(last_use) = shard.get_mut(&key) {
             last_use.budget_id = budget_id;
             last_use.limit_override = limit_override;
+            if last_use.plan.as_ref() != plan {
+                last_use.plan = plan.cloned();
+            }
             last_use.at = at;
             return;
         }
@@ -71,6 +80,7 @@ impl RecentHolders {
                 budget_id,
                 holder,
                 limit_override,
+                plan: plan.cloned(),
                 at,
             },
         );
@@ -94,6 +104,10 @@ impl RecentHolders {
 
     pub(super) fn limit_override(&self, key: u128) -> Option<f64> {
         self.shard(key).get(&key)?.limit_override
+    }
+
+    pub(super) fn plan(&self, key: u128) -> Option<Arc<str>> {
+        self.shard(key).get(&key)?.plan.clone()
     }
 
     fn shard(&self, key: u128) -> MutexGuard<'_, HashMap<u128, LastUse>> {

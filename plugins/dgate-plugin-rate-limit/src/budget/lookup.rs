@@ -387,10 +387,11 @@ impl BudgetAccounts {
         account: AccountRef,
         amount: f64,
         limit: f64,
+        plan: Option<&Arc<str>>,
         owner: &dyn Fn() -> AccountOwner,
     ) {
         match &self.meter {
-            Some(meter) => meter.add(account.key, amount, limit, owner),
+            Some(meter) => meter.add_with_plan(account.key, amount, limit, plan, owner),
             None => {
                 self.store.charge(account, amount);
             }

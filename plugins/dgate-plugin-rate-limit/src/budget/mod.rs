@@ -1,5 +1,6 @@
 //! Budgets are limits that track usage in per-key accounts instead of token buckets. They are used
-//! for `period`, `count: tokens`, `count: cost`, `limit_from` and long per-consumer windows.
+//! for `period`, `count: tokens`, `count: cost`, `plans`, `limit_from` and long per-consumer
+//! windows.
 //!
 //! A budget does not own its accounts. They are keyed by the plugin's location or zone, `count`,
 //! `by`, and `window` or `period`. They therefore survive all other configuration changes, and are
@@ -76,7 +77,7 @@ impl Budget {
         let accounts = BudgetAccounts::new(&config, setup)?;
         let is_shared = config.scope == Scope::Cluster;
         let has_tiers = config.count == Count::Requests && is_shared && config.period.is_none();
-        let configured = Allowance::with_override(&config, accounts.meter.as_ref(), None);
+        let configured = Allowance::with_override(&config, accounts.meter.as_ref(), None, None);
         Ok(Self {
             headers: RateLimitHeaders::new(&config, configured.limit as u64, configured.window),
             id: stable_hash((&accounts.name, is_shared)),
@@ -143,6 +144,9 @@ impl Budget {
     }
 
     fn add_headers(&self, allowance: Allowance, verdict: Verdict, response: &mut Response) {
+        if allowance.is_unlimited() {
+            return;
+        }
         self.add_ratelimit_headers(allowance, verdict, response.headers_mut());
         // If several budgets apply, report the one with the fewest remaining tokens.
         let reported_tokens = response.extensions().get::<ReportedTokens>();

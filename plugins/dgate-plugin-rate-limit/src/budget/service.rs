@@ -57,7 +57,7 @@ impl Answer for BudgetService {
         {
             budget.holders.record(
                 budget.id,
-                &budget.config.by,
+                &budget.config,
                 locator.original.key,
                 allowance,
                 &ctx,
@@ -154,6 +154,7 @@ impl BudgetService {
             budget: budget.clone(),
             account,
             allowance,
+            plan: budget.config.plan(&ctx).map(|plan| plan.name.clone()),
             owner: budget.accounts.owner(&ctx),
             reservation: Weak::new(),
             passed_budgets,
@@ -267,6 +268,7 @@ struct Payer {
     budget: Arc<Budget>,
     account: AccountRef,
     allowance: Allowance,
+    plan: Option<Arc<str>>,
     owner: AccountOwner,
     /// Weak, because the exchange can outlive its calls.
     reservation: Weak<CallReservation>,
@@ -295,6 +297,7 @@ impl UsagePayer for Payer {
                 self.account,
                 amount.min(MAX_AMOUNT),
                 self.allowance.limit,
+                self.plan.as_ref(),
                 &|| self.owner.clone(),
             );
         }

@@ -30,7 +30,9 @@ impl TierLeases {
         // The location is part of the cluster bucket's name, so it must match what earlier releases
         // use during a rolling upgrade.
         match &config.zone {
-            Some(zone) if config.limit_from.is_some() => setup.place = format!("zone/{zone}"),
+            Some(zone) if config.consumer_limit_setting().is_some() => {
+                setup.place = format!("zone/{zone}")
+            }
             Some(zone) => setup.place = crate::zones::place(zone, config),
             None => {}
         }

@@ -6,6 +6,7 @@ use super::allowance::Allowance;
 use super::lookup::AccountLocator;
 use crate::config::{Count, Scope};
 use crate::headers::seconds;
+use crate::plans::Plan;
 use dgate_core::exchange::{Client, Identity, RouteInfo};
 use dgate_core::plugin::{BudgetAccount, BudgetBalance, BudgetHolder, BudgetTerms, BudgetView};
 use dgate_core::quota::Period;
@@ -23,8 +24,9 @@ impl AdminView {
     pub(crate) fn new(budget: Arc<Budget>) -> Self {
         let config = &budget.config;
         let limits = [config.exact_limit(), config.exact_burst()].map(f64::to_bits);
+        let consumer_limits = (&config.plans, &config.limit_from);
         let terms = BudgetTerms {
-            id: super::stable_hash((budget.id, limits, &config.limit_from, config.enforce)),
+            id: super::stable_hash((budget.id, limits, consumer_limits, config.enforce)),
             place: budget.accounts.place.clone(),
             count: config.count.word(),
             by: config.by.word(),
@@ -38,6 +40,15 @@ impl AdminView {
         Self { budget, terms }
     }
 
+    fn find_plan(&self, account: &BudgetAccount) -> Option<Plan<'_>> {
+        let plans = self.budget.config.plans.as_ref()?;
+        match account {
+            BudgetAccount::Consumer(_, consumer) => plans.highest(&consumer.groups),
+            BudgetAccount::Recent(key) => plans.get(&self.budget.holders.plan(*key)?),
+            _ => None,
+        }
+    }
+
     /// Returns an account's limit and, unless the account is unused, its locator.
     fn find(&self, account: BudgetAccount) -> (Allowance, Option<AccountLocator>) {
         let budget = &self.budget;
@@ -48,8 +59,9 @@ impl AdminView {
             let is_used = !matches!(account, BudgetAccount::Unused);
             return (allowance, is_used.then_some(locator));
         };
-        // A recently seen client is identified only by its hashed key. Recover its consumer and
-        // limit override from the record of its last request.
+        // A recently seen client is identified only by its hashed key. Recover its consumer, plan
+        // and limit override from the record of its last request.
+        let plan = self.find_plan(&account);
         let consumer = budget.holders.holder(key).and_then(consumer_account);
         let ctx = exchange_for(&consumer.unwrap_or(account));
         let limit_override = budget
@@ -61,6 +73,7 @@ impl AdminView {
             &budget.config,
             budget.accounts.meter.as_ref(),
             limit_override,
+            plan,
         );
         let mut locator = budget.accounts.locator(allowance, &ctx, &HeaderMap::new());
         locator.original.key = key;
@@ -98,6 +111,14 @@ impl BudgetView for AdminView {
 
     fn limit_field(&self) -> Option<&str> {
         self.budget.config.limit_from.as_deref()
+    }
+
+    fn has_plans(&self) -> bool {
+        self.budget.config.plans.is_some()
+    }
+
+    fn plan(&self, account: &BudgetAccount) -> Option<String> {
+        Some(self.find_plan(account)?.name.to_string())
     }
 
     fn team(&self, consumer: &Identity) -> Option<Identity> {

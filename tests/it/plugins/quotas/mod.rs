@@ -4,6 +4,7 @@ mod calendar;
 mod charging;
 pub(crate) mod edits;
 mod handover;
+pub(crate) mod plans;
 mod report;
 mod storage;
 

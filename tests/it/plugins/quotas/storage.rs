@@ -223,6 +223,7 @@ fn one_request(key: u128) -> UsageCharge<'static> {
         key,
         amount: 1.0,
         limit: 9.0,
+        plan: None,
         at: 0,
         owner: &|| AccountOwner::Shared,
     }

@@ -95,6 +95,18 @@ impl Meter {
     /// Adds a positive amount to an account's usage. `limit` and `owner` are recorded for the usage
     /// report.
     pub fn add(&self, key: u128, amount: f64, limit: f64, owner: &dyn Fn() -> AccountOwner) {
+        self.add_with_plan(key, amount, limit, None, owner);
+    }
+
+    /// Like [`Self::add`], and also records the consumer's plan for the usage report.
+    pub fn add_with_plan(
+        &self,
+        key: u128,
+        amount: f64,
+        limit: f64,
+        plan: Option<&Arc<str>>,
+        owner: &dyn Fn() -> AccountOwner,
+    ) {
         if !amount.is_finite() || amount <= 0.0 {
             return;
         }
@@ -104,6 +116,7 @@ impl Meter {
             key,
             amount,
             limit,
+            plan,
             at,
             owner,
         };

@@ -23,6 +23,10 @@ use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 
+/// The limit of an account that is counted but never rejected. It exceeds every limit that can be
+/// configured, and is finite so that it can be stored as JSON.
+pub const UNLIMITED: f64 = 1e15;
+
 /// Parses a limit in a consumer's metadata: a number, or a string that contains only a number, as
 /// token claims and environment variables often do.
 pub fn parse_limit(value: &serde_json::Value) -> Option<f64> {

@@ -11,6 +11,7 @@ use super::calendar::CalendarPeriod;
 use super::usage::{AccountOwner, Accounts, PARTITIONS, UsageCharge, UsageRow, key_partition};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 /// Maximum number of [`AccountOwner::Client`] accounts in one partition of a period.
@@ -25,6 +26,7 @@ struct Account {
     /// The usage that this process has charged since [`AccountTable::take_changes`].
     unsaved: f64,
     limit: f64,
+    plan: Option<Arc<str>>,
     at: u64,
     owner: AccountOwner,
 }
@@ -66,6 +68,7 @@ impl Account {
             key,
             used: self.total(writer),
             limit: self.limit,
+            plan: self.plan.clone(),
             at: self.at,
             owner: self.owner.clone(),
         }
@@ -108,6 +111,7 @@ impl PeriodAccounts {
                 totals: Vec::new(),
                 unsaved: 0.0,
                 limit: 0.0,
+                plan: None,
                 at: 0,
                 owner,
             }
@@ -119,6 +123,10 @@ impl PeriodAccounts {
         let was_saved = account.unsaved == 0.0;
         account.unsaved += charge.amount;
         account.limit = charge.limit;
+        // All workers share the name's reference count, so it is changed only for a new plan.
+        if account.plan.as_ref() != charge.plan {
+            account.plan = charge.plan.cloned();
+        }
         account.at = account.at.max(charge.at);
         if was_saved {
             self.dirty_keys.push(charge.key);
@@ -222,6 +230,7 @@ impl AccountTable {
         if row.at > account.at {
             account.at = row.at;
             account.limit = row.limit;
+            account.plan.clone_from(&row.plan);
         }
         if row.used > account.total(writer) {
             account.set_total(writer, row.used);
@@ -285,14 +294,17 @@ impl AccountTable {
         let mut partition = self.partitions[key_partition(row.key)].lock();
         let period_accounts = partition.entry(period).or_default();
         let mut limit = row.limit;
+        let mut plan = row.plan.clone();
         if let Some(account) = period_accounts.accounts.get_mut(&row.key) {
             account.set_total(writer, account.total(writer) - added);
             limit = account.limit;
+            plan.clone_from(&account.plan);
         }
         let charge = UsageCharge {
             key: row.key,
             amount: *added,
             limit,
+            plan: plan.as_ref(),
             at: row.at,
             owner: &|| row.owner.clone(),
         };

@@ -112,6 +112,8 @@ pub struct UsageRow {
     pub used: f64,
     /// The limit at the last charge.
     pub limit: f64,
+    /// The consumer's plan at the last charge.
+    pub plan: Option<Arc<str>>,
     /// The time of the last charge, in milliseconds since 1970.
     pub at: u64,
     /// The account's owner.
@@ -119,17 +121,26 @@ pub struct UsageRow {
 }
 
 /// A [`UsageRow`] without field names. The key is a hex string because JSON numbers lack the
-/// precision for a `u128`.
-type CompactRow = (String, f64, f64, u64, AccountOwner);
+/// precision for a `u128`. A row without a plan has five items, which release 3.5 can read.
+#[derive(Serialize, Deserialize)]
+struct CompactRow(
+    String,
+    f64,
+    f64,
+    u64,
+    AccountOwner,
+    #[serde(default, skip_serializing_if = "Option::is_none")] Option<Arc<str>>,
+);
 
 impl From<UsageRow> for CompactRow {
     fn from(row: UsageRow) -> Self {
-        (
+        Self(
             format!("{:x}", row.key),
             row.used,
             row.limit,
             row.at,
             row.owner,
+            row.plan,
         )
     }
 }
@@ -137,12 +148,14 @@ impl From<UsageRow> for CompactRow {
 impl TryFrom<CompactRow> for UsageRow {
     type Error = ParseIntError;
 
-    fn try_from((key, used, limit, at, owner): CompactRow) -> Result<Self, ParseIntError> {
+    fn try_from(row: CompactRow) -> Result<Self, ParseIntError> {
+        let CompactRow(key, used, limit, at, owner, plan) = row;
         let key = u128::from_str_radix(&key, 16)?;
         Ok(Self {
             key,
             used,
             limit,
+            plan,
             at,
             owner,
         })
@@ -158,6 +171,8 @@ pub struct UsageCharge<'a> {
     pub amount: f64,
     /// The account's current limit.
     pub limit: f64,
+    /// The consumer's current plan.
+    pub plan: Option<&'a Arc<str>>,
     /// The time, in milliseconds since 1970.
     pub at: u64,
     /// Returns the account's owner. Called only when the account is created.

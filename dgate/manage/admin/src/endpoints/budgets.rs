@@ -16,6 +16,7 @@ use dgate_api::messages::{BudgetItem, BudgetQuery, page_size};
 use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::Identity;
 use dgate_core::plugin::{BudgetAccount, BudgetHolder, BudgetTerms, BudgetView};
+use dgate_core::quota::UNLIMITED;
 use dgate_model::resource::Kind;
 use dgate_snapshot::Snapshot;
 use futures_util::future::join_all;
@@ -206,6 +207,7 @@ impl AccountEntry {
             return None;
         }
         let terms = &self.budget.terms;
+        let is_limited = balance.limit < UNLIMITED;
         Some(BudgetItem {
             namespace: self.namespace().map(str::to_owned),
             budget: self.budget.location_label().to_owned(),
@@ -213,7 +215,8 @@ impl AccountEntry {
             source: self.source(),
             name: self.holder.name,
             count: terms.count.to_owned(),
-            limit: balance.limit,
+            plan: self.budget.view.plan(&self.account),
+            limit: is_limited.then_some(balance.limit),
             window: terms.window.to_string(),
             period: self
                 .budget
@@ -222,9 +225,9 @@ impl AccountEntry {
                 .map(|period| period.as_str().to_owned()),
             enforce: (!self.budget.view.is_enforced()).then_some(false),
             scope: terms.scope.to_owned(),
-            burst: balance.burst,
+            burst: is_limited.then_some(balance.burst),
             spent: balance.spent,
-            remaining: (balance.burst - balance.spent).max(0.0),
+            remaining: is_limited.then_some((balance.burst - balance.spent).max(0.0)),
             exhausted: balance.is_exhausted,
             retry_after_seconds: balance.wait_seconds,
         })

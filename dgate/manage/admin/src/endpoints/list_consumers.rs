@@ -102,9 +102,9 @@ async fn limits(
 }
 
 fn used_share(item: &BudgetItem) -> f64 {
-    if item.burst > 0.0 {
-        item.spent / item.burst
-    } else {
-        1.0
+    match item.burst {
+        Some(burst) if burst > 0.0 => item.spent / burst,
+        Some(_) => 1.0,
+        None => 0.0,
     }
 }

@@ -14,7 +14,7 @@ use dgate_control::{Control, is_usage_incomplete, stored_usage};
 use dgate_core::internal::quota::{
     CalendarPeriod, PARTITIONS, UsageRow, consumer_partition, stored_name, unix_seconds,
 };
-use dgate_core::quota::{AccountOwner, Period, UsageLabel};
+use dgate_core::quota::{AccountOwner, Period, UNLIMITED, UsageLabel};
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, json};
@@ -50,7 +50,8 @@ impl Position {
 struct Total {
     used: f64,
     limit: f64,
-    /// The timestamp of the newest row, which supplies `limit`.
+    plan: Option<Arc<str>>,
+    /// The timestamp of the newest row, which supplies `limit` and `plan`.
     at: u64,
 }
 
@@ -214,6 +215,7 @@ async fn sum_usage(
             if row.at >= total.at {
                 total.at = row.at;
                 total.limit = row.limit;
+                total.plan = row.plan;
             }
         }
     }
@@ -248,7 +250,8 @@ fn to_usage_item(position: Position, total: &Total) -> UsageItem {
         count: label.count,
         period: position.period,
         used: to_json_number(total.used),
-        limit: to_json_number(total.limit),
+        limit: (total.limit < UNLIMITED).then(|| to_json_number(total.limit)),
+        plan: total.plan.as_deref().map(str::to_owned),
     }
 }
 

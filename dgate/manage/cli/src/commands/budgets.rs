@@ -94,7 +94,7 @@ impl Budgets {
             note(&match (&self.consumer, &self.namespace) {
                 (Some(name), _) => format!("no budget applies to the consumer `{name}`"),
                 (None, Some(name)) => format!("there are no budgets in the namespace `{name}`"),
-                (None, None) => "there are no budgets: add `rate-limit` with `period`, `count: tokens`, `count: cost` or `limit_from`".to_owned(),
+                (None, None) => "there are no budgets: add `rate-limit` with `period`, `count: tokens`, `count: cost`, `plans` or `limit_from`".to_owned(),
             });
         }
         Ok(output.show(&json_list(&items), |_| format_table(&items))?)
@@ -106,6 +106,7 @@ fn format_table(items: &[WithRawJson<BudgetItem>]) -> String {
         "namespace",
         "budget",
         "account",
+        "plan",
         "count",
         "limit",
         "spent",
@@ -117,13 +118,15 @@ fn format_table(items: &[WithRawJson<BudgetItem>]) -> String {
             item.namespace.clone().unwrap_or_default(),
             item.budget.clone(),
             account_label(item),
+            item.plan.clone().unwrap_or_default(),
             item.count.clone(),
-            match &item.period {
-                Some(period) => format!("{} per {period}", format_amount(item.limit)),
-                None => format!("{} in {}", format_amount(item.limit), item.window),
+            match (item.limit, &item.period) {
+                (Some(limit), Some(period)) => format!("{} per {period}", format_amount(limit)),
+                (Some(limit), None) => format!("{} in {}", format_amount(limit), item.window),
+                (None, _) => "none".to_owned(),
             },
             format_amount(item.spent),
-            format_amount(item.remaining),
+            item.remaining.map(format_amount).unwrap_or_default(),
             rejection_period(item),
         ]
     })

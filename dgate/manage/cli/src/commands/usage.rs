@@ -12,7 +12,7 @@ use dgate_api::messages::{UsageItem, UsageQuery};
 use dgate_core::internal::quota::CalendarPeriod;
 
 const OPERATION: &str = "usage";
-const COLUMNS: [&str; 8] = [
+const COLUMNS: [&str; 9] = [
     "namespace",
     "budget",
     "name",
@@ -21,6 +21,7 @@ const COLUMNS: [&str; 8] = [
     "period",
     "used",
     "limit",
+    "plan",
 ];
 
 /// Arguments of `dgate usage`.
@@ -124,7 +125,10 @@ fn cells(item: &UsageItem) -> Vec<String> {
         item.count.clone(),
         item.period.clone(),
         item.used.to_string(),
-        item.limit.to_string(),
+        item.limit
+            .as_ref()
+            .map_or_else(|| "none".to_owned(), ToString::to_string),
+        item.plan.clone().unwrap_or_default(),
     ]
 }
 

@@ -73,6 +73,7 @@ impl Gateway {
                 key,
                 amount: requests.into(),
                 limit: 100.0,
+                plan: None,
                 at: unix_seconds() * 1000,
                 owner: &|| AccountOwner::Shared,
             };

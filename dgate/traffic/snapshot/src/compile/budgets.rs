@@ -43,7 +43,7 @@ impl ConsumerLimits {
                 continue;
             }
             let detail = format!(
-                "`metadata.{name}` is not a number, so `limit_from` ignores it and the default `limit` applies: write it without separators or units, such as 50000"
+                "`metadata.{name}` is not a number, so `limit_from` ignores it and the consumer's plan or the default `limit` applies: write it without separators or units, such as 50000"
             );
             warnings.push(Warning {
                 key: key.clone(),

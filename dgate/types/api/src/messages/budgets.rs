@@ -39,8 +39,11 @@ pub struct BudgetItem {
     pub source: Option<String>,
     #[schemars(extend("enum" = ["requests", "tokens", "cost"]))]
     pub count: String,
-    /// The amount refilled per window.
-    pub limit: f64,
+    /// The group in `plans` that applies to the consumer, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
+    /// The amount refilled per window. Null for an unlimited plan.
+    pub limit: Option<f64>,
     /// The window length, such as `30d`. For a calendar quota, the length of the current period.
     pub window: String,
     /// `minute`, `hour`, `day` or `month`, for a calendar quota.
@@ -52,12 +55,12 @@ pub struct BudgetItem {
     /// Which gateways share the budget. With `node`, the amounts apply only to the responding node.
     #[schemars(extend("enum" = ["node", "cluster"]))]
     pub scope: String,
-    /// The account's maximum balance.
-    pub burst: f64,
+    /// The account's maximum balance. Null for an unlimited plan.
+    pub burst: Option<f64>,
     /// The amount spent and not yet refilled. Anything above `burst` is debt.
     pub spent: f64,
-    /// The amount currently available.
-    pub remaining: f64,
+    /// The amount currently available. Null for an unlimited plan.
+    pub remaining: Option<f64>,
     /// Whether the allowance is used up.
     pub exhausted: bool,
     /// Seconds until requests are allowed again. Null if they are allowed now, or if the limit
@@ -118,6 +121,9 @@ pub struct UsageItem {
     pub period: String,
     /// The total that all nodes have charged.
     pub used: serde_json::Number,
-    /// The consumer's limit at the last charge.
-    pub limit: serde_json::Number,
+    /// The consumer's limit at the last charge. Null for an unlimited plan.
+    pub limit: Option<serde_json::Number>,
+    /// The consumer's plan at the last charge, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
 }

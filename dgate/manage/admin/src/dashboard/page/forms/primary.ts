@@ -67,7 +67,7 @@ export const PRIMARY_FIELDS_BY_KIND: Record<string, PrimaryFields> = {
     ...NAMED,
     credentials: { title: "Credentials" },
     routes: { title: "Allowed routes" },
-    groups: { title: "Groups" },
+    groups: { title: "Groups", help: "A group that a limit lists in `plans` is this consumer's plan." },
     metadata: {
       title: "Quota and other metadata",
       help: "A limit with `limit_from: monthly` takes this consumer's quota from the value named `monthly`.",

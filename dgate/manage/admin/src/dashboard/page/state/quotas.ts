@@ -7,7 +7,8 @@ import { badge, errorNotice, panel, table, withInlineCode } from "../ui.ts";
 
 /**
  * One client's balance in one quota. `budget` is where the quota is configured, `by` is how clients are identified,
- * `count` is the unit (requests, tokens or cost), and `burst` is the maximum balance.
+ * `count` is the unit (requests, tokens or cost), and `burst` is the maximum balance. With an unlimited plan, `limit`,
+ * `burst` and `remaining` are null.
  */
 export interface Account {
   namespace: string | null;
@@ -15,14 +16,15 @@ export interface Account {
   by: string;
   name: string | null;
   count: string;
-  limit: number;
+  plan?: string;
+  limit: number | null;
   window: string;
   period?: string;
   source?: string;
   enforce?: boolean;
-  burst: number;
+  burst: number | null;
   spent: number;
-  remaining: number;
+  remaining: number | null;
   exhausted: boolean;
   retry_after_seconds: number | null;
 }
@@ -31,7 +33,10 @@ const TITLE = "Quotas";
 const MAX_FETCHED = 1000;
 const MAX_SHOWN = 20;
 
-const remainingFraction = (account: Account) => (account.exhausted ? 0 : account.remaining / account.burst);
+function remainingFraction({ exhausted, remaining, burst }: Account): number {
+  if (remaining === null || burst === null) return 1;
+  return exhausted ? 0 : remaining / burst;
+}
 
 function clientLabel({ by, name, source }: Account): string {
   if (by === "metadata") return name === null ? "Each new team" : `team ${name}`;
@@ -46,9 +51,11 @@ export function formatAmount(account: Account, value: number): string {
 }
 
 export function formatLimit(account: Account): string {
+  const plan = account.plan ? ` (${account.plan})` : "";
+  if (account.limit === null) return `Unlimited${plan}`;
   const amount = formatAmount(account, account.limit);
   const time = account.period ? `per ${account.period}` : `in ${account.window}`;
-  return account.count === "cost" ? `cost of ${amount} ${time}` : `${amount} ${time}`;
+  return account.count === "cost" ? `cost of ${amount} ${time}${plan}` : `${amount} ${time}${plan}`;
 }
 
 export function exhaustionBadge(account: Account): HTMLElement | undefined {
@@ -64,7 +71,7 @@ function renderRow(account: Account): Child[] {
   const gauge = exhaustionBadge(account) ?? h("meter", { ...range, "aria-label": "Remaining share" });
   return [
     [h("span", { class: "name" }, clientLabel(account)), h("span", { class: "name muted" }, configuredAt)],
-    [h("div", {}, formatAmount(account, account.remaining)), gauge],
+    account.remaining === null ? "–" : [h("div", {}, formatAmount(account, account.remaining)), gauge],
     formatLimit(account),
   ];
 }

@@ -13,7 +13,9 @@ interface Usage {
   count: string;
   period: string;
   used: number;
-  limit: number;
+  /** Null for an unlimited plan. */
+  limit: number | null;
+  plan?: string;
 }
 
 const TITLE = "Usage";
@@ -36,8 +38,10 @@ function recentPeriods(): string[][] {
 }
 
 function describe(row: Usage): string {
-  if (row.count === "cost") return `${row.period}: cost of ${formatCost(row.used)} of ${formatCost(row.limit)}`;
-  return `${row.period}: ${formatCount(row.used)} of ${formatCount(row.limit)} ${row.count}`;
+  const format = row.count === "cost" ? formatCost : formatCount;
+  const amounts = row.limit === null ? format(row.used) : `${format(row.used)} of ${format(row.limit)}`;
+  const text = row.count === "cost" ? `cost of ${amounts}` : `${amounts} ${row.count}`;
+  return row.plan ? `${row.period}: ${text} (${row.plan})` : `${row.period}: ${text}`;
 }
 
 /** A short label for the time axis: the name of a month, or the day of the month. */
@@ -52,7 +56,7 @@ function periodLabel(period: string): string {
 /** Draws one quota. The usage of each period is a bar in front of its limit. */
 function renderChart(periods: string[], rows: Usage[]): HTMLElement {
   const latest = rows.at(-1);
-  const highest = Math.max(...rows.flatMap((row) => [row.used, row.limit])) || 1;
+  const highest = Math.max(...rows.flatMap((row) => [row.used, row.limit ?? 0])) || 1;
   // Only costs have fractions.
   const interval = Math.max(gridStep(highest), latest?.count === "cost" ? 0 : 1);
   const lineCount = Math.ceil(highest / interval);
@@ -73,10 +77,10 @@ function renderChart(periods: string[], rows: Usage[]): HTMLElement {
     const place = { x: x(periods.indexOf(row.period) + 0.1), y: PLOT_HEIGHT - height, width: x(0.8), height };
     return svg("rect", { class: kind, ...place }, svg("title", {}, describe(row)));
   };
-  const bars = rows.map((row) => [
-    bar(row, row.limit, "limit"),
-    bar(row, row.used, row.used > row.limit ? "over" : "used"),
-  ]);
+  const bars = rows.map((row) => {
+    if (row.limit === null) return [bar(row, row.used, "used")];
+    return [bar(row, row.limit, "limit"), bar(row, row.used, row.used > row.limit ? "over" : "used")];
+  });
   const key = (kind: string, text: string) => h("span", {}, h("i", { class: kind }), text);
   return h(
     "figure",
