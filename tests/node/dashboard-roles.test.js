@@ -10,6 +10,7 @@ const keys = [
   { name: "guest", role: "viewer" },
   { name: "ann", namespaces: ["shop"] },
   { name: "bob", namespaces: ["shop"], hosts: ["*.shop.test"] },
+  { name: "sign-up", role: "data", namespaces: ["shop"] },
 ];
 const config = { admin: { auth: { type: "key", keys: keys.map((one) => ({ ...one, key: keyOf(one.name) })) } } };
 const module = (namespace, text) => ({ namespace, name: "app", source: `export const requestHandler = () => ${text}` });
@@ -29,11 +30,11 @@ async function prepare(gateway) {
 }
 
 /** Logs in. `offers` opens a view, and returns the names of its buttons once it shows a text. */
-async function visitor(t, name) {
+async function visitor(t, name, firstView = "Overview") {
   const { gateway, page } = await dashboard(t, { config, prepare });
   await page.getByLabel("Key").fill(keyOf(name));
   await page.getByRole("button", { name: "Log in" }).click();
-  await page.getByRole("heading", { level: 1, name: "Overview" }).waitFor();
+  await page.getByRole("heading", { level: 1, name: firstView }).waitFor();
   const failed = [];
   page.on("response", (response) => response.status() >= 400 && failed.push(response.url()));
   const main = page.getByRole("main");
@@ -103,4 +104,23 @@ test("a team's new domain starts with its own host, and another host is an error
   await main.getByRole("combobox", { name: "patterns 1" }).fill("other.test");
   await main.getByText("1 error").waitFor();
   await main.locator(".form > .notes").getByText("not within your hosts").waitFor();
+});
+
+test("the role `data` manages consumers and documents, and is offered nothing else", async (t) => {
+  const { gateway, page, main, offers } = await visitor(t, "sign-up", "Consumers");
+  await gateway.api("PUT", "collection/shop/orders", {});
+  await gateway.api("PUT", "document/shop/orders/first-order", { data: {} });
+  const links = await page.getByRole("navigation").getByRole("link").allTextContents();
+  assert.deepEqual(links, ["Consumers", "Documents"]);
+  assert.match(await offers("documents", "first-order"), /New document/);
+  await accessible(page);
+  assert.match(await offers("resources/document/shop/orders/first-order", "Details"), /Delete.*Edit/);
+  await offers("resources/new?kind=consumer", "Valid");
+  await main.getByRole("button", { name: "Save" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Create" }).click();
+  await page.getByRole("heading", { level: 1, name: "consumer shop/my-consumer" }).waitFor();
+  assert.match(await offers("consumers", "my-consumer"), /New consumer/);
+  const buttons = await offers("resources/consumer/shop/my-consumer", "Details");
+  assert.match(buttons, /Disable.*Delete.*Edit/);
+  assert.doesNotMatch(buttons, /Logs|Trace|Reset/);
 });

@@ -108,11 +108,12 @@ pub(super) fn check_dashboard_source(
 pub(super) async fn with_authentication<F: Future<Output = Response>>(
     shared: &Shared,
     peer: SocketAddr,
-    EndpointRules { access, rule, .. }: EndpointRules,
+    rules: EndpointRules,
     dry_run: bool,
     req: Request,
     next: impl FnOnce(Request) -> F,
 ) -> Response {
+    let EndpointRules { access, rule, .. } = rules;
     if access == Access::Public {
         return next(req).await;
     }
@@ -144,6 +145,8 @@ pub(super) async fn with_authentication<F: Future<Output = Response>>(
         is_heartbeat: false,
     });
     let (mut head, body) = req.into_parts();
+    let is_data_request = permission::is_data_request(rules.data_access, &mut head).await;
+    let caller = caller.with_data_grants(is_data_request);
     let response = match permission::check(&caller, rule, &mut head).await {
         Ok(()) => {
             CALLER

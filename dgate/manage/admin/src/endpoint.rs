@@ -39,11 +39,23 @@ pub(super) enum RoleRule {
     Admins,
 }
 
+/// The requests to an endpoint that a `data` grant applies to. The [`RoleRule`] still applies.
+#[derive(Clone, Copy)]
+pub(super) enum DataAccess {
+    Never,
+    /// Requests whose `{kind}` is consumers or documents.
+    ByKind,
+    /// Requests whose query selects one consumer.
+    ByConsumer,
+    Always,
+}
+
 /// What the router checks before it calls a handler.
 #[derive(Clone, Copy)]
 pub(super) struct EndpointRules {
     pub(super) access: Access,
     pub(super) rule: RoleRule,
+    pub(super) data_access: DataAccess,
     /// Whether `dry_run=true` turns the write into a read. Other writes reject the flag.
     pub(super) has_dry_run: bool,
     /// Whether the handler of a write applies `If-Match` and `If-None-Match`. Other writes reject
@@ -61,6 +73,7 @@ impl EndpointRules {
         Self {
             access,
             rule,
+            data_access: DataAccess::Never,
             has_dry_run: false,
             supports_preconditions: false,
             needs_state: true,
@@ -176,6 +189,11 @@ impl Operation {
     pub(super) fn with_any_method(mut self) -> Self {
         self.any_method = true;
         self.rules.has_body = true;
+        self
+    }
+
+    pub(super) fn for_data(mut self, access: DataAccess) -> Self {
+        self.rules.data_access = access;
         self
     }
 

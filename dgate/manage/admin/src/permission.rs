@@ -1,16 +1,37 @@
 //! Enforces an endpoint's [`RoleRule`]. The check runs before the body is read and before any
 //! lookup, so a rejection does not reveal whether a resource exists.
 
-use super::auth::Caller;
+use super::auth::{Caller, DATA_KINDS};
 use super::call::ApiResult;
-use super::endpoint::RoleRule;
+use super::endpoint::{DataAccess, RoleRule};
 use super::problem::ApiError;
 use axum::extract::{FromRequestParts, Path};
+use dgate_api::messages::BudgetQuery;
 use dgate_core::query;
 use dgate_model::resource::Kind;
 use http::request::Parts;
 
 type PathParameters = Vec<(String, String)>;
+
+/// Whether `data` grants apply to a request.
+pub(super) async fn is_data_request(access: DataAccess, head: &mut Parts) -> bool {
+    match access {
+        DataAccess::Never => false,
+        DataAccess::ByKind => {
+            let Ok(Path(path)) = Path::<PathParameters>::from_request_parts(head, &()).await else {
+                return false;
+            };
+            let kind = path.iter().find(|(name, _)| name == "kind");
+            let kind = kind.and_then(|(_, value)| Kind::parse(value));
+            kind.is_some_and(|kind| DATA_KINDS.contains(&kind))
+        }
+        DataAccess::ByConsumer => {
+            let filter = super::query::read::<BudgetQuery>(&head.uri);
+            filter.is_ok_and(|filter| filter.consumer.is_some())
+        }
+        DataAccess::Always => true,
+    }
+}
 
 pub(super) async fn check(caller: &Caller, rule: RoleRule, head: &mut Parts) -> ApiResult<()> {
     // Skip this check on admin-only endpoints, because its error would suggest that the `editor`

@@ -4,7 +4,7 @@
 //! commit time, including for implied deletions.
 
 use dgate_model::config::AdminRole;
-use dgate_model::resource::{Key, Kind, Spec, plugin_files};
+use dgate_model::resource::{Key, Kind, PLUGIN_RECORDS, Spec, plugin_files};
 use dgate_pattern::host::DomainPattern;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -21,6 +21,10 @@ pub struct Grant {
 
 impl Grant {
     pub fn covers(&self, namespace: &str) -> bool {
+        // Plugin records are stored as documents, but they include certificates and sessions.
+        if self.role == AdminRole::Data && namespace == PLUGIN_RECORDS {
+            return false;
+        }
         self.namespaces
             .as_ref()
             .is_none_or(|namespaces| namespaces.contains(namespace))

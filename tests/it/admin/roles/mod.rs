@@ -2,6 +2,7 @@
 //! gateway of these tests has two teams, `shop` and `blog`.
 
 mod access;
+mod data;
 mod global_secrets;
 mod grants;
 mod logs;
@@ -26,7 +27,8 @@ fn key(who: &str) -> String {
 }
 
 /// `admin.auth` with all callers. `ops` is an admin, and `shop` and `blog` edit their namespaces.
-/// `dev` edits and `guest` views all namespaces, and `intern` views only `shop`.
+/// `dev` edits and `guest` views all namespaces, and `intern` views only `shop`. `billing` has the
+/// role `data` in all namespaces, and `sign-up` in `shop`.
 fn keys() -> Value {
     let hosts = ["shop.test", "*.shop.test"];
     let mut keys = json!([
@@ -36,6 +38,8 @@ fn keys() -> Value {
         {"name": "shop", "namespaces": ["shop"], "hosts": hosts},
         {"name": "intern", "role": "viewer", "namespaces": ["shop"]},
         {"name": "blog", "namespaces": ["blog"]},
+        {"name": "billing", "role": "data"},
+        {"name": "sign-up", "role": "data", "namespaces": ["shop"]},
     ]);
     for entry in keys.as_array_mut().unwrap() {
         entry["key"] = key(entry["name"].as_str().unwrap()).into();

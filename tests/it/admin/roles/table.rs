@@ -217,3 +217,34 @@ async fn viewer_is_read_only_on_every_endpoint() {
         (&json!("running"), &json!(0))
     );
 }
+
+/// A new endpoint is closed to the role `data` unless this test lists it.
+#[tokio::test]
+async fn data_role_reaches_only_its_endpoints() {
+    let teams = teams_with_activity().await;
+    let state = async || teams.read("ops", "export").await + &teams.read("ops", "revision").await;
+    let before = state().await;
+    let open = [
+        "search",
+        "list_usage",
+        "status",
+        "healthz",
+        "readyz",
+        "openapi",
+    ];
+    for [id, method, path] in endpoints() {
+        let segment = path.split('/').nth(3).unwrap_or_default();
+        if ["consumer", "document", "schema"].contains(&segment) || open.contains(&id.as_str()) {
+            continue;
+        }
+        let (_, query, body) = case(&id, &path);
+        let request = format!("{method} {}{query}", blog_path(&path));
+        let separator = if query.is_empty() { '?' } else { '&' };
+        for request in [format!("{request}{separator}dry_run=true"), request] {
+            teams
+                .assert_forbidden("billing", &request, body.clone())
+                .await;
+        }
+    }
+    assert_eq!(state().await, before);
+}

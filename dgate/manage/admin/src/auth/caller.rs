@@ -6,10 +6,13 @@ use super::{redact, secrets};
 use crate::problem::ApiError;
 use dgate_ledger::{Grant, Scope};
 use dgate_model::config::AdminRole;
-use dgate_model::resource::{Key, Spec, State};
+use dgate_model::resource::{Key, Kind, Spec, State};
 use http::StatusCode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The kinds that the role `data` can read and write.
+pub(crate) const DATA_KINDS: [Kind; 2] = [Kind::Consumer, Kind::Document];
 
 /// An authenticated caller. Clones are cheap.
 #[derive(Clone, Debug)]
@@ -20,6 +23,8 @@ pub(crate) struct Caller {
     is_read_only: bool,
     /// Whether `admin.watch_only` makes the API read-only.
     is_watch_only: bool,
+    /// Whether `data` grants apply to the request. Otherwise, every check ignores them.
+    uses_data_grants: bool,
 }
 
 /// Compares the name and grants, and ignores the per-request flags.
@@ -36,6 +41,7 @@ impl Caller {
             grants: grants.into(),
             is_read_only: false,
             is_watch_only: false,
+            uses_data_grants: false,
         }
     }
 
@@ -67,6 +73,14 @@ impl Caller {
         }
     }
 
+    /// Sets whether `data` grants apply.
+    pub(crate) fn with_data_grants(self, uses_data_grants: bool) -> Self {
+        Self {
+            uses_data_grants,
+            ..self
+        }
+    }
+
     /// The name of a user or key, or the `sub` of a token.
     pub(crate) fn name(&self) -> &str {
         &self.name
@@ -81,29 +95,37 @@ impl Caller {
         self.grants.iter().map(|grant| grant.role).max()
     }
 
+    /// The grants that allow reads in this request.
+    fn read_grants(&self) -> impl Iterator<Item = &Grant> {
+        self.grants
+            .iter()
+            .filter(|grant| self.uses_data_grants || grant.role != AdminRole::Data)
+    }
+
     pub(crate) fn can_read_all_namespaces(&self) -> bool {
-        self.grants.iter().any(|grant| grant.namespaces.is_none())
+        self.read_grants().any(|grant| grant.namespaces.is_none())
     }
 
     pub(crate) fn can_read_namespace(&self, namespace: &str) -> bool {
-        self.grants.iter().any(|grant| grant.covers(namespace))
+        self.read_grants().any(|grant| grant.covers(namespace))
     }
 
     pub(crate) fn can_read(&self, key: &Key) -> bool {
-        self.can_read_namespace(&key.namespace)
+        self.read_grants()
+            .filter(|grant| grant.role != AdminRole::Data || DATA_KINDS.contains(&key.kind))
+            .any(|grant| grant.covers(&key.namespace))
     }
 
     /// The namespaces that the caller can read, or `None` for all namespaces.
     pub(crate) fn visible_namespaces(&self) -> Option<BTreeSet<String>> {
-        let lists = self.grants.iter().map(|grant| grant.namespaces.clone());
+        let lists = self.read_grants().map(|grant| grant.namespaces.clone());
         let lists: Vec<_> = lists.collect::<Option<_>>()?;
         Some(lists.into_iter().flatten().collect())
     }
 
     /// The grants that apply to this request. `viewer` grants do not apply to writes.
     fn active_grants(&self) -> impl Iterator<Item = &Grant> {
-        self.grants
-            .iter()
+        self.read_grants()
             .filter(|grant| self.is_read_only || grant.role > AdminRole::Viewer)
     }
 
@@ -119,7 +141,15 @@ impl Caller {
         if self.role() == Some(AdminRole::Admin) {
             return None;
         }
-        Some(Scope(self.active_grants().cloned().collect()))
+        // Earlier releases in a cluster cannot read the role `data`. It applies only to requests
+        // that change one consumer or document, and for those it equals `editor`.
+        let grants = self.active_grants().cloned().map(|mut grant| {
+            if grant.role == AdminRole::Data {
+                grant.role = AdminRole::Editor;
+            }
+            grant
+        });
+        Some(Scope(grants.collect()))
     }
 
     /// Requires any grant that applies to this request.
@@ -129,6 +159,10 @@ impl Caller {
             None if self.grants.is_empty() => Err(ApiError::forbidden(
                 "the token is valid, but none of its claims matches admin.auth.grants".to_owned(),
             )),
+            None if self.role() == Some(AdminRole::Data) => Err(ApiError::forbidden(format!(
+                "`{}` has the role `data`, which covers only consumers, credentials, documents and usage (admin.auth)",
+                self.name
+            ))),
             None => Err(ApiError::forbidden(format!(
                 "`{}` has the role `viewer`, which allows only reads and dry runs: writes need `editor` (admin.auth)",
                 self.name
@@ -200,7 +234,7 @@ impl Caller {
     ) -> Result<(), ApiError> {
         let may_write = |namespace: &str| {
             let is_editor =
-                |grant: &Grant| grant.role > AdminRole::Viewer && grant.covers(namespace);
+                |grant: &Grant| grant.role >= AdminRole::Editor && grant.covers(namespace);
             !self.is_watch_only && self.grants.iter().any(is_editor)
         };
         // Skip modules in hidden namespaces. The scope check rejects them later, and the response

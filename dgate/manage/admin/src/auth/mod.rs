@@ -11,7 +11,7 @@ mod key;
 mod redact;
 mod secrets;
 
-pub(super) use caller::Caller;
+pub(super) use caller::{Caller, DATA_KINDS};
 
 use super::problem::ApiError;
 use axum::response::{IntoResponse, Response};

@@ -65,6 +65,7 @@ pub(super) const FILES: &[(&str, &str)] = files![
     "overview/welcome.ts",
     "resources/cells.ts",
     "resources/consumers.ts",
+    "resources/documents.ts",
     "resources/edit.ts",
     "resources/list.ts",
     "resources/modules.ts",

@@ -6,9 +6,9 @@
 //! NAME = Access(RoleRule), handler(Body) -> Response { .more() };
 //! ```
 //!
-//! The [`RoleRule`] determines which roles may use the endpoint. `Body` and `Response` are types
-//! from [`dgate_api::messages`]. Other content is declared with the `with_request_body` and
-//! `with_response` methods of [`Operation`].
+//! The [`RoleRule`] determines which roles may use the endpoint. The role `data` needs `for_data`
+//! as well. `Body` and `Response` are types from [`dgate_api::messages`]. Other content is declared
+//! with the `with_request_body` and `with_response` methods of [`Operation`].
 
 mod access;
 mod apply;
@@ -63,6 +63,7 @@ mod warning_headers;
 use super::call::{ApiResult, Call, json_response};
 use super::endpoint::BodySchema::{LogPage, Named, Object, PageOf, Resource};
 use super::endpoint::Content::{self, Empty, Json, JsonOrYaml, MergePatch, Other};
+use super::endpoint::DataAccess::{Always, ByConsumer, ByKind};
 use super::endpoint::{Access, EndpointRules, Handler, Operation, RoleRule, operations, typed};
 use super::{logs, metrics};
 use dgate_api::messages::*;
@@ -76,23 +77,25 @@ fn message<T: schemars::JsonSchema>() -> Content {
 }
 
 operations! {
-    LIST_RESOURCES = Read(Filtered), lists::list() { .with_response(200, Json(PageOf(&Resource))) };
-    GET_RESOURCE = Read(InPath), resources::get() { .with_response(200, Json(Resource)) };
+    LIST_RESOURCES = Read(Filtered), lists::list() { .with_response(200, Json(PageOf(&Resource))).for_data(ByKind) };
+    GET_RESOURCE = Read(InPath), resources::get() { .with_response(200, Json(Resource)).for_data(ByKind) };
     PUT_RESOURCE = Write(InPath), resources::put() {
         .with_request_body(JsonOrYaml(Resource)).with_response(200, Json(Resource)).with_response(201, Json(Resource))
-        .with_dry_run().with_preconditions()
+        .with_dry_run().with_preconditions().for_data(ByKind)
     };
     PATCH_RESOURCE = Write(InPath), resources::patch() {
         .with_request_body(MergePatch).with_response(200, Json(Resource)).with_dry_run().with_preconditions()
+        .for_data(ByKind)
     };
     DELETE_RESOURCE = Write(InPath), resources::delete() {
         .with_response(204, Empty).with_response(200, message::<Applied>()).with_dry_run().with_preconditions()
+        .for_data(ByKind)
     };
     INCREMENT_DOCUMENT = Write(InPath), increment::increment() {
         .with_request_body(JsonOrYaml(Named("Increment")))
         .with_response(200, message::<Incremented>())
         .with_aliases(DOCUMENTS)
-        .with_dry_run().with_preconditions()
+        .with_dry_run().with_preconditions().for_data(Always)
     };
     RUN_MODULE if "js" = Write(InPath), run::run() {
         .with_response(204, Empty).fails_with(&[400, 403, 404, 409, 500, 503]).with_aliases(&["modules", "mod"])
@@ -107,24 +110,28 @@ operations! {
         .with_response(200, Json(Resource)).with_aliases(&["services", "svc"]).with_dry_run()
     };
     CHECK = Read(Filtered), check::check() -> Checked {
-        .with_request_body(JsonOrYaml(Object)).fails_with(&[400, 403, 404, 413, 503])
+        .with_request_body(JsonOrYaml(Object)).fails_with(&[400, 403, 404, 413, 503]).for_data(ByKind)
     };
-    SEARCH = Read(Filtered), search::search() -> SearchResults;
-    REFERENCES = Read(Filtered), search::references() -> References;
+    SEARCH = Read(Filtered), search::search() -> SearchResults { .for_data(Always) };
+    REFERENCES = Read(Filtered), search::references() -> References { .for_data(ByKind) };
     LIST_ACCESS = Read(Filtered), access::list() { .with_response(200, message::<Page<AccessItem>>()) };
-    LIST_BUDGETS = Read(Filtered), budgets::list() { .with_response(200, message::<Page<BudgetItem>>()) };
+    LIST_BUDGETS = Read(Filtered), budgets::list() {
+        .with_response(200, message::<Page<BudgetItem>>()).for_data(ByConsumer)
+    };
     RESET_BUDGETS = Write(InPath), budget_reset::reset() {
         .with_response(200, message::<BudgetsReset>()).fails_with(&[400, 403, 404, 409, 503]).with_aliases(CONSUMERS)
     };
-    LIST_USAGE = Read(Filtered), usage::list() { .with_response(200, message::<Page<UsageItem>>()) };
+    LIST_USAGE = Read(Filtered), usage::list() { .with_response(200, message::<Page<UsageItem>>()).for_data(Always) };
 
-    LIST_CREDENTIALS = Read(InPath), credentials::list() -> Page<StoredCredential> { .with_aliases(CONSUMERS) };
+    LIST_CREDENTIALS = Read(InPath), credentials::list() -> Page<StoredCredential> {
+        .with_aliases(CONSUMERS).for_data(Always)
+    };
     ADD_CREDENTIAL = Write(InPath), credentials::add() {
         .with_request_body(JsonOrYaml(Named("NewCredential")))
         .with_response(201, message::<StoredCredential>())
         .with_aliases(CONSUMERS)
         .with_response(200, message::<Applied>())
-        .with_dry_run().with_preconditions()
+        .with_dry_run().with_preconditions().for_data(Always)
     };
     REMOVE_CREDENTIAL = Write(InPath), credentials::remove() {
         .with_response(204, Empty)
@@ -132,6 +139,7 @@ operations! {
         .with_response(200, message::<Applied>())
         .with_dry_run()
         .with_preconditions()
+        .for_data(Always)
     };
 
     APPLY = Write(Filtered), apply::apply() {
@@ -199,11 +207,11 @@ operations! {
         .with_response(200, Json(Object)).fails_with(&[400, 403, 404, 409, 422, 503]).without_state()
     };
 
-    GET_SCHEMA = Read(Anyone), catalog::schema() { .with_response(200, Json(Object)).without_state() };
+    GET_SCHEMA = Read(Anyone), catalog::schema() { .with_response(200, Json(Object)).without_state().for_data(Always) };
     LIST_PLUGINS = Read(Anyone), catalog::plugins() -> Plugins { .without_state() };
     PLACE_PLUGIN = Read(Filtered), placement::get() -> PluginPlacement;
     PLUGIN_ENDPOINTS = Read(AllNamespaces), plugins::call() { .with_any_method().with_preconditions().without_state() };
-    STATUS = Read(Filtered), status::get() -> GatewayStatus { .without_state() };
+    STATUS = Read(Filtered), status::get() -> GatewayStatus { .without_state().for_data(Always) };
     REPORT_PROBLEMS = Write(AllNamespaces), status::report(OwnerProblems) {
         .with_response(204, Empty).fails_with(&[400, 403, 409, 413, 422]).without_state()
     };
@@ -234,7 +242,7 @@ operations! {
         .with_response(200, message::<Ready>())
         .with_response(503, message::<Ready>())
     };
-    OPENAPI = Read(Anyone), catalog::openapi() { .with_response(200, Json(Object)) };
+    OPENAPI = Read(Anyone), catalog::openapi() { .with_response(200, Json(Object)).for_data(Always) };
 }
 
 #[cfg(test)]

@@ -45,6 +45,7 @@ pub(super) async fn search(call: Call<SearchQuery>) -> ApiResult<SearchResults> 
         return Err(ApiError::malformed(detail));
     }
     let caller = caller();
+    let config_reader = caller.clone().with_data_grants(false);
     let consumer_state = state.clone();
     let consumer_snapshot = snapshot.clone();
     let work = move || -> ApiResult<SearchResults> {
@@ -69,7 +70,7 @@ pub(super) async fn search(call: Call<SearchQuery>) -> ApiResult<SearchResults> 
             {
                 if items.len() < limit {
                     items.push(ResourceSummary {
-                        access: visible_item(&snapshot, &caller, key),
+                        access: visible_item(&snapshot, &config_reader, key),
                         ..summary(key, stored)
                     });
                 } else {
@@ -79,7 +80,12 @@ pub(super) async fn search(call: Call<SearchQuery>) -> ApiResult<SearchResults> 
         }
         let last = if has_more { items.last() } else { None };
         let runtime_state = if query.state {
-            Some(list_state::collect(&shared, &state, &caller, &items)?)
+            Some(list_state::collect(
+                &shared,
+                &state,
+                &config_reader,
+                &items,
+            )?)
         } else {
             None
         };
@@ -115,6 +121,7 @@ pub(super) async fn references(call: Call<ReferencesQuery>) -> ApiResult<Referen
         let dependencies = references_among(&stored.spec, |used| state.get(used).is_some());
         let uses = dependencies
             .iter()
+            .filter(|key| caller.can_read(key))
             .filter_map(|key| Some(summary(key, state.get(key)?)));
         let mut referrers = state.all().filter(|(other, stored)| {
             other.namespace == key.namespace

@@ -151,7 +151,7 @@ pub struct StatusCaller {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct StatusGrant {
-    #[schemars(extend("enum" = ["viewer", "editor", "admin"]))]
+    #[schemars(extend("enum" = ["viewer", "data", "editor", "admin"]))]
     pub role: String,
     /// The namespaces that the grant covers. Null for all namespaces.
     pub namespaces: Option<Vec<String>>,

@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 pub(super) const HOST: &str = r"^(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$";
 pub(super) const HOST_EXPECTED: &str = "a host such as `shop.example.com` or `*.shop.example.com`";
 
-/// An Admin API role, for role-based access control (RBAC). Each role includes the permissions of
-/// the previous roles.
+/// An Admin API role, for role-based access control (RBAC).
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -19,6 +18,9 @@ pub(super) const HOST_EXPECTED: &str = "a host such as `shop.example.com` or `*.
 pub enum AdminRole {
     /// Can read and perform dry runs.
     Viewer,
+    /// Can read and write consumers, credentials and documents, and read usage. Cannot read other
+    /// resources.
+    Data,
     /// Can write resources and control rollouts, in addition to a viewer's permissions.
     Editor,
     /// Can write namespaces, roll back, create backups and change the cluster, in addition to an
@@ -36,8 +38,8 @@ macro_rules! with_rights {
         $(#[$attribute])*
         pub struct $name {
             $($own_fields)*
-            /// The role: `viewer`, `editor` or `admin`. Default: `editor` with `namespaces`, and
-            /// otherwise `admin`.
+            /// The role: `viewer`, `data`, `editor` or `admin`. Default: `editor` with
+            /// `namespaces`, and otherwise `admin`.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub role: Option<AdminRole>,
             /// Restricts the caller to these namespaces. Default: all.

@@ -57,7 +57,7 @@ export interface Page<T> {
 }
 
 export interface Grant {
-  role: "viewer" | "editor" | "admin";
+  role: "viewer" | "data" | "editor" | "admin";
   namespaces: string[] | null;
   hosts: string[];
 }
@@ -70,7 +70,7 @@ export const session = {
   /** The cluster node that serves the dashboard. Statistics and logs cover only this node. */
   node: undefined as string | undefined,
   grants: [] as Grant[],
-  /** The highest role in any namespace. */
+  /** The highest role in any namespace. It is `data` only if the user has no other role. */
   role: "viewer" as Grant["role"],
   /** The namespaces that the user can read, or null for all namespaces. */
   namespaces: null as string[] | null,
@@ -83,6 +83,7 @@ export const session = {
 export function mayWrite(kind: string, namespace?: string): boolean {
   const allows = ({ role, namespaces, hosts }: Grant) =>
     (kind === "namespace" ? role === "admin" : role !== "viewer") &&
+    (role !== "data" || kind === "consumer" || kind === "document") &&
     (!namespaces || ((!namespace || namespaces.includes(namespace)) && (kind !== "domain" || hosts.length > 0)));
   return session.canWrite && session.grants.some(allows);
 }
@@ -90,7 +91,7 @@ export function mayWrite(kind: string, namespace?: string): boolean {
 /** Returns the default namespace for new resources. */
 export function defaultNamespace(): string {
   const writable = session.grants.find(({ role }) => role !== "viewer")?.namespaces?.[0];
-  return writable && !mayWrite("route", "default") ? writable : "default";
+  return writable && !mayWrite("consumer", "default") ? writable : "default";
 }
 
 /** Callbacks into the application shell, which `main.ts` sets. */
@@ -254,7 +255,7 @@ export interface SessionInfo {
 
 export function updateSession({ version, cluster, caller }: SessionInfo): void {
   const { name, auth, grants } = caller;
-  const role = ["admin", "editor", "viewer"].find((role) => grants.some((item) => item.role === role));
+  const role = ["admin", "editor", "viewer", "data"].find((role) => grants.some((item) => item.role === role));
   const namespaces = grants.every((item) => item.namespaces) ? grants.flatMap((item) => item.namespaces) : null;
   Object.assign(session, { name, auth, canWrite: caller.can_write, version, grants, role, namespaces });
   session.node = cluster ? String(cluster.node) : undefined;

@@ -17,7 +17,12 @@ function listView(title: string, kind: string): ViewEntry {
 }
 
 /** The views by their group in the navigation. The first view is the default. */
-const GROUPS: Record<string, Record<string, ViewEntry>> = {
+type Groups = Record<string, Record<string, ViewEntry>>;
+
+/** This view also shows and edits single consumers and documents. */
+const RESOURCES: ViewEntry = { title: "Resources", load: () => import("./resources/view.ts") };
+
+const GROUPS: Groups = {
   Monitor: {
     overview: { title: "Overview", load: () => import("./overview/view.ts") },
     logs: { title: "Logs", load: () => import("./logs/view.ts") },
@@ -27,7 +32,7 @@ const GROUPS: Record<string, Record<string, ViewEntry>> = {
     services: listView("Services", "service"),
     consumers: listView("Consumers", "consumer"),
     modules: { title: "Modules", load: () => import("./modules/view.ts") },
-    resources: { title: "Resources", load: () => import("./resources/view.ts") },
+    resources: RESOURCES,
   },
   Debug: {
     trace: { title: "Trace", load: () => import("./trace/view.ts") },
@@ -39,19 +44,31 @@ const GROUPS: Record<string, Record<string, ViewEntry>> = {
   },
 };
 
-const VIEWS = new Map(Object.values(GROUPS).flatMap((views) => Object.entries(views)));
+/** The navigation for the role `data`. */
+const DATA_GROUPS: Groups = {
+  Data: {
+    consumers: listView("Consumers", "consumer"),
+    documents: { title: "Documents", load: () => import("./resources/documents.ts") },
+  },
+};
+
+const viewsOf = (groups: Groups) => new Map(Object.values(groups).flatMap((views) => Object.entries(views)));
 
 const elementById = (id: string) => document.getElementById(id) as HTMLElement;
 const main = elementById("main");
 setChildren(main);
-const links = new Map([...VIEWS].map(([name, { title }]) => [name, h("a", { href: href([name]) }, title)]));
-const groups = Object.entries(GROUPS).map(([title, views]) => {
-  const members = Object.keys(views).map((name) => links.get(name));
-  const label = h("span", { "aria-hidden": "true" }, title);
-  return h("div", { role: "group", "aria-label": title }, label, h("div", {}, members));
-});
-setChildren(elementById("views"), groups);
+showNavigation(GROUPS);
 elementById("skip").addEventListener("click", () => main.focus());
+
+function showNavigation(groups: Groups): void {
+  const elements = Object.entries(groups).map(([title, views]) => {
+    const links = Object.entries(views).map(([name, view]) => h("a", { href: href([name]) }, view.title));
+    const label = h("span", { "aria-hidden": "true" }, title);
+    return h("div", { role: "group", "aria-label": title }, label, h("div", {}, links));
+  });
+  setChildren(elementById("views"), elements);
+  document.querySelector(".brand")?.setAttribute("href", href([...viewsOf(groups).keys()].slice(0, 1)));
+}
 
 async function confirmLogOut(): Promise<void> {
   const body = h("p", {}, "This tab has changes that are not saved.");
@@ -81,12 +98,17 @@ shell.sessionChanged = () => {
 
 try {
   await loadSession();
-  startRouter(main, VIEWS, (shown) => {
-    for (const [name, link] of links) link.ariaCurrent = name === shown ? "page" : null;
+  const groups = session.role === "data" ? DATA_GROUPS : GROUPS;
+  if (groups !== GROUPS) showNavigation(groups);
+  const views = viewsOf(groups).set("resources", RESOURCES);
+  startRouter(main, views, (shown) => {
+    for (const link of elementById("views").querySelectorAll("a")) {
+      link.ariaCurrent = link.hash === href([shown]) ? "page" : null;
+    }
   });
   // Preload all views, so that they still open during a gateway restart or after an upgrade.
   setTimeout(() => {
-    for (const view of VIEWS.values()) view.load().catch(() => {});
+    for (const view of views.values()) view.load().catch(() => {});
   }, 1000);
 } catch (error) {
   setChildren(main, h("div", { class: "stack" }, heading("No access"), errorNotice(error)));

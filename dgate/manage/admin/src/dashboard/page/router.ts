@@ -1,7 +1,7 @@
 // A hash-based router for URLs of the form `#/VIEW/a/b?q=…`. Using the fragment lets the dashboard work under any path
 // prefix without proxy configuration.
 
-import { isAbort, path, type Query, queryString } from "./api.ts";
+import { isAbort, path, type Query, queryString, session } from "./api.ts";
 import { h, setChildren } from "./dom.ts";
 import { button, dialog, errorNotice, heading } from "./ui.ts";
 
@@ -38,7 +38,10 @@ export function resourceHref(kind: string, key: string): string {
 
 const KINDS_WITH_A_VIEW = ["route", "service", "consumer", "module"];
 
-const listName = (kind = "") => (KINDS_WITH_A_VIEW.includes(kind) ? `${kind}s` : "resources");
+function listName(kind = ""): string {
+  const hasView = KINDS_WITH_A_VIEW.includes(kind) || (kind === "document" && session.role === "data");
+  return hasView ? `${kind}s` : "resources";
+}
 
 /** Returns the URL of the list for a resource kind. */
 export const listHref = (kind: string) => href([listName(kind)]);

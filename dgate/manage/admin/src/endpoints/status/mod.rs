@@ -35,14 +35,29 @@ pub(super) async fn get(Call { shared, .. }: Call) -> ApiResult<GatewayStatus> {
         AdminAuth::Jwt(_) => "jwt",
         _ => "unknown",
     };
-    let caller = caller();
+    let caller = caller().with_data_grants(false);
     let caller_info = StatusCaller {
         name: caller.name().to_owned(),
         auth: auth.to_owned(),
         can_write: !policy.config.watch_only && caller.role() > Some(AdminRole::Viewer),
         grants: caller.grants().iter().map(to_status_grant).collect(),
     };
-    run_blocking(move || build_status(&shared, &caller, caller_info)).await
+    let has_only_data_grants = caller.require_grant().is_err();
+    let status = run_blocking(move || build_status(&shared, &caller, caller_info)).await?;
+    if !has_only_data_grants {
+        return Ok(status);
+    }
+    // The command line and the dashboard need the version and the caller. The fields that are not
+    // cleared here describe the caller's namespaces, and it can read none.
+    Ok(GatewayStatus {
+        summary: "The role `data` cannot read the details".to_owned(),
+        problems: Vec::new(),
+        notices: Vec::new(),
+        listeners: Vec::new(),
+        cluster: None,
+        backups: None,
+        ..status
+    })
 }
 
 fn health_label(worst: Option<&StatusProblem>) -> String {
@@ -53,6 +68,7 @@ fn to_status_grant(grant: &Grant) -> StatusGrant {
     #[deny(clippy::wildcard_enum_match_arm)]
     let role = match grant.role {
         AdminRole::Viewer => "viewer",
+        AdminRole::Data => "data",
         AdminRole::Editor => "editor",
         AdminRole::Admin => "admin",
         _ => "unknown",

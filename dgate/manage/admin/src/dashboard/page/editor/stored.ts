@@ -1,6 +1,6 @@
 // Loads stored resources from the Admin API, renders their metadata, and persists drafts in session storage.
 
-import { ApiError, baseUrl, get, path, request } from "../api.ts";
+import { ApiError, baseUrl, get, path, request, session } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { timeElement } from "../format.ts";
 import { href, resourceHref } from "../router.ts";
@@ -117,6 +117,7 @@ function describeSource({ tags }: Resource, references: References): Child {
 /** Renders a resource's revision metadata and its incoming and outgoing references. */
 export function detailsPanel(resource: Resource, references?: References): HTMLElement {
   const { revision, version, updated_at, updated_by, owner, tags } = resource;
+  const hasHistory = references && Number(revision) > 0 && session.role !== "data";
   const list = (title: string, items: Summary[], count = items.length) =>
     count > 0 && [
       h("h3", {}, title),
@@ -141,7 +142,7 @@ export function detailsPanel(resource: Resource, references?: References): HTMLE
       "div",
       { class: "body stack about" },
       descriptionList([
-        ["Revision", references && Number(revision) > 0 && h("a", { href: `#/revisions/${revision}` }, `${revision}`)],
+        ["Revision", hasHistory && h("a", { href: `#/revisions/${revision}` }, `${revision}`)],
         ["Version", version as number | undefined],
         ["Package", typeof resource.package === "string" && `${resource.package} ${resource.package_version ?? ""}`],
         ["Changed", typeof updated_at === "string" && timeElement(updated_at)],

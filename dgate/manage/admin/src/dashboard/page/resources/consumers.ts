@@ -1,5 +1,6 @@
 // The table of consumers, with the access, usage, limit and last use of each.
 
+import { session } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { formatAge, formatCount, plural } from "../format.ts";
 import { href } from "../router.ts";
@@ -39,6 +40,7 @@ function limitCells({ limits }: ListedConsumer): Child[] {
 
 function lastUseCell({ namespace, name }: SearchHit, { last_used_at }: ListedConsumer): Child {
   if (!last_used_at) return muted("Not since startup");
+  if (session.role === "data") return h("span", { title: last_used_at }, formatAge(last_used_at));
   return h("a", { href: href(["logs"], { namespace, consumer: name }), title: last_used_at }, formatAge(last_used_at));
 }
 

@@ -58,7 +58,7 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
     existing ? existing.stored?.resource : template(view, kind),
   ]);
   const pluginNamespace = namespaceOf(kind, initial);
-  const plugins = hasForm ? await loadPlugins(pluginNamespace, view.signal) : [];
+  const plugins = hasForm && kind !== "consumer" ? await loadPlugins(pluginNamespace, view.signal) : [];
   const initialText = initial ? resourceToYaml(initial) : "";
   const editor = new Editor({
     label: "YAML",

@@ -1,6 +1,6 @@
 // The Resources view: the resource list, and a detail page with a resource's live state, YAML and references.
 
-import { get, mayWrite, type Page } from "../api.ts";
+import { get, mayWrite, type Page, session } from "../api.ts";
 import { showApplication } from "../application/form.ts";
 import { type Child, h, setChildren } from "../dom.ts";
 import { renderTokens, tokenize } from "../editor/highlight.ts";
@@ -50,7 +50,8 @@ export async function show(view: View): Promise<void> {
   const roundingNotice =
     "The browser rounds a large integer of this resource. Read and change it with the command line.";
   const consumer = kind === "consumer" && { namespace, consumer: name };
-  const logFilter = ["route", "service", "consumer"].includes(kind) && { namespace, [kind]: name };
+  const hasLogs = ["route", "service", "consumer"].includes(kind) && session.role !== "data";
+  const logFilter = hasLogs && { namespace, [kind]: name };
   const trafficFilter = (kind === "route" || kind === "service") && logFilter;
   const endpointOptions = {
     isFromFile: !!references?.from_file,
@@ -88,7 +89,7 @@ export async function show(view: View): Promise<void> {
         references?.access && accessPanel(references.access, references.side_doors),
         kind === "domain" && certificatePanel(key, found.resource.patterns as string[], view.signal),
         kind === "consumer" && (await credentialPanel(key, view.signal)),
-        consumer && quotaPanel(view.signal, consumer, () => canWrite && resetButton(key)),
+        consumer && quotaPanel(view.signal, consumer, () => mayWrite("route", namespace) && resetButton(key)),
         consumer && usagePanel(view.signal, consumer),
         !hasFullMainColumn && configuration,
         kind === "collection" && (await documentsPanel(view, namespace, name)),
