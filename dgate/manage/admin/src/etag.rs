@@ -1,6 +1,6 @@
 //! ETags and conditional requests (RFC 9110 sections 8.8.3 and 13).
 //!
-//! An ETag is a resource's revision or a document's version, such as `"7"`. Without storage,
+//! An ETag is the revision of a resource or a document, such as `"7"`. Without storage,
 //! numbering restarts with the process, so the ETag also includes a run ID: `"7-1f0c99ab"`.
 //! `If-Match` still accepts the bare number, because clients build it from the `revision` field.
 
@@ -18,7 +18,7 @@ pub(super) struct EntityTags {
 pub(super) enum IfMatch {
     /// `*`: the resource must exist.
     Any,
-    /// One of these revisions or versions. Other tags cannot match, and neither can weak ones
+    /// One of these revisions. Other tags cannot match, and neither can weak ones
     /// (section 13.1.1).
     OneOf(Vec<u64>),
 }
@@ -33,7 +33,7 @@ impl EntityTags {
         Self { suffix }
     }
 
-    /// The value of `ETag` for a revision or a version.
+    /// The value of `ETag` for a revision.
     pub(super) fn header(&self, number: u64) -> String {
         format!("\"{number}{}\"", self.suffix)
     }
@@ -62,7 +62,7 @@ impl EntityTags {
         }))
     }
 
-    /// Whether `If-None-Match` matches this revision or version. Uses weak comparison (section
+    /// Whether `If-None-Match` matches this revision. Uses weak comparison (section
     /// 13.1.2), because compressing proxies weaken ETags. An invalid header is ignored.
     pub(super) fn matches_if_none_match(&self, number: u64, headers: &HeaderMap) -> bool {
         let text = joined_lines(headers, header::IF_NONE_MATCH).unwrap_or_default();

@@ -76,8 +76,7 @@ async fn etags_differ_between_runs_without_storage() {
         assert_eq!(send("GET", "If-None-Match", "\"1\"").await, 200);
         assert_eq!(send("PATCH", "If-Match", &old).await, 412);
 
-        // A write still accepts the bare number, which API clients take from `revision` or
-        // `version`.
+        // A write still accepts the bare number, which API clients take from `revision`.
         assert_eq!(send("PATCH", "If-Match", "\"1\"").await, 200);
         let current = etag(&gateway.admin("GET", path, None).await);
         assert_eq!(send("PATCH", "If-Match", &current).await, 200);

@@ -265,16 +265,17 @@ impl Load {
         }
     }
 
-    /// Returns the version of the document.
-    fn read(&self, node: &Node) -> Option<u64> {
+    /// Returns the version and the revision of the document.
+    fn read(&self, node: &Node) -> Option<(u64, u64)> {
         let start = self.started.elapsed();
-        let (version, value) =
+        let (version, revision, value) =
             match node.call("GET", &format!("{DOCUMENT}?consistent=true"), "", "")? {
                 (200, body) => (
                     body["version"].as_u64().unwrap(),
+                    body["revision"].as_u64().unwrap(),
                     body["data"].as_u64().unwrap(),
                 ),
-                (404, _) => (0, 0),
+                (404, _) => (0, 0, 0),
                 (503, _) => return None,
                 other => panic!("node {}: {other:?}", node.id),
             };
@@ -286,35 +287,40 @@ impl Load {
             outcome: Outcome::Read,
         };
         self.calls.lock().unwrap().push((node.id, call));
-        Some(version)
+        Some((version, revision))
     }
 
     /// Reads the document, and writes it twice. The second write can reach a node that has just
     /// lost its majority.
     fn update_document(&self, node: &Node) {
-        if let Some(version) = self.read(node)
-            && self.write(node, version) == Outcome::Written
+        if let Some((version, revision)) = self.read(node)
+            && let Some(revision) = self.write(node, version, revision)
         {
             std::thread::sleep(PAUSE);
-            self.write(node, version + 1);
+            self.write(node, version + 1, revision);
         }
     }
 
-    /// Writes a unique value if the document has `version`, and records the outcome.
-    fn write(&self, node: &Node, version: u64) -> Outcome {
+    /// Writes a unique value if the document has `version`, which was written in `revision`.
+    /// Records the outcome, and returns the new revision.
+    fn write(&self, node: &Node, version: u64, revision: u64) -> Option<u64> {
         let start = self.started.elapsed();
         let value = self.next_value.fetch_add(1, Relaxed);
         let condition = match version {
             0 => "If-None-Match: *\r\n".to_owned(),
-            _ => format!("If-Match: \"{version}\"\r\n"),
+            _ => format!("If-Match: \"{revision}\"\r\n"),
         };
+        let mut new_revision = None;
         let outcome = match node.call(
             "PUT",
             DOCUMENT,
             &condition,
             &json!({"data": value}).to_string(),
         ) {
-            Some((200 | 201, _)) => Outcome::Written,
+            Some((200 | 201, body)) => {
+                new_revision = body["revision"].as_u64();
+                Outcome::Written
+            }
             Some((412, _)) => Outcome::Conflict,
             Some((503, body)) if body["code"] == "no_quorum" => Outcome::Refused,
             Some((503, _)) | None => Outcome::Unknown,
@@ -328,6 +334,6 @@ impl Load {
             outcome,
         };
         self.calls.lock().unwrap().push((node.id, call));
-        outcome
+        new_revision
     }
 }

@@ -63,9 +63,9 @@ async fn if_match_prevents_repeated_increment() {
     let admin = gateway.admin_addr();
     let counter = increment(admin, json!({"field": "a", "by": 5})).await;
     let path = format!("/api/v1/{INCREMENT}");
-    let etag = format!("\"{}\"", counter["version"]);
+    let etag = tag_of(&counter);
 
-    // The same request is sent twice. The first one changes the version, so only it counts.
+    // The same request is sent twice. The first one changes the revision, so only it counts.
     for status in [200, 412] {
         let body = Some(json!({"field": "a"}));
         let response = call(admin, "POST", &path, &[("If-Match", &etag)], body).await;

@@ -38,29 +38,61 @@ async fn each_write_increments_version() {
         assert_eq!(put["version"], version);
     }
 
-    // The ETag starts with the version.
+    // The ETag starts with the revision.
     let read = call_api(admin, "GET", DOC, None).await;
-    assert!(read.header("etag").unwrap().starts_with("\"3-"));
+    let start = format!("\"{}-", read.json()["revision"]);
+    assert!(read.header("etag").unwrap().starts_with(&start));
     let patched = expect_status(admin, "PATCH", DOC, Some(json!({"data": {"a": 1}})), 200).await;
     assert_eq!(patched["version"], 4);
     assert_eq!(patched["data"], json!({"a": 1}));
 }
 
+/// Returns the `If-Match` value for a document from the Admin API.
+fn tag_of(document: &Value) -> String {
+    format!("\"{}\"", document["revision"])
+}
+
 #[tokio::test]
-async fn conditional_write_requires_current_version() {
+async fn conditional_write_requires_current_revision() {
     let gateway = gateway_with_collection(json!({}));
     let admin = gateway.admin_addr();
-    expect_status(admin, "PUT", DOC, Some(json!({"data": 1})), 201).await;
-    expect_status(admin, "PUT", DOC, Some(json!({"data": 1})), 200).await;
+    let old = tag_of(&expect_status(admin, "PUT", DOC, Some(json!({"data": 1})), 201).await);
+    let current = tag_of(&expect_status(admin, "PUT", DOC, Some(json!({"data": 1})), 200).await);
 
-    // The document exists, and has version 2.
-    for failing_condition in [("If-Match", "\"1\""), ("If-None-Match", "*")] {
+    for failing_condition in [("If-Match", old.as_str()), ("If-None-Match", "*")] {
         let rejected = put_if(admin, failing_condition, json!(2)).await;
         assert_eq!(rejected.status, 412, "{failing_condition:?}");
     }
-    let put = put_if(admin, ("If-Match", "\"2\""), json!(2)).await;
+    let put = put_if(admin, ("If-Match", &current), json!(2)).await;
     assert_eq!(put.status, 200);
     assert_eq!(put.json()["version"], 3);
+}
+
+#[tokio::test]
+async fn etag_of_deleted_document_does_not_match_recreated_one() {
+    let gateway = gateway_with_collection(json!({}));
+    let admin = gateway.admin_addr();
+    let first = call_api(admin, "PUT", DOC, Some(json!({"data": 1}))).await;
+    let stale = first.header("etag").unwrap();
+    expect_status(admin, "DELETE", DOC, None, 204).await;
+    let of_no_document = put_if(admin, ("If-Match", "\"0\""), json!(2)).await;
+    assert_eq!(of_no_document.status, 412);
+    expect_status(admin, "PUT", DOC, Some(json!({"data": 2})), 201).await;
+
+    let path = format!("/api/v1/{DOC}");
+    for (method, suffix, body) in [
+        ("PUT", "", Some(json!({"data": 3}))),
+        ("PATCH", "", Some(json!({"data": 3}))),
+        ("POST", "/increment", None),
+        ("DELETE", "", None),
+    ] {
+        let target = format!("{path}{suffix}");
+        let response = call(admin, method, &target, &[("If-Match", stale)], body).await;
+        assert_eq!(response.status, 412, "{method}");
+    }
+    let read = call(admin, "GET", &path, &[("If-None-Match", stale)], None).await;
+    assert_eq!(read.status, 200);
+    assert_eq!(read.json()["data"], 2);
 }
 
 #[tokio::test]
@@ -336,9 +368,9 @@ async fn only_one_conditional_writer_succeeds() {
     let admin = gateway.admin_addr();
     expect_status(admin, "PUT", DOC, Some(json!({"data": 0})), 201).await;
 
-    // In each round, 16 writers race to replace the current version, which equals `round`.
+    // In each round, 16 writers race to replace the current version.
     for round in 1..=8 {
-        let tag = format!("\"{round}\"");
+        let tag = tag_of(&expect_status(admin, "GET", DOC, None, 200).await);
         let writers = (0..16).map(|n| put_if(admin, ("If-Match", &tag), json!([round, n])));
         let responses = futures_util::future::join_all(writers).await;
         let winners: Vec<_> = responses

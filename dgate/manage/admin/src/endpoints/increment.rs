@@ -47,6 +47,6 @@ pub(super) async fn increment(call: Call<WriteQuery>) -> ApiResult {
         document: document.to_json(),
         value: applied.counter,
     };
-    let etag = EntityTags::new(&call.control()).header(document.version);
+    let etag = EntityTags::new(&call.control()).header(document.revision);
     Ok(([(header::ETAG, etag)], json_response(&body)).into_response())
 }

@@ -99,12 +99,11 @@ impl StoredItem {
         }
     }
 
-    /// The value that `If-Match` compares: the revision of a resource, or the version of a
-    /// document.
+    /// The value that `If-Match` compares.
     fn tag(&self) -> u64 {
         match self {
             Self::Resource(stored) => stored.revision,
-            Self::Document(document) => document.version,
+            Self::Document(document) => document.revision,
         }
     }
 
@@ -137,9 +136,24 @@ pub(super) async fn get(call: Call) -> ApiResult {
     } else {
         item.to_response(StatusCode::OK, &Applied::default(), &call.control())
     };
-    // ETags can repeat after a document or the storage is recreated, so caches must not use them
-    // for revalidation.
+    // ETags can repeat after the storage is recreated, so caches must not use them for
+    // revalidation.
     Ok(([(header::CACHE_CONTROL, "no-store")], response).into_response())
+}
+
+/// Makes a write fail unless its resource or document is at this revision.
+fn expect_revision(options: &mut Options, key: &Key, revision: u64) {
+    if key.kind == Kind::Document {
+        options.if_document_revision = Some(revision);
+        // Otherwise revision 0 would match a missing document.
+        options.if_exists = true;
+    } else {
+        options.if_match = Some(revision);
+    }
+}
+
+fn expects_revision(options: &Options) -> bool {
+    options.if_match.is_some() || options.if_document_revision.is_some()
 }
 
 /// Converts a write's `If-Match` and `If-None-Match` headers into options.
@@ -163,7 +177,7 @@ pub(super) fn precondition_options(
                     "the ETag in If-Match was not issued by this gateway, or predates its restart: read {key} again"
                 ))
             });
-            options.if_match = Some(expected?);
+            expect_revision(&mut options, key, expected?);
         }
     }
     if let Some(value) = headers.get(header::IF_NONE_MATCH) {
@@ -201,7 +215,7 @@ async fn write(call: &Call<WriteQuery>, key: Key, spec: Spec, options: Options) 
         return Err(ApiError::invalid_at("/expires_at", detail));
     }
     // A write with an expected revision, which includes every patch, cannot create a resource.
-    let must_exist = options.if_match.is_some();
+    let must_exist = expects_revision(&options);
     let change = ChangeSet {
         message: call.message(call.query.message.as_deref())?,
         ..ChangeSet::put(spec)
@@ -238,15 +252,16 @@ pub(super) async fn patch(call: Call<WriteQuery>) -> ApiResult {
     if key.kind == Kind::Module {
         replace_module_origin(&mut patch);
     }
+    let has_tag = expects_revision(&options);
     // A lagging node would patch an older version than `If-Match` specifies.
-    catch_up_if_consistent(shared, options.if_match.is_some()).await?;
+    catch_up_if_consistent(shared, has_tag).await?;
     let mut attempts = 1;
     loop {
         // Use the committed state, because the published state lags until the disk sync completes.
         let item = StoredItem::in_state(shared, &key, &shared.gateway.control().committed())?;
         let item = item.ok_or_else(|| {
             let detail = format!("{key} does not exist");
-            if options.if_exists || options.if_match.is_some() {
+            if options.if_exists || has_tag {
                 ApiError::precondition(detail)
             } else {
                 ApiError::not_found(detail)
@@ -258,17 +273,14 @@ pub(super) async fn patch(call: Call<WriteQuery>) -> ApiResult {
         let mut options = options.clone();
         // The resource must not change between the merge and the write. Without `If-Match`, the
         // merge is repeated.
-        let if_match = options.if_match;
+        if !has_tag {
+            expect_revision(&mut options, &key, item.tag());
+        }
         options.removes_handler_order = patch
             .get("request_handlers")
             .is_some_and(|value| value.is_null());
-        options.if_match = if_match.or(Some(item.tag()));
         match write(&call, key.clone(), spec, options).await {
-            Err(error)
-                if if_match.is_none()
-                    && attempts < MAX_PATCH_ATTEMPTS
-                    && error.is_precondition() =>
-            {
+            Err(error) if !has_tag && attempts < MAX_PATCH_ATTEMPTS && error.is_precondition() => {
                 attempts += 1;
             }
             done => return done,
