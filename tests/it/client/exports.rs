@@ -42,6 +42,32 @@ fn client_with_variable(gateway: &Process) -> TestDir {
 }
 
 #[tokio::test]
+async fn applying_an_export_resets_documents_only_with_the_option() {
+    let gateway = gateway();
+    let counter = |count: u32| {
+        let document = json!({"collection": "counters", "id": "orders", "data": count});
+        json!({"collections": [{"name": "counters"}], "documents": [document]})
+    };
+    let dir = client(&gateway);
+    for (command, expected) in [(&["export"][..], 2), (&["export", "--with-documents"], 1)] {
+        apply_via_api(&gateway, counter(1)).await;
+        dir.write("export.yaml", &assert_succeeds(&dir, command));
+        apply_via_api(&gateway, counter(2)).await;
+        assert_succeeds(&dir, &["apply", "-f", "export.yaml"]);
+        let path = "/api/v1/document/default/counters/orders";
+        let stored = get(gateway.admin_addr(), path).await.json();
+        assert_eq!(stored["data"], expected, "{command:?}");
+    }
+
+    for (query, has_documents) in [("", true), ("?without_documents=true", false)] {
+        let path = format!("/api/v1/export{query}");
+        let bundle = get(gateway.admin_addr(), &path).await.json();
+        assert_eq!(bundle["collections"][0]["name"], "counters");
+        assert_eq!(bundle.get("documents").is_some(), has_documents, "{query}");
+    }
+}
+
+#[tokio::test]
 async fn export_round_trips_without_expanding_variables() {
     let source = gateway();
     apply_via_api(&source, bundle_with_variable_syntax()).await;
@@ -53,7 +79,10 @@ async fn export_round_trips_without_expanding_variables() {
         ("pretty.json", reformatted),
         (
             "command.yaml",
-            assert_succeeds(&client_with_variable(&source), &["export"]),
+            assert_succeeds(
+                &client_with_variable(&source),
+                &["export", "--with-documents"],
+            ),
         ),
     ] {
         let target = gateway();

@@ -125,7 +125,10 @@ fn put_reads_list_output_with_or_without_edits() {
     }
 
     // An export can be written back too.
-    dir.write("all.yaml", &assert_succeeds(&dir, &["export"]));
+    dir.write(
+        "all.yaml",
+        &assert_succeeds(&dir, &["export", "--with-documents"]),
+    );
     let output = assert_succeeds(&dir, &["apply", "-f", "all.yaml"]);
     assert_eq!(output, "nothing to change, revision 2\n");
 

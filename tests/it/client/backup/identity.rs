@@ -368,8 +368,8 @@ async fn restores_earlier_backup_without_internal_records() {
     let new = Process::start(json!({}));
     restore(&new, &backup);
     assert_eq!(
-        assert_succeeds(&client(&new), &["export"]),
-        assert_succeeds(&client(&old), &["export"])
+        assert_succeeds(&client(&new), &["export", "--with-documents"]),
+        assert_succeeds(&client(&old), &["export", "--with-documents"])
     );
     let records = admin_ok(
         &new,

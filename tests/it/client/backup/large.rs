@@ -167,8 +167,8 @@ async fn restores_in_batches_above_max_body() {
     assert_diff_summarizes_documents_without_applying_them(&target, &dir).await;
     assert_succeeds(&dir, &["apply", "-f", "b"]);
     assert_eq!(
-        assert_succeeds(&dir, &["export"]),
-        assert_succeeds(&client(&source), &["export"])
+        assert_succeeds(&dir, &["export", "--with-documents"]),
+        assert_succeeds(&client(&source), &["export", "--with-documents"])
     );
     assert_repeated_restore_changes_nothing(&dir);
 }

@@ -131,8 +131,8 @@ fn assert_diff_hides_secret_value(target_dir: &TestDir) {
 
 fn assert_restored_resources_match(source_dir: &TestDir, target_dir: &TestDir) {
     assert_eq!(
-        assert_succeeds(target_dir, &["export"]),
-        assert_succeeds(source_dir, &["export"])
+        assert_succeeds(target_dir, &["export", "--with-documents"]),
+        assert_succeeds(source_dir, &["export", "--with-documents"])
     );
     let expiry = |dir| json_output(dir, &["credential", "list", "ann"])[0]["expires_at"].clone();
     assert_eq!(expiry(target_dir), expiry(source_dir));
@@ -197,8 +197,8 @@ async fn restores_documents_despite_changed_schema() {
     run_with_backup(&empty_dir, "diff");
     run_with_backup(&empty_dir, "apply");
     assert_eq!(
-        assert_succeeds(&empty_dir, &["export"]),
-        assert_succeeds(&source_dir, &["export"])
+        assert_succeeds(&empty_dir, &["export", "--with-documents"]),
+        assert_succeeds(&source_dir, &["export", "--with-documents"])
     );
 }
 
@@ -375,7 +375,7 @@ async fn only_restore_accepts_documents_above_max_body() {
 
     // `apply` enforces the limit.
     let expected = ["more than admin.max_body: 524288", "DGATE_ADMIN__MAX_BODY"];
-    let export = assert_succeeds(&dir, &["export", "-o", "json"]);
+    let export = assert_succeeds(&dir, &["export", "--with-documents", "-o", "json"]);
     target_dir.write("export.json", &export);
     assert_fails(&target_dir, &["apply", "-f", "export.json"], 1, &expected);
 
@@ -389,7 +389,7 @@ async fn only_restore_accepts_documents_above_max_body() {
 
     // A backup is exempt, because modules can write documents of this size regardless of the limit.
     assert_succeeds(&target_dir, &["restore", "b.dgate"]);
-    assert!(assert_succeeds(&target_dir, &["export", "-o", "json"]) == export);
+    assert!(assert_succeeds(&target_dir, &["export", "--with-documents", "-o", "json"]) == export);
 }
 
 fn assert_export_omits_sensitive_fields(dir: &TestDir, file: &str, text: &str) {
@@ -407,7 +407,7 @@ async fn export_round_trips_without_sensitive_fields() {
     let dir = client(&gateway);
     for format in ["yaml", "json"] {
         let file = format!("export.{format}");
-        let text = assert_succeeds(&dir, &["export", "-o", format]);
+        let text = assert_succeeds(&dir, &["export", "--with-documents", "-o", format]);
         dir.write(&file, &text);
         let applied = assert_succeeds(&dir, &["apply", "-f", &file]);
         assert_eq!(applied, "nothing to change, revision 1\n");

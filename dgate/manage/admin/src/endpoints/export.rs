@@ -35,7 +35,7 @@ pub(super) async fn export(call: Call<ExportQuery>) -> ApiResult {
             let detail = format!("namespace `{name}` does not exist");
             return Err(ApiError::not_found(detail));
         }
-        let mut reader = ExportReader::new(control, namespaces);
+        let mut reader = ExportReader::new(control, namespaces, query.without_documents);
         let is_small = reader.fits_in(PAGE_BYTES)?;
         if !is_small {
             // The export marker stops `${…}` from being expanded when the bundle is applied. Always
@@ -87,7 +87,11 @@ struct ExportReader {
 }
 
 impl ExportReader {
-    fn new(control: Arc<Control>, namespaces: Option<BTreeSet<String>>) -> Self {
+    fn new(
+        control: Arc<Control>,
+        namespaces: Option<BTreeSet<String>>,
+        without_documents: bool,
+    ) -> Self {
         let state = control.state();
         let schemas = control.plugin_schemas();
         let visible = state
@@ -103,7 +107,7 @@ impl ExportReader {
             namespaces,
             prefetched: VecDeque::new(),
             after: None,
-            ended: false,
+            ended: without_documents,
         }
     }
 

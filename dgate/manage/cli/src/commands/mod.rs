@@ -175,7 +175,7 @@ pub enum Command {
     /// To manage resources in git: dgate export > gateway.yaml, and after each edit: dgate apply -f
     /// gateway.yaml --owner git
     ///
-    /// Sensitive fields are omitted, and `dgate apply` keeps their stored values. --with-secrets
+    /// Documents and sensitive fields are omitted, so `dgate apply` keeps them. --with-secrets
     /// FILE is the same as `dgate backup FILE`.
     Export(history::Export),
     /// Back up a running gateway to one encrypted file

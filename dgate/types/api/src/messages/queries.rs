@@ -181,6 +181,9 @@ pub struct ExportQuery {
     pub namespace: Option<String>,
     /// The output format: `json` or `yaml`.
     pub format: Option<ExportFormat>,
+    /// Omit the documents, so that applying the export does not reset them.
+    #[serde(default, deserialize_with = "flag")]
+    pub without_documents: bool,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]

@@ -10,6 +10,7 @@ use crate::commands::output::{OutputFormat, print};
 use crate::commands::{Client, progress};
 use dgate_api::endpoints::EXPORT;
 use dgate_api::messages::ExportQuery;
+use http::StatusCode;
 
 /// Arguments of `dgate export`.
 #[derive(clap::Args)]
@@ -17,6 +18,9 @@ pub struct Export {
     /// Export only this namespace
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
+    /// Include the documents; applying the file then resets them to these values
+    #[arg(long)]
+    with_documents: bool,
     /// Write everything, including sensitive fields, to an encrypted backup; `-` for stdout
     #[arg(long, value_name = "FILE", conflicts_with_all = ["namespace", "form"], value_hint = ValueHint::FilePath)]
     with_secrets: Option<PathBuf>,
@@ -38,18 +42,34 @@ impl Export {
                 self.client.output.quiet,
             );
         }
-        let line = EXPORT.line_with_query(&ExportQuery {
-            namespace: self.namespace.clone(),
-            format: None,
-        });
         let api = self.client.connection.open()?;
+        let request = |without_documents| {
+            let line = EXPORT.line_with_query(&ExportQuery {
+                namespace: self.namespace.clone(),
+                format: None,
+                without_documents,
+            });
+            api.call(&line, None)
+        };
         let waiting = format!("waiting for {}", api.base_url());
-        let response = progress::during("export", &waiting, || api.call(&line, None))?;
+        let response = progress::during("export", &waiting, || {
+            let response = request(!self.with_documents)?;
+            // Release 3.5 rejects the parameter, and always sends the documents.
+            if !self.with_documents && response.status == StatusCode::BAD_REQUEST {
+                return request(false);
+            }
+            Ok(response)
+        })?;
         let hint = match self.namespace {
             Some(_) => "`dgate list ns` lists all of them",
             None => "`dgate healthcheck` checks the gateway",
         };
         let mut bundle = response.or_fail("export", hint)?;
+        if !self.with_documents
+            && let Some(lists) = bundle.as_object_mut()
+        {
+            lists.remove("documents");
+        }
         // Remove the export marker and escape `${…}` instead, so that users can add variables to
         // the file.
         dgate_model::config::export_mark::remove(&mut bundle);
