@@ -72,7 +72,6 @@ mod plugins;
 mod preload;
 mod replication;
 mod retry;
-mod revoked_credentials;
 mod rollback;
 mod rollout;
 #[cfg(feature = "js")]
@@ -115,7 +114,6 @@ use dgate_ledger::Entry;
 use dgate_model::resource::State;
 use dgate_snapshot::{Compiler, Globals, Snapshot};
 use parking_lot::Mutex;
-use revoked_credentials::CredentialCheck;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
@@ -194,7 +192,6 @@ impl Control {
         let schemas_before = self.plugin_schemas();
         let marks = masks::marks_in_dry_run(&entry);
         let current_schemas = || self.plugin_schemas_with(marks.clone());
-        let credential_check = CredentialCheck::begin(&self.ledger, &mut entry)?;
         let mut schemas: Option<dgate_snapshot::PluginSchemas> = None;
         let mut applied = self.commit_entry(entry, globals, &mut |snapshot: &Snapshot| {
             schemas.insert(current_schemas()).add(snapshot);
@@ -204,9 +201,6 @@ impl Control {
             self.record_changed_marks(&applied, schemas_before);
         }
         applied.mask_plugins(Box::new(schemas.unwrap_or_else(current_schemas)));
-        if let Some(check) = credential_check {
-            check.finish(&mut applied, dry_run);
-        }
         applied.warnings.append(&mut applied.owner_warnings);
         // The change is already committed, so an unreadable history must not fail it.
         if is_owner_apply && let Err(error) = self.ledger.find_manual_deletions(&mut applied) {

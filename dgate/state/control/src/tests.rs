@@ -358,7 +358,9 @@ fn a_restore_fails_if_one_of_its_consumers_changes_before_the_commit() {
         let control = Control::new(Compiler::new(Arc::default(), Globals::default())).unwrap();
         control.apply(backup.clone(), &Options::default()).unwrap();
         let mut entry = Entry::now(backup.clone(), restore.clone());
-        crate::CredentialCheck::begin(control.ledger(), &mut entry).unwrap();
+        let revision = control.state().revision();
+        let compared = Key::new(Kind::Consumer, "default", "ann").to_string();
+        entry.options.findings.checked_consumers = [(compared, revision)].into();
         control.apply(concurrent, &Options::default()).unwrap();
         match control.commit_entry(entry, None, &mut |_| {}) {
             Ok(_) => assert!(!is_conflict),

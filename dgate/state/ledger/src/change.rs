@@ -221,8 +221,7 @@ pub struct Findings {
     /// them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub not_imported: BTreeMap<String, BTreeSet<String>>,
-    /// For a restore, each consumer's revision at the time the history was searched for revoked
-    /// credentials.
+    /// For a restore, the revisions at which consumers and secrets were compared with the backup.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checked_consumers: BTreeMap<String, u64>,
 }

@@ -48,11 +48,13 @@ impl Ledger {
             _ => None,
         };
         // Validate the document operations and build the result, without writing anything yet.
-        let writes = Writes::new(self, &mut inner.validators, &after, &entry, index);
+        let mut writes = Writes::new(self, &mut inner.validators, &after, &entry, index);
+        let revived = writes.record_withdrawals(&before, &planned.changes)?;
         let mut writes = writes.apply(planned.documents, &planned.deleted_containers)?;
         warnings.append(&mut writes.retention_warnings);
         let undeleted_count = warnings.len();
         warnings.extend(planned.warnings);
+        warnings.extend(revived);
         let resource_count = planned.changes.len();
         let mut applied = Applied {
             revision: after.revision(),

@@ -26,7 +26,8 @@
 //!   on the leader posts the event and removes it with another entry.
 //! - **A backup** reads a [`BackupSnapshot`] and contains everything in the [`inventory`]. A
 //!   restore is a change that carries the backup's identity (`plan/restore.rs`). Its commit
-//!   decides which live documents are newer than the backup (`newer_documents.rs`).
+//!   decides which live documents are newer than the backup (`newer_documents.rs`). Consumers and
+//!   secrets are compared before it (`newer_resources.rs`).
 //! - **A change carries its author's `Scope`** (`scope.rs`). The planner checks every planned
 //!   change against it, including deletions by an owner.
 
@@ -55,6 +56,7 @@ pub mod inventory;
 mod layout;
 mod migrate;
 mod newer_documents;
+mod newer_resources;
 mod notifications;
 mod pages;
 pub mod pieces;
@@ -75,6 +77,7 @@ mod sweep;
 mod transfer;
 mod unsaved;
 mod view;
+mod withdrawals;
 mod writes;
 
 pub use backup_snapshot::{BackupDocument, BackupSnapshot};
@@ -87,12 +90,12 @@ pub use entry::Entry;
 pub use error::{BackupError, LedgerError, Unreadable};
 pub use file::{DeclarationHistory, FileDeclarations, FormerFile, LastFileChange};
 pub use layout::FORMAT;
-pub use newer_documents::{NewerByCollection, NewerChanges, RestoreRules};
+pub use newer_documents::{NewerByCollection, NewerChanges, OnNewer, RestoreRules};
+pub use newer_resources::ComparedResources;
 pub use plan::{PlannedChange, is_in_use, is_reference};
 pub use record::Codec;
 pub use referrers::{references, references_with, secrets};
 pub use rejection::Rejection;
-pub use revisions::{AddedCredential, AddedCredentials, CredentialRemoval};
 pub use revisions::{Changed, Revision, RevisionPage};
 
 pub use dgate_model::resource::Ownership;

@@ -1,6 +1,6 @@
 //! Compares a backup's documents with the live ones. A collection with `on_restore: keep_newer`
-//! keeps the changes and deletions that were made after the backup. For other collections, the
-//! restore only counts the changes that it overwrites.
+//! keeps the changes and deletions that were made after the backup. For other collections,
+//! [`OnNewer`] decides about the changes.
 //!
 //! The comparison is part of the restore's commit, so no write can come between the two.
 
@@ -14,6 +14,25 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
 
+/// What a restore does with documents, secrets and consumers that are newer than its backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnNewer {
+    Refuse,
+    Keep,
+    /// The default, because log entries of release 3.5 have no such setting.
+    #[default]
+    Overwrite,
+}
+
+/// The message of a restore that is refused because of these changes.
+pub(super) fn refusal(changes: &str) -> String {
+    format!(
+        "the gateway has data that is newer than the backup ({changes}): use `dgate restore` with `--keep-newer` \
+         (`newer=keep`) to keep all newer data, or with `--overwrite` (`newer=overwrite`) to discard it"
+    )
+}
+
 /// What a restore needs to know to find newer documents.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -24,6 +43,7 @@ pub struct RestoreRules {
     /// are copied from the identity, because only an admin's restore includes that. `None` if the
     /// input has no identity, and so may be an ordinary file.
     written_at: Option<BTreeMap<String, u64>>,
+    on_newer: OnNewer,
 }
 
 /// The changes to one collection that are newer than a backup.
@@ -31,7 +51,7 @@ pub struct RestoreRules {
 pub struct NewerChanges {
     pub documents: u64,
     pub deletions: u64,
-    /// Whether the collection has `keep_newer`.
+    /// Whether the collection has `keep_newer`, or the restore keeps all newer data.
     pub are_kept: bool,
 }
 
@@ -49,7 +69,23 @@ impl RestoreRules {
         Self {
             overwrite,
             written_at,
+            on_newer: OnNewer::default(),
         }
+    }
+
+    #[must_use]
+    pub fn on_newer(self, on_newer: OnNewer) -> Self {
+        Self { on_newer, ..self }
+    }
+
+    /// Returns why the restore is refused, if it would overwrite newer documents unasked.
+    pub(super) fn refusal(&self, newer: &NewerByCollection) -> Option<String> {
+        let overwritten = newer
+            .iter()
+            .filter(|(_, changes)| !changes.are_kept && changes.documents > 0);
+        let collections: Vec<_> = overwritten.map(|(key, _)| key.path()).collect();
+        (self.on_newer == OnNewer::Refuse && !collections.is_empty())
+            .then(|| refusal(&format!("documents in {}", collections.join(", "))))
     }
 
     /// Compares one document of the backup, and counts a newer change in `newer`. Returns the live
@@ -63,12 +99,13 @@ impl RestoreRules {
         newer: &mut NewerByCollection,
     ) -> Result<Option<DocumentHead>, LedgerError> {
         let key = Key::document(&document.namespace, &document.collection, &document.id);
-        let is_reported = is_protected || self.written_at.is_some();
+        let is_reported =
+            is_protected || self.written_at.is_some() || self.on_newer != OnNewer::Overwrite;
         if !is_reported || key.namespace == PLUGIN_RECORDS || self.overwrites(&key) {
             return Ok(None);
         }
         let counts = newer.entry(collection_of(&key)).or_default();
-        counts.are_kept = is_protected;
+        counts.are_kept = is_protected || self.on_newer == OnNewer::Keep;
         let written_at = self.written_at(&key);
         let is_newer = |head: &DocumentHead| millis(head.updated_at) >= written_at;
         if let Some(DocumentRecord { head, data }) = ledger.live_record(&key, now)? {
@@ -76,8 +113,10 @@ impl RestoreRules {
                 return Ok(None);
             }
             let data: Json = serde_json::from_str(&data).unwrap_or_default();
-            counts.documents += u64::from(data != document.data);
-            return Ok(is_protected.then_some(head));
+            let has_new_expiry = millis(head.updated_at) > written_at
+                && head.expires_at.map(millis) != document.expires_at.map(millis);
+            counts.documents += u64::from(data != document.data || has_new_expiry && !is_protected);
+            return Ok(counts.are_kept.then_some(head));
         }
         if !is_protected {
             return Ok(None);

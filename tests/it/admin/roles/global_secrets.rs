@@ -49,7 +49,7 @@ async fn editors_cannot_change_secret_of_global_plugin() {
             ("DELETE secret/default/office", Value::Null),
             ("POST apply", bundle.clone()),
             ("POST apply?prune=true", bundle.clone()),
-            ("POST apply?restore=true", bundle.clone()),
+            ("POST apply?restore=true&newer=overwrite", bundle.clone()),
             // Taking ownership is forbidden even with the current value.
             (
                 "POST apply?owner=old&take=true",

@@ -4,7 +4,7 @@
 //! `dgate apply` accepts both kinds of file, but treats them differently:
 //!
 //! - A *backup* is the encrypted copy of an earlier state, from [`back_up`]. Credentials that were
-//!   revoked since then are left out, if the revision history still records the revocation.
+//!   revoked since then are left out, and other newer changes need an option.
 //! - A *bundle* is a plain file that declares the wanted state, such as [`credentials_bundle`]. It
 //!   is applied as written, so it adds revoked credentials again, with a warning.
 
@@ -93,76 +93,117 @@ async fn backup_does_not_restore_revoked_credentials() {
     apply(&gateway, credentials_bundle()).await;
     let dir = operator(&gateway).file("backup", &back_up(&gateway));
     let revoked = revoke_all(&gateway).await;
-    let new_password = json!({"basic": {"username": "user", "password": "new"}});
-    admin_ok(&gateway, "POST", CREDENTIALS, new_password).await;
-
-    // Only the new password remains. Its ID is the username.
     for command in ["diff -f backup", "apply -f backup", "restore backup"] {
         let arguments: Vec<_> = command.split(' ').collect();
         let output = assert_exit_code(dir.run(&arguments), 0).stderr;
         assert_reports_credentials(&output, &revoked, "is not restored");
-        assert_eq!(credential_ids(&gateway).await, ["user"]);
+        assert!(credential_ids(&gateway).await.is_empty());
     }
+
+    // Only the new password remains. Its ID is the username.
+    let new_password = json!({"basic": {"username": "user", "password": "new"}});
+    admin_ok(&gateway, "POST", CREDENTIALS, new_password).await;
+    assert_succeeds(&dir, &["restore", "backup", "--overwrite"]);
+    assert_eq!(credential_ids(&gateway).await, ["user"]);
     assert_eq!(status_with_basic_auth(&gateway, "user:old").await, 401);
     assert_eq!(status_with_basic_auth(&gateway, "user:new").await, 200);
 }
 
 #[tokio::test]
-async fn warns_about_restored_credentials_only_if_consumer_was_deleted() {
-    let gateway = Process::start(json!({}));
-    apply(&gateway, credentials_bundle()).await;
-    // The bundle adds the credentials again before the backup, so these revocations do not count.
-    let ids = revoke_all(&gateway).await;
+async fn deleted_consumer_returns_only_with_overwrite() {
+    // The history keeps one revision, so only the state knows of the withdrawals.
+    let gateway = Process::start(json!({"storage": {"path": "data", "history": 1}}));
     apply(&gateway, credentials_bundle()).await;
     let backup = back_up(&gateway);
+    let mut ids = credential_ids(&gateway).await;
+    ids.retain(|id| id != "signer");
+    let signer = format!("{CREDENTIALS}/signer");
+    for path in [signer.as_str(), CONSUMER, "route/default/r"] {
+        admin_ok(&gateway, "DELETE", path, Value::Null).await;
+    }
+    apply(&gateway, json!({"consumers": [{"name": "bob"}]})).await;
+    let gateway = gateway.kill().serve(&[]);
 
-    // Deleting a consumer is not a revocation, so the backup restores its credentials.
-    admin_ok(&gateway, "DELETE", CONSUMER, Value::Null).await;
-    assert_reports_credentials(&restore(&gateway, &backup), &ids, "adds it again");
+    let dir = operator(&gateway).file("backup", &backup);
+    assert_restore_is_refused(&dir, "default/ann");
+    assert_eq!(status_with_basic_auth(&gateway, "user:old").await, 404);
+
+    assert_succeeds(&dir, &["restore", "backup", "--keep-newer"]);
+    assert_eq!(status_with_basic_auth(&gateway, "user:old").await, 401);
+    assert_eq!(gateway.call_api("GET", CONSUMER, None).await.status, 404);
+
+    // The revoked credential stays revoked, and the newer consumer stays.
+    assert_succeeds(&dir, &["restore", "--overwrite", "backup"]);
+    assert_eq!(status_with_basic_auth(&gateway, "user:old").await, 200);
     assert_eq!(credential_ids(&gateway).await, ids);
+    admin_ok(&gateway, "GET", "consumer/default/bob", Value::Null).await;
+}
 
-    // There is no warning if the consumer exists, or if it never did.
-    for target in [gateway, Process::start(json!({}))] {
-        let output = restore(&target, &backup);
-        assert!(!output.contains("credential `"), "{output}");
+#[tokio::test]
+async fn credential_that_was_added_again_no_longer_counts_as_revoked() {
+    let gateway = Process::start(json!({}));
+    apply(&gateway, credentials_bundle()).await;
+    let ids = revoke_all(&gateway).await;
+    let consumer = credentials_bundle()["consumers"][0].take();
+    admin_ok(&gateway, "PUT", CONSUMER, consumer).await;
+    let backup = back_up(&gateway);
+    admin_ok(&gateway, "DELETE", CONSUMER, Value::Null).await;
+
+    restore(&gateway, &backup);
+    assert_eq!(credential_ids(&gateway).await, ids);
+}
+
+#[tokio::test]
+async fn newer_consumer_is_reverted_only_with_overwrite() {
+    let password = |text: &str| json!({"basic": {"username": "user", "password": text}});
+    let mut expired = password("old");
+    expired["expires_at"] = "2020-01-01T00:00:00Z".into();
+    for (patch, status) in [
+        (json!({"credentials": [password("new")]}), 401),
+        (json!({"credentials": [expired]}), 401),
+        (json!({"disabled": true}), 403),
+    ] {
+        let gateway = Process::start(json!({}));
+        apply(&gateway, credentials_bundle()).await;
+        let dir = operator(&gateway).file("backup", &back_up(&gateway));
+        admin_ok(&gateway, "PATCH", CONSUMER, patch).await;
+
+        assert_succeeds(&dir, &["restore", "backup", "--keep-newer", "--prune"]);
+        assert_eq!(status_with_basic_auth(&gateway, "user:old").await, status);
+        assert_restore_is_refused(&dir, "default/ann");
+        assert_succeeds(&dir, &["restore", "backup", "--overwrite"]);
+        assert_eq!(status_with_basic_auth(&gateway, "user:old").await, 200);
     }
 }
 
 #[tokio::test]
-async fn warns_about_revocations_older_than_history() {
-    // The history keeps one revision, so the gateway forgets the revocations.
-    let gateway = Process::start(json!({"storage": {"path": "data", "history": 1}}));
-    apply(&gateway, credentials_bundle()).await;
-    let backup = back_up(&gateway);
-    let revoked = revoke_all(&gateway).await;
-    admin_ok(&gateway, "DELETE", CONSUMER, Value::Null).await;
-    assert_reports_credentials(
-        &restore(&gateway, &backup),
-        &revoked,
-        "may have been revoked",
-    );
-}
-
-#[tokio::test]
-async fn warns_when_reverting_credential_changes() {
+async fn rotated_secret_is_replaced_only_with_overwrite() {
     let gateway = Process::start(json!({}));
-    let mut bundle = credentials_bundle();
-    apply(&gateway, bundle.clone()).await;
+    apply(&gateway, full_bundle()).await;
     let backup = back_up(&gateway);
+    let dir = operator(&gateway).file("backup", &backup);
+    let rotated = json!({"data": "rotated"});
+    admin_ok(&gateway, "PUT", "secret/default/token", rotated).await;
 
-    // After the backup, the key expires and the password changes. Neither is a revocation, so the
-    // restore reverts both.
-    let credentials = &mut bundle["consumers"][0]["credentials"];
-    credentials[0]["expires_at"] = "2020-01-01T00:00:00Z".into();
-    credentials[1]["basic"]["password"] = "new".into();
-    apply(&gateway, bundle).await;
+    assert_restore_is_refused(&dir, "default/token");
+    let diff = assert_exit_code(dir.run(&["diff", "-f", "backup"]), 0);
+    assert!(diff.stderr.contains("changed after the backup"), "{diff:?}");
+    let both = ["restore", "backup", "--keep-newer", "--overwrite"];
+    assert_fails(&dir, &both, EXIT_USAGE, &["cannot be combined"]);
+    assert_succeeds(&dir, &["restore", "backup", "--keep-newer"]);
+    assert_eq!(reader_response(&gateway).await["secret"], "rotated");
+    let later_backup = back_up(&gateway);
+    assert_succeeds(&dir, &["restore", "backup", "--overwrite"]);
+    assert_eq!(reader_response(&gateway).await["secret"], SECRET);
 
-    let output = restore(&gateway, &backup);
-    let ids = credential_ids(&gateway).await;
-    // The first credential is the key, and the second is the password.
-    assert_reports_credentials(&output, &ids[..1], "expires_at");
-    assert_reports_credentials(&output, &ids[1..2], "adds it again");
-    assert_eq!(output.matches("credential `").count(), 2, "{output}");
+    // Neither the value of a configuration file nor that of an earlier backup is newer.
+    let file = json!({"secrets": [{"name": "token", "data": "initial"}]});
+    let standby = Process::start(json!({"resources": file}));
+    for (backup, expected) in [(&backup, SECRET), (&later_backup, "rotated")] {
+        let dir = operator(&standby).file("backup", backup);
+        assert_succeeds(&dir, &["restore", "backup"]);
+        assert_eq!(reader_response(&standby).await["secret"], expected);
+    }
 }
 
 #[tokio::test]
@@ -178,11 +219,15 @@ async fn bundle_warns_only_when_it_adds_revoked_credentials_again() {
         "{response}"
     );
 
-    // Without an owner, the same bundle adds them again.
-    let dir = client(&gateway).file("bundle.json", &credentials_bundle().to_string());
+    // A changed declaration adds them again. The password gets another hash, so it counts as new.
+    let mut bundle = credentials_bundle();
+    bundle["consumers"][0]["credentials"][0]["expires_at"] = "2099-01-01T00:00:00Z".into();
+    let mut reported = revoked.clone();
+    reported.retain(|id| id != "user");
+    let dir = client(&gateway).file("bundle.json", &bundle.to_string());
     for command in ["diff", "apply"] {
         let output = assert_exit_code(dir.run(&[command, "-f", "bundle.json"]), 0).stderr;
-        assert_reports_credentials(&output, &revoked, "adds it again");
+        assert_reports_credentials(&output, &reported, "adds it again");
     }
     assert_eq!(credential_ids(&gateway).await, revoked);
 }

@@ -270,7 +270,8 @@ fn retries_batch_only_after_transient_failure() {
         "1000 documents are applied",
         "run the same command again",
     ];
-    assert_fails(&dir, &["apply", "-f", "b"], 1, &expected);
+    // With the option, the documents need no dry run.
+    assert_fails(&dir, &["restore", "b", "--keep-newer"], 1, &expected);
 
     // Requests 4 and 6 are the first and the last attempt at the first batch.
     assert_eq!(server.received(4), server.received(6));

@@ -85,10 +85,25 @@ fn back_up(gateway: &Process) -> String {
     assert_succeeds(&operator(gateway), &["export", "--with-secrets", "-"])
 }
 
-/// Restores a backup and returns the warnings.
+/// Restores a backup over any newer data, and returns the warnings.
 fn restore(gateway: &Process, backup: &str) -> String {
     let dir = operator(gateway).file("backup", backup);
-    assert_exit_code(dir.run(&["apply", "-f", "backup"]), 0).stderr
+    assert_exit_code(dir.run(&["restore", "backup", "--overwrite"]), 0).stderr
+}
+
+/// Asserts that the file `backup` is not restored without an option, because `name` is newer.
+#[track_caller]
+fn assert_restore_is_refused(dir: &TestDir, name: &str) {
+    for command in [
+        &["restore", "backup"][..],
+        &["restore", "backup", "--dry-run"],
+        &["apply", "-f", "backup"],
+    ] {
+        let error = assert_exit_code(dir.run(command), 1).stderr;
+        for expected in [name, "--keep-newer", "--overwrite"] {
+            assert!(error.contains(expected), "{command:?}: {error}");
+        }
+    }
 }
 
 /// Sends a request to the Admin API that must succeed. `Value::Null` means no body.

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Declares the collections `keys` and `pages`, each with `count` documents of this value and IDs
-/// from 0. Only `keys` gets the `on_restore` setting, so a restore always overwrites `pages`.
+/// from 0. Only `keys` gets the `on_restore` setting, so `--overwrite` resets only `pages`.
 fn documents(value: &str, count: usize, on_restore: &str) -> Value {
     let in_collection = |name: &'static str| {
         (0..count).map(move |id| json!({"collection": name, "id": id.to_string(), "data": value}))
@@ -42,6 +42,31 @@ async fn a_restore_reports_the_newer_documents_that_it_keeps_or_overwrites() {
     }
     assert_eq!(document_data(&gateway, "keys/0").await, "new");
     assert_eq!(document_data(&gateway, "pages/0").await, "old");
+}
+
+#[tokio::test]
+async fn a_newer_document_needs_an_option_even_in_the_last_batch() {
+    // With the small `max_body`, the backup is restored in batches.
+    for max_body in ["64MiB", "16KiB"] {
+        let gateway = Process::start(json!({"admin": {"max_body": max_body}}));
+        apply(&gateway, documents("old", 100, "overwrite")).await;
+        let dir = operator(&gateway).file("backup", &back_up(&gateway));
+        delete_document(&gateway, "keys/0").await;
+        let newer = json!({"data": "new"});
+        admin_ok(&gateway, "PUT", "document/default/pages/99", newer).await;
+
+        assert_restore_is_refused(&dir, "default/pages");
+        let other_collection = ["restore", "backup", "--overwrite", "default/keys"];
+        assert_fails(&dir, &other_collection, 1, &["default/pages"]);
+        assert_eq!(document_ids(&gateway, "keys").await.len(), 99);
+
+        assert_succeeds(&dir, &["restore", "backup", "--keep-newer"]);
+        assert_eq!(document_data(&gateway, "keys/0").await, "old");
+        assert_eq!(document_data(&gateway, "pages/99").await, "new");
+
+        assert_succeeds(&dir, &["restore", "backup", "--overwrite", "default/pages"]);
+        assert_eq!(document_data(&gateway, "pages/99").await, "old");
+    }
 }
 
 async fn document_ids(gateway: &Process, collection: &str) -> Vec<String> {

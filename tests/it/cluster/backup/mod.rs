@@ -91,6 +91,36 @@ async fn a_restore_through_a_follower_keeps_newer_documents_on_every_node() {
     }
 }
 
+#[tokio::test]
+async fn every_node_refuses_a_restore_or_keeps_the_newer_data() {
+    let nodes: [Process; 3] = start_voters().await;
+    let counter = "document/default/counters/orders";
+    let consumer = "consumer/default/ann";
+    put_ok(&nodes[0], "collection/default/counters", json!({})).await;
+    put_ok(&nodes[0], counter, json!({"data": 1})).await;
+    put_ok(&nodes[0], consumer, json!({})).await;
+    let backup = back_up(&nodes[0]).await;
+    let assert_is_refused = |name: &str| {
+        for node in &nodes {
+            let dir = cli_with_passphrase(node).file("backup", &backup);
+            let output = assert_exit_code(dir.run(&["restore", "backup"]), 1);
+            assert!(output.stderr.contains(name), "{output:?}");
+        }
+    };
+    put_ok(&nodes[0], counter, json!({"data": 2})).await;
+    assert_is_refused("default/counters");
+    admin_ok(&nodes[0], "DELETE", consumer, None).await;
+    assert_is_refused("default/ann");
+
+    let dir = cli_with_passphrase(&nodes[1]).file("backup", &backup);
+    assert_succeeds(&dir, &["restore", "backup", "--keep-newer"]);
+    for node in &nodes {
+        catch_up(node).await;
+        assert_eq!(node.call_api("GET", counter, None).await.json()["data"], 2);
+        assert_eq!(node.call_api("GET", consumer, None).await.status, 404);
+    }
+}
+
 /// The collection in `overwrite` is unknown here, so a restore that went on would fail with 400.
 #[tokio::test]
 async fn a_restore_stops_if_its_node_cannot_catch_up_after_the_upload() {

@@ -12,9 +12,9 @@ use crate::auth::caller;
 use crate::blocking::{commit, run_blocking};
 use crate::call::{ApiResult, Call, raw_json};
 use crate::problem::ApiError;
-use dgate_api::messages::{ApplyQuery, ChangeWarning, Deletion, Part};
+use dgate_api::messages::{ApplyQuery, ChangeWarning, Deletion, NewerData, Part};
 use dgate_control::{Applied, ChangeSet, Options};
-use dgate_ledger::{self as ledger};
+use dgate_ledger::{self as ledger, Ledger, OnNewer};
 use dgate_model::config::Format;
 use dgate_model::resource::{Bundle, Identity, Key, read_bundle, read_json_bundle};
 use std::sync::Arc;
@@ -53,15 +53,16 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
         if let Some(path) = &overwrite {
             newer_documents::check_overwrite(&ledger.committed(), &bundle, path, &caller)?;
         }
-        (restore, bundle) =
-            run_blocking(move || Restore::prepare(&ledger, bundle, identity, overwrite, &caller))
-                .await?;
+        let on_newer = on_newer(&query, &ledger)?;
+        let prepare =
+            move || Restore::prepare(&ledger, bundle, identity, overwrite, on_newer, &caller);
+        (restore, bundle) = run_blocking(prepare).await?;
         // `prune` already deletes the replaced resources.
         if !query.prune {
             deleted = restore.replaced;
         }
     }
-    let options = Options {
+    let mut options = Options {
         dry_run: query.dry_run,
         prune: query.prune,
         bypass_document_validation: query.bypass_document_validation,
@@ -79,6 +80,9 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
         }),
         ..Options::default()
     };
+    if !options.dry_run {
+        options.findings.checked_consumers = restore.compared_revisions;
+    }
     let mut change = ChangeSet {
         message: query.message.unwrap_or_default(),
         ..ChangeSet::bundle(bundle)
@@ -94,6 +98,22 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     let newer = newer_documents::warnings(&applied.newer_changes);
     let warnings = newer.chain(restore.warnings).collect();
     respond(applied, warnings).await
+}
+
+/// Returns what a restore does with data that is newer than its backup.
+fn on_newer(query: &ApplyQuery, ledger: &Ledger) -> ApiResult<OnNewer> {
+    // A replica with release 3.5 would overwrite the documents that the others keep.
+    let may_have_older_replicas =
+        ledger.log().is_some() && ledger.committed().listed_order_since().is_none();
+    match query.newer {
+        Some(NewerData::Overwrite) => Ok(OnNewer::Overwrite),
+        _ if may_have_older_replicas => Err(ApiError::precondition(
+            "a restore cannot protect newer data until all nodes are upgraded: finish the upgrade, or discard newer data \
+             with `dgate restore --overwrite` (`newer=overwrite`)",
+        )),
+        Some(NewerData::Keep) => Ok(OnNewer::Keep),
+        None => Ok(OnNewer::Refuse),
+    }
 }
 
 /// Reads the keys and ownership metadata from the backup, if the request is a restore.
@@ -161,6 +181,8 @@ fn validate_query(query: &ApplyQuery) -> Result<(), String> {
         "restore cannot be combined with reload: remove one of them"
     } else if query.overwrite.is_some() && !query.restore {
         "overwrite is only for backups: add restore=true, or remove it"
+    } else if query.newer.is_some() && !query.restore {
+        "newer is only for backups: add restore=true, or remove it"
     } else if has_owner && query.prune {
         "owner cannot be combined with prune: remove prune, because owner already deletes resources that are missing from the bundle"
     } else if query.restore && query.part == Some(Part::Changes) {

@@ -9,8 +9,8 @@ use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
 use crate::problem::ApiError;
 use dgate_api::messages::{ApplyQuery, ChangeWarning};
-use dgate_control::{Ledger, LedgerError, has_own_writes, is_long_expired_usage};
-use dgate_ledger::{RestoreRules, is_in_use};
+use dgate_control::{Ledger, has_own_writes, is_long_expired_usage};
+use dgate_ledger::{OnNewer, Rejection, RestoreRules, is_in_use};
 use dgate_model::config::{Format, parse};
 use dgate_model::resource::{Bundle, Identity, Key, Kind, Spec, is_sealed_record};
 use serde::Deserialize;
@@ -75,6 +75,8 @@ pub(super) struct Restore {
     pub(super) rules: Option<RestoreRules>,
     /// The stored resources that must be deleted, because the backup has them under other keys.
     pub(super) replaced: Vec<Key>,
+    /// The revisions at which consumers and secrets were compared with the backup.
+    pub(super) compared_revisions: BTreeMap<String, u64>,
     /// Warnings about the parts of the backup that are skipped.
     pub(super) warnings: Vec<ChangeWarning>,
 }
@@ -84,18 +86,26 @@ impl Restore {
     pub(super) fn prepare(
         ledger: &Ledger,
         mut bundle: Bundle,
-        identity: Option<Identity>,
+        mut identity: Option<Identity>,
         overwrite: Option<String>,
+        on_newer: OnNewer,
         caller: &Caller,
-    ) -> Result<(Self, Bundle), LedgerError> {
+    ) -> Result<(Self, Bundle), Rejection> {
+        let may_read = |key: &Key| caller.can_read(key);
+        let compared =
+            ledger.compare_with_backup(&mut bundle, identity.as_mut(), on_newer, &may_read)?;
         let replaced = older_backups::bring_up_to_date(&mut bundle, &ledger.committed());
         let has_resources = bundle
             .iter()
             .any(|(spec, _)| !matches!(spec, Spec::Document(_)));
         let has_certificates = bundle.iter().any(|(spec, _)| is_sealed_record(&spec.key()));
         let mut restore = Self {
-            rules: Some(RestoreRules::new(&bundle, identity.as_ref(), overwrite)),
+            rules: Some(
+                RestoreRules::new(&bundle, identity.as_ref(), overwrite).on_newer(on_newer),
+            ),
             replaced,
+            compared_revisions: compared.revisions,
+            warnings: compared.warnings.iter().map(ChangeWarning::from).collect(),
             ..Self::default()
         };
         let mut keeps_current_keys = false;

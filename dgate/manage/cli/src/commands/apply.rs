@@ -24,10 +24,13 @@ use super::wait::Wait;
 use super::write_response::warn;
 use super::{Client, WriteOptions};
 use dgate_api::endpoints::APPLY;
-use dgate_api::messages::{Applied, ApplyQuery};
+use dgate_api::messages::{Applied, ApplyQuery, NewerData};
 use dgate_model::config::Duration;
 
 const OPERATION: &str = "apply";
+
+/// The value of `--overwrite` without a collection.
+const ALL_NEWER_DATA: &str = "*";
 
 /// Timeout for one restore request, which may contain all of a gateway's resources.
 const RESTORE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600);
@@ -138,6 +141,7 @@ pub(super) fn send(
         let query = &ApplyQuery {
             restore: restore::sends_flag(api, merged, query)?,
             listed_order: restore::sends_listed_order(api, merged)?,
+            newer: restore::newer_to_send(api, query)?,
             ..query.clone()
         };
         if !parts::must_split(merged, query) {
@@ -310,15 +314,19 @@ impl Apply {
 #[derive(clap::Args)]
 pub struct Restore {
     /// The file from `dgate backup`, or a scheduled backup; `-` for stdin
-    #[arg(value_hint = ValueHint::FilePath)]
-    file: PathBuf,
+    #[arg(required_unless_present = "overwrite", value_hint = ValueHint::FilePath)]
+    file: Option<PathBuf>,
     /// In the backup's namespaces, delete resources that are not in the backup, except documents
     /// and secrets
     #[arg(long)]
     prune: bool,
-    /// Restore this collection or document despite `on_restore: keep_newer`, even if it was changed
-    /// or deleted after the backup
-    #[arg(long, value_name = "NAMESPACE/COLLECTION[/ID]")]
+    /// Keep the documents, secrets and consumers that were changed after the backup, and leave
+    /// deleted consumers deleted
+    #[arg(long)]
+    keep_newer: bool,
+    /// Discard the changes to documents, secrets and consumers since the backup; with a value, only
+    /// those to this collection or document, even if it has `on_restore: keep_newer`
+    #[arg(long, value_name = "NAMESPACE/COLLECTION[/ID]", num_args = 0..=1, default_missing_value = ALL_NEWER_DATA)]
     overwrite: Option<String>,
     /// Fail without changes if any access control setting of the backed-up gateway differs, and not
     /// only a global plugin that protects the routes
@@ -340,12 +348,36 @@ pub struct Restore {
 }
 
 impl Restore {
+    /// Returns the file and the value of `--overwrite`. In `--overwrite FILE`, the parser mistakes
+    /// the file for that value.
+    fn file_and_overwrite(&self) -> Option<(PathBuf, Option<&str>)> {
+        let overwrite = self.overwrite.as_deref();
+        if let Some(file) = &self.file {
+            return Some((file.clone(), overwrite));
+        }
+        let file = overwrite.filter(|value| *value != ALL_NEWER_DATA)?;
+        Some((file.into(), Some(ALL_NEWER_DATA)))
+    }
+
     pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
         let operation = "restore";
+        let Some((file, overwrite)) = self.file_and_overwrite() else {
+            let hint = "name the backup: dgate restore FILE --overwrite";
+            return Err(Failure::usage(operation, "the file is missing", hint));
+        };
+        let (newer, overwrite) = match overwrite {
+            Some(ALL_NEWER_DATA) if self.keep_newer => {
+                let cause = "--keep-newer cannot be combined with --overwrite for all data";
+                let hint = "remove one of them, or use --overwrite NAMESPACE/COLLECTION";
+                return Err(Failure::usage(operation, cause, hint));
+            }
+            Some(ALL_NEWER_DATA) => (Some(NewerData::Overwrite), None),
+            path => (self.keep_newer.then_some(NewerData::Keep), path),
+        };
         let connection = &self.client.connection;
         let wait = self.wait.map(|limit| Wait::for_gateway(connection, limit));
         let wait = wait.transpose()?;
-        let sources = FileArgs::from_file(self.file.clone());
+        let sources = FileArgs::from_file(file);
         let merged = sources.read(
             &self.passphrase,
             program,
@@ -367,7 +399,8 @@ impl Restore {
             message: self.options.message.clone(),
             prune: self.prune,
             bypass_document_validation: true,
-            overwrite: self.overwrite.clone(),
+            newer,
+            overwrite: overwrite.map(str::to_owned),
             ..ApplyQuery::default()
         };
         send_and_report(&self.client, operation, merged, &query, wait)

@@ -18,7 +18,7 @@ use super::settings::fetch;
 use super::table::array_items;
 use super::write_response::{metadata, warn};
 use super::{Client, changes, global_plugins, parts};
-use dgate_api::messages::{ApplyQuery, ServerSettings, SettingChange};
+use dgate_api::messages::{ApplyQuery, NewerData, ServerSettings, SettingChange};
 use dgate_model::problem::AccessFinding;
 
 const OPERATION: &str = "diff";
@@ -79,6 +79,8 @@ impl Diff {
         let query = ApplyQuery {
             dry_run: true,
             reload: self.config.is_some(),
+            // Shows all differences, with a warning for each one that is newer than the backup.
+            newer: merged.is_restore().then_some(NewerData::Overwrite),
             ..self.input.query(&merged)
         };
         let api = client.connection.open()?;

@@ -13,7 +13,7 @@
 //! routes would start serving without their data, such as a list of blocked users.
 //!
 //! Documents from files are validated by a dry run before the first write. Documents from a backup
-//! skip this, because a gateway has already accepted them.
+//! need one only if they could overwrite newer documents unasked.
 //!
 //! With `--owner`, each request is marked as partial. Otherwise, the gateway would treat it as the
 //! owner's complete set of resources.
@@ -275,6 +275,7 @@ impl<'a> PartSender<'a> {
             // Dry-run the resources first, so that no documents are written if the resources are
             // invalid.
             let dry_run_result: Applied = parse(&self.send_resources(true)?)?;
+            self.check_for_newer_documents(&dry_run_result)?;
             self.applied_count = Some(0);
             // Send the records before the containers. Afterwards, a new gateway would consider its
             // own local root CA newer than the backup's.
@@ -288,6 +289,22 @@ impl<'a> PartSender<'a> {
         progress::report(&self.merged.progress_text(self.api.base_url()));
         pass.add_resources(self.send_resources(false)?);
         Ok(pass.finish())
+    }
+
+    /// Dry-runs a backup's documents, so that the gateway refuses the restore before the first
+    /// batch is written. `dry_run_result` is the dry-run result for the backup's resources.
+    fn check_for_newer_documents(&mut self, dry_run_result: &Applied) -> Result<(), Failure> {
+        let changes = dry_run_result.changes.iter();
+        let created = changes.filter(|change| change.kind == "collection" && change.op == "create");
+        let are_all_new =
+            created.count() == table::array_items(&self.merged.json["collections"]).len();
+        if are_all_new || self.query.newer.is_some() {
+            return Ok(());
+        }
+        let mut pass = Pass::new(true, json!({"changes": []}));
+        pass.pending_containers = containers_of_dry_run(self.merged, dry_run_result);
+        let documents = self.documents(|json| !restore::is_record(json))?;
+        self.send_in_batches(&mut pass, documents)
     }
 
     /// Creates the namespaces and collections for a backup's documents. `dry_run_result` is the

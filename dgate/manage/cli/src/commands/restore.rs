@@ -8,7 +8,7 @@ use super::bundle::MergedBundle;
 use super::failure::Failure;
 use super::http::Api;
 use super::table::array_items;
-use dgate_api::messages::ApplyQuery;
+use dgate_api::messages::{ApplyQuery, NewerData};
 use dgate_model::resource::{
     Authorship, Identity, Key, Kind, Ownership, PLUGIN_RECORDS, RestoreStage, SENSITIVE_SETTINGS,
 };
@@ -41,6 +41,12 @@ pub(super) fn sends_listed_order(api: &Api, merged: &MergedBundle) -> Result<boo
     let identity = merged.identity.as_ref();
     Ok(identity.is_some_and(|identity| identity.has_listed_order)
         && api.major_version()? != Some(3))
+}
+
+/// The `newer` parameter of the requests. Release 3.5 rejects it, and always overwrites.
+pub(super) fn newer_to_send(api: &Api, query: &ApplyQuery) -> Result<Option<NewerData>, Failure> {
+    let is_implied = query.newer == Some(NewerData::Overwrite) && api.major_version()? == Some(3);
+    Ok(query.newer.filter(|_| !is_implied))
 }
 
 /// The identity that the requests include. With `--owner` there is none, because that owner takes

@@ -37,10 +37,10 @@ impl Plan<'_> {
             .map_err(Rejection::Forbidden)
     }
 
-    /// Prevents a restore from undoing a revocation that was committed while the restore was
+    /// Prevents a restore from undoing a change that was committed while the restore was
     /// prepared.
-    fn check_restored_consumer(&self, key: &Key) -> Result<(), Rejection> {
-        if key.kind == Kind::Consumer
+    fn check_unchanged_since_comparison(&self, key: &Key) -> Result<(), Rejection> {
+        if matches!(key.kind, Kind::Consumer | Kind::Secret)
             && let Some(checked) = self
                 .options
                 .findings
@@ -52,7 +52,7 @@ impl Plan<'_> {
                 .is_none_or(|stored| stored.revision != *checked)
         {
             return Err(Rejection::Precondition(format!(
-                "{key} changed during the restore, which could reactivate a revoked credential: run the restore again"
+                "{key} changed during the restore, which would revert that change: run the restore again"
             )));
         }
         Ok(())
@@ -63,7 +63,7 @@ impl Plan<'_> {
         let keys = || self.changes.iter().map(|change| &change.key);
         for key in keys() {
             self.check_allowed(key, self.next.get(key).map(|stored| &stored.spec))?;
-            self.check_restored_consumer(key)?;
+            self.check_unchanged_since_comparison(key)?;
         }
         let Some(since) = self.options.unchanged_since else {
             return Ok(());

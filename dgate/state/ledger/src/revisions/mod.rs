@@ -1,11 +1,9 @@
 //! The revision history, which records each change with its author, its message, and the old and
 //! new values of its resources.
 
-mod credentials;
 mod deletions;
 mod read;
 
-pub use credentials::{AddedCredential, AddedCredentials, CredentialRemoval};
 pub use read::RevisionPage;
 
 use super::dry_run::add_owner_change;

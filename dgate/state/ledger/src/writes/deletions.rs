@@ -20,6 +20,8 @@ use time::OffsetDateTime;
 /// How long a change is remembered. All replicas must use the same value.
 const RETENTION: Duration = Duration::from_secs(366 * 24 * 3600);
 
+const NO_DATA: &str = "null";
+
 impl Writes<'_> {
     /// Records that a document is being deleted, if its collection keeps newer documents.
     pub(super) fn record_deletion(
@@ -35,7 +37,12 @@ impl Writes<'_> {
         let deleted_at = self.entry.at.max(deleted.updated_at);
         if self.entry.has_3_4_replicas {
             let expires_at = self.retained_until(deleted.expires_at);
-            return self.put_record(legacy_record_key(key), deleted_at, expires_at);
+            return self.put_record(
+                legacy_record_key(key),
+                NO_DATA.to_owned(),
+                deleted_at,
+                expires_at,
+            );
         }
         self.extend_record(key, deleted_at, deleted.expires_at)
     }
@@ -124,7 +131,7 @@ impl Writes<'_> {
             updated_at = updated_at.max(record.updated_at);
             expires_at = expires_at.max(record.expires_at);
         }
-        self.put_record(record_key(key), updated_at, expires_at)
+        self.put_record(record_key(key), NO_DATA.to_owned(), updated_at, expires_at)
     }
 
     fn retained_until(&self, last_expiry: Option<OffsetDateTime>) -> Option<OffsetDateTime> {
@@ -132,9 +139,10 @@ impl Writes<'_> {
         limits.into_iter().flatten().min()
     }
 
-    fn put_record(
+    pub(super) fn put_record(
         &mut self,
         record_key: Key,
+        data: String,
         updated_at: OffsetDateTime,
         expires_at: Option<OffsetDateTime>,
     ) -> Result<(), Rejection> {
@@ -149,7 +157,6 @@ impl Writes<'_> {
             owner: None,
             updated_by: self.author.clone(),
         };
-        let data = "null".to_owned();
         let current = Some(Box::new(DocumentRecord { head, data }));
         self.written
             .deletion_records

@@ -4,6 +4,7 @@ mod deletions;
 mod owners;
 #[cfg(test)]
 mod tests;
+mod withdrawals;
 
 use super::change::MAX_LISTED;
 use super::collection_schema::{CollectionSchema, SchemaCache};
@@ -36,7 +37,8 @@ const TIME_STEP: time::Duration = time::Duration::MILLISECOND;
 #[derive(Default)]
 pub(super) struct DocumentChanges {
     documents: BTreeMap<Key, Versions>,
-    /// The records of [`deletions`]. They are stored with the documents, but not listed as changes.
+    /// The records of [`deletions`] and [`withdrawals`]. They are stored with the documents, but not
+    /// listed as changes.
     deletion_records: BTreeMap<Key, Versions>,
     /// The key prefixes that need a tombstone: the deletion records of deleted namespaces and
     /// collections, and their documents if those are too large for one batch.
@@ -123,6 +125,11 @@ impl<'a> Writes<'a> {
         }
         if !self.errors.is_empty() {
             return Err(Rejection::Invalid(self.errors));
+        }
+        if let Some(rules) = &self.entry.options.restore_rules
+            && let Some(reason) = rules.refusal(&self.written.newer_changes)
+        {
+            return Err(Rejection::Precondition(reason));
         }
         let mut batch_size = RemovalBatch::default();
         for emptied in emptied {

@@ -123,12 +123,10 @@ impl NewerDocuments {
         let changes = parts.join(" and ");
         let detail = if self.kept {
             format!(
-                "a restore keeps {changes} because of `on_restore: keep_newer`: to get the backup's version, use `dgate restore --overwrite {collection}[/ID]`"
+                "a restore keeps {changes}: to get the backup's version, use `dgate restore --overwrite {collection}[/ID]`"
             )
         } else {
-            format!(
-                "a restore overwrites {changes}: to keep newer documents, set `on_restore: keep_newer` on the collection beforehand"
-            )
+            format!("a restore overwrites {changes} only with `--overwrite`")
         };
         ChangeWarning {
             kind: "collection".to_owned(),

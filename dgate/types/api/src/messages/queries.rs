@@ -152,13 +152,26 @@ pub struct ApplyQuery {
     /// depend on the order get `request_handlers: last`. `dgate restore` sets this.
     #[serde(default, deserialize_with = "flag")]
     pub listed_order: bool,
-    /// In a restore, ignore `on_restore: keep_newer` for this collection or document:
+    /// In a restore, what to do with documents, secrets and consumers that are newer than the
+    /// backup. By default, the restore fails with 412 if there are any.
+    pub newer: Option<NewerData>,
+    /// In a restore, always use the backup's version of this collection or document:
     /// `NAMESPACE/COLLECTION` or `NAMESPACE/COLLECTION/ID`.
     pub overwrite: Option<String>,
     /// Accept a body of up to 16 GiB, regardless of `admin.max_body`. For admins only.
     /// `dgate restore` sets this when needed.
     #[serde(default, deserialize_with = "flag")]
     pub oversized: bool,
+}
+
+/// What a restore does with data that is newer than its backup.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum NewerData {
+    /// Keeps the newer data, and restores the rest.
+    Keep,
+    /// Replaces the newer data, except in collections with `on_restore: keep_newer`.
+    Overwrite,
 }
 
 /// The part of an owner's files that a bundle contains.

@@ -1,0 +1,161 @@
+//! Compares a backup's consumers and secrets with the live ones, on the node that receives the
+//! restore. The planner then rejects the restore if one of them has changed in the meantime.
+
+use super::newer_documents::{OnNewer, refusal};
+use super::rejection::names;
+use super::withdrawals::{Withdrawal, consumer_in, credential_warning, credentials_in};
+use super::{Ledger, LedgerError, Rejection, clock};
+use dgate_model::problem::Warning;
+use dgate_model::resource::{
+    Bundle, Consumer, Identity, Key, Kind, Ownership, Spec, State, Stored,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use time::OffsetDateTime;
+
+/// The result of comparing a backup's consumers and secrets with the live ones.
+#[derive(Default)]
+pub struct ComparedResources {
+    pub warnings: Vec<Warning>,
+    /// The revisions that were compared, by the `Display` form of [`Key`].
+    pub revisions: BTreeMap<String, u64>,
+}
+
+impl Ledger {
+    /// Removes revoked credentials from a backup, and applies `on_newer` to the consumers and
+    /// secrets that have changed since. Blocks the thread.
+    ///
+    /// # Errors
+    /// [`Rejection::Precondition`] if there are such changes, and `on_newer` refuses them.
+    pub fn compare_with_backup(
+        &self,
+        bundle: &mut Bundle,
+        mut identity: Option<&mut Identity>,
+        on_newer: OnNewer,
+        may_read: &dyn Fn(&Key) -> bool,
+    ) -> Result<ComparedResources, Rejection> {
+        let state = self.committed();
+        let unrecorded = self.changes_without_records(&state);
+        let mut compared = ComparedResources::default();
+        let mut newer = BTreeSet::new();
+        for (spec, _) in bundle.iter_mut() {
+            let key = spec.key();
+            if !matches!(key.kind, Kind::Consumer | Kind::Secret) || !may_read(&key) {
+                continue;
+            }
+            let mut is_withdrawn = false;
+            if let Spec::Consumer(consumer) = spec {
+                is_withdrawn =
+                    self.leave_out_revoked(&state, &key, consumer, &mut compared.warnings)?;
+            }
+            let Some(live) = state.get(&key) else {
+                if key.kind == Kind::Consumer
+                    && (unrecorded.contains_key(&key)
+                        || self.withdrawal(&state, &key, None)?.is_some())
+                {
+                    newer.insert(key);
+                }
+                continue;
+            };
+            // A replica with release 3.5 checks the revisions of consumers only.
+            if key.kind == Kind::Consumer || state.listed_order_since().is_some() {
+                compared.revisions.insert(key.to_string(), live.revision);
+            }
+            let authorship = identity.as_deref().and_then(|all| all.authorship(&key));
+            if !is_withdrawn && !is_written_after(live, authorship.map(|it| it.updated_at)) {
+                continue;
+            }
+            spec.retain_omitted_sensitive(&live.spec);
+            let differs = spec.to_json_with_sensitive() != live.spec.to_json_with_sensitive();
+            if !differs || on_newer == OnNewer::Keep {
+                // The resource stays in the bundle, so that it is not pruned.
+                spec.clone_from(&live.spec);
+                if let Some(identity) = identity.as_deref_mut() {
+                    let name = key.to_string();
+                    identity.credentials.remove(&name);
+                    identity.past.authors.remove(&name);
+                    if differs {
+                        identity.resources.remove(&name);
+                    }
+                }
+            }
+            if differs {
+                newer.insert(key);
+            }
+        }
+        let outcome = match on_newer {
+            _ if newer.is_empty() => return Ok(compared),
+            OnNewer::Refuse => {
+                let changes = names(&Vec::from_iter(newer));
+                return Err(Rejection::Precondition(refusal(&changes)));
+            }
+            OnNewer::Keep => {
+                let is_deleted = |key: &Key| newer.contains(key) && state.get(key).is_none();
+                bundle.retain(|(spec, _)| !is_deleted(&spec.key()));
+                "a restore keeps that change"
+            }
+            OnNewer::Overwrite => "a restore reverts that change only with `--overwrite`",
+        };
+        for key in newer {
+            let verb = state.get(&key).map_or("deleted", |_| "changed");
+            let detail = format!("{verb} after the backup: {outcome}");
+            compared.warnings.push(Warning { key, detail });
+        }
+        Ok(compared)
+    }
+
+    /// Returns the resources that changed while the gateway ran a release without withdrawal
+    /// records, as far as the history knows them.
+    fn changes_without_records(&self, state: &State) -> BTreeMap<Key, u64> {
+        let upgraded_at = state.listed_order_since().unwrap_or(u64::MAX);
+        if upgraded_at == 0 {
+            return BTreeMap::new();
+        }
+        // An unreadable history must not prevent a restore.
+        let mut changes = self.last_changes(0).unwrap_or_default();
+        changes.retain(|_, revision| *revision <= upgraded_at);
+        changes
+    }
+
+    /// Removes the revoked credentials from a backup's consumer. Returns whether the consumer still
+    /// has a credential that was withdrawn in another way.
+    fn leave_out_revoked(
+        &self,
+        state: &State,
+        key: &Key,
+        consumer: &mut Consumer,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<bool, LedgerError> {
+        let mut added = consumer.credentials.clone().unwrap_or_default();
+        added.retain(|credential| !credentials_in(state, key).contains(credential));
+        let mut has_withdrawn = false;
+        for credential in added {
+            let withdrawal = self.withdrawal(state, key, Some(&credential))?;
+            has_withdrawn |= withdrawal == Some(Withdrawal::Removed);
+            if withdrawal != Some(Withdrawal::Revoked) {
+                continue;
+            }
+            // If the same username or ID has since been given a new secret, keep that secret.
+            let id = credential.id();
+            let current = consumer_in(state, key)
+                .into_iter()
+                .flat_map(Consumer::entries);
+            let successor = current.filter(|entry| entry.credential.id() == id);
+            consumer.remove_credential(&id);
+            let entries: Vec<_> = consumer.entries().chain(successor).collect();
+            consumer.set_entries(entries);
+            let outcome = "is not restored, because it was revoked: if the consumer needs a new one, use \
+                 `dgate credential add`";
+            warnings.push(credential_warning(key, &credential, outcome));
+        }
+        Ok(has_withdrawn)
+    }
+}
+
+/// Whether a resource may have been written after the backup's version. That is assumed if the
+/// backup has no time, or one from a clock that was ahead.
+fn is_written_after(live: &Stored, backed_up: Option<OffsetDateTime>) -> bool {
+    // Every new gateway writes the values of its configuration file at startup.
+    let is_initial_value =
+        live.created_at == live.updated_at && live.updated_by.as_deref() == Some(Ownership::FILE);
+    !is_initial_value && backed_up.is_none_or(|time| time < live.updated_at || time > clock::now())
+}
