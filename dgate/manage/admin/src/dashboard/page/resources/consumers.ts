@@ -29,11 +29,11 @@ function limitCells({ limits }: ListedConsumer): Child[] {
   const [account] = limits.items;
   if (!account) return [muted("–"), muted("No quota")];
   const others = limits.items.length - 1 + limits.omitted;
-  const range = { value: account.spent / account.burst || 0, high: 0.8, optimum: 0 };
+  const range = { value: account.spent / (account.burst ?? Infinity) || 0, high: 0.8, optimum: 0 };
   const gauge = exhaustionBadge(account) ?? h("meter", { ...range, "aria-label": "Used share" });
   const team = account.by === "metadata" && muted(` by team ${account.name}`);
   return [
-    [h("div", {}, formatAmount(account, account.spent), team), detail(gauge)],
+    [h("div", {}, formatAmount(account, account.spent), team), account.limit !== null && detail(gauge)],
     [h("div", {}, formatLimit(account)), detail(account.budget, others > 0 && ` +${formatCount(others)}\u00a0more`)],
   ];
 }
