@@ -2,7 +2,7 @@
 //
 //   plugins:
 //     - module/developer-portal-keys
-//     - { name: rate-limit, config: { limit: 1000, period: month, by: consumer, limit_from: monthly } }
+//     - { name: rate-limit, config: { limit: 1000, period: month, plans: { pro: 100000 } } }
 
 import { type Authentication, type ConfigSchema, type Context, type Credentials, HttpError, now } from "dgate";
 import * as cache from "dgate/cache";

@@ -100,7 +100,7 @@ async function showAccount(login: Login, env: object): Promise<Response> {
     plan: plan.name,
     suspended: data.suspended ?? false,
     keys: await Promise.all(data.keys.map(describeKey)),
-    usage: await readUsage(login, plan.limits),
+    usage: await readUsage(login, plan),
   };
   return Response.json(account, { headers: NO_STORE });
 }
@@ -111,9 +111,10 @@ async function describeKey({ id, name, suffix, created, expires }: ApiKey): Prom
 }
 
 /** Omits the quotas of unrelated routes, which neither depend on the plan nor have been used. */
-async function readUsage(login: Login, limits: object | undefined): Promise<Partial<QuotaUsage>[]> {
-  const all = await quotas({ source: "module/developer-portal-keys", name: login.subject, metadata: limits });
-  const relevant = all.filter((quota) => quota.limitFrom !== null || quota.used > 0);
+async function readUsage(login: Login, plan: { name: string; limits?: object }): Promise<Partial<QuotaUsage>[]> {
+  const source = "module/developer-portal-keys";
+  const all = await quotas({ source, name: login.subject, groups: [plan.name], metadata: plan.limits });
+  const relevant = all.filter((quota) => quota.hasPlans || quota.limitFrom !== null || quota.used > 0);
   return relevant.map(({ count, period, used, limit, resetsAt }) => ({ count, period, used, limit, resetsAt }));
 }
 

@@ -14,11 +14,10 @@ collections:
       additionalProperties: false
       properties:
         plan:
-          # The plans. New customers get the first one. A quota's `limit_from` selects one of the `limits`, and a plan
-          # without it gets the quota's own `limit`.
+          # The plans. New customers get the first one. A quota's `plans` setting gives each its limit.
           anyOf: &plans
             - { const: free }
-            - { const: pro, limits: { monthly: 100000 } }
+            - { const: pro }
         issuer: { type: string }
         email: { type: string }
         suspended: { type: boolean }

@@ -14,7 +14,8 @@ const READER: &str = "import { quotas } from 'dgate/usage';
 /// A route with a monthly quota, and a route that reads the usage. The namespace `other` has a
 /// quota too, which the results must not include.
 fn start_gateway() -> Process {
-    let quota = json!({"name": "rate-limit", "config": {"limit": 10, "period": "month", "by": "consumer", "limit_from": "monthly"}});
+    let quota = json!({"name": "rate-limit", "config": {"limit": 10, "period": "month", "by": "consumer", "limit_from": "monthly",
+        "plans": {"pro": 30, "enterprise": "none"}}});
     let permissions = json!({"usage": ["declared", "module/keys"]});
     Process::start(json!({"resources": {
         "namespaces": [{"name": "other", "plugins": [quota]}],
@@ -51,9 +52,21 @@ async fn reads_usage_of_one_consumer() {
         assert!(quotas[0]["resetsAt"].take().is_u64(), "{quotas}");
         let expected = json!([{
             "budget": "route/api", "count": "requests", "period": "month", "used": used, "limit": limit,
-            "limitFrom": "monthly", "enforced": true, "resetsAt": null,
+            "limitFrom": "monthly", "hasPlans": true, "plan": null, "enforced": true, "resetsAt": null,
         }]);
         assert_eq!(quotas, expected);
+    }
+}
+
+#[tokio::test]
+async fn selects_plan_by_groups() {
+    let gateway = start_gateway();
+    // JSON has null in place of `Infinity`.
+    for (plan, limit) in [("pro", json!(30)), ("enterprise", Value::Null)] {
+        let bob = json!({"source": "module/keys", "name": "bob", "groups": [plan]});
+        let quotas = read_quotas(&gateway, bob).await;
+        assert_eq!(quotas[0]["plan"], plan);
+        assert_eq!(quotas[0]["limit"], limit);
     }
 }
 

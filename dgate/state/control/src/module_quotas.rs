@@ -4,6 +4,7 @@ use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::Identity;
 use dgate_core::internal::quota::CalendarPeriod;
 use dgate_core::plugin::BudgetAccount;
+use dgate_core::quota::UNLIMITED;
 use dgate_js::{QuotaUsage, StoreError};
 use dgate_model::resource::{Kind, MissingResource};
 use dgate_snapshot::Snapshot;
@@ -43,8 +44,10 @@ pub(crate) async fn read(
             count: view.terms().count,
             period: period.as_str(),
             used: balance.spent,
-            limit: balance.limit,
+            limit: (balance.limit < UNLIMITED).then_some(balance.limit),
             limit_from: view.limit_field().map(str::to_owned),
+            has_plans: view.has_plans(),
+            plan: view.plan(&account),
             enforced: view.is_enforced(),
             resets_at: CalendarPeriod::containing(period, now).end * 1000,
         });

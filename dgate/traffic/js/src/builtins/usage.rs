@@ -19,6 +19,7 @@ fn quotas(
     Text(source): Text,
     Text(name): Text,
     Text(metadata): Text,
+    Text(groups): Text,
 ) -> Result<Promise<'_>> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "dgate/usage")?;
@@ -38,6 +39,10 @@ fn quotas(
         consumer.metadata = match serde_json::from_str(&metadata) {
             Ok(metadata) => metadata,
             Err(error) => return StoreError::new("invalid", format!("metadata: {error}")).into(),
+        };
+        consumer.groups = match serde_json::from_str(&groups) {
+            Ok(groups) => groups,
+            Err(error) => return StoreError::new("invalid", format!("groups: {error}")).into(),
         };
         match store.quotas(&module.namespace, consumer).await {
             Ok(quotas) => Outcome::Json(json!(quotas).to_string().into()),

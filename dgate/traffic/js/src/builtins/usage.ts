@@ -2,11 +2,22 @@
 
 import { natives } from "dgate:idl";
 
-const native = natives<{ quotas(source: string, name: string, metadata: string): Promise<unknown> }>("dgate/usage");
+const native = natives<{
+  quotas(source: string, name: string, metadata: string, groups: string): Promise<{ limit: number | null }[]>;
+}>("dgate/usage");
 
-export async function quotas(consumer: { source?: unknown; name?: unknown; metadata?: unknown }): Promise<unknown> {
+interface Holder {
+  source?: unknown;
+  name?: unknown;
+  metadata?: unknown;
+  groups?: unknown;
+}
+
+export async function quotas(consumer: Holder): Promise<unknown> {
   if (typeof consumer?.source !== "string" || typeof consumer.name !== "string") {
     throw new TypeError('quotas: pass a consumer such as { source: "declared", name: "ann" }');
   }
-  return await native.quotas(consumer.source, consumer.name, JSON.stringify(consumer.metadata ?? null));
+  const metadata = JSON.stringify(consumer.metadata ?? null);
+  const all = await native.quotas(consumer.source, consumer.name, metadata, JSON.stringify(consumer.groups ?? []));
+  return all.map((quota) => ({ ...quota, limit: quota.limit ?? Infinity }));
 }

@@ -224,8 +224,11 @@ pub struct QuotaUsage {
     pub count: &'static str,
     pub period: &'static str,
     pub used: f64,
-    pub limit: f64,
+    /// `None` for an unlimited plan.
+    pub limit: Option<f64>,
     pub limit_from: Option<String>,
+    pub has_plans: bool,
+    pub plan: Option<String>,
     pub enforced: bool,
     pub resets_at: u64,
 }

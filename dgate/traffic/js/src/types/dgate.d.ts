@@ -757,6 +757,8 @@ declare module "dgate/usage" {
     name: string;
     /** The metadata from which `limit_from` reads the limit. A declared consumer's own metadata applies instead. */
     metadata?: unknown;
+    /** The groups that select one of a quota's `plans`. A declared consumer's own groups apply instead. */
+    groups?: readonly string[];
   }
 
   /** A consumer's usage of one `rate-limit` plugin that has a `period` and `by: consumer`. */
@@ -767,9 +769,14 @@ declare module "dgate/usage" {
     readonly count: "requests" | "tokens" | "cost";
     readonly period: "minute" | "hour" | "day" | "month";
     readonly used: number;
+    /** `Infinity` for an unlimited plan. */
     readonly limit: number;
     /** The quota's `limit_from` setting. */
     readonly limitFrom: string | null;
+    /** Whether the quota has a `plans` setting. */
+    readonly hasPlans: boolean;
+    /** The group in `plans` that applies to the consumer. */
+    readonly plan: string | null;
     /** False if requests above the limit pass. */
     readonly enforced: boolean;
     /** The end of the current period, in milliseconds since 1970. */

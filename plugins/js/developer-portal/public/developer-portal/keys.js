@@ -5,7 +5,7 @@ import { copyOnClick } from "./site.js";
 
 /**
  * @typedef {{ id: string, name: string, suffix: string, created: string, expires?: string, last_used?: string }} Key
- * @typedef {{ count: string, period: string, used: number, limit: number, resetsAt: number }} Quota
+ * @typedef {{ count: string, period: string, used: number, limit: number | null, resetsAt: number }} Quota
  * @typedef {{ name: string, plan: string, suspended: boolean, keys: Key[], usage: Quota[] }} Profile
  */
 
@@ -83,14 +83,21 @@ function quotaCard({ count, period, used, limit, resetsAt }) {
   const amount = document.createElement("strong");
   const unit = count === "cost" ? "spent" : count;
   const when = period === "day" ? "today" : `this ${period}`;
-  amount.textContent = `${used.toLocaleString()} of ${limit.toLocaleString()} ${unit} ${when}`;
   const reset = document.createElement("small");
+  const card = document.createElement("div");
+  card.className = "card quota";
+  card.append(amount, reset);
+  if (limit === null) {
+    amount.textContent = `${used.toLocaleString()} ${unit} ${when}`;
+    reset.textContent = "Unlimited";
+    return card;
+  }
+  amount.textContent = `${used.toLocaleString()} of ${limit.toLocaleString()} ${unit} ${when}`;
   reset.textContent = `${used >= limit ? "Limit reached. " : ""}Resets ${formatTime(resetsAt)}`;
   const bar = Object.assign(document.createElement("progress"), { max: limit, value: used });
   bar.ariaLabel = amount.textContent;
-  const card = document.createElement("div");
-  card.className = used >= limit ? "card quota exhausted" : "card quota";
-  card.append(amount, reset, bar);
+  card.classList.toggle("exhausted", used >= limit);
+  card.append(bar);
   return card;
 }
 
