@@ -22,7 +22,8 @@ pub struct ComparedResources {
 
 impl Ledger {
     /// Removes revoked credentials from a backup, and applies `on_newer` to the consumers and
-    /// secrets that have changed since. Blocks the thread.
+    /// secrets that have changed since. If the restore `prunes`, that includes new consumers. Blocks
+    /// the thread.
     ///
     /// # Errors
     /// [`Rejection::Precondition`] if there are such changes, and `on_newer` refuses them.
@@ -31,12 +32,19 @@ impl Ledger {
         bundle: &mut Bundle,
         mut identity: Option<&mut Identity>,
         on_newer: OnNewer,
+        prunes: bool,
         may_read: &dyn Fn(&Key) -> bool,
     ) -> Result<ComparedResources, Rejection> {
         let state = self.committed();
         let unrecorded = self.changes_without_records(&state);
         let mut compared = ComparedResources::default();
         let mut newer = BTreeSet::new();
+        let mut created = Vec::new();
+        if prunes {
+            created = pruned_newer_consumers(&state, bundle, identity.as_deref());
+            created.retain(|spec| may_read(&spec.key()));
+            newer.extend(created.iter().map(|spec| spec.key()));
+        }
         for (spec, _) in bundle.iter_mut() {
             let key = spec.key();
             if !matches!(key.kind, Kind::Consumer | Kind::Secret) || !may_read(&key) {
@@ -91,6 +99,7 @@ impl Ledger {
             OnNewer::Keep => {
                 let is_deleted = |key: &Key| newer.contains(key) && state.get(key).is_none();
                 bundle.retain(|(spec, _)| !is_deleted(&spec.key()));
+                bundle.extend(created.iter().map(|&spec| (spec.clone(), String::new())));
                 "a restore keeps that change"
             }
             OnNewer::Overwrite => "a restore reverts that change only with `--overwrite`",
@@ -149,6 +158,26 @@ impl Ledger {
         }
         Ok(has_withdrawn)
     }
+}
+
+/// Returns the consumers that `prune` would delete, although they may be newer than the backup.
+fn pruned_newer_consumers<'a>(
+    state: &'a State,
+    bundle: &Bundle,
+    identity: Option<&Identity>,
+) -> Vec<&'a Spec> {
+    let backed_up: BTreeSet<Key> = bundle.iter().map(|(spec, _)| spec.key()).collect();
+    let namespaces: BTreeSet<_> = backed_up.iter().map(|key| &key.namespace).collect();
+    let authors = identity.iter().flat_map(|all| all.past.authors.values());
+    let last_write = authors.map(|authorship| authorship.updated_at).max();
+    let mut pruned = Vec::new();
+    for (key, live) in state.of_kind(Kind::Consumer) {
+        let is_pruned = namespaces.contains(&key.namespace) && !backed_up.contains(key);
+        if is_pruned && is_written_after(live, last_write) {
+            pruned.push(&live.spec);
+        }
+    }
+    pruned
 }
 
 /// Whether a resource may have been written after the backup's version. That is assumed if the

@@ -313,7 +313,7 @@ pub enum StoreError {
     /// Another release wrote the storage in a format that this release does not support.
     #[error(
         "storage {path} has format {found}, and this release reads format {known}: start the release that wrote \
-         it, `dgate export`, and apply the export with this one on an empty storage.path"
+         it, `dgate export --with-documents`, and apply the export with this one on an empty storage.path"
     )]
     Version {
         /// The storage directory.

@@ -177,6 +177,27 @@ async fn newer_consumer_is_reverted_only_with_overwrite() {
 }
 
 #[tokio::test]
+async fn prune_deletes_new_consumer_only_with_overwrite() {
+    let gateway = Process::start(json!({}));
+    apply(&gateway, credentials_bundle()).await;
+    let dir = operator(&gateway).file("backup", &back_up(&gateway));
+    let bob = "consumer/default/bob";
+    admin_ok(&gateway, "PUT", bob, json!({})).await;
+    for (options, code, status) in [
+        ("", 0, 200),
+        (" --prune", 1, 200),
+        (" --prune --keep-newer", 0, 200),
+        (" --prune --overwrite", 0, 404),
+    ] {
+        let command = format!("restore backup{options}");
+        let arguments: Vec<_> = command.split(' ').collect();
+        assert_exit_code(dir.run(&arguments), code);
+        let found = gateway.call_api("GET", bob, None).await.status;
+        assert_eq!(found, status, "{command}");
+    }
+}
+
+#[tokio::test]
 async fn rotated_secret_is_replaced_only_with_overwrite() {
     let gateway = Process::start(json!({}));
     apply(&gateway, full_bundle()).await;

@@ -29,7 +29,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     let is_backup = call.query.restore;
     let ledger = call.control().ledger().clone();
     let shared = call.shared.clone();
-    let query = call.query.clone();
+    let mut query = call.query.clone();
     let (mut bundle, mut deleted) = match restore::read_by_item(&call, is_backup).await? {
         Some(bundle) => (bundle, Vec::new()),
         None => parse_bundle(&call)?,
@@ -54,8 +54,18 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
             newer_documents::check_overwrite(&ledger.committed(), &bundle, path, &caller)?;
         }
         let on_newer = on_newer(&query, &ledger)?;
-        let prepare =
-            move || Restore::prepare(&ledger, bundle, identity, overwrite, on_newer, &caller);
+        let prunes = query.prune;
+        if prunes && on_newer != OnNewer::Overwrite && !query.dry_run {
+            // A consumer that signs up after the comparison must not be pruned either.
+            query.unchanged_since = query
+                .unchanged_since
+                .or(Some(ledger.committed().revision()));
+        }
+        let prepare = move || {
+            Restore::prepare(
+                &ledger, bundle, identity, overwrite, on_newer, prunes, &caller,
+            )
+        };
         (restore, bundle) = run_blocking(prepare).await?;
         // `prune` already deletes the replaced resources.
         if !query.prune {

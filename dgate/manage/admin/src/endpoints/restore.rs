@@ -89,11 +89,17 @@ impl Restore {
         mut identity: Option<Identity>,
         overwrite: Option<String>,
         on_newer: OnNewer,
+        prunes: bool,
         caller: &Caller,
     ) -> Result<(Self, Bundle), Rejection> {
         let may_read = |key: &Key| caller.can_read(key);
-        let compared =
-            ledger.compare_with_backup(&mut bundle, identity.as_mut(), on_newer, &may_read)?;
+        let compared = ledger.compare_with_backup(
+            &mut bundle,
+            identity.as_mut(),
+            on_newer,
+            prunes,
+            &may_read,
+        )?;
         let replaced = older_backups::bring_up_to_date(&mut bundle, &ledger.committed());
         let has_resources = bundle
             .iter()

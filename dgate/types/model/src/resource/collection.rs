@@ -39,7 +39,8 @@ pub struct Collection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Duration>,
     /// What a restore does with documents that were changed or deleted after the backup:
-    /// `overwrite` resets them, and `keep_newer` keeps these changes. Default `overwrite`.
+    /// `overwrite` lets `dgate restore --overwrite` reset them, and `keep_newer` keeps these changes
+    /// without an option. Default `overwrite`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub on_restore: OnRestore,
     /// Labels for filtering lists. Modules can also read them.
@@ -66,7 +67,7 @@ pub enum Visibility {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OnRestore {
-    /// The backup's documents replace them.
+    /// The restore fails, unless it has `--overwrite` or `--keep-newer`.
     #[default]
     Overwrite,
     /// Changed documents are kept, and deleted ones stay deleted. Use this for revocations,
