@@ -1,4 +1,4 @@
-# Uses the plugin from src/blocklist.rs. With `storage` the list survives a restart, and with `cluster` all nodes have it.
+# Uses the plugin from src/blocklist.rs. The list survives a restart, and with `cluster` all nodes have it.
 version: 1
 proxy:
   listen: 127.0.0.1:8080

@@ -7,7 +7,7 @@ import { accessible, dashboard } from "./dashboard.js";
 const SERVICE = { name: "app", urls: ["http://127.0.0.1:9"] };
 
 test("the overview reports drift, a pending restart and disabled storage", async (t) => {
-  const config = { storage: undefined, resources: { services: [SERVICE] } };
+  const config = { storage: "none", resources: { services: [SERVICE] } };
   async function prepare(gateway) {
     await gateway.api("PUT", "service/default/app", { ...SERVICE, preserve_host: true });
     await gateway.reload({ ...config, node: { id: 2 } });

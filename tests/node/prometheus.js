@@ -80,6 +80,7 @@ export function site(t) {
       const proxy = { listen: "127.0.0.1:0", workers: 1, ...config.proxy };
       write(`${name}.json`, {
         version: 1,
+        storage: "none",
         log: { format: "json" },
         admin: { listen: "127.0.0.1:0" },
         ...config,

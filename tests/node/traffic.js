@@ -29,7 +29,7 @@ export function echoHeaders(req, res) {
 /** Starts a gateway with one worker, so that all requests share its buffers, connections and engines. */
 export async function serve(t, resources) {
   const gateway = await configured({
-    storage: undefined,
+    storage: "none",
     log: { access: false },
     proxy: { workers: 1 },
     resources: { namespaces: [{ name: "default" }], ...resources },

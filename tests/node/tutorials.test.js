@@ -66,8 +66,7 @@ async function followHttps(person) {
   return start;
 }
 
-async function followModuleTutorial({ block, folder, open, run, serve, stop }) {
-  open("docs/start/module-tutorial.md");
+async function followModuleTutorial({ block, folder, run, serve, stop }) {
   const source = block("const greetings");
   folder.write({ "hello.ts": source });
   await run(block("dgate module types"));
@@ -140,7 +139,7 @@ test("the tutorials of docs/start work in their order in one folder, and leave t
 
   await followFirstGateway(person);
   const startSite = await followHttps(person);
-  await followModuleTutorial(person);
+  await followModuleTutorial(reader(t, "docs/start/module-tutorial.md"));
   await assertSiteIsProtected(startSite);
   const variables = await followModels(t, person);
   await assertSiteIsProtected(variables + startSite);

@@ -54,7 +54,7 @@ class Gateway:
         if "tls" in proxy:
             proxy["tls"] = {"listen": f"127.0.0.1:{self.tls_port}", **proxy["tls"]}
         admin = {"listen": f"127.0.0.1:{self.admin_port}"}
-        self.config = {"version": 1, "proxy": proxy, "admin": admin, "resources": resources, **rest}
+        self.config = {"version": 1, "storage": "none", "proxy": proxy, "admin": admin, "resources": resources, **rest}
         self.file = folder / f"{self.port}.json"
         self.file.write_text(json.dumps(self.config))
         self.output = folder / f"{self.port}.log"

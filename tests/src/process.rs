@@ -236,12 +236,27 @@ impl TestDir {
         if self.has_test_limits {
             command.env("DGATE_TEST_LIMITS", "1");
         }
+        if args == ["serve"] && self.omits_storage() {
+            command.env("DGATE_STORAGE", "none");
+        }
         command.envs(self.variables.iter().map(|(n, v)| (n, v)));
         command
             .stdin(Stdio::null())
             .stdout(stdout)
             .stderr(Stdio::piped());
         command.spawn().expect("the binary starts")
+    }
+
+    /// Whether `dgate.yaml` is the configuration, and the test says nothing about storage. Such a
+    /// gateway runs in memory, which is faster. An empty `DGATE_STORAGE` selects the real default.
+    fn omits_storage(&self) -> bool {
+        let file = self.path().join("dgate.yaml");
+        let is_about_storage = |(name, _): &(String, String)| {
+            name.starts_with("DGATE_STORAGE") || name == "DGATE_CONFIG"
+        };
+        !self.variables.iter().any(is_about_storage)
+            && file.is_file()
+            && fs::read_to_string(file).is_ok_and(|text| !text.contains("storage"))
     }
 }
 

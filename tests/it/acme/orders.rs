@@ -400,7 +400,7 @@ async fn exposes_private_keys_only_in_backups() {
 #[test]
 fn check_reports_invalid_acme_fields_without_printing_keys() {
     for (storage, acme, message) in [
-        ("", "{}", "`proxy.tls.acme` needs `storage`"),
+        ("storage: none", "{}", "`proxy.tls.acme` needs `storage`"),
         // `acme:` has no value.
         ("storage: {}", "", "write `acme: {}`"),
         (

@@ -274,7 +274,7 @@ async fn skips_backup_of_empty_gateway() {
 #[test]
 fn check_reports_invalid_backup_settings() {
     for (pointer, value, message) in [
-        ("/storage", json!(null), "`backups` needs `storage`"),
+        ("/storage", json!("none"), "`backups` needs `storage`"),
         ("/backups/keep", json!(0), "expected at least 1"),
         ("/backups/path", json!(""), "the path is empty"),
         (

@@ -257,9 +257,9 @@ fn warns_when_config_leaves_default_storage_unused() {
     assert!(!first_run.output().contains("is not used"));
     let dir = first_run.kill();
 
-    // Both `check` and `serve` warn about a file without `storage`.
+    // Both `check` and `serve` warn about a file with `storage: none`.
     let file = "version: 1\nproxy: { listen: '127.0.0.1:0' }\nadmin: { listen: '127.0.0.1:0' }\nlog: { format: json }\n";
-    dir.write("dgate.yaml", file);
+    dir.write("dgate.yaml", &format!("{file}storage: none\n"));
     assert!(stderr_of(&dir, &["check", "dgate.yaml"]).contains(".dgate is not used"));
     let gateway = dir.serve(&[]);
     gateway.wait_for_line(".dgate is not used");

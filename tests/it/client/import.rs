@@ -54,7 +54,7 @@ fn translates_fields_to_valid_config() {
         ("proxy: {host: '::1', port: 81}".into(), "/proxy/listen", json!("[::1]:81")),
         ("proxy: {tls: {port: 8443, auto_generate: true}}".into(), "/proxy/tls", json!({"listen": "0.0.0.0:8443", "self_signed": true})),
         ("log_level: FATAL\nlog_json: true".into(), "/log", json!({"level": "error", "format": "json"})),
-        ("storage: {type: memory, dir: x}".into(), "/storage", Value::Null),
+        ("storage: {type: memory, dir: x}".into(), "/storage", json!("none")),
         // Empty sections are accepted. Without `admin`, there is no Admin API.
         ("proxy:\ntags:".into(), "/admin/listen", json!("none")),
         // Services. A duration without a unit is in nanoseconds.

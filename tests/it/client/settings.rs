@@ -14,6 +14,7 @@ const LIMIT: &str = "7319";
 fn config() -> Value {
     json!({
         "version": 1,
+        "storage": "none",
         "log": {"format": "json"},
         "admin": {"listen": "127.0.0.1:0"},
         "proxy": {"listen": "127.0.0.1:0", "plugins": ["key-auth"]},
@@ -317,7 +318,7 @@ fn warns_about_disabled_storage() {
     let dir = client(&gateway);
     assert_mentions(
         &notice_detail(&dir, "storage_off").unwrap(),
-        &["storage: {}"],
+        &["remove `storage: none`"],
     );
     assert_reports_unused_data_until_it_is_removed(&gateway, &dir);
     assert_writes_warn_that_they_are_temporary(&dir);

@@ -192,6 +192,21 @@ fn does_not_serve_damaged_storage_on_full_disk() {
 
 #[test]
 #[ignore = "needs root to mount a volume"]
+fn default_storage_in_read_only_folder_names_the_alternatives() {
+    let disk = Disk::new(DISK_MIB);
+    let file = disk.path().join("dgate.yaml");
+    let config = "{version: 1, proxy: {listen: '127.0.0.1:0'}, admin: {listen: none}}";
+    fs::write(&file, config).unwrap();
+    assert!(disk.mount(&["-o", "remount,ro"]));
+    let output = TestDir::new().run(&["serve", "-c", file.to_str().unwrap()]);
+    assert_eq!(output.code, Some(1), "{output:?}");
+    for advice in ["storage.path", "`storage: none`"] {
+        assert!(output.stderr.contains(advice), "{output:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs root to mount a volume"]
 fn first_startup_fails_without_room_for_resources() {
     let disk = Disk::new(DISK_MIB);
     // Enough to open the storage, but not to write.

@@ -56,7 +56,7 @@
 {{- if hasKey (.Values.files | default dict) "dgate.yaml" -}}
   {{- fail "files cannot have dgate.yaml: put its content under config" -}}
 {{- end -}}
-{{- if and (eq $mode "stateless") (hasKey .Values.config "storage") -}}
+{{- if and (eq $mode "stateless") (hasKey .Values.config "storage") (ne (toString .Values.config.storage) "none") -}}
   {{- fail "config.storage needs mode=single or mode=cluster" -}}
 {{- end -}}
 {{- if and (ne $mode "cluster") (hasKey .Values.config "cluster") -}}

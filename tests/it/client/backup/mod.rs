@@ -531,7 +531,7 @@ fn rotate_key_fails_before_first_startup() {
 
 #[test]
 fn rotate_key_requires_key_file() {
-    let without_storage = TestDir::new().file("dgate.yaml", "version: 1\n");
+    let without_storage = TestDir::new().file("dgate.yaml", "version: 1\nstorage: none\n");
     assert_fails(&without_storage, &ROTATE_KEY, 1, &["has no `storage`"]);
     let key_from_env = TestDir::new().env("DGATE_SECRET_KEY", "x");
     assert_fails(

@@ -1,6 +1,7 @@
 //! Tests of the binary's command line and configuration, with one file for each subject.
 
 mod commands;
+mod default_storage;
 mod errors;
 mod owned;
 mod reload;

@@ -304,7 +304,7 @@ async fn sighup_applies_admin_settings() {
 
 #[tokio::test]
 async fn sighup_warns_about_changes_that_need_restart() {
-    let process = Process::start(json!({}));
+    let process = Process::start(json!({"storage": "none"}));
     process.reload(
         json!({"log": {"format": "text"}, "storage": {"path": "data", "lock_timeout": "1s"},
         "admin": {"listen": "127.0.0.1:9"}, "proxy": {"workers": 1}}),

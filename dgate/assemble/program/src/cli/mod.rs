@@ -226,10 +226,11 @@ fn run_with(builder: Builder) -> ExitCode {
             await_restore,
         }) => {
             let has_routes = demo || upstream.is_some();
-            let builder = match upstream {
+            let mut builder = match upstream {
                 Some(upstream) => builder.site(domain, upstream).await_restore(await_restore),
                 None => builder,
             };
+            builder.stores_by_default = cfg!(feature = "sled");
             let settings = Preview::new(file.config.as_deref(), Environment::from_env());
             let format = settings.log_format();
             for warning in settings.misspelt_variables() {

@@ -82,6 +82,9 @@ pub struct Builder {
     pub(super) is_embedded: bool,
     #[cfg(feature = "cli")]
     pub(super) demo: bool,
+    /// Whether a file without `storage` has storage, as it does for the `serve` command.
+    #[cfg(feature = "cli")]
+    pub(crate) stores_by_default: bool,
     #[cfg(feature = "cli")]
     pub(super) site: Option<super::site::Flags>,
     #[cfg(all(feature = "cli", feature = "js"))]
@@ -131,7 +134,8 @@ pub(super) enum ConfigFile {
     },
     /// The file is searched for in the default locations, as in `dgate serve`.
     Searched,
-    /// A named or searched file, with overridden defaults keyed by JSON pointer.
+    /// A named or searched file, with the command line's defaults: storage, and the values that are
+    /// keyed by JSON pointer.
     WithDefaults(Option<PathBuf>, Vec<(&'static str, serde_json::Value)>),
     /// Another source, with the streams defined in code added to its resources.
     #[cfg(feature = "cli")]
@@ -146,17 +150,17 @@ impl ConfigFile {
     pub(super) fn load(&self) -> Result<Loaded, ConfigError> {
         let environment = Environment::from_env();
         match self {
-            Self::Named(path) => config::load_file(path, &environment),
+            Self::Named(path) => config::load_for_application(Some(path), &environment),
             Self::Embedded { yaml, variables } => {
                 let name = Path::new("config_yaml");
                 let tree = config::parse(yaml, config::Format::Yaml)
                     .map_err(|errors| ConfigError::invalid(Some(name), errors))?;
-                let mut loaded =
-                    config::check(name, tree, &Environment::from_iter(variables.clone()))?;
+                let variables = Environment::from_iter(variables.clone());
+                let mut loaded = config::check_for_application(name, tree, &variables)?;
                 loaded.source = None;
                 Ok(loaded)
             }
-            Self::Searched => config::load(None, &environment, Path::new("")),
+            Self::Searched => config::load_for_application(None, &environment),
             Self::WithDefaults(path, defaults) => {
                 config::load_with_defaults(path.as_deref(), &environment, Path::new(""), defaults)
             }
@@ -166,6 +170,16 @@ impl ConfigFile {
                 streams::declare(streams, &mut loaded.resources);
                 Ok(loaded)
             }
+        }
+    }
+
+    /// Turns storage on for a file on disk that does not mention it.
+    #[cfg(feature = "cli")]
+    pub(super) fn with_default_storage(self) -> Self {
+        match self {
+            Self::Named(path) => Self::WithDefaults(Some(path), Vec::new()),
+            Self::Searched => Self::WithDefaults(None, Vec::new()),
+            other => other,
         }
     }
 

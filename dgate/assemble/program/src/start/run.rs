@@ -49,7 +49,8 @@ impl Builder {
     /// handling.
     ///
     /// Without a configuration, only the listeners and Admin API added to the builder are opened.
-    /// The default listener is 127.0.0.1:8080.
+    /// The default listener is 127.0.0.1:8080. Unlike with `dgate serve`, a file without `storage`
+    /// keeps all state in memory.
     ///
     /// ```no_run
     /// # use dgate_program as dgate;
@@ -98,6 +99,9 @@ impl Builder {
 
     fn run_blocking(mut self, runtime: Runtime, caller: Caller) -> Result<(), StartError> {
         let site = self.check_site()?;
+        if self.stores_by_default {
+            self.file = self.file.take().map(ConfigFile::with_default_storage);
+        }
         // Startup, the cluster and every reload must declare the same resources.
         let streams = std::mem::take(&mut self.streams);
         let file = self.file.clone().filter(ConfigFile::is_on_disk);

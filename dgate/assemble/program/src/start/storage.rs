@@ -77,7 +77,7 @@ fn on_disk(config: &StorageConfig, base_dir: &Path) -> Result<Ledger, StartError
     let store =
         dgate_store::open_or_defer(&path, config.lock_timeout.get(), quota).map_err(|error| {
             let message = if error.is_write_rejection() && !path.join("state").exists() {
-                format!("{error}; with DGATE_STORAGE=none, the state is only in memory")
+                format!("{error}; `storage: none` or DGATE_STORAGE=none keeps the state in memory")
             } else {
                 error.to_string()
             };

@@ -4,6 +4,7 @@
 use super::{Check, Components, MAX_LISTED, format_count};
 use crate::auth::Caller;
 use dgate_core::condition::Condition;
+use dgate_model::config::settings::Source;
 use dgate_model::resource::{HandlerOrder, Kind, Spec};
 use dgate_model::shipped::copies;
 
@@ -176,12 +177,14 @@ fn check_storage_off(node: &Components) -> Option<Condition> {
     if settings.has_storage() || node.status.is_development {
         return None;
     }
-    let variable = settings
-        .get("storage")
-        .and_then(|storage| storage.variables.first());
-    let remedy = match variable {
+    let storage = settings.get("storage");
+    let remedy = match storage.and_then(|storage| storage.variables.first()) {
         Some(variable) => format!("unset {variable} and restart"),
         None if settings.flags.contains_key("--demo") => "start without `--demo`".to_owned(),
+        None if storage.is_some_and(|storage| matches!(storage.source, Source::File)) => {
+            "remove `storage: none` from the configuration file and restart".to_owned()
+        }
+        // Only a Rust application has no storage by default.
         None => "add `storage: {}` to the configuration file and restart".to_owned(),
     };
     let summary = "storage is disabled, so changes are lost when the gateway stops";

@@ -244,11 +244,6 @@ fn report_settings(
             );
         }
     }
-    // Adding a configuration file without `storage` would disable persistence, and with it the
-    // restored data.
-    if current.file.is_none() && current.has_storage() {
-        snippet.set(&["storage"], Node::from_json(&json!({})));
-    }
     let needs_restart = differences
         .iter()
         .any(|difference| current.restart_reason(difference.name).is_some());

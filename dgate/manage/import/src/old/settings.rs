@@ -90,7 +90,7 @@ pub(crate) fn file(
         ),
     }
     if storage == "memory" {
-        take(&mut new, "storage");
+        new["storage"] = "none".into();
     } else if !storage.is_null() || !new["storage"].is_null() {
         new["storage"] = take(&mut new, "storage").unwrap_or(json!({}));
         notes.add("storage", "the old database is not read: `dgate import URL` gets its content from the running gateway");

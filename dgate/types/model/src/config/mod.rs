@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use dgate_core::Registry;
 pub use dgate_core::units::{Duration, Limit, Size};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 mod acme;
 mod admin;
@@ -87,6 +87,7 @@ pub use load::{BUNDLE_FILE, has_default_name, parse_file, read_file, resolve};
 pub use load::{
     ConfigError, Loaded, Problem, bundle, check, find, load, load_file, looks_like_bundle, read,
 };
+pub use load::{check_for_application, load_for_application};
 pub use log::{LogConfig, LogFormat, LogLevel};
 use numbers::Variables;
 use origins::Origins;
@@ -120,9 +121,10 @@ pub struct Config {
     /// What triggers a hot reload of the configuration file.
     #[serde(default)]
     pub reload: Reload,
-    /// Persistent storage. Without this section, or with `DGATE_STORAGE=none`, all state is kept in
-    /// memory.
-    #[serde(default)]
+    /// Persistent storage, or `none` to keep all state in memory. It is on by default, except in a
+    /// Rust application that does not use `cli()`.
+    #[serde(default, deserialize_with = "storage_or_none")]
+    #[schemars(with = "Limit<StorageConfig>")]
     pub storage: Option<StorageConfig>,
     /// Backups that the gateway makes on a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -150,13 +152,16 @@ pub struct Config {
     pub origins: Origins,
 }
 
+fn storage_or_none<'de, D: Deserializer<'de>>(input: D) -> Result<Option<StorageConfig>, D::Error> {
+    Limit::<StorageConfig>::deserialize(input).map(|storage| storage.as_option().cloned())
+}
+
 fn map_or_null(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": ["object", "null"] })
 }
 
 impl Default for Config {
-    /// Returns the equivalent of a file that contains only `version: 1`, which keeps all state in
-    /// memory.
+    /// Returns the default settings, with all state in memory.
     fn default() -> Self {
         Self {
             version: 1,

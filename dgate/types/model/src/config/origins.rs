@@ -18,7 +18,7 @@ pub struct Origins {
     /// All explicit settings, including secrets, after variables and flags were applied.
     pub(super) explicit: Json,
     pub(super) file: Option<FileVersion>,
-    /// The defaults that flags provide.
+    /// The defaults that flags provide, and the default storage.
     pub(super) flag_defaults: Vec<(String, Json)>,
     /// The settings that use one of those defaults.
     pub(super) from_flags: Vec<String>,
@@ -54,6 +54,9 @@ impl Origins {
     pub(super) fn apply_to(&self, mut tree: Node) -> Result<Config, Vec<Diagnostic>> {
         apply_defaults(&mut tree, &self.flag_defaults);
         for (pointer, _) in &self.overrides {
+            if overrides::is_for_disabled_storage(&tree, pointer) {
+                continue;
+            }
             let Some(value) = self.explicit.pointer(pointer) else {
                 continue;
             };

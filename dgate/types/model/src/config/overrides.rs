@@ -138,21 +138,12 @@ pub(super) fn apply<'a>(
 ) -> (Vec<Override<'a>>, Vec<Diagnostic>) {
     let schema = schema_of::<Config>();
     let mut errors = Vec::new();
-    let mut is_storage_disabled = false;
     all.retain(|variable| {
-        // `DGATE_STORAGE=none` overrides the other storage variables, because the container image
-        // sets `DGATE_STORAGE__PATH` and its users cannot unset it.
-        if is_storage_disabled && variable.path[0] == "storage" {
+        if is_for_disabled_storage(tree, &variable.pointer()) {
             return false;
         }
         let set = variable.text(env).and_then(|text| {
-            let disables_storage = variable.path == ["storage"] && text == "none";
-            is_storage_disabled |= disables_storage;
-            let node = if disables_storage {
-                Node::new(Value::Null)
-            } else {
-                parse_value(&text, variable, &schema)?
-            };
+            let node = parse_value(&text, variable, &schema)?;
             set(tree, &variable.path, node)
         });
         errors.extend(
@@ -162,6 +153,12 @@ pub(super) fn apply<'a>(
         true
     });
     (all, errors)
+}
+
+/// Whether an override sets a field of a storage that is `none`. It is then ignored, because the
+/// container image sets `DGATE_STORAGE__PATH` and its users cannot unset it.
+pub(super) fn is_for_disabled_storage(tree: &Node, pointer: &str) -> bool {
+    pointer.starts_with("/storage/") && tree.get("storage").and_then(Node::as_str) == Some("none")
 }
 
 /// Sets the value at a path, in which a number selects an item of a list or appends one.

@@ -83,6 +83,7 @@ fn spawn(program: &Path) -> std::io::Result<KillOnDrop> {
             command.env_remove(&name);
         }
     }
+    command.env("DGATE_STORAGE", "none");
     let mut process = KillOnDrop(command.spawn()?);
     let config = json!({
         "version": 1,

@@ -23,7 +23,7 @@ use super::files::{self, Files};
 use super::legacy::{LEGACY_FILE_ERROR, is_legacy_config};
 use super::origins::{self, FileVersion, Origins};
 use super::redact::redact;
-use super::{Config, Variables, numbers, overrides};
+use super::{Config, StorageConfig, Variables, numbers, overrides};
 use crate::input::DiagnosticKind;
 use crate::input::diagnostic::Diagnostic;
 use crate::input::text;
@@ -89,10 +89,34 @@ pub struct Loaded {
     pub base_dir: PathBuf,
 }
 
+/// Where a configuration without `storage` keeps its state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DefaultStorage {
+    Memory,
+    /// Beside the configuration file.
+    Disk,
+    /// For a configuration from a pipe, whose directory would be `/dev`.
+    WorkingDirectory,
+}
+
+impl DefaultStorage {
+    fn section(self) -> Option<Json> {
+        match self {
+            Self::Memory => None,
+            Self::Disk => Some(serde_json::json!({})),
+            Self::WorkingDirectory => {
+                let path = StorageConfig::default().path;
+                let path = std::path::absolute(&path).unwrap_or(path);
+                Some(serde_json::json!({ "path": path.to_string_lossy() }))
+            }
+        }
+    }
+}
+
 /// Finds and loads the configuration. The first existing one of these is used: `explicit`
 /// (`--config`), the file in `DGATE_CONFIG`, `dgate.{yaml,yml,json,toml}` in the directory `cwd`,
-/// and `/etc/dgate/dgate.yaml`. Without a file, this returns the defaults, with storage in
-/// `.dgate`. Environment variables override fields.
+/// and `/etc/dgate/dgate.yaml`. Without a file, this returns the defaults. Storage is on unless it
+/// is `none`. Environment variables override fields.
 ///
 /// An empty `cwd` means the working directory, and keeps file names in messages short.
 ///
@@ -102,6 +126,14 @@ pub fn load(explicit: Option<&Path>, env: &Environment, cwd: &Path) -> Result<Lo
     load_with_defaults(explicit, env, cwd, &[])
 }
 
+/// Like [`load`], for a Rust application: a file without `storage` keeps all state in memory.
+pub fn load_for_application(
+    explicit: Option<&Path>,
+    env: &Environment,
+) -> Result<Loaded, ConfigError> {
+    find_and_load(explicit, env, Path::new(""), &[], DefaultStorage::Memory)
+}
+
 /// Like [`load`], but overrides the defaults of the fields at the given JSON pointers.
 pub fn load_with_defaults(
     explicit: Option<&Path>,
@@ -109,7 +141,20 @@ pub fn load_with_defaults(
     cwd: &Path,
     defaults: &[(&str, Json)],
 ) -> Result<Loaded, ConfigError> {
+    find_and_load(explicit, env, cwd, defaults, DefaultStorage::Disk)
+}
+
+fn find_and_load(
+    explicit: Option<&Path>,
+    env: &Environment,
+    cwd: &Path,
+    defaults: &[(&str, Json)],
+    mut storage: DefaultStorage,
+) -> Result<Loaded, ConfigError> {
     let path = find(explicit, env, cwd);
+    if storage == DefaultStorage::Disk && path.as_deref().is_some_and(|path| !path.is_file()) {
+        storage = DefaultStorage::WorkingDirectory;
+    }
     let (tree, file) = path.as_deref().map(read_with_version).transpose()?.unzip();
     let mut tree = tree
         .unwrap_or_else(|| Node::from_json(&serde_json::json!({ "version": 1, "storage": {} })));
@@ -123,10 +168,10 @@ pub fn load_with_defaults(
     let base = path
         .as_deref()
         .map_or_else(|| or_current_dir(cwd), base_dir);
-    let mut loaded = load_tree(tree, path.as_deref(), base, env, true)?;
+    let mut loaded = load_tree(tree, path.as_deref(), base, env, true, storage)?;
     let origins = &mut loaded.config.origins;
     origins.file = file;
-    origins.flag_defaults = defaults;
+    origins.flag_defaults.extend(defaults);
     origins.from_flags = from_flags;
     Ok(loaded)
 }
@@ -167,17 +212,21 @@ pub fn has_default_name(path: &Path) -> bool {
 /// # Errors
 /// As for [`load`].
 pub fn load_file(path: &Path, env: &Environment) -> Result<Loaded, ConfigError> {
-    let (tree, file) = read_with_version(path)?;
-    let mut loaded = load_tree(tree, Some(path), base_dir(path), env, true)?;
-    loaded.config.origins.file = Some(file);
-    Ok(loaded)
+    load(Some(path), env, Path::new(""))
 }
 
 /// Loads the defaults with overrides from the environment. Relative paths are resolved against
 /// `base`.
 pub fn load_environment(base: &Path, env: &Environment) -> Result<Loaded, ConfigError> {
     let tree = Node::from_json(&serde_json::json!({ "version": 1 }));
-    load_tree(tree, None, or_current_dir(base), env, true)
+    load_tree(
+        tree,
+        None,
+        or_current_dir(base),
+        env,
+        true,
+        DefaultStorage::Memory,
+    )
 }
 
 /// Validates a configuration parsed by [`read`]. Environment overrides are not applied, because the
@@ -186,7 +235,30 @@ pub fn load_environment(base: &Path, env: &Environment) -> Result<Loaded, Config
 /// # Errors
 /// All errors in the file.
 pub fn check(path: &Path, tree: Node, env: &Environment) -> Result<Loaded, ConfigError> {
-    load_tree(tree, Some(path), base_dir(path), env, false)
+    load_tree(
+        tree,
+        Some(path),
+        base_dir(path),
+        env,
+        false,
+        DefaultStorage::Disk,
+    )
+}
+
+/// Like [`check`], with the default storage of [`load_for_application`].
+pub fn check_for_application(
+    path: &Path,
+    tree: Node,
+    env: &Environment,
+) -> Result<Loaded, ConfigError> {
+    load_tree(
+        tree,
+        Some(path),
+        base_dir(path),
+        env,
+        false,
+        DefaultStorage::Memory,
+    )
 }
 
 /// Replaces the variables and file references in a bundle from [`read`].
@@ -344,6 +416,7 @@ fn load_tree(
     base_dir: PathBuf,
     env: &Environment,
     overridable: bool,
+    storage: DefaultStorage,
 ) -> Result<Loaded, ConfigError> {
     if is_legacy_config(&tree) {
         let error = tree
@@ -368,6 +441,12 @@ fn load_tree(
     let mut input_errors = found.errors;
     let mut warnings = found.warnings;
     drop_empty_sections(&mut tree);
+    let defaults = Vec::from_iter(
+        storage
+            .section()
+            .map(|section| ("/storage".to_owned(), section)),
+    );
+    let has_default_storage = !origins::apply_defaults(&mut tree, &defaults).is_empty();
     let mut env_overrides = Vec::new();
     if overridable && matches!(tree.value, Value::Map(_)) {
         env_overrides = overrides::overrides(env);
@@ -416,6 +495,14 @@ fn load_tree(
     add_new_errors(&mut input_errors, override_errors);
     let read_errors = read_errors.into_iter().map(|d| d.below("/resources"));
     add_new_errors(&mut input_errors, read_errors.collect());
+    let mut explicit = origins::without_resources(&tree);
+    let is_storage_overridden = overrides.iter().any(|(at, _)| is_below(at, "/storage"));
+    if has_default_storage
+        && !is_storage_overridden
+        && let Some(sections) = explicit.as_object_mut()
+    {
+        sections.remove("storage");
+    }
     let resources = tree.get("resources").filter(|n| n.value != Value::Null);
     match result {
         Ok(config) if input_errors.is_empty() => Ok(Loaded {
@@ -425,7 +512,8 @@ fn load_tree(
                     warnings,
                 },
                 origins: Origins {
-                    explicit: origins::without_resources(&tree),
+                    explicit,
+                    flag_defaults: defaults,
                     overrides,
                     substitutions,
                     from_secret_files: secret_pointers,

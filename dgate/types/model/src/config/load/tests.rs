@@ -73,7 +73,7 @@ fn finds_the_file_in_order() {
         assert_eq!(usize::from(port(&loaded)), first + 1);
         assert_eq!(loaded.base_dir, dir.0);
         assert_eq!(loaded.source, Some(dir.0.join(all[first].0)));
-        assert_eq!(loaded.config.storage, None);
+        assert_eq!(loaded.config.storage, Some(StorageConfig::default()));
     }
     let broken = "version: 1\nnonsense: true\n";
     let dir = Dir::new(&[
@@ -119,6 +119,57 @@ fn uses_defaults_without_a_file() {
             .storage,
         None
     );
+}
+
+#[test]
+fn storage_is_on_unless_it_is_none() {
+    let image = ("DGATE_STORAGE__PATH", "volume");
+    let acme = "proxy: { tls: { listen: ':8443', acme: {} } }";
+    for (text, env, expected) in [
+        ("", vec![], Some(".dgate")),
+        ("storage:", vec![], Some(".dgate")),
+        (acme, vec![], Some(".dgate")),
+        ("", vec![image], Some("volume")),
+        ("", vec![image, ("DGATE_STORAGE", "none")], None),
+        ("storage: none", vec![], None),
+        ("storage: none", vec![image], None),
+        (
+            "storage: none",
+            vec![image, ("DGATE_STORAGE", "{}")],
+            Some("volume"),
+        ),
+    ] {
+        let dir = Dir::new(&[("dgate.yaml", &format!("version: 1\n{text}\n"))]);
+        let storage = dir.load(None, &env).unwrap().config.storage;
+        let path = storage.map(|storage| storage.path);
+        assert_eq!(path, expected.map(PathBuf::from), "{text} {env:?}");
+    }
+}
+
+#[test]
+fn previews_another_file_with_the_same_default_storage() {
+    let dir = Dir::new(&[("dgate.yaml", "version: 1\n")]);
+    let path = dir.0.join("dgate.yaml");
+    let preview = |loaded: &Loaded, file: Json| {
+        let config = loaded.config.origins.apply_to(Node::from_json(&file));
+        config.unwrap().storage
+    };
+    let command = dir.load(None, &[]).unwrap();
+    assert!(command.config.origins.explicit().get("storage").is_none());
+    assert_eq!(
+        preview(&command, json!({"version": 1})),
+        Some(StorageConfig::default())
+    );
+    let image = dir
+        .load(None, &[("DGATE_STORAGE__PATH", "volume")])
+        .unwrap();
+    assert_eq!(
+        preview(&image, json!({"version": 1, "storage": "none"})),
+        None
+    );
+    let application = load_for_application(Some(&path), &Environment::default()).unwrap();
+    assert_eq!(application.config.storage, None);
+    assert_eq!(preview(&application, json!({"version": 1})), None);
 }
 
 #[test]
