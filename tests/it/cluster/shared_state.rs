@@ -74,7 +74,7 @@ async fn assert_reports_progress(learner: &Process, history: &Value) {
     }
 }
 
-/// Revision 2 has the old module and both credentials. The revoked one must not return.
+/// Revision 2 has the old module. Only an undo restores the consumer, without the revoked key.
 async fn assert_rolls_back_to_revision_before_joining(second: &Process, credentials: &Value) {
     let rollback = call_with_retry(second, "POST", "rollback", Some(json!({"to": 2}))).await;
     assert_eq!(rollback.status, 200, "{}", rollback.text());
@@ -85,6 +85,9 @@ async fn assert_rolls_back_to_revision_before_joining(second: &Process, credenti
             .json()["source"],
         module_source("old")
     );
+    assert_eq!(second.call_api("GET", CREDENTIALS, None).await.status, 404);
+    let undo = call_with_retry(second, "POST", "rollback", Some(json!({"undo": 4}))).await;
+    assert_eq!(undo.status, 200, "{}", undo.text());
     let restored = second.call_api("GET", CREDENTIALS, None).await.json();
     assert_eq!(restored["items"].as_array().unwrap().len(), 1);
     assert_eq!(restored["items"][0]["id"], credentials["items"][1]["id"]);

@@ -96,7 +96,7 @@ async fn keeps_all_state_across_restart() {
     }
 
     assert_module_continues_to_count(&process).await;
-    assert_rollback_restores_deleted_consumer(process.admin_addr()).await;
+    assert_undo_restores_deleted_consumer(process.admin_addr()).await;
 }
 
 /// The module has counted three requests before the restart.
@@ -109,8 +109,8 @@ async fn assert_module_continues_to_count(process: &Process) {
     assert_eq!(counter["data"]["n"], 4);
 }
 
-async fn assert_rollback_restores_deleted_consumer(admin: SocketAddr) {
-    expect_status(admin, "POST", "rollback", Some(json!({"to": 1})), 200).await;
+async fn assert_undo_restores_deleted_consumer(admin: SocketAddr) {
+    expect_status(admin, "POST", "rollback", Some(json!({"undo": 3})), 200).await;
     expect_status(admin, "GET", "consumer/default/c", None, 200).await;
 }
 

@@ -507,6 +507,10 @@ async fn responses_that_could_leak(admin: SocketAddr, bundle: Value) -> Vec<Repl
 /// rollback keeps the newer value of a secret, so the hash must equal that of revision 2 only after
 /// the secret is reset by hand.
 async fn assert_rollback_restored_sensitive_fields(admin: SocketAddr) {
+    // A rollback leaves the consumer alone, so undo its deletion and its patch.
+    for id in [8, 4] {
+        expect_status(admin, "POST", "rollback", Some(json!({"undo": id})), 200).await;
+    }
     let hash_after_rollback = super::state_hash(admin).await;
     let secret = json!({"data": "open-sesame"});
     expect_status(admin, "PUT", "secret/default/s", Some(secret), 200).await;

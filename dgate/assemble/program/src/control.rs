@@ -126,7 +126,7 @@ pub struct Options {
     /// Validates the change and reports its result, but commits nothing.
     pub dry_run: bool,
     /// Deletes resources that are absent from the changeset, within the namespaces that the
-    /// changeset affects.
+    /// changeset affects. Other owners' resources and consumers created through the Admin API stay.
     pub prune: bool,
     /// Namespaces to delete, with all their resources, if `prune` is set and the changeset does not
     /// mention them.

@@ -58,6 +58,12 @@ impl OtherBuilds {
     /// large entries.
     pub(super) fn check(&self, entry: &Entry, state: &State) -> Result<(), Rejection> {
         for (id, member) in &self.members {
+            if entry.prunes_too_much_on(&member.commands, state) {
+                let reason = format!(
+                    "{OLDER_NODE} {id} would also prune consumers and other owners' resources: upgrade that node first, or apply without pruning"
+                );
+                return Err(Rejection::of_kind(DiagnosticKind::OlderNode, reason));
+            }
             let new_specs = entry.change.ops.iter().filter_map(|op| match op {
                 Op::Put(spec, _) | Op::Restore(spec) => Some(&**spec),
                 Op::Write(_) | Op::Delete(_) => None,

@@ -1,8 +1,8 @@
 //! Detects drift: resources that differ from their declarations in the configuration file.
 //!
 //! Reloads and restarts keep changes that were made through the Admin API, so the file alone does
-//! not show what is running. Credentials, secret values and documents are expected to change, and
-//! are not compared.
+//! not show what is running. Credentials, suspensions, secret values and documents are expected to
+//! change, and are not compared.
 
 use super::file_resource::{FileResource, list_for_log, put_spec};
 use super::{Control, Op};
@@ -23,6 +23,11 @@ pub struct Drift {
 impl Drift {
     fn between(declared: &Spec, actual: Option<&Spec>, state: &State) -> Option<Self> {
         let mut fields = actual.map(|actual| declared.differing_fields(actual));
+        if let Some(fields) = &mut fields
+            && matches!(declared, Spec::Consumer(_))
+        {
+            fields.retain(|name| name != "disabled");
+        }
         if let Some(fields) = &mut fields
             && declared.request_handlers().is_none()
             && actual.is_some_and(Spec::has_handlers_last)

@@ -13,7 +13,7 @@
 //! `sensitive` covers credentials and secret data, and `fields` covers everything else.
 
 use super::drift::FileComparison;
-use super::file_resource::{AUTHOR, FileResource, put_spec};
+use super::file_resource::{AUTHOR, FileResource, put_spec, written_keys};
 use super::outdated::{Outdated, OutdatedParts};
 use super::withheld::WithheldEdits;
 use super::{Applied, ChangeSet, Control, LedgerError, Op, Options, Rejection};
@@ -21,7 +21,7 @@ use crate::imports::references_among;
 use dgate_ledger::{Command, Entry, FileDeclarations, LastFileChange, Ledger, secrets};
 use dgate_model::config::Node;
 use dgate_model::resource::{
-    FileDigest, Key, Kind, Spec, State, StateKey, is_read_only, read_bundle,
+    Declaration, FileDigest, Key, Kind, Spec, State, StateKey, is_read_only, read_bundle,
 };
 use dgate_snapshot::Globals;
 use serde_json::Value as Json;
@@ -203,19 +203,21 @@ impl Control {
                 }
             };
             let owned_by_pipelines = self.find_owned_by_pipelines(&current, &ops)?;
+            let declarations = written_declarations(&current, &items, &ops, &declaration);
             let comparison = FileComparison::new(items, &current, &ops);
             let change = ChangeSet {
                 ops,
                 author: AUTHOR.to_owned(),
                 message: String::new(),
             };
-            let options = Options {
+            let mut options = Options {
                 dry_run,
                 // The last attempt drops the precondition, so that concurrent writers cannot starve
                 // it.
                 expected_revision: (attempts < MAX_ATTEMPTS).then_some(current.revision()),
                 ..Options::default()
             };
+            options.findings.declarations = declarations;
             let command = Command::Change {
                 file: Some(declaration),
                 completes_rollouts: false,
@@ -441,6 +443,27 @@ impl FileResource {
         }
         Some(self.put_operation(spec))
     }
+}
+
+/// Returns what the file declares for the consumers and secrets that `ops` write.
+fn written_declarations(
+    current: &State,
+    items: &[FileResource],
+    ops: &[Op],
+    file: &FileDeclarations,
+) -> BTreeMap<String, Declaration> {
+    let written = written_keys(ops);
+    let mut declarations = BTreeMap::new();
+    for item in items.iter().filter(|item| written.contains(&item.key)) {
+        if let Some(mut declaration) = current.declaration_in(&item.spec) {
+            // In a cluster, another node's newer file may have declared the credentials.
+            let effective = file.declares.get(&item.key);
+            declaration.skips_credentials =
+                effective.is_some_and(|digest| digest.sensitive != item.digest.sensitive);
+            declarations.insert(item.key.to_string(), declaration);
+        }
+    }
+    declarations
 }
 
 fn digests_by_key(items: &[FileResource]) -> BTreeMap<Key, FileDigest> {

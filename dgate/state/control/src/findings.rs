@@ -13,14 +13,27 @@ use dgate_ledger::{BackupDocument, BackupError, Entry, Ledger, Ownership, Part};
 use dgate_model::resource::{Key, Kind, Spec, State, is_plugin_record};
 
 impl Control {
-    /// Records digests of the consumer credentials and secret data that an owner declares, so that
+    /// Records digests of the consumer credentials and secret data that files declare, so that
     /// the planner can skip unchanged values. This must precede password hashing, because hashes
     /// use random salts.
     pub(super) fn record_credential_digests(&self, entry: &mut Entry) {
+        let state = self.committed();
+        // The configuration file's operations contain only its edits, so `file.rs` records those.
+        if !entry.is_restore() && entry.command.file().is_none() {
+            for op in &entry.change.ops {
+                // A write of a single resource has an empty pointer.
+                if let Op::Put(spec, pointer) = op
+                    && !pointer.is_empty()
+                    && let Some(declaration) = state.declaration_in(spec)
+                {
+                    let declarations = &mut entry.options.findings.declarations;
+                    declarations.insert(spec.key().to_string(), declaration);
+                }
+            }
+        }
         if entry.options.owner.is_none() {
             return;
         }
-        let state = self.committed();
         let specs = entry
             .change
             .ops

@@ -81,5 +81,6 @@ pub(super) fn without_documents(entry: &Entry) -> Entry {
         position: None,
         sweep_until: None,
         has_3_4_replicas: false,
+        has_3_5_replicas: entry.has_3_5_replicas,
     }
 }

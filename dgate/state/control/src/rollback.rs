@@ -40,8 +40,8 @@ type Restored = BTreeMap<Key, Option<(Spec, Ownership)>>;
 
 impl Control {
     /// Rolls the configuration back to revision `to` by committing a new revision, unless nothing
-    /// would change. Secrets and documents are unaffected, and individually revoked credentials are
-    /// not restored.
+    /// would change. Secrets and documents are unaffected. So are consumers, except for the changes
+    /// that files have made to fields other than `credentials` and `disabled`.
     ///
     /// Compilation takes time in proportion to the changes. Do not call this on a worker thread.
     ///
@@ -63,8 +63,8 @@ impl Control {
         self.revert(Target::To(to), author, message, options)
     }
 
-    /// Reverts the changes of revision `id`, with the same exceptions as [`Self::rollback`].
-    /// Blocks.
+    /// Reverts the changes of revision `id`. Secrets and documents are unaffected, and individually
+    /// revoked credentials are not restored. Blocks.
     pub fn undo(
         &self,
         id: u64,
@@ -90,11 +90,8 @@ impl Control {
             let (mut restored, revoked) = match target {
                 Target::To(to) => {
                     options.expected_revision = Some(base_revision);
-                    self.ledger()
-                        .revision(to)?
-                        .ok_or(Rejection::NoRevision(to))?;
-                    let earlier = self.ledger().resources_at(to)?;
-                    (earlier.resources, earlier.revoked)
+                    options.is_rollback = true;
+                    (self.resources_at(&current, to)?, BTreeSet::new())
                 }
                 Target::Undo(id) => {
                     // Unlike `expected_revision`, this allows concurrent changes to unrelated
@@ -139,6 +136,36 @@ impl Control {
         }
     }
 
+    /// Returns the versions that a rollback to revision `to` restores.
+    fn resources_at(&self, current: &State, to: u64) -> Result<Restored, Rejection> {
+        let earlier = self.ledger().resources_at(to)?;
+        // Checked afterwards, because a commit may delete revisions at any time.
+        if !self.ledger().can_roll_back_to(to)? {
+            return Err(Rejection::NoRevision(to));
+        }
+        let mut restored = earlier.resources;
+        // A newer namespace stays while it has consumers.
+        restored.retain(|key, earlier| {
+            let mut consumers = current.of_kind_in_namespace(Kind::Consumer, &key.name);
+            key.kind != Kind::Namespace || earlier.is_some() || consumers.next().is_none()
+        });
+        for changed in earlier.consumer_changes {
+            let Some(stored) = current.get(&changed.change.key) else {
+                continue;
+            };
+            let consumer = restored
+                .entry(changed.change.key)
+                .or_insert_with(|| Some((stored.spec.clone(), stored.ownership())));
+            if let Some((spec, _)) = consumer
+                && let Some(before) = &changed.before
+                && let Some(after) = &changed.after
+            {
+                spec.revert_consumer(before, after);
+            }
+        }
+        Ok(restored)
+    }
+
     /// Returns the previous versions of the resources that revision `id` changed, and the
     /// credentials revoked since.
     ///
@@ -154,6 +181,7 @@ impl Control {
         let history = self.ledger().undo_history(id)?;
         let history = history.ok_or(Rejection::NoRevision(id))?;
         let mut restored = Restored::new();
+        let has_gaps = !self.ledger().has_history_after(id);
         let is_older = Target::Undo(id).predates_listed_order(current);
         for mut changed in history.changes {
             let key = changed.change.key;
@@ -175,10 +203,16 @@ impl Control {
             let has_same_owner = stored.is_none_or(|stored| stored.owner() == owner_after.name());
             let is_same =
                 has_same_owner && stored.map(|stored| &stored.spec) == changed.after.as_ref();
-            match history.later.get(&key) {
+            let mut later = history.later.get(&key).copied();
+            if later.is_none() && has_gaps {
+                // The later change may have left the history.
+                let revision = stored.map_or(current.revision(), |stored| stored.revision);
+                later = (revision > id).then_some(revision);
+            }
+            match later {
                 // Only a secret's owner can be restored, and a newer owner takes precedence.
                 Some(_) if key.kind == Kind::Secret && !has_same_owner => continue,
-                Some(&revision) if key.kind != Kind::Secret && !is_same => {
+                Some(revision) if key.kind != Kind::Secret && !is_same => {
                     return Err(Rejection::Changed {
                         key,
                         revision,

@@ -6,7 +6,7 @@ use super::dry_run::DryRun;
 use super::newer_documents::{NewerByCollection, RestoreRules};
 use dgate_model::problem::{AccessFinding, Warning};
 use dgate_model::resource::{
-    Bundle, Document, Identity, Key, Kind, ManualChange, Ownership, Spec, State,
+    Bundle, Declaration, Document, Identity, Key, Kind, ManualChange, Ownership, Spec, State,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -126,7 +126,8 @@ pub struct Options {
     /// Validates the change and reports its result, but commits nothing.
     pub dry_run: bool,
     /// Deletes resources that are absent from the changeset, within the namespaces that the
-    /// changeset affects.
+    /// changeset affects. Only a restore also deletes other owners' resources, and the consumers
+    /// that were created through the Admin API.
     pub prune: bool,
     /// Namespaces to delete, with all their resources, if `prune` is set and the changeset does not
     /// mention them.
@@ -184,6 +185,9 @@ pub struct Options {
     /// Makes a write without `request_handlers` remove the stored value instead of keeping it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub removes_handler_order: bool,
+    /// Whether the changeset is a rollback, whose changes of consumers the next rollback can revert.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_rollback: bool,
     /// Inputs that the proposing node computed for the options above.
     #[serde(skip_serializing_if = "Findings::is_empty")]
     pub findings: Findings,
@@ -209,6 +213,9 @@ pub enum Part {
 pub struct Findings {
     /// With `owner`, the digests of the declared `credentials` and `data`.
     pub declared: BTreeMap<String, Box<str>>,
+    /// What files declare for consumers and secrets, with or without an owner.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub declarations: BTreeMap<String, Declaration>,
     /// With `unchanged_since`, the resources that have not existed since that revision.
     pub missing: BTreeSet<String>,
     /// The ownership to assign to restored resources.
@@ -229,6 +236,7 @@ pub struct Findings {
 impl Findings {
     fn is_empty(&self) -> bool {
         self.declared.is_empty()
+            && self.declarations.is_empty()
             && self.missing.is_empty()
             && self.holders.is_empty()
             && self.not_imported.is_empty()

@@ -75,6 +75,7 @@ impl Ledger {
         let file = file.filter(|new| *new != inner.file || inner.meta.former_file.is_some());
         let changes_nothing = applied.changes.is_empty()
             && !writes.has_deletion_records()
+            && !writes.has_new_declarations()
             && file.is_none()
             && Arc::ptr_eq(&before, &after);
         let may_skip = entry.index.is_none() && sweep_cutoff.is_none();
@@ -143,12 +144,14 @@ impl Ledger {
                 revision: &revision,
                 before: &before,
                 after: &after,
-                revoked: &options.revoked,
+                options,
                 is_manual,
             };
             meta.revision = revision.id;
-            meta.oldest =
-                self.write_revision(&mut batch, &mut sources, &new_revision, meta.oldest)?;
+            let retention = &mut inner.retention;
+            let complete_from =
+                self.write_revision(&mut batch, &mut sources, &new_revision, retention)?;
+            meta.oldest = meta.oldest.max(complete_from);
         }
         self.write_rollouts(&mut batch, &before, &after);
         writes.write(&mut batch);

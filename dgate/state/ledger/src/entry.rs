@@ -38,6 +38,8 @@ pub struct Entry {
     /// Whether documents must be written as in release 3.4. Each node sets this with
     /// [`Self::select_rules`] when it applies the entry.
     pub has_3_4_replicas: bool,
+    /// Whether files must be applied as in release 3.5. Also set by [`Self::select_rules`].
+    pub has_3_5_replicas: bool,
 }
 
 /// The serialized form of an entry.
@@ -149,6 +151,12 @@ impl Entry {
         self.options.owner.as_deref().or(file)
     }
 
+    /// Returns whether declared credentials, suspensions, secrets and documents are compared with
+    /// their last declarations, and whether `prune` spares what others manage.
+    pub(super) fn tracks_declarations(&self) -> bool {
+        !self.has_3_5_replicas && !self.is_restore()
+    }
+
     /// Returns the entry's one-letter kind tag. An entry needs a new tag if the previous release
     /// would apply it differently.
     pub fn kind(&self) -> char {
@@ -175,6 +183,7 @@ impl Entry {
             position: None,
             sweep_until: None,
             has_3_4_replicas: false,
+            has_3_5_replicas: false,
         }
     }
 
@@ -300,6 +309,7 @@ impl Entry {
             position: None,
             sweep_until: serialized.sweep_until,
             has_3_4_replicas: false,
+            has_3_5_replicas: false,
         })
     }
 }

@@ -94,6 +94,7 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
     (Field("updated_at"), BackedUp),
     (Field("updated_by"), BackedUp),
     (Field("manual_changes"), BackedUp),
+    (Field("declarations"), BackedUp),
     (Records("acme.accounts.sealed"), BackedUp),
     (Records("acme.certificates.sealed"), BackedUp),
     (Records("acme.demands"), BackedUp),

@@ -168,6 +168,7 @@ struct Inner {
     file: Arc<BTreeMap<Key, FileDigest>>,
     /// Cached schema validators by collection, compiled on first use.
     validators: SchemaCache,
+    retention: revisions::Retention,
 }
 
 /// Called for each key and value. An error ends the scan.
@@ -303,6 +304,7 @@ impl Ledger {
                 meta,
                 file: Arc::default(),
                 validators: HashMap::new(),
+                retention: revisions::Retention::default(),
             }),
             watchers: plugin_records::Watchers::default(),
             log: OnceLock::new(),
@@ -370,12 +372,14 @@ impl Ledger {
         let owner = record.owner.take();
         let author = record.updated_by.take();
         let manual_changes = std::mem::take(&mut record.manual_changes);
+        let declarations = record.declarations.take();
         let spec = self.spec_with_assets(key, record)?;
         let mut stored = state.new_stored(spec, revision, created_at, updated_at);
         stored.file = file;
         stored.owner = owner;
         stored.updated_by = author;
         stored.manual_changes = manual_changes.into();
+        stored.declarations = declarations;
         state.insert_stored(Arc::new(stored));
         Ok(())
     }
@@ -516,6 +520,7 @@ impl Ledger {
             position: None,
             sweep_until: None,
             has_3_4_replicas: false,
+            has_3_5_replicas: false,
         };
         match self.plan(entry).and_then(|planned| self.commit(planned)) {
             Ok(applied) => {

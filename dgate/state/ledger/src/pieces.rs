@@ -162,6 +162,7 @@ pub fn assemble(ledger: &Ledger, final_entry: Entry) -> Result<Entry, Rejection>
         position: final_entry.position,
         sweep_until: final_entry.sweep_until,
         has_3_4_replicas: final_entry.has_3_4_replicas,
+        has_3_5_replicas: final_entry.has_3_5_replicas,
         ..assembled.ok_or_else(incomplete)?
     })
 }

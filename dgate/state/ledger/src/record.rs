@@ -9,7 +9,9 @@
 use super::{FormerFile, Unreadable, layout};
 use dgate_core::Registry;
 use dgate_model::resource::masks::marked_fields;
-use dgate_model::resource::{FileDigest, Key, ManualChange, Owner, Ownership, Spec, Stored};
+use dgate_model::resource::{
+    Declarations, FileDigest, Key, ManualChange, Owner, Ownership, Spec, Stored,
+};
 #[cfg(feature = "seal")]
 use dgate_store::Sealer;
 use serde::{Deserialize, Serialize};
@@ -43,7 +45,7 @@ pub(super) struct Meta {
     pub(super) revision: u64,
     /// The last changeset, even if it created no revision.
     pub(super) applied: u64,
-    /// The oldest stored revision.
+    /// The revision from which the history has no gaps.
     pub(super) oldest: u64,
     /// The serialized and encrypted [`KeyRing`](dgate_model::resource::KeyRing).
     pub(super) digest_key: String,
@@ -97,6 +99,8 @@ pub(super) struct Record {
     pub(super) updated_by: Option<Arc<str>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) manual_changes: Vec<ManualChange>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) declarations: Option<Arc<Declarations>>,
 }
 
 impl Record {
@@ -225,6 +229,7 @@ impl Codec {
             owner: stored.owner.clone(),
             updated_by: stored.updated_by.clone(),
             manual_changes: stored.manual_changes.to_vec(),
+            declarations: stored.declarations.clone(),
         };
         self.seal_plugins(&stored.spec.key(), &mut record);
         record
@@ -307,6 +312,8 @@ pub(super) struct DocumentHead {
     pub(super) owner: Option<Owner>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) updated_by: Option<Arc<str>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) declarations: Option<Arc<Declarations>>,
 }
 
 impl DocumentHead {

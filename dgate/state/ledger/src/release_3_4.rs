@@ -14,9 +14,10 @@
 //! For the same reason, every tag in [`Entry::KINDS`] and both snapshot versions stay readable.
 
 use super::record::millis;
-use super::{Command, Entry};
+use super::{Command, Entry, Op};
 use dgate_core::json_schema::GuardedValidator;
-use dgate_model::resource::{Collection, Document};
+use dgate_model::resource::{Collection, Document, Key, Kind, State};
+use std::collections::BTreeSet;
 
 /// The tag that a member advertises if it reads [`Entry::sweep_until`].
 const READS_SWEEP_CUTOFF: char = 'x';
@@ -24,7 +25,7 @@ const READS_SWEEP_CUTOFF: char = 'x';
 /// The tag that a member advertises if it writes documents as release 3.5 does.
 const WRITES_DOCUMENTS_AS_3_5: char = 'y';
 
-/// The tag that a member advertises if it knows `request_handlers`.
+/// The tag that a member advertises if it knows `request_handlers`, and records declarations.
 const KNOWS_HANDLER_ORDER: char = 'd';
 
 impl Entry {
@@ -39,6 +40,22 @@ impl Entry {
             self.command = Command::CHANGE;
         }
         self.has_3_4_replicas = !all_members_support(WRITES_DOCUMENTS_AS_3_5);
+        self.has_3_5_replicas = !all_members_support(KNOWS_HANDLER_ORDER);
+    }
+
+    /// Returns whether a member with these tags would prune a consumer or another owner's resource,
+    /// which this release may spare.
+    pub fn prunes_too_much_on(&self, member_kinds: &str, state: &State) -> bool {
+        let prunes = self.options.prune && !self.options.dry_run && !self.is_restore();
+        if !prunes || member_kinds.contains(KNOWS_HANDLER_ORDER) {
+            return false;
+        }
+        let declared: BTreeSet<Key> = self.change.ops.iter().map(Op::key).collect();
+        let namespaces: BTreeSet<&String> = declared.iter().map(|key| &key.namespace).collect();
+        state.all().any(|(key, stored)| {
+            let may_be_spared = key.kind == Kind::Consumer || stored.owner.is_some();
+            may_be_spared && namespaces.contains(&key.namespace) && !declared.contains(key)
+        })
     }
 
     /// Returns the cutoff of an entry without [`Self::sweep_until`], as a Unix timestamp in

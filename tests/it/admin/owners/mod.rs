@@ -3,6 +3,7 @@
 //! Also tests `unchanged_since` and the details of dry runs.
 
 mod changes;
+mod declarations;
 
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::call;
@@ -295,12 +296,11 @@ async fn rollback_restores_owners_without_hashing_or_exporting_them() {
     assert!(!gateway.get("export").await.to_string().contains("owner"));
 }
 
-/// Applies `files` without secret values and credentials, as CI does for a pull request from a
+/// Applies `files` without secret values, as CI does for a pull request from a
 /// fork, and then with them again.
 async fn assert_files_without_values_change_nothing(gateway: &Gateway, files: &Value) {
     let mut without_values = files.clone();
     without_values["secrets"] = json!([{"name": "token"}]);
-    without_values["consumers"] = json!([{"name": "ann"}]);
     for files in [&without_values, files] {
         assert_eq!(
             changes(&gateway.apply("owner=web", files).await),
@@ -423,7 +423,7 @@ async fn keeps_removed_data_with_warning() {
     }
     assert!(gateway.apply("owner=web", &consumers).await["warnings"].is_null());
 
-    // `prune` ignores owners, so it warns again about the collection and the secret that it keeps.
+    // `prune` warns again about the collection and the secret that it keeps.
     let pruned = gateway.apply("prune=true", &consumers).await;
     assert_eq!(
         summaries(&pruned, "warnings"),

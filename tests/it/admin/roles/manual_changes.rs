@@ -98,7 +98,7 @@ fn remembers_manual_changes_beyond_history() {
     teams.change_manually(&["patch", "route", "shop/export", "tags=urgent"]);
     // Unrelated revisions push both changes out of the history, and the gateway restarts.
     for name in ["blog/a", "blog/b", "blog/c"] {
-        teams.change_manually(&["put", "consumer", name]);
+        teams.change_manually(&["put", "collection", name]);
     }
     let teams = Teams(teams.0.kill().serve(&[]));
     let moved = pipeline_files(json!({"paths": ["/moved"]}), FIRST_KEY);

@@ -240,9 +240,14 @@ async fn bundle_warns_only_when_it_adds_revoked_credentials_again() {
         "{response}"
     );
 
-    // A changed declaration adds them again. The password gets another hash, so it counts as new.
-    let mut bundle = credentials_bundle();
-    bundle["consumers"][0]["credentials"][0]["expires_at"] = "2099-01-01T00:00:00Z".into();
+    // They are added again if the files drop them first. The password gets another hash, so it
+    // counts as new.
+    apply(
+        &gateway,
+        json!({"consumers": [{"name": "ann", "credentials": []}]}),
+    )
+    .await;
+    let bundle = credentials_bundle();
     let mut reported = revoked.clone();
     reported.retain(|id| id != "user");
     let dir = client(&gateway).file("bundle.json", &bundle.to_string());

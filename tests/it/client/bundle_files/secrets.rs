@@ -162,6 +162,10 @@ fn only_apply_requires_variables_of_sensitive_fields() {
         .env("TLS", &certificate.signing_key.serialize_pem());
     assert_succeeds(&with_secrets, &["apply", "-f", "a.yaml"]);
     assert!(changed_keys(&without_secrets, &["diff", "-f", "a.yaml"]).is_empty());
+
+    // The skipped credentials do not count as removed from an owner's files.
+    assert_succeeds(&with_secrets, &["apply", "--owner=git", "-f", "a.yaml"]);
+    assert!(changed_keys(&without_secrets, &["diff", "--owner=git", "-f", "a.yaml"]).is_empty());
 }
 
 #[test]

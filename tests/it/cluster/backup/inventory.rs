@@ -213,6 +213,7 @@ async fn store_one_item_of_every_kind(node: &Process) {
     let files = json!({
         "routes": [route("live"), large_route],
         "secrets": [{"name": "token", "data": "hush"}],
+        "consumers": [{"name": "partner"}],
         "modules": [{"name": "m", "source": "export const requestHandler = () => new Response('');"}],
         "documents": [{"collection": "c", "id": "owned", "data": 2, "expires_at": "2099-01-01T00:00:00Z"}],
     });

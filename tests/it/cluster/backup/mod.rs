@@ -1,5 +1,6 @@
 //! Tests of backing up a cluster, and of restoring a backup into a cluster.
 
+mod customers;
 mod history;
 mod inventory;
 mod seeded;

@@ -68,40 +68,16 @@ async fn restore_skips_usage_with_warning_while_clock_is_years_ahead() {
 }
 
 #[tokio::test]
-async fn rollback_names_consumer_that_it_enables_and_keeps_its_usage() {
+async fn suspended_consumer_keeps_its_usage() {
     let gateway = TestGateway::start(paid_api(monthly(2)));
     expect_statuses(gateway.addr(), &[200]).await;
-    gateway
-        .admin(
-            "PATCH",
-            "/api/v1/consumer/default/ann",
-            Some(json!({"disabled": true})),
-        )
-        .await;
-    expect_statuses(gateway.addr(), &[403, 403]).await;
-
-    // The response names the consumer that is enabled again, and her first request still counts.
-    let rollback = gateway
-        .admin("POST", "/api/v1/rollback", Some(json!({"to": 1})))
-        .await;
-    assert!(
-        rollback.text().contains("default/ann disabled=true"),
-        "{}",
-        rollback.text()
-    );
-    expect_statuses(gateway.addr(), &[200, 429]).await;
-}
-
-#[test]
-fn logs_when_reload_enables_disabled_consumer() {
-    let mut bundle = paid_api(monthly(2));
-    let gateway = start_with_storage(bundle.clone());
-    command(&gateway, &["patch", "consumer", "ann", "disabled=true"]);
-
-    // Editing the consumer in the file reverts the patch.
-    bundle["consumers"][0]["groups"] = json!(["pro"]);
-    gateway.reload(json!({"storage": {"path": "data"}, "resources": bundle}));
-    gateway.wait_for_line("re-enables the disabled consumer");
+    for (disabled, statuses) in [(true, [403, 403]), (false, [200, 429])] {
+        let body = json!({"disabled": disabled});
+        gateway
+            .admin("PATCH", "/api/v1/consumer/default/ann", Some(body))
+            .await;
+        expect_statuses(gateway.addr(), &statuses).await;
+    }
 }
 
 #[tokio::test]

@@ -48,7 +48,7 @@ pub(super) struct BundleFiles {
     #[arg(long, requires = "owner")]
     take: bool,
     /// In the namespaces that the files use, delete resources that are not in the files, except
-    /// documents and secrets
+    /// documents, secrets, consumers created through the Admin API, and other owners' resources
     #[arg(long)]
     prune: bool,
     /// Accept documents that do not match their collection's schema; always enabled for backups

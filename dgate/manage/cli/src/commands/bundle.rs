@@ -24,6 +24,7 @@ use dgate_model::config::joined::{
     skipped_global_plugins,
 };
 use dgate_model::config::{self, ConfigError, Diagnostic, Environment, Files, Node, Span};
+use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
 use dgate_model::resource::{Identity, Key};
 use dgate_model::site;
 use dgate_store::seal::is_backup;
@@ -373,6 +374,26 @@ impl<'a> GatewayLookup<'a> {
 }
 
 impl MergedBundle {
+    /// Removes from a dry run the revocations of credentials that are only missing because a variable
+    /// is not set.
+    pub(super) fn ignore_omitted_credentials(&self, response: &mut Json) {
+        let consumers = self.joined.consumers_with_omitted_credentials();
+        let paths: BTreeSet<String> = consumers.iter().map(Key::path).collect();
+        let is_omitted = |item: &Json| {
+            item["kind"] == "consumer"
+                && item["key"].as_str().is_some_and(|key| paths.contains(key))
+        };
+        if let Some(Json::Array(changes)) = response.get_mut("changes") {
+            changes.retain(|change| !is_omitted(change) || change["before"] != change["after"]);
+        }
+        if let Some(Json::Array(warnings)) = response.get_mut("warnings") {
+            warnings.retain(|warning| {
+                let detail = warning["detail"].as_str().unwrap_or_default();
+                !is_omitted(warning) || !detail.starts_with(REVOKED_CREDENTIALS)
+            });
+        }
+    }
+
     /// Reads a configuration file as the gateway does: without `resources` it declares none.
     pub(super) fn for_reload(
         path: &Path,

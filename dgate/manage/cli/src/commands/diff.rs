@@ -103,6 +103,7 @@ impl Diff {
         })?;
         // Keep the raw JSON, so that `-o json` includes fields added by newer gateways.
         let mut response = accepted_bundle.json();
+        merged.ignore_omitted_credentials(&mut response);
         // Inspect the response before redaction, which may replace any string.
         let loosened = loosened_settings(&response)?;
         let weakens_access =

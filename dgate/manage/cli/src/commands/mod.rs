@@ -162,7 +162,7 @@ pub enum Command {
     /// For example: dgate revisions route shop/orders
     #[command(alias = "history")]
     Revisions(history::Revisions),
-    /// Restore the resources of an earlier revision, except documents and secrets
+    /// Restore the resources of an earlier revision, except consumers, documents and secrets
     ///
     /// This also reverts every later change. To revert only one, use `dgate undo`.
     Rollback(history::Rollback),

@@ -199,7 +199,12 @@ impl Attempt<'_> {
         let mut edits = BTreeMap::<_, NamespaceChanges>::new();
         for (spec, pointer) in &self.files.bundle {
             let key = spec.key();
-            if !changed.contains(&key) {
+            // A new declaration must be recorded even if it changes no value. The dry run does not
+            // show that for documents.
+            let records = |state: &State| state.get(&key)?.declarations.clone();
+            let is_redeclared = key.kind == Kind::Document
+                || records(current) != records(dry_run.resulting_state());
+            if !changed.contains(&key) && !is_redeclared {
                 continue;
             }
             let filled = self.control.without_masks(spec, pointer, current)?;

@@ -8,7 +8,9 @@ use super::removal::Tombstones;
 use super::view::ViewableStore;
 use super::{BackupError, CLUSTER_INSTALLING, Ledger, LedgerError, StoredDocument, layout};
 use dgate_model::resource::rollout::Rollout;
-use dgate_model::resource::{Authorship, FileDigest, Identity, Key, Kind, Ownership, State};
+use dgate_model::resource::{
+    Authorship, Declarations, FileDigest, Identity, Key, Kind, Ownership, State,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use time::OffsetDateTime;
@@ -28,6 +30,7 @@ pub struct BackupSnapshot {
 pub struct BackupDocument {
     pub stored: StoredDocument,
     pub ownership: Ownership,
+    declarations: Option<Arc<Declarations>>,
 }
 
 impl BackupDocument {
@@ -37,6 +40,7 @@ impl BackupDocument {
             updated_at: self.stored.updated_at,
             updated_by: self.stored.updated_by.clone(),
             manual_changes: Vec::new(),
+            declarations: self.declarations.clone(),
         }
     }
 }
@@ -145,11 +149,16 @@ impl BackupSnapshot {
             return Ok(None);
         }
         let ownership = record.head.ownership();
+        let declarations = record.head.declarations.clone();
         #[cfg_attr(not(feature = "seal"), expect(unused_mut))]
         let mut stored = StoredDocument::from_record(key, record);
         #[cfg(feature = "seal")]
         super::sealed_records::reveal(&self.state, &mut stored);
-        Ok(Some(BackupDocument { stored, ownership }))
+        Ok(Some(BackupDocument {
+            stored,
+            ownership,
+            declarations,
+        }))
     }
 }
 

@@ -13,8 +13,8 @@ use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The fields that an owner only overwrites when their declared value changes, so that they can be
-/// rotated manually.
-const ROTATABLE_FIELDS: [&str; 2] = ["credentials", "data"];
+/// changed manually.
+const ROTATABLE_FIELDS: [&str; 3] = ["credentials", "data", "disabled"];
 
 /// The drift information reported to the author of an entry.
 #[derive(Default)]

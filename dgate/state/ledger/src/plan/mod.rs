@@ -12,7 +12,6 @@ mod credentials;
 mod drift;
 mod owners;
 mod restore;
-mod suspensions;
 mod undeclared;
 
 pub use owners::is_reference;
@@ -25,7 +24,7 @@ use super::rejection::OwnershipConflict;
 use super::{Entry, LedgerError, Rejection};
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::problem::{AccessFinding, Warning};
-use dgate_model::resource::{Assets, Document, Key, Kind, Ownership, Spec, State};
+use dgate_model::resource::{Assets, Declarations, Document, Key, Kind, Ownership, Spec, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use time::OffsetDateTime;
@@ -162,7 +161,6 @@ pub(super) fn plan(
     // contain only documents are not compiled, so they must leave the keys unchanged.
     let may_change_keys = !entry.changes_only_documents();
     let ops = std::mem::take(&mut entry.change.ops);
-    let is_single_put = matches!(ops.as_slice(), [Op::Put(..)]);
     let now = entry.at;
     let options = &entry.options;
     conditions::check_key_access(&entry, &ops)?;
@@ -178,6 +176,8 @@ pub(super) fn plan(
         current,
         options,
         has_documents,
+        applying_owner: entry.applying_owner(),
+        tracks_declarations: entry.tracks_declarations(),
         now,
         next: current.clone(),
         input_pointers: BTreeMap::new(),
@@ -241,11 +241,8 @@ pub(super) fn plan(
     }
     let mut warnings = plan.credential_warnings();
     warnings.extend(plan.consumer_route_warnings());
-    if !is_single_put || identity.is_some() || entry.command.file().is_some() {
-        warnings.extend(plan.suspension_warnings());
-    }
     if let Some(identity) = identity {
-        plan.restore_authors(identity);
+        plan.restore_authors(identity, entry.has_3_5_replicas);
         warnings.extend(plan.restore_rollouts(identity));
     }
     let differs = !plan.changes.is_empty()
@@ -274,6 +271,10 @@ struct Plan<'a> {
     current: &'a State,
     options: &'a Options,
     has_documents: HasDocuments<'a>,
+    /// See [`Entry::applying_owner`].
+    applying_owner: Option<&'a str>,
+    /// See [`Entry::tracks_declarations`].
+    tracks_declarations: bool,
     now: OffsetDateTime,
     next: State,
     // The same fields as in `PlannedChange`.
@@ -318,6 +319,7 @@ impl Plan<'_> {
         }
         let ownership = self.claim_ownership(&key, &mut spec, &pointer);
         let ownership = ownership.or_else(|| self.restored_ownership(&key));
+        let declarations = self.merge_declaration(&key, &mut spec);
         if let Some(identity) = &self.options.identity {
             identity.restore_creation_times(&mut spec);
         }
@@ -328,7 +330,24 @@ impl Plan<'_> {
         if !is_restore && !self.options.removes_handler_order {
             self.current.retain_migrated_settings(&mut spec);
         }
-        self.put_resource(spec, pointer, ownership)
+        self.put_resource(spec, pointer, ownership)?;
+        if let Some(declarations) = declarations
+            && self.next.set_declarations(&key, declarations.into_stored())
+        {
+            self.redeclared.push(key);
+        }
+        Ok(())
+    }
+
+    /// Keeps the stored credentials, suspension or secret data if a file repeats their last
+    /// declaration. Returns the new records, or `None` unless a file declares a consumer or a secret.
+    fn merge_declaration(&self, key: &Key, spec: &mut Spec) -> Option<Declarations> {
+        if !self.tracks_declarations {
+            return None;
+        }
+        let declared = self.options.findings.declarations.get(&key.to_string())?;
+        let owner = self.applying_owner;
+        Some(self.current.merge_declaration(spec, declared, owner))
     }
 
     /// Writes a resource. If `ownership` is `None`, its ownership is unchanged.

@@ -80,9 +80,12 @@ impl Plan<'_> {
         if declared.is_some() && declared == previous_digest {
             spec.omit_credentials();
         }
+        // Omitting a secret's `data` keeps it, but omitting `credentials` revokes them.
+        let is_revoked = key.kind == Kind::Consumer && self.tracks_declarations;
+        let kept_digest = previous_digest.filter(|_| !is_revoked);
         Some(Ownership::Pipeline(Owner {
             name: name.into(),
-            declared: declared.or(previous_digest).map(Box::from),
+            declared: declared.or(kept_digest).map(Box::from),
         }))
     }
 

@@ -92,7 +92,7 @@ impl Plan<'_> {
 
     /// Restores the authors and timestamps of the written resources. Must run after the revision is
     /// finalized.
-    pub(super) fn restore_authors(&mut self, identity: &Identity) {
+    pub(super) fn restore_authors(&mut self, identity: &Identity, has_3_5_replicas: bool) {
         let keeps_key = self.next.keys().current() == self.current.keys().current();
         for Change { key, .. } in &self.changes {
             let Some(mut authorship) = identity.authorship(key).cloned() else {
@@ -108,6 +108,9 @@ impl Plan<'_> {
             }
             for change in &mut authorship.manual_changes {
                 change.revision = self.next.revision();
+            }
+            if has_3_5_replicas {
+                authorship.declarations = None;
             }
             authorship.assign(&mut self.next, key);
         }

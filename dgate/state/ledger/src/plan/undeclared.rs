@@ -34,13 +34,16 @@ impl Plan<'_> {
                     || options.prune_namespaces.contains(&key.namespace)
             }
         };
-        let undeclared = self
-            .current
-            .all()
-            .map(|(key, _)| key)
-            .filter(|key| is_prunable(key) && !input_pointers.contains_key(*key));
-        let (namespaces, contents): (Vec<_>, Vec<_>) = undeclared
+        let keys = self.current.all().map(|(key, _)| key);
+        let mut undeclared: BTreeSet<Key> = keys
+            .filter(|key| is_prunable(key) && !input_pointers.contains_key(*key))
             .cloned()
+            .collect();
+        if self.tracks_declarations {
+            self.spare_what_others_manage(&mut undeclared);
+        }
+        let (namespaces, contents): (Vec<_>, Vec<_>) = undeclared
+            .into_iter()
             .partition(|key| key.kind == Kind::Namespace);
         let (secrets, contents): (Vec<_>, Vec<_>) = contents
             .into_iter()
@@ -66,6 +69,52 @@ impl Plan<'_> {
             self.retention_warnings.push(Warning { key, detail });
         }
         Ok(())
+    }
+
+    /// Removes from `undeclared` the consumers that the Admin API created, other owners' resources,
+    /// and everything that those need.
+    fn spare_what_others_manage(&mut self, undeclared: &mut BTreeSet<Key>) {
+        let current = self.current;
+        let options = self.options;
+        // Files that declare the configuration file's resources are a version of that file, as in
+        // `apply --rollout --prune -f dgate.yaml`.
+        let is_configuration_file = self.input_pointers.keys().any(|key| {
+            key.kind != Kind::Namespace
+                && current.get(key).is_some_and(|stored| stored.file.is_some())
+        });
+        let is_foreign = |key: &Key| {
+            let Some(stored) = current.get(key) else {
+                return false;
+            };
+            if stored.owner.is_some() {
+                return true;
+            }
+            if stored.file.is_some() {
+                return !is_configuration_file;
+            }
+            let records = stored.declarations.as_deref();
+            key.kind == Kind::Consumer && !records.is_some_and(|records| records.is_prunable)
+        };
+        let mut spared: Vec<Key> = undeclared
+            .iter()
+            .filter(|key| is_foreign(key) && !options.prune_namespaces.contains(&key.namespace))
+            .cloned()
+            .collect();
+        for key in &spared {
+            undeclared.remove(key);
+        }
+        while let Some(dependent) = spared.pop() {
+            let Some(stored) = current.get(&dependent) else {
+                continue;
+            };
+            for key in confirmed_references(&stored.spec, &options.findings) {
+                if undeclared.remove(&key) {
+                    spared.push(key.clone());
+                    let detail = format!("not pruned because {dependent} needs it");
+                    self.retention_warnings.push(Warning { key, detail });
+                }
+            }
+        }
     }
 
     /// Records the configuration file's declarations, and deletes the resources that were removed

@@ -3,14 +3,17 @@
 
 mod deletions;
 mod read;
+mod retention;
 
 pub use read::RevisionPage;
+pub(super) use retention::Retention;
 
 use super::dry_run::add_owner_change;
 use super::record::Record;
 use super::sources::Sources;
 use super::{
-    Change, DeclarationHistory, Ledger, LedgerError, Ownership, Unreadable, layout, to_bytes,
+    Change, DeclarationHistory, Ledger, LedgerError, Options, Ownership, Unreadable, layout,
+    to_bytes,
 };
 use dgate_model::resource::{Key, Kind, Spec, State, rfc3339};
 use dgate_store::Batch;
@@ -18,10 +21,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use time::OffsetDateTime;
-
-/// The maximum number of old revisions deleted per commit. Each commit adds only one, so the
-/// history gradually shrinks to a lowered limit.
-const MAX_DELETIONS: u64 = 16;
 
 /// A committed, numbered configuration change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -75,6 +74,9 @@ pub(super) struct ChangeRecord {
     /// Whether an owned resource was deleted by someone other than its owner.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_manual_deletion: bool,
+    /// Whether files or a rollback changed a field of a consumer that a rollback reverts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_revertible: bool,
 }
 
 impl ChangeRecord {
@@ -121,9 +123,28 @@ pub(super) struct NewRevision<'a> {
     pub(super) revision: &'a Revision,
     pub(super) before: &'a State,
     pub(super) after: &'a State,
-    pub(super) revoked: &'a [String],
+    pub(super) options: &'a Options,
     /// Whether this is a manual change, as opposed to an owner's `apply`.
     pub(super) is_manual: bool,
+}
+
+impl NewRevision<'_> {
+    /// See [`ChangeRecord::is_revertible`].
+    fn is_revertible(&self, key: &Key) -> bool {
+        if key.kind != Kind::Consumer {
+            return false;
+        }
+        let (Some(before), Some(after)) = (self.before.get(key), self.after.get(key)) else {
+            return false;
+        };
+        let is_declared = self
+            .options
+            .findings
+            .declarations
+            .contains_key(&key.to_string());
+        (is_declared || self.options.is_rollback)
+            && Spec::has_revertible_change(&before.spec, &after.spec)
+    }
 }
 
 impl Ledger {
@@ -184,15 +205,17 @@ impl Ledger {
     }
 
     /// Writes a revision with its changes, and deletes old revisions above the limit. Returns the
-    /// oldest stored revision.
+    /// revision after the newest deleted one, or 1.
     pub(super) fn write_revision(
         &self,
         batch: &mut Batch,
         sources: &mut Sources<'_>,
         new_revision: &NewRevision<'_>,
-        oldest: u64,
+        retention: &mut Retention,
     ) -> Result<u64, LedgerError> {
         let revision = new_revision.revision;
+        self.refresh_retention(retention, new_revision.before.revision())?;
+        let mut is_consumer_change = true;
         batch.put(layout::revision(revision.id), to_bytes(revision));
         for (at, change) in (0..).zip(&revision.changes) {
             let record = |state: &State| {
@@ -200,12 +223,15 @@ impl Ledger {
                 resource.map(|stored| self.codec.record(stored))
             };
             let revoked = match change.key.kind {
-                Kind::Consumer => new_revision.revoked.to_vec(),
+                Kind::Consumer => new_revision.options.revoked.clone(),
                 _ => Vec::new(),
             };
             let stored = new_revision.before.get(&change.key);
             let had_owner = stored.is_some_and(|stored| stored.owner().is_some());
+            let is_revertible = new_revision.is_revertible(&change.key);
+            is_consumer_change &= change.key.kind == Kind::Consumer && !is_revertible;
             let mut record = ChangeRecord {
+                is_revertible,
                 is_manual_deletion: new_revision.is_manual && had_owner && change.op == "delete",
                 change: change.clone(),
                 before: record(new_revision.before),
@@ -215,15 +241,13 @@ impl Ledger {
             record.records_mut().for_each(|r| sources.extract(r));
             batch.put(layout::change(revision.id, at), to_bytes(&record));
         }
-        let first_retained = (revision.id + 1).saturating_sub(self.history);
-        let oldest = oldest.max(1);
-        let until = first_retained.min(oldest + MAX_DELETIONS);
-        for id in oldest..until {
+        retention.push(revision.id, is_consumer_change);
+        let mut complete_from = 1;
+        for id in retention.take_excess(self.history) {
+            complete_from = (id + 1).max(complete_from);
             batch.delete(layout::revision(id));
-        }
-        if oldest < until {
-            let from = layout::change(oldest, 0);
-            let end = layout::change(until, 0);
+            let from = layout::change(id, 0);
+            let end = layout::change(id + 1, 0);
             self.store.scan(&from, Some(&end), &mut |key, bytes| {
                 batch.delete(key);
                 if let Ok(mut record) = serde_json::from_slice::<ChangeRecord>(bytes) {
@@ -232,7 +256,7 @@ impl Ledger {
                 true
             })?;
         }
-        Ok(until.max(oldest))
+        Ok(complete_from)
     }
 
     /// Re-encrypts the stored changes with the current key.

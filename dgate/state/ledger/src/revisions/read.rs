@@ -4,7 +4,7 @@
 use super::{ChangeRecord, Changed, Revision};
 use crate::record::Record;
 use crate::{Ledger, LedgerError, Ownership, PAGE_BYTES, Unreadable, layout};
-use dgate_model::resource::{Key, Spec, rfc3339};
+use dgate_model::resource::{Key, Kind, Spec, rfc3339};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +12,11 @@ use time::OffsetDateTime;
 
 /// The differences between the current state and an earlier one.
 pub struct EarlierResources {
-    /// Each resource's earlier definition and ownership, or `None` if it did not exist.
+    /// Each resource's earlier definition and ownership, or `None` if it did not exist. Consumers
+    /// are not included.
     pub resources: BTreeMap<Key, Option<(Spec, Ownership)>>,
-    /// Digests of the credentials that were permanently revoked since then.
-    pub revoked: BTreeSet<String>,
+    /// The changes that deployments have made to existing consumers since then, newest first.
+    pub consumer_changes: Vec<Changed>,
 }
 
 /// The data needed to undo one revision.
@@ -234,10 +235,15 @@ impl Ledger {
     pub fn resources_at(&self, id: u64) -> Result<EarlierResources, LedgerError> {
         let _no_commit = self.inner.lock();
         let mut earlier_records = BTreeMap::new();
-        let mut revoked = BTreeSet::new();
+        let mut consumer_records = Vec::new();
         let from = layout::change(id.saturating_add(1), 0);
         self.visit_changes(&from, &layout::changes_end(), &mut |_, record| {
-            revoked.extend(record.revoked);
+            if record.change.key.kind == Kind::Consumer {
+                if record.is_revertible {
+                    consumer_records.push(record);
+                }
+                return;
+            }
             // The first change after revision `id` contains the resource as it was then.
             earlier_records
                 .entry(record.change.key)
@@ -251,7 +257,12 @@ impl Ledger {
                 .transpose()?;
             resources.insert(key, spec.zip(ownership));
         }
-        Ok(EarlierResources { resources, revoked })
+        let newest_first = consumer_records.into_iter().rev();
+        let consumer_changes = newest_first.map(|record| self.changed(record));
+        Ok(EarlierResources {
+            resources,
+            consumer_changes: consumer_changes.collect::<Result<_, _>>()?,
+        })
     }
 
     /// Returns the data needed to undo revision `id`, or `None` if that revision is not stored.

@@ -20,7 +20,7 @@ use super::record::seal_context;
 use super::revisions::ChangeRecord;
 use super::{Ledger, LedgerError, Revision, Unreadable, layout, sources, to_bytes};
 use dgate_model::resource::rollout::Rollout;
-use dgate_model::resource::{FileDigest, ManualChange, Owner};
+use dgate_model::resource::{Declarations, FileDigest, ManualChange, Owner};
 use dgate_store::Batch;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -69,6 +69,8 @@ enum Line {
         updated_by: Option<Arc<str>>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         manual_changes: Vec<ManualChange>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        declarations: Option<Arc<Declarations>>,
     },
     /// A document's raw store key and value.
     Document {
@@ -181,6 +183,7 @@ impl Ledger {
                     owner: stored.owner.clone(),
                     updated_by: stored.updated_by.clone(),
                     manual_changes: stored.manual_changes.to_vec(),
+                    declarations: stored.declarations.clone(),
                 });
         }
         for rollout in state.rollouts().values() {

@@ -114,6 +114,7 @@ impl Ledger {
                 owner,
                 updated_by,
                 manual_changes,
+                declarations,
             } => {
                 let spec = parse_spec(&kind, &spec)?;
                 let key = spec.key();
@@ -122,6 +123,7 @@ impl Ledger {
                 state.set_owner(&key, owner);
                 state.set_author(&key, updated_by);
                 state.set_manual_changes(&key, manual_changes);
+                state.set_declarations(&key, declarations);
                 if let Some(stored) = state.get(&key) {
                     let mut record = self.codec.record(stored);
                     // Discard the source, which arrives on its own line with a reference count that

@@ -155,6 +155,7 @@ impl Writes<'_> {
             expires_at,
             file: None,
             owner: None,
+            declarations: None,
             updated_by: self.author.clone(),
         };
         let current = Some(Box::new(DocumentRecord { head, data }));

@@ -1,5 +1,6 @@
 //! Validates a changeset's document operations and converts them to store writes.
 
+mod declarations;
 mod deletions;
 mod owners;
 #[cfg(test)]
@@ -40,6 +41,8 @@ pub(super) struct DocumentChanges {
     /// The records of [`deletions`] and [`withdrawals`]. They are stored with the documents, but not
     /// listed as changes.
     deletion_records: BTreeMap<Key, Versions>,
+    /// Documents whose only change is their [`declarations`]. They are not listed either.
+    redeclared: BTreeMap<Key, Versions>,
     /// The key prefixes that need a tombstone: the deletion records of deleted namespaces and
     /// collections, and their documents if those are too large for one batch.
     pub(super) tombstoned: Vec<Vec<u8>>,
@@ -208,6 +211,14 @@ impl<'a> Writes<'a> {
             return Ok(());
         }
         let claim = self.claim(&key, &document, head, pointer);
+        let mut is_repeated = claim.as_ref().is_some_and(|claim| claim.is_unchanged);
+        let mut redeclaration = None;
+        if !is_repeated {
+            redeclaration = self.redeclare(&document, head, pointer);
+            is_repeated = redeclaration
+                .as_ref()
+                .is_some_and(|found| found.is_unchanged);
+        }
         let data = document.data.to_string();
         #[cfg(feature = "seal")]
         let data = super::sealed_records::seal(self.state, &key, data);
@@ -219,11 +230,12 @@ impl<'a> Writes<'a> {
         });
         // Unchanged documents are not validated: the schema may have changed after they were
         // written.
-        if mode == WriteMode::IfChanged
-            && (is_unchanged || claim.as_ref().is_some_and(|claim| claim.is_unchanged))
-        {
+        if mode == WriteMode::IfChanged && (is_unchanged || is_repeated) {
             if let Some(claim) = claim {
-                self.set_ownership(key, versions, Some(claim.owner))?;
+                self.set_ownership(key.clone(), versions.clone(), Some(claim.owner))?;
+            }
+            if let Some(redeclaration) = redeclaration {
+                self.set_declarations(&key, versions, redeclaration.records);
             }
             return Ok(());
         }
@@ -235,6 +247,9 @@ impl<'a> Writes<'a> {
         let expires_at = document.expires_at.or_else(|| self.expiry_after(ttl?));
         self.forget_legacy_deletion(&key)?;
         let head = self.store(key, versions, data, expires_at)?;
+        if let Some(redeclaration) = redeclaration {
+            head.declarations = redeclaration.records;
+        }
         if let Some(claim) = claim {
             head.owner = Some(claim.owner);
             head.file = None;
@@ -322,6 +337,9 @@ impl<'a> Writes<'a> {
                 .as_ref()
                 .and_then(|existing| existing.head.owner.clone()),
             updated_by: self.author.clone(),
+            declarations: current
+                .as_ref()
+                .and_then(|existing| existing.head.declarations.clone()),
             created_at: current
                 .as_ref()
                 .map_or(self.entry.at, |existing| existing.head.created_at),
@@ -342,6 +360,9 @@ impl<'a> Writes<'a> {
                 head.updated_at = authorship.updated_at;
             }
             head.updated_by.clone_from(&authorship.updated_by);
+            if authorship.declarations.is_some() && !self.entry.has_3_5_replicas {
+                head.declarations.clone_from(&authorship.declarations);
+            }
         }
         if let Some(existing) = &current {
             self.record_earlier_expiry(&key, &head, existing.head.expires_at)?;
@@ -505,7 +526,13 @@ impl<'a> Writes<'a> {
 
 impl DocumentChanges {
     pub(super) fn contains(&self, key: &Key) -> bool {
-        self.documents.contains_key(key) || self.deletion_records.contains_key(key)
+        self.documents.contains_key(key)
+            || self.deletion_records.contains_key(key)
+            || self.redeclared.contains_key(key)
+    }
+
+    pub(super) fn has_new_declarations(&self) -> bool {
+        !self.redeclared.is_empty()
     }
 
     pub(super) fn has_deletion_records(&self) -> bool {
@@ -560,7 +587,8 @@ impl DocumentChanges {
         for index_key in &self.stale_index_keys {
             batch.delete(index_key.as_slice());
         }
-        let records = self.documents.iter().chain(&self.deletion_records);
+        let documents = self.redeclared.iter().chain(&self.documents);
+        let records = documents.chain(&self.deletion_records);
         for (key, Versions { stored, current }) in records {
             for index_key in stored.iter().flat_map(|record| record.head.indexes(key)) {
                 batch.delete(index_key);

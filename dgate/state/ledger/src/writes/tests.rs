@@ -110,6 +110,7 @@ impl Gateway {
             updated_at: head.updated_at,
             updated_by: None,
             manual_changes: Vec::new(),
+            declarations: None,
         };
         identity.set_authorship(key, authorship);
         let bundle = vec![(Spec::Document(Box::new(document)), String::new())];

@@ -303,7 +303,7 @@ pub enum Reload {
 pub struct StorageConfig {
     /// The data directory, which is created if necessary.
     pub path: PathBuf,
-    /// Number of revisions to retain.
+    /// Number of revisions to retain. Changes of consumers are counted separately.
     #[schemars(range(min = 1))]
     pub history: u64,
     /// Maximum time to wait at startup for another process to unlock the data directory.

@@ -75,7 +75,7 @@ pub use secret::{MAX_SECRET, Secret};
 pub use service::{Balancing, Endpoint, LoadBalancer, RequireAuth, Service, WeightedEndpoint};
 pub use shared_map::SharedMap;
 pub use state::{Authorship, FileDigest, KeyRing, ManualChange, Owner, Ownership, StateKey};
-pub use state::{DigestKey, State, Stored};
+pub use state::{Declaration, Declarations, DigestKey, State, Stored};
 pub use stream::{Stream, StreamTls};
 pub use timestamp::rfc3339;
 
@@ -361,6 +361,8 @@ impl Spec {
                 .any(|(key, _)| key.text == READ_ONLY_DOCUMENT);
             entries.retain(|(key, _)| match &*key.text {
                 READ_ONLY_DOCUMENT => !is_document,
+                // A streamed backup has this field beside a document's author.
+                "declarations" => !is_document,
                 // An increment responds with the document plus this field.
                 "value" => !(is_document && is_from_response),
                 name => !is_read_only(name),

@@ -150,6 +150,11 @@ fn read_batch(
     }
     let mut bytes = 0;
     for revision in found {
+        // Consumer changes and deployments leave the history separately, so it can have gaps.
+        let missed = revision.id - position - 1;
+        if missed > 0 {
+            events.push(stream::lost_event(Some(missed)).id((revision.id - 1).to_string()));
+        }
         position = revision.id;
         if view.matches(&revision) {
             let data = view.list_item(ledger, revision)?.to_string();

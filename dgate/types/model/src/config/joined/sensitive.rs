@@ -169,6 +169,16 @@ impl JoinedBundle {
         Ok(())
     }
 
+    /// Returns the consumers whose `credentials` are omitted because of an unset variable.
+    pub fn consumers_with_omitted_credentials(&self) -> Vec<Key> {
+        let consumers = resources_of_kind(&self.bundle, Kind::Consumer).iter();
+        consumers
+            .enumerate()
+            .filter(|(at, _)| self.omitted.contains(&format!("/consumers/{at}")))
+            .filter_map(|(_, item)| resource_key(Kind::Consumer, item, None))
+            .collect()
+    }
+
     /// Returns the field, pointer and key of each resource that lacks a required sensitive field.
     fn find_incomplete_resources(&self) -> Vec<(&'static SensitiveField, String, Option<Key>)> {
         let mut found = Vec::new();

@@ -2,6 +2,7 @@
 
 mod entry;
 mod new_credential;
+mod revert;
 mod revoked;
 
 pub(crate) use entry::{CredentialTimes, Entry};

@@ -1,8 +1,8 @@
 //! Records who last wrote a resource or document, and when. Backups include this metadata, so that
 //! a restore preserves the original author.
 
-use super::{ManualChange, State, Stored};
-use crate::resource::Key;
+use super::{Declarations, ManualChange, State, Stored};
+use crate::resource::{Key, Kind};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use time::OffsetDateTime;
@@ -20,6 +20,8 @@ pub struct Authorship {
     /// Always empty for documents.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub manual_changes: Vec<ManualChange>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declarations: Option<Arc<Declarations>>,
 }
 
 impl Authorship {
@@ -29,6 +31,7 @@ impl Authorship {
             updated_at: stored.updated_at,
             updated_by: stored.updated_by.clone(),
             manual_changes: stored.manual_changes.to_vec(),
+            declarations: stored.declarations.clone(),
         }
     }
 
@@ -41,5 +44,11 @@ impl Authorship {
         stored.updated_at = self.updated_at;
         stored.updated_by = self.updated_by;
         stored.manual_changes = self.manual_changes.into();
+        // With a consumer's older records, a credential that was declared and revoked since would
+        // count as new.
+        let keeps_records = key.kind == Kind::Consumer && stored.declarations.is_some();
+        if self.declarations.is_some() && !keeps_records {
+            stored.declarations = self.declarations;
+        }
     }
 }

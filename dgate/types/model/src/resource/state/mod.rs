@@ -3,6 +3,7 @@
 
 mod authorship;
 mod canonical_json;
+mod declarations;
 mod handler_order;
 mod hash;
 mod keys;
@@ -11,6 +12,7 @@ mod owner;
 mod rollouts;
 
 pub use authorship::Authorship;
+pub use declarations::{Declaration, Declarations};
 pub use keys::{KeyRing, StateKey};
 pub use owner::{ManualChange, Owner, Ownership};
 
@@ -87,6 +89,8 @@ pub struct Stored {
     pub updated_by: Option<Arc<str>>,
     /// Changes made by anyone but the owner since the owner's last `apply`, oldest first.
     pub manual_changes: Box<[ManualChange]>,
+    /// What files last declared for the values that also change at runtime.
+    pub declarations: Option<Arc<Declarations>>,
     /// The canonical JSON for the state hash.
     canonical: Box<str>,
 }
@@ -120,6 +124,7 @@ impl Stored {
             owner: None,
             updated_by: None,
             manual_changes: Box::default(),
+            declarations: None,
             canonical: Box::default(),
         }
     }
@@ -223,6 +228,7 @@ impl State {
         let mut stored = self.new_stored(spec, self.revision + 1, created_at, now);
         stored.file = existing.and_then(|existing| existing.file.clone());
         stored.owner = existing.and_then(|existing| existing.owner.clone());
+        stored.declarations = existing.and_then(|existing| existing.declarations.clone());
         self.insert_stored(Arc::new(stored));
         true
     }
@@ -258,6 +264,7 @@ impl State {
             owner: None,
             updated_by: None,
             manual_changes: Box::default(),
+            declarations: None,
         }
     }
 

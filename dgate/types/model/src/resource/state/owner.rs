@@ -13,7 +13,7 @@ use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// Number of hex digits in [`Owner::declared`].
-const DIGEST_HEX_LEN: usize = 32;
+pub(super) const DIGEST_HEX_LEN: usize = 32;
 
 /// A deployment pipeline that owns a resource or document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
