@@ -95,12 +95,13 @@ impl MeterState {
     }
 }
 
-/// Returns the service that a module selected, or else the route's service.
+/// Returns the service that a module or a plugin selected, or else the route's service.
 pub(crate) fn provider(ctx: &Exchange, req: &Request) -> Option<Arc<str>> {
-    match req.extensions().get::<ServiceChoice>() {
-        Some(choice) => Some(choice.name.clone()),
-        None => ctx.route()?.service.clone(),
+    if let Some(choice) = req.extensions().get::<ServiceChoice>() {
+        return Some(choice.name.clone());
     }
+    let chosen = ctx.chosen_service().filter(|name| !name.is_empty());
+    chosen.or_else(|| ctx.route()?.service.clone())
 }
 
 impl Meter {

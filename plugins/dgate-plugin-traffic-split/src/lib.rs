@@ -257,9 +257,8 @@ impl Plugin for TrafficSplit {
         };
         let name = service.name();
         ctx.trace_note(|| format!("selected the service {name}"));
-        // If the backend is the route's own service, keep the existing pipeline, which includes its
-        // fallback.
-        if ctx.route().and_then(|route| route.service.as_deref()) != Some(name) {
+        // The current service's plugins have already run.
+        if !service.is_current(ctx) {
             let missing = || {
                 Error::new(ErrorKind::NoEndpoint).with_cause(format!("service `{name}` is unknown"))
             };

@@ -244,25 +244,6 @@ async fn sends_provider_key_only_for_authenticated_client() {
     );
 }
 
-#[tokio::test]
-async fn rejects_fallback_or_mirror_that_would_get_provider_key() {
-    let (gateway, _upstream) = start_with_provider_key();
-    let fallback = json!({"circuit_breaker": {"fallback": {"service": "b"}}});
-    let mirror = json!({"plugins": [{"name": "mirror", "config": {"service": "b"}}]});
-    for (path, patch) in [
-        ("/api/v1/service/default/a", fallback),
-        ("/api/v1/route/default/all", mirror),
-    ] {
-        let reply = gateway.admin("PATCH", path, Some(patch)).await;
-        assert_eq!(reply.status, 422, "{}", reply.text());
-        assert!(
-            reply.text().contains("would send to another service"),
-            "{}",
-            reply.text()
-        );
-    }
-}
-
 /// The tokens that a prompt of 100 tokens costs if the provider sends this body with status 200.
 async fn tokens_charged(content_type: &'static str, body: Vec<u8>) -> Value {
     let provider = TestUpstream::with(move |_: RecordedRequest| {

@@ -68,10 +68,6 @@ fn plugin_for(word: &str, url: &str) -> Value {
         "key?" => ("key-auth", json!({"anonymous": "guest"})),
         "jwt?" => ("jwt", json!({"anonymous": "guest"})),
         "forward" => ("forward-auth", json!({"address": url, "timeout": "60s"})),
-        "forward-user" => (
-            "forward-auth",
-            json!({"address": url, "upstream_headers": ["x-user"]}),
-        ),
         "oidc" => ("oidc", json!({"issuer": url, "client_id": "shop"})),
         // Transforms that replace or supply a credential.
         "swap-auth" => {
@@ -102,8 +98,6 @@ fn plugin_for(word: &str, url: &str) -> Value {
             "jwt",
             json!({"jwks_uri": url, "issuer": "other", "audiences": ["*"]}),
         ),
-        "deny" => ("acl", json!({"deny": ["banned"]})),
-        "wide-acl" => ("acl", json!({"allow": ["staff", "partners"]})),
         // Transforms that may touch a credential or need the consumer.
         "add-auth" => transform(json!({"add": provider})),
         "replace-auth" => transform(json!({"replace": provider})),
@@ -143,7 +137,6 @@ fn plugin_for(word: &str, url: &str) -> Value {
             json!({"rules": rules("svc"), "sticky": {"by": "consumer"}}),
         ),
         "split" => ("traffic-split", json!({"rules": rules("members")})),
-        "mirror" => ("mirror", json!({"service": "members"})),
         "cache-shared" => ("cache", json!({"ttl": "1m"})),
         "cache-each" => ("cache", json!({"ttl": "1m", "per_consumer": true})),
         name => (name, json!({})),
@@ -323,16 +316,6 @@ async fn assert_outdated(gateway: &TestGateway, change: Value, expected: &str) {
     }
 }
 
-#[tokio::test]
-async fn rejects_plugin_that_skips_the_check_of_another_service() {
-    let upstream = empty_upstream();
-    let gateway = TestGateway::start(json!({}));
-    for layout in ["| split", "| key? mirror"] {
-        let expected = "service `members` without the `key-auth`";
-        assert_outdated(&gateway, layout_bundle(&upstream, layout), expected).await;
-    }
-}
-
 /// If `acl` ran after `mock`, it would allow every request.
 #[tokio::test]
 async fn does_not_move_access_check_behind_responder() {
@@ -472,35 +455,6 @@ async fn rejects_route_to_admin_api_if_first_supplied_key_passes_acl() {
     }
 }
 
-#[tokio::test]
-async fn rejects_split_with_weaker_checks_than_its_target() {
-    let upstream = empty_upstream();
-
-    // `target` is the layout of the service `members`, to which `split` sends requests.
-    for (layout, target, warning) in [
-        ("| jwt deny split", "jwt acl |", "without the `acl`"),
-        ("| jwt wide-acl split", "jwt acl |", "without the `acl`"),
-        ("| other-jwks split", "jwks |", "without the `jwt`"),
-        (
-            "| forward split",
-            "forward-user |",
-            "without the `forward-auth`",
-        ),
-        ("| forward-user split", "forward-user |", NO_WARNING),
-        ("| bearer acl split", "key-auth wide-acl |", NO_WARNING),
-    ] {
-        let mut change = layout_bundle(&upstream, layout);
-        change["services"][1]["plugins"] =
-            layout_bundle(&upstream, target)["services"][0]["plugins"].take();
-        let gateway = TestGateway::start(json!({}));
-        if warning == NO_WARNING {
-            assert_warning(&gateway, change, warning).await;
-        } else {
-            assert_outdated(&gateway, change, warning).await;
-        }
-    }
-}
-
 /// The limit is 2, so the third request gets 429 only if the first two were counted.
 #[tokio::test]
 async fn counts_auth_service_500_as_failed_attempt() {
@@ -516,17 +470,6 @@ async fn counts_auth_service_500_as_failed_attempt() {
         json!([[WRONG_KEY, 500], [WRONG_KEY, 500], [WRONG_KEY, 429]]),
     )
     .await;
-}
-
-#[tokio::test]
-async fn rejects_auth_that_a_split_would_skip() {
-    let upstream = empty_upstream();
-    let gateway = TestGateway::start(json!({}));
-    let members = |plugins: Value| json!({"services": [{"name": "members", "urls": [upstream.url()], "plugins": plugins}]});
-    let mut unprotected = layout_bundle(&upstream, "| split");
-    unprotected["services"][1]["plugins"] = json!([]);
-    assert_warning(&gateway, unprotected, NO_WARNING).await;
-    assert_outdated(&gateway, members(json!(["jwt"])), "without the `jwt`").await;
 }
 
 #[tokio::test]

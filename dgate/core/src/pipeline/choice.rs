@@ -1,10 +1,13 @@
 //! Lets a request handler send a request to another service of its namespace, as
 //! `ctx.next(request, {service})` does.
 
+use super::deferred::Deferred;
 use super::nested_calls::{TooManyNestedCalls, count_service_call};
 use super::{Next, Pipeline};
 use crate::body::Request;
+use crate::exchange::features::choice::ServiceHistory;
 use crate::exchange::features::side_call::EntryId;
+use crate::exchange::selection::ChosenService;
 use crate::exchange::{Exchange, ServiceChoice};
 
 /// Looks up a service by name. The route compiler stores one in
@@ -24,6 +27,7 @@ impl ServiceFinder {
 }
 
 /// A selectable service, compiled with its plugins and the route's settings.
+#[derive(Clone)]
 pub struct FoundService {
     /// The selection details that are passed to the rest of the route.
     pub choice: ServiceChoice,
@@ -53,6 +57,24 @@ pub(crate) fn find_service(
     let finder = services.and_then(|services| services.downcast_ref());
     let ServiceFinder(find) = finder.ok_or(ChoiceError::NotOffered)?;
     find(ctx, name, skipped).ok_or(ChoiceError::Unknown)
+}
+
+/// Returns the service that a call is meant for, or `None` if that is the route's own. A plugin's
+/// selection takes precedence over a module's, because the plugin's handler runs last.
+pub fn service_of_call(ctx: &Exchange) -> Option<ServiceChoice> {
+    let chosen = ctx.call_var::<ChosenService>();
+    chosen
+        .and_then(|chosen| chosen.choice.clone())
+        .or_else(|| Deferred::of(ctx)?.choice.clone())
+        .or_else(|| ctx.call_var::<ServiceHistory>()?.entered.last().cloned())
+}
+
+/// Records that a call has reached the plugins of a selected service, which may select again.
+pub fn record_entered_service(ctx: &Exchange, service: ServiceChoice) {
+    let mut locals = ctx.locals();
+    locals.remove::<ChosenService>();
+    let history = locals.get_or_insert_default::<ServiceHistory>();
+    history.entered.push(service);
 }
 
 // Used by `dgate-js`.

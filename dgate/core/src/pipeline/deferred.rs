@@ -23,7 +23,7 @@ pub(crate) struct Deferred {
     last_handlers: Option<Layers>,
     replacement: Option<Replacement>,
     /// Describes the replacement, if a module has chosen it.
-    choice: Option<ServiceChoice>,
+    pub(super) choice: Option<ServiceChoice>,
 }
 
 /// The service that takes the place of the innermost one.

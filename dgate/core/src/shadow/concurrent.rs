@@ -2,14 +2,19 @@
 //! is discarded.
 
 use super::{can_be_copied, copy_head, mirrored_uses};
+use crate::authenticate::share_hidden_credentials;
 use crate::body::{Body, Request, observe};
 use crate::content::declared_length;
 use crate::error::{Error, ErrorKind, panic_to_error};
 use crate::exchange::Exchange;
+use crate::exchange::features::choice::ServiceHistory;
+use crate::exchange::features::client_headers::ClientHeaders;
 use crate::exchange::features::observer::Observers;
 use crate::exchange::features::shadow::Shadow;
+use crate::exchange::features::side_call::share_routed_request;
 use crate::exchange::features::uses::UseRecorder;
 use crate::pipeline::Pipeline;
+use crate::placeholder::values::share_placeholder_values;
 use http::{HeaderValue, header};
 use http_body::Body as _;
 use http_body_util::BodyExt;
@@ -118,7 +123,7 @@ impl RequestCopies {
             use_recorder: Observers::use_recorder(ctx),
             result: "incomplete",
         };
-        let ctx = Shadow::bare_copy(ctx, self.0.shadow_header.clone());
+        let ctx = exchange_for_copy(ctx, self.0.shadow_header.clone());
         let head = copy_head(req);
         if req.body().is_end_stream() {
             return copy.start(ctx, head, service);
@@ -149,6 +154,17 @@ impl RequestCopies {
             }
         });
     }
+}
+
+/// Creates the exchange in which a copy passes the plugins of its service.
+fn exchange_for_copy(original: &Exchange, shadow_header: HeaderValue) -> Exchange {
+    let copy = Shadow::bare_copy(original, shadow_header);
+    share_routed_request(original, &copy);
+    share_hidden_credentials(original, &copy);
+    share_placeholder_values(original, &copy);
+    copy.share_local::<ServiceHistory>(original);
+    copy.share_request_local::<ClientHeaders>(original);
+    copy
 }
 
 impl RequestCopy {

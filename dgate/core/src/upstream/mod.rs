@@ -30,7 +30,7 @@ pub(crate) mod forward;
 mod grpc;
 pub(crate) mod hop;
 mod protection;
-mod referenced;
+pub(crate) mod referenced;
 mod request_buffer;
 mod require_auth;
 mod rewrite_location;
@@ -210,7 +210,14 @@ impl Upstream {
     /// [`FallbackConfig::service`]: crate::layer::breaker::FallbackConfig::service
     #[must_use]
     pub fn with_fallback(self, other: Upstream) -> Self {
-        self.with(|parts| parts.fallback = Some(FallbackLayer::Service(other.assembled.1.clone())))
+        self.with_fallback_stack(other.assembled.1.clone())
+    }
+
+    /// Like [`Self::with_fallback`], for a service with its plugins. Used by `dgate-snapshot`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_fallback_stack(self, stack: Pipeline) -> Self {
+        self.with(|parts| parts.fallback = Some(FallbackLayer::Service(stack)))
     }
 
     /// Sends a request to this target, as a separate exchange.

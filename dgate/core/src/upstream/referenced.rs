@@ -6,17 +6,27 @@
 //! service.
 
 use super::Upstream;
-use crate::exchange::Exchange;
+use crate::exchange::features::choice::ServiceHistory;
 use crate::exchange::selection::ChosenService;
+use crate::exchange::{Exchange, ServiceChoice};
 use crate::pipeline::Pipeline;
 use crate::plugin::ServiceRef;
 use std::collections::BTreeMap;
 
-/// Returns the service's upstream without (index 0) and with (index 1) the route's settings
-/// applied.
-fn upstream_variants<'a>(service: &ServiceRef, ctx: &'a Exchange) -> Option<&'a [Upstream; 2]> {
+/// A service that a route's plugins name. The route compiler stores a map of them in
+/// `RouteInternals::referenced_services`.
+pub struct ReferencedService {
+    /// See [`ServiceRef::upstream`].
+    pub upstream: Upstream,
+    /// See [`ServiceRef::for_route`].
+    pub stack: Pipeline,
+    /// `None` if no plugin can forward requests to the service.
+    pub choice: Option<ServiceChoice>,
+}
+
+fn find<'a>(service: &ServiceRef, ctx: &'a Exchange) -> Option<&'a ReferencedService> {
     let all = ctx.route()?.internals.referenced_services.as_ref()?;
-    all.downcast_ref::<BTreeMap<String, [Upstream; 2]>>()?
+    all.downcast_ref::<BTreeMap<String, ReferencedService>>()?
         .get(&*service.name)
 }
 
@@ -25,16 +35,30 @@ impl ServiceRef {
     /// request. The service's plugins and fallback service are not included. Returns `None` outside
     /// a gateway, or if no route matched.
     pub fn upstream<'a>(&self, ctx: &'a Exchange) -> Option<&'a Upstream> {
-        Some(&upstream_variants(self, ctx)?[0])
+        Some(&find(self, ctx)?.upstream)
     }
 
-    /// Like [`Self::upstream`], but applies the route's `strip_path`, `preserve_host` and
-    /// `timeouts`, so that this service can replace the route's own. Outside a gateway, returns the
-    /// service registered with [`Setup::with_service`](crate::Setup::with_service).
+    /// Returns a stack with which a request handler can replace the route's service. It reverts the
+    /// headers and query parameters that the plugins of the previous service have set, runs this
+    /// service's plugins, and applies the route's `strip_path`, `preserve_host` and `timeouts`.
+    /// Outside a gateway, returns the service registered with
+    /// [`Setup::with_service`](crate::Setup::with_service).
     pub fn for_route(&self, ctx: &Exchange) -> Option<Pipeline> {
         self.given
             .clone()
-            .or_else(|| Some(upstream_variants(self, ctx)?[1].clone().pipeline()))
+            .or_else(|| Some(find(self, ctx)?.stack.clone()))
+    }
+
+    /// Whether the request reaches this service without being sent elsewhere. That is the route's
+    /// service or, for the plugins of a selected service, that service.
+    pub fn is_current(&self, ctx: &Exchange) -> bool {
+        let history = ctx.call_var::<ServiceHistory>();
+        let entered = history.as_ref().and_then(|history| history.entered.last());
+        let current = match entered {
+            Some(service) => Some(&service.name),
+            None => ctx.route().and_then(|route| route.service.as_ref()),
+        };
+        current == Some(&self.name)
     }
 
     /// The name of the service.
@@ -46,6 +70,8 @@ impl ServiceRef {
     /// separately. Call this before the request handlers run, then use
     /// [`Next::with_service`](crate::Next::with_service) to send the request.
     pub fn choose(&self, ctx: &Exchange) {
-        ChosenService::set(ctx, self.name.clone());
+        let other = find(self, ctx).filter(|_| !self.is_current(ctx));
+        let choice = other.and_then(|service| service.choice.clone());
+        ChosenService::set(ctx, self.name.clone(), choice);
     }
 }

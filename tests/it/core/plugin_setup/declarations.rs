@@ -33,7 +33,6 @@ impl Plugin for DeclaringPlugin {
             "limit" => declare(Behavior::LimitsBody(Size::mib(1))),
             "fall-back" => declare(Behavior::NeedsRouteWithoutService),
             "write" => declare(Behavior::WritesForUpstream),
-            "forward" => declare(Behavior::ForwardsRequests),
             "write-body" => {
                 declare(Behavior::WritesForUpstream);
                 setup.overwrites(Fact::Body);
@@ -196,43 +195,6 @@ async fn warns_about_conflicting_declarations() {
 }
 
 #[tokio::test]
-async fn rejects_config_that_would_send_secret_to_other_service() {
-    let own_key = transform(json!({"set": {"headers": {"X-Key": "${secret:key}"}}}));
-    let mirror = json!({"name": "mirror", "config": {"service": "svc"}});
-    let upstream = upstream();
-    let gateway = empty_gateway();
-    // The service's plugin, the route's plugin that sends the request elsewhere, and the error.
-    for (service_plugin, route_plugin, error) in [
-        (
-            declaring_plugin("write"),
-            mirror.clone(),
-            Some("a secret in `foreign`, which plugin `mirror`"),
-        ),
-        (
-            own_key,
-            declaring_plugin("forward"),
-            Some("a secret in `request-transform`, which plugin `foreign`"),
-        ),
-        // This plugin holds the secret too, but does not declare that it writes it to requests.
-        (declaring_plugin("nothing"), mirror, None),
-    ] {
-        let mut bundle = proxy_with_secret(&upstream, &json!([route_plugin]));
-        // The restriction applies only to a service with `hide_client`.
-        bundle["services"][0]["hide_client"] = true.into();
-        bundle["services"][0]["plugins"] = json!([service_plugin]);
-        let reply = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
-        let text = reply.text();
-        match error {
-            Some(error) => {
-                assert_eq!(reply.status, 422, "{text}");
-                assert!(text.contains(error), "{text}");
-            }
-            None => assert_eq!(reply.status, 200, "{text}"),
-        }
-    }
-}
-
-#[tokio::test]
 async fn withholds_changed_body_from_other_service() {
     let source =
         "export default { fetch: (request, env, ctx) => ctx.next(request, { service: 'other' }) };";
@@ -249,7 +211,7 @@ async fn withholds_changed_body_from_other_service() {
         ]);
         assert_responses(
             &with_plugin::<DeclaringPlugin>(bundle),
-            json!([["GET /", status]]),
+            json!([["POST /\n\nhello", status]]),
         )
         .await;
     }

@@ -6,14 +6,18 @@
 //! - Each call has its own request.
 //! - Every call carries the client's identity.
 //! - A chain without a move equals the same entries in a Rust stack.
+//! - No service receives another's secret.
 
 use super::super::gateway_with_stack;
+use super::services::{Link, set_headers};
 use super::{ANN, BOB, Backend, ReceivedRequest, configured, get, stable_headers};
 use dgate::authenticate::{Access, AuthenticationResult, hide};
 use dgate::consumer::{Consumer, Consumers, Credential};
 use dgate::hook::RequestModifierLayer;
 use dgate::js::JsModule;
 use dgate::{Builder, DGate, Exchange, Flow, PipelineLayer, Request, Upstream};
+use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::upstream::ClosedPort;
 use fastrand::Rng;
 use http::{HeaderName, HeaderValue};
 use serde_json::{Value, json};
@@ -256,12 +260,16 @@ fn assert_every_call_carries_identity(plain: &Observation, user: &str, case: &st
     }
 }
 
-/// A gateway with a route for each host and its chain.
-async fn with_routes(app: &Backend, chains: impl Iterator<Item = (String, Chain)>) -> DGate {
-    let entry = |name| match name {
+/// The entry of a `plugins` list for a name in a [`Chain`].
+fn entry(name: &str) -> String {
+    match name {
         NATIVE_AUTH => NATIVE_AUTH.to_owned(),
         _ => format!("module/{name}"),
-    };
+    }
+}
+
+/// A gateway with a route for each host and its chain.
+async fn with_routes(app: &Backend, chains: impl Iterator<Item = (String, Chain)>) -> DGate {
     let routes = chains.map(|(host, chain)| {
         json!({
             "name": host,
@@ -386,6 +394,116 @@ async fn a_chain_without_a_move_equals_the_same_rust_stack() {
                 results.push((seen.status, path, seen.body, seen.forwarded));
             }
             assert_eq!(results[0], results[1], "{:?}, {headers:?}", chain(seed));
+        }
+    }
+}
+
+/// The most services that one request passes. The service at *level* `n` is named `sSEED` with `n`
+/// times `x`, and uses the backend with that index.
+const LEVELS: usize = 4;
+
+/// Sends the request to the service at the next level.
+const NEXT_LEVEL: Module = (
+    "next-level",
+    "export const requestHandler = (ctx) => ctx.next(ctx.request, { service: ctx.service.name + 'x' });",
+);
+
+/// A module that adds the secret of a level in its handler, as `upstream-jwt` does.
+fn signer(level: usize) -> Value {
+    let source = format!(
+        "export const position = 'last';
+        export function requestHandler(ctx) {{
+            const headers = new Headers(ctx.request.headers);
+            headers.set('x-signature-{level}', 'secret-{level}');
+            headers.set('x-audience', ctx.service.name);
+            return ctx.next(ctx.request, {{ headers }});
+        }}"
+    );
+    json!({"name": format!("signer-{level}"), "source": source})
+}
+
+/// Two to [`LEVELS`] services with secrets. Each passes its requests to the next in a random way.
+fn linked_services(seed: u64, backends: &[Backend], down: &ClosedPort) -> Vec<Value> {
+    let mut rng = Rng::with_seed(seed);
+    let count = rng.usize(2..=LEVELS);
+    // `None` stands for a module.
+    let mut links = Vec::from(Link::ALL.map(Some));
+    links.push(None);
+    let mut services = Vec::new();
+    for (level, backend) in backends[..count].iter().enumerate() {
+        let name = format!("s{seed}{}", "x".repeat(level));
+        let secret = format!("secret-{level}");
+        let mut headers = json!({"authorization": secret});
+        headers[format!("x-key-{level}")] = secret.into();
+        let plugins = json!([set_headers(headers), format!("module/signer-{level}")]);
+        let mut service = json!({"name": name, "urls": [backend.url], "plugins": plugins});
+        if level + 1 < count {
+            let link = links[rng.usize(..links.len())];
+            match link {
+                Some(link) => link.add(&mut service, &format!("{name}x"), down),
+                None => {
+                    let plugins = service["plugins"].as_array_mut().unwrap();
+                    plugins.push(format!("module/{}", NEXT_LEVEL.0).into());
+                }
+            }
+            // A copy is not mirrored again, and opens no circuit.
+            if link == Some(Link::Mirror) {
+                links = vec![Some(Link::Split), None];
+            }
+        }
+        rng.shuffle(service["plugins"].as_array_mut().unwrap());
+        services.push(service);
+    }
+    services
+}
+
+#[tokio::test]
+async fn no_service_receives_the_secret_of_another() {
+    let down = ClosedPort::new();
+    let mut backends = Vec::new();
+    for _ in 0..LEVELS {
+        backends.push(Backend::start("app").await);
+    }
+    let seeds = 0..2 * CHAIN_COUNT;
+    let chains = Vec::from_iter(seeds.map(|seed| (seed, linked_services(seed, &backends, &down))));
+    let routes = chains.iter().map(|(seed, services)| {
+        let [_, chain, _] = variants(*seed);
+        let plugins = Vec::from_iter(chain.into_iter().map(entry));
+        let host = host(*seed, 0);
+        json!({"name": host, "hosts": [host], "paths": ["/**"], "service": services[0]["name"], "plugins": plugins})
+    });
+    let modules = modules().chain([NEXT_LEVEL]);
+    let modules = modules.map(|(name, source)| json!({"name": name, "source": source}));
+    let resources = json!({
+        "modules": Vec::from_iter(modules.chain((0..LEVELS).map(signer))),
+        "services": Vec::from_iter(chains.iter().flat_map(|(_, services)| services)),
+        "routes": Vec::from_iter(routes),
+    });
+    let gateway = configured(resources).build().await.unwrap();
+
+    for (seed, services) in &chains {
+        let level = services.len() - 1;
+        let url = format!("http://{}/page", host(*seed, 0));
+        let is_for_last_service = |received: &ReceivedRequest| {
+            let headers = &received.headers;
+            headers.get("x-audience").map(String::as_str) == services[level]["name"].as_str()
+                && headers.get("authorization") == Some(&format!("secret-{level}"))
+        };
+        // The first requests open the circuits.
+        let expected = format!("the last service of seed {seed} to get its own secrets");
+        poll_until(DEADLINE, &expected, async || {
+            get(&gateway, &url, &[ANN]).await;
+            let seen = backends[level].seen.lock().unwrap();
+            seen.iter().any(is_for_last_service)
+        })
+        .await;
+    }
+    for (level, backend) in backends.iter().enumerate() {
+        for received in backend.take_requests() {
+            let values = received.headers.values();
+            for secret in values.filter(|value| value.contains("secret-")) {
+                assert_eq!(*secret, format!("secret-{level}"), "{received:?}");
+            }
         }
     }
 }

@@ -11,6 +11,7 @@ mod order;
 mod outcomes;
 mod routing;
 mod selection;
+mod services;
 mod streams;
 
 use super::request;

@@ -1,7 +1,7 @@
 //! Stores the upstream target or service that a hook selected in place of the route's default. The
 //! selection applies to one *call*, which is a single pass through the middleware stack.
 
-use super::Exchange;
+use super::{Exchange, ServiceChoice};
 use crate::target::Target;
 use http::HeaderMap;
 use std::sync::Arc;
@@ -20,12 +20,16 @@ impl AttemptHeaders {
 
 /// The service that replaces the route's service.
 #[derive(Clone, Default)]
-pub(crate) struct ChosenService(Arc<str>);
+pub(crate) struct ChosenService {
+    name: Arc<str>,
+    /// `None` if the request stays with the call's own service, or reaches none.
+    pub(crate) choice: Option<ServiceChoice>,
+}
 
 impl ChosenService {
-    pub(crate) fn set(ctx: &Exchange, name: Arc<str>) {
-        ctx.report_value(|Self(chosen)| *chosen = name.clone());
-        ctx.set_call_var(Self(name));
+    pub(crate) fn set(ctx: &Exchange, name: Arc<str>, choice: Option<ServiceChoice>) {
+        ctx.report_value(|chosen: &mut Self| chosen.name = name.clone());
+        ctx.set_call_var(Self { name, choice });
     }
 }
 
@@ -76,12 +80,21 @@ impl Exchange {
     /// in place of the route's service, if any.
     pub fn chosen_service(&self) -> Option<Arc<str>> {
         let reported = self.reported::<ChosenService>();
-        Some(reported.or_else(|| self.locals().get().cloned())?.0)
+        Some(reported.or_else(|| self.locals().get().cloned())?.name)
+    }
+
+    /// Whether the [selected service](Self::chosen_service) has plugins that have not yet run for
+    /// this call. If so, a cache must not respond, because that would bypass them.
+    pub fn chosen_service_awaits_plugins(&self) -> bool {
+        let locals = self.locals();
+        let chosen = locals.get::<ChosenService>();
+        let choice = chosen.and_then(|chosen| chosen.choice.as_ref());
+        choice.is_some_and(|choice| choice.awaits_plugins)
     }
 
     /// Records that the request will not be sent to any service, so that a cache does not serve a
     /// stored response. The selected service name becomes an empty string.
     pub fn choose_no_service(&self) {
-        ChosenService::set(self, "".into());
+        ChosenService::set(self, "".into(), None);
     }
 }

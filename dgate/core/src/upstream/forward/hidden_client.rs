@@ -2,8 +2,10 @@
 //! intermediate proxies.
 
 use crate::authenticate::{claims_identity, drop_all, retain_values};
+pub use crate::exchange::features::client_headers::ClientHeaders;
+use crate::exchange::features::client_headers::ExemptHeader;
 use crate::exchange::{Exchange, carries_trace, is_origin_header, is_variant_of};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName};
 
 /// Headers to remove in addition to the client IP, consumer and trace headers.
 const HIDDEN_NAMES: [&str; 14] = [
@@ -32,23 +34,6 @@ const HIDDEN_PREFIXES: [&str; 6] = [
     "x-amzn-oidc-",
     "x-auth-request-",
 ];
-
-/// Per-request additions and exceptions to the headers that `hide_client` removes.
-#[derive(Clone, Default)]
-pub struct ClientHeaders {
-    /// Client credentials that an authentication plugin left in the request.
-    credentials: Vec<(HeaderName, HeaderValue)>,
-    exempt: Vec<ExemptHeader>,
-}
-
-/// A header value set by a service's own plugin, which is exempt from removal for that service
-/// only.
-#[derive(Clone)]
-struct ExemptHeader {
-    service: Box<str>,
-    name: HeaderName,
-    value: HeaderValue,
-}
 
 impl ClientHeaders {
     /// Records the values of a header as the client's credentials.

@@ -6,6 +6,7 @@ use super::object_builder::ObjectBuilder;
 use crate::engine::call::Call;
 use dgate_core::exchange::WeakExchange;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::pipeline::service_of_call;
 use rquickjs::function::This;
 use rquickjs::object::{Accessor, Property};
 use rquickjs::{Array, Ctx, IntoJs, Null, Object, Result, Value};
@@ -114,19 +115,29 @@ pub(super) fn service<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Option<Value<'
     let Some(route) = exchange.route() else {
         return Ok(None);
     };
-    let Some(service) = &route.service else {
-        return Ok(None);
+    let chosen = service_of_call(&exchange);
+    let (name, tags, urls, backups) = match (&chosen, &route.service) {
+        (Some(chosen), _) => {
+            let details = &chosen.details;
+            (&chosen.name, &details.tags, &details.urls, &details.backups)
+        }
+        (None, Some(name)) => (
+            name,
+            &route.service_tags,
+            &route.service_urls,
+            &route.service_backups,
+        ),
+        (None, None) => return Ok(None),
     };
     let mut object = ObjectBuilder::new(ctx)?;
-    object.set("name", &**service)?;
-    object.set("tags", &route.service_tags[..])?;
-    let backups = &route.service_backups;
+    object.set("name", &**name)?;
+    object.set("tags", &tags[..])?;
     if backups.is_empty() {
-        object.set("urls", &route.service_urls[..])?;
+        object.set("urls", &urls[..])?;
     } else {
         // A module that balances over `urls` must not send traffic to a backup.
-        let urls = route.service_urls.iter();
-        let primaries: Vec<_> = urls.filter(|url| !backups.contains(url)).cloned().collect();
+        let primaries = urls.iter().filter(|url| !backups.contains(url));
+        let primaries: Vec<_> = primaries.cloned().collect();
         object.set("urls", &primaries[..])?;
         object.set("backups", &backups[..])?;
     }

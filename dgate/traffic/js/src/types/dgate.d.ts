@@ -61,7 +61,7 @@ declare module "dgate" {
     readonly client: Client;
     readonly namespace: { readonly name: string; readonly tags: string[] };
     readonly route: { readonly name: string; readonly tags: string[]; readonly paths: string[] };
-    /** The service of the route, if it has one. */
+    /** The service that the request is meant for: the one that has been selected, or else the route's. */
     readonly service?: {
       readonly name: string;
       readonly tags: string[];

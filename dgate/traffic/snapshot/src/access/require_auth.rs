@@ -13,7 +13,7 @@ use super::samples::PathSamples;
 use super::version::{NamespaceVersion, Probe};
 use crate::Snapshot;
 use crate::destination::{Address, Destination};
-use dgate_core::Upstream;
+use dgate_core::internal::upstream::ReferencedService;
 use dgate_model::problem::AccessFinding;
 use dgate_model::resource::Key;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -181,18 +181,9 @@ fn may_use_indirectly(route: &RouteVersion<'_>, service: &str) -> bool {
     let internals = &route.route.info.internals;
     let referenced = internals.referenced_services.as_ref();
     let referenced =
-        referenced.and_then(|all| all.downcast_ref::<BTreeMap<String, [Upstream; 2]>>());
-    let resources = route.route.resources.as_ref();
-    let fallback = resources.and_then(|all| {
-        all.service_spec()?
-            .circuit_breaker
-            .as_ref()?
-            .fallback
-            .as_ref()
-    });
+        referenced.and_then(|all| all.downcast_ref::<BTreeMap<String, ReferencedService>>());
     internals.choosable_services.is_some()
         || referenced.is_some_and(|all| all.contains_key(service))
-        || fallback.is_some_and(|fallback| fallback.service.as_deref() == Some(service))
 }
 
 /// Finds a request that the route forwards to `destination` with a path that `service` protects

@@ -5,11 +5,12 @@
 //! If it does not choose, the route skips them for backward compatibility, and each skipped list
 //! produces a warning.
 
+use super::super::choice::RouteServices;
 use super::super::extractors::RouteExtractors;
 use super::super::order::{PluginOrder, RouteShape, track_client_credentials};
 use super::super::stack;
 use super::likely_mistakes::check_patterns;
-use super::references::ReferencedServices;
+use super::references::{ForwardingTargets, ReferencedServices};
 use super::route_info::{BODY_TIMEOUT, add_referenced_services, route_metrics};
 use super::tables::are_same_instances;
 use super::{Artifacts, Compilation, CompiledRoute, Compiler, Matching, Warning};
@@ -45,6 +46,7 @@ pub(super) struct AppRouteArtifacts {
     pub(super) namespace: Option<Arc<Stored>>,
     plugins: Vec<PluginInstance>,
     referenced: ReferencedServices,
+    targets: ForwardingTargets,
     pub(super) routes: BTreeMap<Arc<str>, Arc<CompiledRoute>>,
     /// Warnings, each with a JSON pointer.
     pub(super) notices: Vec<(Warning, String)>,
@@ -156,15 +158,25 @@ impl Compilation<'_> {
         let mut plugins = global.to_vec();
         plugins.extend(self.plugins(Some(&key), namespace_plugins, &Setup::new(NAMESPACE, "")));
         let referenced = self.referenced_services(&Key::new(Kind::Route, NAMESPACE, ""), None);
+        let forwarded = self
+            .artifacts
+            .forwarded_by_plugins([key.clone()].into_iter());
+        let previous = self.old.map(|old| &old.app.targets);
+        let targets = self.forwarding_targets(NAMESPACE, forwarded, None, previous);
         let is_complete = referenced.is_some()
+            && targets.is_some()
             && !self.is_broken(&key)
             && !self.is_broken(&Key::globals())
             && plugins.len() == lists.iter().map(|list| list.len()).sum::<usize>()
             && self.referenced_consumers_exist(&plugins);
+        let mut referenced = referenced.unwrap_or_default();
+        let targets = targets.unwrap_or_default();
+        self.add_forwarding_targets(&mut referenced, NAMESPACE, None, &targets);
         self.artifacts.app = AppRouteArtifacts {
             namespace: namespace.cloned(),
             plugins,
-            referenced: referenced.unwrap_or_default(),
+            referenced,
+            targets,
             ..AppRouteArtifacts::default()
         };
 
@@ -288,6 +300,7 @@ impl Compilation<'_> {
             == new.namespace.as_ref().map(Arc::as_ptr)
             && are_same_instances(&old.plugins, &new.plugins)
             && self.are_services_unchanged(NAMESPACE, &old.referenced)
+            && old.targets.is_same(&new.targets)
             && route.order.is_valid_for(consumers);
         is_unchanged.then(|| route.clone())
     }
@@ -308,8 +321,9 @@ impl Compilation<'_> {
             .referenced
             .values()
             .any(|service| service.requires_auth());
-        let compares_credentials =
-            may_require_auth && order.watch_supplied_credentials(&members, false);
+        let targets = inputs.targets.compiled.as_ref();
+        let compares_credentials = may_require_auth
+            && (order.watch_supplied_credentials(&members, false) || targets.is_some());
         if may_hide_client {
             order.wrap_plugins(&members, track_client_credentials);
         }
@@ -331,7 +345,18 @@ impl Compilation<'_> {
         info.may_require_auth = may_require_auth;
         info.internals.has_allowlist = !route.matching.audience.allows_any_client();
         info.metrics = route_metrics(&info, None, &order);
-        add_referenced_services(&mut info, &inputs.referenced, Upstream::clone);
+        let choosable = targets.map(|all| RouteServices::without_route(all.choosable.clone()));
+        add_referenced_services(
+            &mut info,
+            &inputs.referenced,
+            choosable.as_ref(),
+            Upstream::clone,
+        );
+        if let Some(choosable) = choosable
+            && targets.is_some_and(|all| all.is_complete)
+        {
+            info.internals.choosable_services = Some(Arc::new(choosable.into_finder()));
+        }
         let entries = || listed.iter().filter_map(|plugin| registry.get(plugin.name));
         if listed.iter().any(|plugin| self.is_cache(plugin.name)) {
             info.internals.cache_scope = CacheScope::new(&info).into();
@@ -353,7 +378,9 @@ impl Compilation<'_> {
             outer.reads = RequestParts::Headers;
         }
         let pipeline = outer.around(with_plugins);
-        let needs_consumers = order.authenticates() || entries().any(|entry| entry.consumers());
+        let needs_consumers = order.authenticates()
+            || entries().any(|entry| entry.consumers())
+            || targets.is_some_and(|all| all.needs_consumers);
         let compiled = CompiledRoute {
             order,
             inside_plugins: inner,

@@ -8,17 +8,14 @@
 //! [outdated value](super::outdated) of the owner.
 
 use super::super::order::{
-    ChainMember, Checks, PluginProblem, find_plugin_problems, find_supplied_credentials,
+    ChainMember, PluginProblem, find_plugin_problems, find_supplied_credentials,
 };
 use super::likely_mistakes::item_problem;
-use super::{Compilation, CompiledRoute, ListedPlugin, Snapshot, Warning, ineffective_plugins};
-use dgate_core::hook::HookSet;
+use super::{Compilation, ListedPlugin, Snapshot, Warning, ineffective_plugins};
 use dgate_model::problem::Problem;
 use dgate_model::resource::{Key, Kind, Spec};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-const OPENS_HINT: &str = "If this is intended, add the tag `opens:SERVICE` to the route";
 
 /// The plugin problems found on one route.
 pub(super) struct RouteProblems {
@@ -36,13 +33,6 @@ pub(super) struct CombinationWarning {
     routes: Vec<Arc<RouteProblems>>,
     /// The error for new input, if the problem defeats a protection.
     outdated: Option<Problem>,
-}
-
-/// A service's access check that a route's requests do not pass on their way to that service.
-struct SkippedCheck {
-    name: Box<str>,
-    /// Whether it is declared access control, unlike code that may or may not be a check.
-    is_error: bool,
 }
 
 /// A problem with one plugin instance. Routes are grouped by this key.
@@ -82,7 +72,7 @@ impl Compilation<'_> {
     pub(super) fn check_combinations(&mut self) {
         let changes = self.changes;
         for key in changes.keys_of_kind(Kind::Route) {
-            if let Some(problem) = self.check_fallback_access(key) {
+            if let Some(problem) = self.check_changed_body(key) {
                 self.report_outdated(problem);
             }
             match self.find_route_problems(key) {
@@ -138,12 +128,6 @@ impl Compilation<'_> {
             ));
         }
         problems.extend(members.iter().filter_map(check_denied_groups));
-        for plugin in &listed {
-            for (target, problem) in self.find_skipped_checks(route, plugin) {
-                causes.push(target);
-                problems.push(problem);
-            }
-        }
         if problems.is_empty() {
             return None;
         }
@@ -172,100 +156,26 @@ impl Compilation<'_> {
             .collect()
     }
 
-    /// Finds the services to which `plugin` forwards requests even though they list an access check
-    /// that the route lacks.
-    fn find_skipped_checks(
-        &self,
-        route: &CompiledRoute,
-        plugin: &ListedPlugin<'_>,
-    ) -> BTreeMap<Key, PluginProblem> {
-        let mut found = BTreeMap::new();
-        // Only request handlers forward the client's request.
-        if !plugin
-            .plugged
-            .hooks
-            .points()
-            .contains(HookSet::REQUEST_HANDLER)
-        {
-            return found;
+    /// Detects a route that forwards requests to another service after its own service's plugin has
+    /// changed the body. That change cannot be reverted, so those requests would fail.
+    fn check_changed_body(&self, key: &Key) -> Option<Problem> {
+        let artifact = self.artifacts.routes.get(&key.namespace)?.get(&*key.name)?;
+        let name = artifact.route.info.service.as_deref()?;
+        if artifact.targets.names.iter().all(|target| target == name) {
+            return None;
         }
-        let namespace = &*route.info.namespace;
-        let consumers = self.artifacts.consumers_or_empty(namespace);
-        for reference in &plugin.declared.services {
-            let target = Key::new(Kind::Service, namespace, &*reference.name);
-            let Some(SkippedCheck {
-                name: check,
-                is_error,
-            }) = self.skipped_check(route, &target)
-            else {
-                continue;
-            };
-            let service = if plugin.settings.has_secrets {
-                "its service".to_owned()
-            } else {
-                format!("service `{}`", reference.name)
-            };
-            let detail = format!(
-                "requests reach {service} without the `{check}` that is listed there: add `{check}` to the route, with the same settings. {OPENS_HINT}"
-            );
-            let member = plugin.member(&self.compiler.registry, consumers);
-            let problem = PluginProblem::new(&member, &reference.pointer, &detail);
-            found
-                .entry(target)
-                .or_insert(problem.defeating_protection(is_error));
-        }
-        found
-    }
-
-    /// Finds an access check that `service` lists and `route` lacks, unless an `opens:` tag allows
-    /// this. Declared access control takes precedence over code that may or may not be a check.
-    fn skipped_check(&self, route: &CompiledRoute, service: &Key) -> Option<SkippedCheck> {
+        let service = Key::new(Kind::Service, &*key.namespace, name);
         let listed = self.artifacts.plugins_for([service.clone()].into_iter());
-        let mut members = self.members(&service.namespace, &listed);
-        let first_skipped = |members: &[ChainMember<'_>]| {
-            let required = Checks::for_list(members);
-            Some(route.order.checks().first_skipped(&required)?.name.clone())
-        };
-        let any = first_skipped(&members)?;
-        members.retain(ChainMember::declares_access_control);
-        let declared = first_skipped(&members);
-        let key = Key::new(Kind::Route, &*service.namespace, &*route.info.name);
-        let tags = self.artifacts.tags_of(&key);
-        let mut opened = tags.iter().filter_map(|tag| tag.strip_prefix("opens:"));
-        if opened.any(|name| name == "*" || name == service.name) {
-            return None;
-        }
-        Some(SkippedCheck {
-            is_error: declared.is_some() && !route.order.checks().short_circuits(),
-            name: declared.unwrap_or(any),
-        })
-    }
-
-    /// Detects a route whose requests reach a fallback service without that service's access control.
-    fn check_fallback_access(&self, key: &Key) -> Option<Problem> {
-        let route = &self
-            .artifacts
-            .routes
-            .get(&key.namespace)?
-            .get(&*key.name)?
-            .route;
-        let service = Key::new(
-            Kind::Service,
-            &*key.namespace,
-            route.info.service.as_deref()?,
-        );
-        let fallback = self.fallback_of(key, self.state.get(&service)?)?.spec.key();
-        let skipped = self.skipped_check(route, &fallback)?;
-        if !skipped.is_error {
-            return None;
-        }
-        let check = skipped.name;
+        let members = self.members(&key.namespace, &listed);
+        let transform = members.iter().find(|member| {
+            member.listing.owner == Some(Kind::Service) && member.transforms_body()
+        })?;
         let detail = format!(
-            "requests reach the fallback service `{}` without the `{check}` that is listed there: add `{check}` to the route, with the same settings. {OPENS_HINT}",
-            fallback.name
+            "`{}` of service `{name}` changes the request body, which may then contain a secret, so a fallback, split or mirror cannot send it to another service: list the plugin on the route if it is meant for all services, or choose between them with `ctx.next`",
+            transform.name()
         );
         Some(Problem {
-            other: Some(fallback),
+            other: Some(service),
             ..Problem::invalid(key, "/service", detail)
         })
     }

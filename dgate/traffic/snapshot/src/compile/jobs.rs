@@ -5,7 +5,7 @@
 use super::references::NamespaceServices;
 use super::route_info::add_referenced_services;
 use super::{Compilation, Snapshot};
-use crate::choice::{self, Callers};
+use crate::choice::{Callers, Chooser, RouteServices};
 use crate::on_request::on_request;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::internal::exchange::CallRecord;
@@ -98,32 +98,37 @@ impl CallableServices {
         info.name = format!("module/{}", module.name).into();
         info.may_require_auth = true;
         info.internals.may_hide_client = true;
-        add_referenced_services(&mut info, &self.services.referenced, Upstream::clone);
+        let referenced = &self.services.referenced;
+        add_referenced_services(
+            &mut info,
+            referenced,
+            Some(&self.choosable()),
+            Upstream::clone,
+        );
         let callable = self.clone();
         let finder = ServiceFinder::new(move |ctx, name, skipped| {
-            callable.find(name, Callers::new(ctx, skipped)).ok()
+            callable.find(name, &Callers::new(ctx, skipped)).ok()
         });
         info.internals.choosable_services = Some(Arc::new(finder));
         info
     }
 
-    fn find(&self, name: &str, callers: Callers<'_>) -> Result<FoundService, String> {
+    fn choosable(&self) -> RouteServices {
+        RouteServices::without_route(self.services.choosable.clone())
+    }
+
+    fn find(&self, name: &str, callers: &Callers<'_>) -> Result<FoundService, String> {
         if let Some(problem) = self.problems.iter().find(|found| found.key.name == name) {
             return Err(problem.detail.clone());
         }
-        choice::find(
-            &self.services.choosable,
-            name,
-            None,
-            &Arc::default(),
-            callers,
-        )
-        .ok_or_else(|| "it does not exist in the module's namespace".to_owned())
+        self.choosable()
+            .find(name, Chooser::Module, callers)
+            .ok_or_else(|| "it does not exist in the module's namespace".to_owned())
     }
 
     /// Builds the pipeline for one call to the named service.
     fn stack(&self, name: &str, info: Arc<RouteInfo>) -> Result<Pipeline, String> {
-        let FoundService { choice, stack } = self.find(name, Callers::default())?;
+        let FoundService { choice, stack } = self.find(name, &Callers::default())?;
         let enter = on_request(move |ctx, req| {
             ctx.set_route(info.clone(), Vec::new());
             CallRecord::begin(ctx, Some(&choice));

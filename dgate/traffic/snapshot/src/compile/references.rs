@@ -1,29 +1,34 @@
 //! Validates the services, consumers and modules that plugins reference through `Setup`, and resolves the
-//! additional services that each route can use: services that its plugins reference, and services
-//! that its modules can select with `ctx.next`.
+//! additional services that each route can use: services that its plugins reference, services to
+//! which plugins or circuit breakers forward its requests, and services that its modules can select
+//! with `ctx.next`.
 
-use super::super::choice::{ChoosableService, ChoosableServices};
+use super::super::choice::{ChoosableService, ChoosableServices, record_changes_of_service};
 use super::super::order::{
-    ChainMember, PluginOrder, RouteShape, track_client_credentials, track_upstream_headers,
+    PluginOrder, RouteShape, track_client_credentials, track_upstream_headers,
 };
+use super::destinations::is_handler;
 use super::plugins::PluginArtifact;
-use super::services::ServiceArtifact;
+use super::services::{ServiceArtifact, service_details};
 use super::{Compilation, Problem, ProblemKind};
 use dgate_core::Upstream;
+use dgate_core::exchange::ServiceChoice;
 use dgate_core::plugin::{Behavior, PluginInstance, Setup};
 use dgate_model::input::DiagnosticKind;
 use dgate_model::resource::{Key, Kind, MissingResource, Service, Spec, Stored};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The services that a route's plugins reference, by name.
 pub(super) type ReferencedServices = BTreeMap<String, ServiceArtifact>;
 
-/// All services of a namespace, for the routes whose modules can choose one.
+/// The services of a namespace that a route can choose, compiled with their plugins.
 #[derive(Default)]
 pub(super) struct NamespaceServices {
     pub(super) choosable: Arc<ChoosableServices>,
+    /// Whether these are all services, as a module needs them. Routes share such a set.
+    pub(super) is_complete: bool,
     /// The inputs for `choosable`. Holding them also keeps the upstreams from being retired.
     sources: BTreeMap<Arc<str>, ServiceSources>,
     /// The services that these services' plugins reference.
@@ -32,19 +37,32 @@ pub(super) struct NamespaceServices {
     pub(super) needs_consumers: bool,
 }
 
+/// The services to which plugins or circuit breakers can forward a route's requests, directly or
+/// through each other.
+#[derive(Clone, Default)]
+pub(super) struct ForwardingTargets {
+    /// Empty if nothing forwards requests. Otherwise, it includes the route's own service.
+    pub(super) names: BTreeSet<String>,
+    /// Contains at least these services. `None` if the route cannot choose a service in any way.
+    pub(super) compiled: Option<Arc<NamespaceServices>>,
+}
+
+impl ForwardingTargets {
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.compiled.as_ref().map(Arc::as_ptr) == other.compiled.as_ref().map(Arc::as_ptr)
+    }
+}
+
 /// The compiled parts of one selectable service, compared by pointer to detect changes.
 struct ServiceSources {
     service: ServiceArtifact,
-    fallback: Option<ServiceArtifact>,
     plugins: Vec<PluginInstance>,
 }
 
 impl ServiceSources {
     fn is_same(&self, other: &Self) -> bool {
-        let upstream = |service: &ServiceArtifact| Arc::as_ptr(&service.upstream);
         let address = |plugin: &PluginInstance| Arc::as_ptr(&plugin.hooks).cast::<()>();
-        upstream(&self.service) == upstream(&other.service)
-            && self.fallback.as_ref().map(upstream) == other.fallback.as_ref().map(upstream)
+        Arc::ptr_eq(&self.service.upstream, &other.service.upstream)
             && self
                 .plugins
                 .iter()
@@ -56,15 +74,13 @@ impl ServiceSources {
 impl ChoosableService {
     /// Creates the stand-in for a service that does not compile. It has no endpoints, so a call gets
     /// 503 and cannot skip the service's plugins.
-    fn unavailable(stored: &Arc<Stored>) -> Option<Self> {
+    fn unavailable(name: Arc<str>, stored: &Arc<Stored>) -> Option<Self> {
         Some(Self {
             stored: stored.clone(),
-            version: u64::MAX,
+            choice: ServiceChoice::new(name, u64::MAX),
             upstream: Upstream::builder().build().ok()?,
-            fallback: None,
             order: PluginOrder::default(),
             outer: Default::default(),
-            changes_body: false,
         })
     }
 }
@@ -76,6 +92,14 @@ impl super::Artifacts {
         let mut routes = self.routes.get(namespace)?.values();
         routes.find_map(|route| route.namespace_services())
     }
+
+    /// The services to which the global plugins and those of `owners` can send a client's request.
+    pub(super) fn forwarded_by_plugins(&self, owners: impl Iterator<Item = Key>) -> Vec<String> {
+        let mut plugins = self.plugins_for(owners);
+        plugins.retain(|plugin| is_handler(&plugin.plugged.hooks));
+        let references = plugins.iter().flat_map(|plugin| &plugin.declared.services);
+        references.map(|service| service.name.clone()).collect()
+    }
 }
 
 impl Compilation<'_> {
@@ -86,70 +110,124 @@ impl Compilation<'_> {
             return current.clone();
         }
         let previous = self.old.and_then(|old| old.namespace_services(namespace));
-        let previous = previous.cloned().unwrap_or_default();
-        let services = self
-            .artifacts
-            .services
-            .get(namespace)
-            .cloned()
-            .unwrap_or_default();
-        let mut all = NamespaceServices::default();
-        let mut choosable = ChoosableServices::new();
-        let mut is_unchanged = true;
-        for (name, service) in services.iter() {
-            let Spec::Service(spec) = &service.stored.spec else {
-                continue;
-            };
-            let key = service.stored.spec.key();
-            let setup = Setup::new(namespace, format!("service/{name}"));
-            self.check_api_key_leak(&key, spec);
-            let fallback = service
-                .fallback
-                .as_ref()
-                .map(|stored| stored.spec.key().name);
-            let sources = ServiceSources {
-                service: service.clone(),
-                fallback: fallback
-                    .and_then(|name| services.get(name.as_str()))
-                    .cloned(),
-                plugins: self.plugins(Some(&key), &spec.plugins, &setup),
-            };
-            if sources.plugins.len() < spec.plugins.len() || self.is_broken(&key) {
+        let all = self.state.of_kind_in_namespace(Kind::Service, namespace);
+        let names: BTreeSet<_> = all.map(|(key, _)| key.name.clone()).collect();
+        self.compile_services(namespace, &names, true, previous)
+    }
+
+    /// Finds and compiles the services in `pending`, and those to which they forward requests.
+    /// `route_service` is the route's own service. Returns `None` if a service is missing or
+    /// invalid, which is reported elsewhere.
+    pub(super) fn forwarding_targets(
+        &mut self,
+        namespace: &str,
+        mut pending: Vec<String>,
+        route_service: Option<&str>,
+        previous: Option<&ForwardingTargets>,
+    ) -> Option<ForwardingTargets> {
+        if pending.is_empty() {
+            return Some(ForwardingTargets::default());
+        }
+        pending.extend(route_service.map(str::to_owned));
+        let mut names = BTreeSet::new();
+        let mut lists_modules = false;
+        while let Some(name) = pending.pop() {
+            if names.contains(&name) {
                 continue;
             }
+            let key = Key::new(Kind::Service, namespace, &*name);
+            let service = self.service_sources(&key)?.service;
+            let mut plugins = service.stored.spec.plugins().iter();
+            lists_modules |=
+                route_service != Some(&*name) && plugins.any(|usage| usage.module().is_some());
+            pending.extend(service.fallback.map(|stored| stored.spec.key().name));
+            pending.extend(self.artifacts.forwarded_by_plugins([key].into_iter()));
+            names.insert(name);
+        }
+        let modules = self.artifacts.modules.get(namespace);
+        let compiled = if lists_modules && modules.is_some_and(|all| all.may_choose_services) {
+            self.namespace_services(namespace)
+        } else {
+            let previous = previous.and_then(|previous| previous.compiled.as_ref());
+            self.compile_services(namespace, &names, false, previous)
+        };
+        Some(ForwardingTargets {
+            names,
+            compiled: Some(compiled),
+        })
+    }
+
+    /// Creates a service's plugins. Returns `None` if the service or one of them does not compile.
+    fn service_sources(&mut self, key: &Key) -> Option<ServiceSources> {
+        let services = self.artifacts.services.get(&key.namespace)?;
+        let service = services.get(&*key.name)?.clone();
+        let listed = service.stored.spec.plugins();
+        let setup = Setup::new(&*key.namespace, format!("service/{}", key.name));
+        let plugins = self.plugins(Some(key), listed, &setup);
+        if plugins.len() < listed.len() || self.is_broken(key) {
+            return None;
+        }
+        Some(ServiceSources { service, plugins })
+    }
+
+    /// Compiles the named services with their plugins. Returns `previous` if nothing changed.
+    fn compile_services(
+        &mut self,
+        namespace: &str,
+        names: &BTreeSet<String>,
+        is_complete: bool,
+        previous: Option<&Arc<NamespaceServices>>,
+    ) -> Arc<NamespaceServices> {
+        let state = self.state;
+        let previous = previous.cloned().unwrap_or_default();
+        let mut all = NamespaceServices {
+            is_complete,
+            ..NamespaceServices::default()
+        };
+        let mut choosable = ChoosableServices::new();
+        let mut is_unchanged = previous.is_complete == is_complete;
+        for name in names {
+            let key = Key::new(Kind::Service, namespace, &**name);
+            let name = Arc::<str>::from(name.as_str());
+            let Some(stored) = state.get(&key) else {
+                continue;
+            };
+            let Spec::Service(spec) = &stored.spec else {
+                continue;
+            };
+            let Some(sources) = self.service_sources(&key) else {
+                let unavailable = ChoosableService::unavailable(name.clone(), stored);
+                choosable.extend(unavailable.map(|service| (name, Arc::new(service))));
+                continue;
+            };
             let is_same = previous
                 .sources
-                .get(name)
+                .get(&name)
                 .is_some_and(|old| old.is_same(&sources));
-            let compiled = match previous.choosable.get(name) {
+            let compiled = match previous.choosable.get(&name) {
                 Some(old) if is_same => old.clone(),
                 _ => Arc::new(self.choosable_service(&key, spec, &sources)),
             };
             is_unchanged &= is_same;
             all.needs_consumers |= compiled.order.authenticates();
+            let services = self.artifacts.services.get(namespace);
             for plugin in (0..).map_while(|at| self.artifacts.plugins.get(&(Some(key.clone()), at)))
             {
                 let entry = self.compiler.registry.get(&plugin.usage.name);
                 all.needs_consumers |= entry.is_some_and(|entry| entry.consumers());
                 for reference in &plugin.declared.services {
-                    let found = services.get(reference.name.as_str()).cloned();
+                    let found = services.and_then(|services| services.get(reference.name.as_str()));
                     all.referenced
-                        .extend(found.map(|found| (reference.name.clone(), found)));
+                        .extend(found.map(|found| (reference.name.clone(), found.clone())));
                 }
             }
             choosable.insert(name.clone(), compiled);
-            all.sources.insert(name.clone(), sources);
-        }
-        for (key, stored) in self.state.of_kind_in_namespace(Kind::Service, namespace) {
-            if !choosable.contains_key(&*key.name)
-                && let Some(unavailable) = ChoosableService::unavailable(stored)
-            {
-                choosable.insert(key.name.as_str().into(), Arc::new(unavailable));
-            }
+            all.sources.insert(name, sources);
         }
         if is_unchanged
             && all.sources.len() == previous.sources.len()
             && choosable.keys().eq(previous.choosable.keys())
+            && self.are_services_unchanged(namespace, &previous.referenced)
         {
             return previous;
         }
@@ -169,16 +247,14 @@ impl Compilation<'_> {
         let plugins = sources.plugins.clone();
         let mut order = PluginOrder::new(&self.compiler.registry, &[&spec.plugins], plugins, &[]);
         order.repair(&members);
-        let fallback = sources.fallback.as_ref();
-        // A plugin such as `traffic-split` may forward the request to a service with
-        // `require_auth`.
-        let forwards = members
-            .iter()
-            .any(|member| member.declares(&Behavior::ForwardsRequests));
-        if spec.require_auth.is_enabled()
-            || fallback.is_some_and(ServiceArtifact::requires_auth)
-            || forwards
-        {
+        let running = order.arrange(&members);
+        let forwards = sources.service.fallback.is_some()
+            || running.iter().any(|member| {
+                member.declares(&Behavior::ForwardsRequests)
+                    || is_handler(&member.plugged.hooks) && !member.declared.services.is_empty()
+            });
+        // The request may be forwarded to a service with `require_auth`.
+        if spec.require_auth.is_enabled() || forwards {
             order.watch_supplied_credentials(&members, true);
         }
         if spec.hide_client {
@@ -187,69 +263,23 @@ impl Compilation<'_> {
                 track_upstream_headers(member, &spec.name)
             });
         }
+        if forwards || running.iter().any(|member| member.is_module()) {
+            record_changes_of_service(&mut order, &members, &spec.name, true);
+        }
         let handler_order = self.handler_order([&sources.service.stored].into_iter());
-        let route = RouteShape::with_service(handler_order);
-        order.plan_stages(&order.arrange(&members), &[], route);
-        let upstream = |service: &ServiceArtifact| Upstream::clone(&service.upstream);
+        order.plan_stages(&running, &[], RouteShape::with_service(handler_order));
+        let version = NEXT_VERSION.fetch_add(1, Relaxed);
+        let mut choice = ServiceChoice::new(spec.name.as_str().into(), version);
+        choice.details = Arc::new(service_details(spec));
         ChoosableService {
             stored: sources.service.stored.clone(),
-            version: NEXT_VERSION.fetch_add(1, Relaxed),
-            upstream: upstream(&sources.service),
-            fallback: sources.fallback.as_ref().map(upstream),
+            choice,
+            upstream: Upstream::clone(&sources.service.upstream),
             outer: self
                 .outer_layers([key.clone()])
                 .without(&self.outer_layers([])),
-            changes_body: order
-                .arrange(&members)
-                .iter()
-                .any(ChainMember::transforms_body),
             order,
         }
-    }
-
-    /// Rejects configurations that would leak a third-party API key to a second service. A
-    /// fallback, `traffic-split` and `mirror` all forward the request after the first service's
-    /// plugins have added the key. `at` is the key of the service or of one of its routes.
-    pub(super) fn check_api_key_leak(&mut self, at: &Key, service: &Service) {
-        if !service.hide_client {
-            return;
-        }
-        let mut owners = vec![Key::new(Kind::Service, &*at.namespace, &*service.name)];
-        let is_route = at.kind == Kind::Route;
-        if is_route {
-            owners.insert(0, Key::namespace(&at.namespace));
-            owners.push(at.clone());
-        }
-        let mut plugins = self.artifacts.plugins_for(owners.into_iter());
-        // Global plugins apply to a service only through a route.
-        plugins.retain(|plugin| is_route || plugin.owner.is_some());
-        let members = self.members(&at.namespace, &plugins);
-        let writer = members.iter().find(|member| {
-            member.listing.owner == Some(Kind::Service)
-                && member.settings.has_secrets
-                && member.declares(&Behavior::WritesForUpstream)
-        });
-        let Some(writer) = writer else {
-            return;
-        };
-        let artifact = self
-            .artifacts
-            .services
-            .get(&at.namespace)
-            .and_then(|all| all.get(&*service.name));
-        let has_fallback = artifact.is_some_and(|artifact| artifact.fallback.is_some());
-        let forwards = |member: &&ChainMember<'_>| member.declares(&Behavior::ForwardsRequests);
-        let forwarder = match members.iter().find(forwards) {
-            Some(plugin) => format!("plugin `{}`", plugin.name()),
-            None if has_fallback => "the fallback of its circuit breaker".to_owned(),
-            None => return,
-        };
-        let detail = format!(
-            "service `{}` has `hide_client` and a secret in `{}`, which {forwarder} would send to another service: choose between providers with `ctx.next`, or list the transform on the route if both accept the same key",
-            service.name,
-            writer.name()
-        );
-        self.invalid(at, "", detail);
     }
 
     /// Reports references to missing resources. Unchanged plugins are checked too, because the
@@ -364,6 +394,27 @@ impl Compilation<'_> {
             }
         }
         Some(found)
+    }
+
+    /// Adds the services that a route reaches through `targets`, so that the route depends on them.
+    pub(super) fn add_forwarding_targets(
+        &self,
+        referenced: &mut ReferencedServices,
+        namespace: &str,
+        route_service: Option<&str>,
+        targets: &ForwardingTargets,
+    ) {
+        let services = self.artifacts.services.get(namespace);
+        for name in &targets.names {
+            if route_service != Some(name.as_str())
+                && let Some(service) = services.and_then(|all| all.get(name.as_str()))
+            {
+                referenced.insert(name.clone(), service.clone());
+            }
+        }
+        if let Some(all) = &targets.compiled {
+            referenced.extend(all.referenced.clone());
+        }
     }
 
     /// Whether the services of a compiled route are still the same.

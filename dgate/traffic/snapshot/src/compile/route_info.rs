@@ -1,20 +1,22 @@
 //! Builds a route's [`RouteInfo`], the metadata that hooks, logs and metrics use. `routes.rs`
 //! builds the route's layer stack.
 
+use super::super::choice::{Chooser, RouteServices};
 use super::super::order::PluginOrder;
 use super::super::router::Pattern;
 use super::super::upstream;
 use super::error_counters;
 use super::references::ReferencedServices;
-use super::services::primary_urls;
+use super::services::service_details;
 use dgate_core::Upstream;
 use dgate_core::exchange::RouteInfo;
+use dgate_core::internal::upstream::ReferencedService;
 use dgate_core::layer::PingLayer;
 use dgate_core::layer::trace::policy::RouteSampling;
 use dgate_core::metrics::RouteMetrics;
 use dgate_model::config::PluginUse;
 use dgate_model::resource::rollout::Percent;
-use dgate_model::resource::{Endpoint, Key, Namespace, Route, Service};
+use dgate_model::resource::{Key, Namespace, Route, Service};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,10 +64,11 @@ impl<'a> RouteSpecs<'a> {
             .map(|log| RouteSampling::new(log.sample().map(|share| share.0)));
         let mut request_timeout = route.timeouts.request;
         if let Some(service) = self.service {
-            info.service_tags.clone_from(&service.tags);
+            let details = service_details(service);
+            info.service_tags = details.tags;
             info.sticky_cookie.clone_from(&service.load_balancer.sticky);
-            info.service_urls = service.urls.iter().map(|e| e.url().to_owned()).collect();
-            info.service_backups = backup_urls(service);
+            info.service_urls = details.urls;
+            info.service_backups = details.backups;
             request_timeout = request_timeout.or(service.timeouts.request);
         }
         info.body_timeout = match request_timeout {
@@ -75,21 +78,6 @@ impl<'a> RouteSpecs<'a> {
         info.idle_timeout = upstream::idle_timeout(route, self.service);
         info
     }
-}
-
-/// The URLs that serve only as backups. Without a primary, `backup` has no effect.
-fn backup_urls(service: &Service) -> Vec<String> {
-    if !service.urls.iter().any(Endpoint::is_backup) {
-        return Vec::new();
-    }
-    let primaries = primary_urls(service);
-    if primaries.is_empty() {
-        return Vec::new();
-    }
-    let urls = service.urls.iter().map(Endpoint::url);
-    urls.filter(|url| !primaries.contains(url))
-        .map(str::to_owned)
-        .collect()
 }
 
 pub(super) fn route_metrics(
@@ -107,24 +95,34 @@ pub(super) fn route_metrics(
         .expecting(&error_counters::likely_kinds(service, features))
 }
 
-/// Stores the upstreams that plugins reference in `info`, both without and with the route's
-/// settings applied.
+/// Stores the services that plugins reference in `info`. `choosable` contains those that can receive
+/// a client's request.
 pub(super) fn add_referenced_services(
     info: &mut RouteInfo,
     services: &ReferencedServices,
+    choosable: Option<&RouteServices>,
     with_route_settings: impl Fn(&Upstream) -> Upstream,
 ) {
     if services.is_empty() {
         return;
     }
     // `dgate-core` downcasts to this type.
-    let mut upstreams = BTreeMap::<String, [Upstream; 2]>::new();
+    let mut all = BTreeMap::<String, ReferencedService>::new();
     for (name, service) in services {
-        let shared = Upstream::clone(&service.upstream);
-        let for_route = with_route_settings(&shared);
-        upstreams.insert(name.clone(), [shared, for_route]);
+        let upstream = Upstream::clone(&service.upstream);
+        let choice = choosable.and_then(|choosable| choosable.choice(name));
+        let stack = match choosable {
+            Some(choosable) if choice.is_some() => choosable.forward_to(name, Chooser::Plugin),
+            _ => with_route_settings(&upstream).pipeline(),
+        };
+        let service = ReferencedService {
+            upstream,
+            stack,
+            choice,
+        };
+        all.insert(name.clone(), service);
     }
-    info.internals.referenced_services = Some(Arc::new(upstreams));
+    info.internals.referenced_services = Some(Arc::new(all));
 }
 
 /// Returns the layer for the route's `timeouts.ping` setting, falling back to each reachable

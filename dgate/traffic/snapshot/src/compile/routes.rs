@@ -4,19 +4,20 @@
 
 use super::super::CompiledRoute;
 use super::super::ambiguity::RouteResources;
+use super::super::choice::{Chooser, RouteServices, record_changes_of_service};
 use super::super::host_groups::HostGroups;
 use super::super::order::{
     ChainMember, PluginOrder, RouteShape, track_client_credentials, track_upstream_headers,
 };
 use super::super::router::{Audience, Pattern};
-use super::super::{choice, route_index, stack, upstream};
+use super::super::{route_index, stack, upstream};
 use super::cache_scopes::CachedRoute;
 use super::consumers::NamedConsumer;
 use super::cost_modules::CostModuleVersions;
 use super::destinations::is_handler;
 use super::dropped_parameters::can_omit_from_cache_key;
 use super::modules::ModuleArtifacts;
-use super::references::{NamespaceServices, ReferencedServices};
+use super::references::{ForwardingTargets, NamespaceServices, ReferencedServices};
 use super::route_info::{RouteSpecs, add_referenced_services, ping_layer, route_metrics};
 use super::services::UpstreamLease;
 use super::{Compilation, secrets};
@@ -46,6 +47,7 @@ pub(super) struct RouteArtifact {
     /// The services that plugins reference. These are not part of `inputs`, because they are known
     /// only after the plugins are created.
     referenced: ReferencedServices,
+    pub(super) targets: ForwardingTargets,
     /// The modules whose `tokenCost` hook the plugins call.
     cost_modules: CostModuleVersions,
     /// Keeps the service's and the fallback's upstreams from being retired while a snapshot
@@ -81,6 +83,7 @@ impl RouteArtifact {
             route: Arc::new(route),
             cached: None,
             referenced: ReferencedServices::new(),
+            targets: ForwardingTargets::default(),
             cost_modules: CostModuleVersions::new(),
             consumers: Vec::new(),
             paths: None,
@@ -92,11 +95,15 @@ impl RouteArtifact {
             .as_ref()
             .is_none_or(|inputs| inputs.all_modules().next().is_some())
             || !self.cost_modules.is_empty()
+            || self.referenced.values().any(|service| {
+                let mut plugins = service.stored.spec.plugins().iter();
+                plugins.any(|usage| usage.module().is_some())
+            })
     }
 
-    /// Returns the namespace's services if the route's modules can select one.
+    /// Returns the namespace's services if a module can select one for the route's requests.
     pub(super) fn namespace_services(&self) -> Option<&Arc<NamespaceServices>> {
-        self.inputs.as_ref()?.namespace_services.as_ref()
+        self.targets.compiled.as_ref().filter(|all| all.is_complete)
     }
 
     /// Returns the secrets that the route depends on.
@@ -105,7 +112,7 @@ impl RouteArtifact {
         direct.chain(
             self.referenced
                 .values()
-                .flat_map(|service| &service.secrets),
+                .flat_map(|service| service.secrets.iter().chain(&service.plugin_secrets)),
         )
     }
 
@@ -120,6 +127,7 @@ impl RouteArtifact {
 struct BuiltRoute {
     route: Arc<CompiledRoute>,
     referenced: ReferencedServices,
+    targets: ForwardingTargets,
     cost_modules: CostModuleVersions,
     consumers: Vec<NamedConsumer>,
 }
@@ -150,9 +158,10 @@ impl RouteInputs {
     fn reachable_services<'a>(
         &'a self,
         referenced: &'a ReferencedServices,
+        targets: &'a ForwardingTargets,
     ) -> Vec<&'a resource::Service> {
-        let choosable = self
-            .namespace_services
+        let choosable = targets
+            .compiled
             .iter()
             .flat_map(|all| all.choosable.values());
         let all = self
@@ -212,6 +221,7 @@ fn watch_service_plugins(
     members: &[ChainMember<'_>],
     service: &resource::Service,
     inputs: &RouteInputs,
+    targets: &ForwardingTargets,
 ) {
     let is_transform = |member: &ChainMember<'_>| {
         member.listing.owner == Some(Kind::Service) && member.may_transform()
@@ -221,25 +231,11 @@ fn watch_service_plugins(
             is_transform(member).then(|| track_upstream_headers(member, &service.name))?
         });
     }
-    if inputs.namespace_services.is_some() {
-        order.wrap_plugins(members, |member| {
-            is_transform(member).then(choice::record_changes)
-        });
-        // A module's request handler may add the service's token, while another handler chooses a
-        // different service.
-        if inputs
-            .all_modules()
-            .filter(|module| is_handler(module))
-            .count()
-            > 1
-        {
-            order.wrap_handlers(members, |member| {
-                let is_service_module =
-                    member.listing.owner == Some(Kind::Service) && member.is_module();
-                (is_service_module && is_handler(&member.plugged.hooks))
-                    .then(choice::record_handler_changes)
-            });
-        }
+    if targets.compiled.is_some() {
+        // A handler's changes matter only if something else can choose a service.
+        let handlers = inputs.all_modules().filter(|module| is_handler(module));
+        let with_handlers = !targets.names.is_empty() || handlers.count() > 1;
+        record_changes_of_service(order, members, &service.name, with_handlers);
     }
 }
 
@@ -358,6 +354,7 @@ impl Compilation<'_> {
                 .consumers
                 .iter()
                 .all(|named| self.has_named_consumer(&key.namespace, named))
+            && self.are_targets_unchanged(key, spec, &inputs, &previous.targets)
         {
             self.keep_plugins(&inputs);
             return Some(previous.clone());
@@ -375,6 +372,7 @@ impl Compilation<'_> {
         let BuiltRoute {
             route,
             referenced,
+            targets,
             cost_modules,
             consumers,
         } = self.build_route(key, spec, &paths, &inputs, global)?;
@@ -398,10 +396,43 @@ impl Compilation<'_> {
             cached,
             route,
             referenced,
+            targets,
             cost_modules,
             consumers,
             paths: caches_paths.then_some(paths),
         })
+    }
+
+    /// Compiles the services that a route's requests can reach in place of its own, starting with
+    /// those in `forwarded`.
+    fn route_targets(
+        &mut self,
+        key: &Key,
+        spec: &resource::Route,
+        inputs: &RouteInputs,
+        forwarded: Vec<String>,
+    ) -> Option<ForwardingTargets> {
+        let routes = self.old.and_then(|old| old.routes.get(&key.namespace));
+        let previous = routes.and_then(|routes| routes.get(&*key.name));
+        let previous = previous.map(|route| &route.targets);
+        let own = spec.service.as_deref();
+        let mut targets = self.forwarding_targets(&key.namespace, forwarded, own, previous)?;
+        if let Some(all) = &inputs.namespace_services {
+            targets.compiled = Some(all.clone());
+        }
+        Some(targets)
+    }
+
+    fn are_targets_unchanged(
+        &mut self,
+        key: &Key,
+        spec: &resource::Route,
+        inputs: &RouteInputs,
+        previous: &ForwardingTargets,
+    ) -> bool {
+        let forwarded = previous.names.iter().cloned().collect();
+        let targets = self.route_targets(key, spec, inputs, forwarded);
+        targets.is_some_and(|targets| targets.is_same(previous))
     }
 
     /// Keeps the plugins of a reused route.
@@ -551,7 +582,6 @@ impl Compilation<'_> {
             return None;
         }
         if let Some(service) = service {
-            self.check_api_key_leak(key, service);
             self.check_http_service(key, "/service", &service.name);
         }
         let (prefixes, upstream_path) = self.path_rules(key, spec, paths)?;
@@ -559,15 +589,20 @@ impl Compilation<'_> {
         for name in referenced.keys() {
             self.check_http_service(key, "", name);
         }
-        if let Some(all) = &inputs.namespace_services {
-            referenced.extend(all.referenced.clone());
+        let mut forwarded = Vec::from_iter(inputs.fallback.iter().map(|to| to.spec.key().name));
+        if !referenced.is_empty() {
+            let owners = inputs.plugin_owners().map(|owner| owner.spec.key());
+            forwarded.extend(self.artifacts.forwarded_by_plugins(owners));
         }
-        let reachable = inputs.reachable_services(&referenced);
+        let targets = self.route_targets(key, spec, inputs, forwarded)?;
+        let own = spec.service.as_deref();
+        self.add_forwarding_targets(&mut referenced, &key.namespace, own, &targets);
+        let reachable = inputs.reachable_services(&referenced, &targets);
         let may_hide_client = reachable.iter().any(|service| service.hide_client);
         let may_require_auth = reachable
             .iter()
             .any(|service| service.require_auth.is_enabled());
-        let mut compares_credentials = may_require_auth && inputs.namespace_services.is_some();
+        let mut compares_credentials = may_require_auth && targets.compiled.is_some();
         // Order the plugins, and add the layers that `require_auth` and `hide_client` need.
         let mut order = PluginOrder::new(&self.compiler.registry, &lists, plugins, &spec.modules);
         let mut active_plugins = Vec::new();
@@ -583,7 +618,7 @@ impl Compilation<'_> {
                 order.wrap_plugins(&members, track_client_credentials);
             }
             if let Some(service) = service {
-                watch_service_plugins(&mut order, &members, service, inputs);
+                watch_service_plugins(&mut order, &members, service, inputs, &targets);
             }
             active_plugins = order.arrange(&members);
         }
@@ -623,28 +658,27 @@ impl Compilation<'_> {
         info.may_require_auth = may_require_auth;
         info.internals.has_allowlist = Audience::is_allowlist(&spec.clients);
         let prefixes = info.internals.prefixes.clone();
-        add_referenced_services(&mut info, &referenced, |shared| {
+        let choosable = targets.compiled.as_ref().map(|all| RouteServices {
+            services: all.choosable.clone(),
+            route: Some(inputs.route.clone()),
+            prefixes: prefixes.clone(),
+        });
+        add_referenced_services(&mut info, &referenced, choosable.as_ref(), |shared| {
             upstream::for_route(shared, spec, &prefixes)
         });
-        if let Some(all) = &inputs.namespace_services {
-            let finder = choice::finder(
-                all.choosable.clone(),
-                inputs.route.clone(),
-                info.internals.prefixes.clone(),
-            );
-            info.internals.choosable_services = Some(Arc::new(finder));
+        if let Some(choosable) = &choosable
+            && targets.compiled.as_ref().is_some_and(|all| all.is_complete)
+        {
+            info.internals.choosable_services = Some(Arc::new(choosable.clone().into_finder()));
         }
         let cost_modules = self.add_cost_modules(
             &mut info,
             inputs.plugin_owners().map(|owner| owner.spec.key()),
-            inputs
-                .namespace_services
-                .iter()
-                .flat_map(|all| all.choosable.keys()),
+            choosable.iter().flat_map(|all| all.services.keys()),
         )?;
 
         // Assemble the stack from the inside out.
-        let upstream = self.route_upstream(spec, inputs, &info);
+        let upstream = self.route_upstream(spec, inputs, &info, choosable.as_ref());
         let inside_plugins = stack::service_call(&order, upstream_path.as_ref(), upstream);
         let exclusive_plugins = order.exclusive_plugins().to_vec();
         let limit = BodyLimitLayer::from_route_limit(info.max_body);
@@ -662,7 +696,12 @@ impl Compilation<'_> {
         outer.ping = ping_layer(spec, &reachable);
         let pipeline = outer.around(with_plugins);
 
-        let needs_consumers = order.authenticates() || self.needs_consumers(inputs);
+        let needs_consumers = order.authenticates()
+            || self.needs_consumers(inputs)
+            || targets
+                .compiled
+                .as_ref()
+                .is_some_and(|all| all.needs_consumers);
         let route = CompiledRoute {
             order,
             inside_plugins,
@@ -680,6 +719,7 @@ impl Compilation<'_> {
         Some(BuiltRoute {
             route: route.with_trailing_slash(spec.trailing_slash),
             referenced,
+            targets,
             cost_modules,
             consumers,
         })
@@ -754,17 +794,16 @@ impl Compilation<'_> {
         spec: &resource::Route,
         inputs: &RouteInputs,
         info: &RouteInfo,
+        choosable: Option<&RouteServices>,
     ) -> Option<Upstream> {
-        let for_route = |service: &str| {
-            let shared = self.artifacts.upstream(&info.namespace, service)?;
-            Some(upstream::for_route(shared, spec, &info.internals.prefixes))
+        let shared = self
+            .artifacts
+            .upstream(&info.namespace, info.service.as_deref()?)?;
+        let upstream = upstream::for_route(shared, spec, &info.internals.prefixes);
+        let (Some(fallback), Some(choosable)) = (&inputs.fallback, choosable) else {
+            return Some(upstream);
         };
-        let upstream = for_route(info.service.as_deref()?)?;
-        if let Some(stored) = &inputs.fallback
-            && let Some(fallback) = for_route(&stored.spec.key().name)
-        {
-            return Some(upstream.with_fallback(fallback));
-        }
-        Some(upstream)
+        let fallback = choosable.forward_to(&fallback.spec.key().name, Chooser::Breaker);
+        Some(upstream.with_fallback_stack(fallback))
     }
 }

@@ -6,6 +6,7 @@ use super::super::upstream::{client_builder, outbound_proxy};
 use super::lineage::Lineage;
 use super::{Compilation, Warning, secrets, tcp_services};
 use dgate_core::Upstream;
+use dgate_core::internal::exchange::ServiceDetails;
 use dgate_core::internal::upstream::CookieRules;
 use dgate_core::upstream::{Balancing, TlsConfig, UpstreamBuilder};
 use dgate_model::config::join;
@@ -119,9 +120,33 @@ impl super::Artifacts {
 }
 
 /// The URLs that a service lists without `backup`.
-pub(super) fn primary_urls(spec: &resource::Service) -> std::collections::HashSet<&str> {
+fn primary_urls(spec: &resource::Service) -> std::collections::HashSet<&str> {
     let primaries = spec.urls.iter().filter(|endpoint| !endpoint.is_backup());
     primaries.map(resource::Endpoint::url).collect()
+}
+
+/// Returns what modules read in `ctx.service`.
+pub(super) fn service_details(service: &resource::Service) -> ServiceDetails {
+    ServiceDetails {
+        tags: service.tags.clone(),
+        urls: service.urls.iter().map(|e| e.url().to_owned()).collect(),
+        backups: backup_urls(service),
+    }
+}
+
+/// The URLs that serve only as backups. Without a primary, `backup` has no effect.
+fn backup_urls(service: &resource::Service) -> Vec<String> {
+    if !service.urls.iter().any(resource::Endpoint::is_backup) {
+        return Vec::new();
+    }
+    let primaries = primary_urls(service);
+    if primaries.is_empty() {
+        return Vec::new();
+    }
+    let urls = service.urls.iter().map(resource::Endpoint::url);
+    urls.filter(|url| !primaries.contains(url))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Returns warnings about settings that other settings make ineffective.
@@ -218,11 +243,7 @@ impl Compilation<'_> {
                     .find_secrets(&key.namespace, secrets::names_in_plugins(&spec.plugins)),
                 endpoints: Endpoint::all_of(spec),
                 require_auth: AuthRule::from_service(spec),
-                warnings: self
-                    .skipped_plugins_warning(key, stored, spec)
-                    .into_iter()
-                    .chain(no_effect_warnings(key, spec))
-                    .collect(),
+                warnings: no_effect_warnings(key, spec),
             };
             if artifact.requires_auth() {
                 self.artifacts.requiring_auth.insert(key.clone(), ());
@@ -292,45 +313,6 @@ impl Compilation<'_> {
             );
             self.invalid(key, at, detail);
         }
-    }
-
-    /// Warns if a fallback service has plugins. Requests reach it through the plugins of the first
-    /// service and not through its own, which may be the ones that protect it. The warning refers
-    /// to the service that was changed last.
-    fn skipped_plugins_warning(
-        &self,
-        key: &Key,
-        stored: &Stored,
-        spec: &resource::Service,
-    ) -> Option<Warning> {
-        let name = spec.circuit_breaker.as_ref()?.fallback.as_ref()?;
-        let fallback_key = Key::new(Kind::Service, &*key.namespace, name.service.as_deref()?);
-        let other = self.state.get(&fallback_key)?;
-        let Spec::Service(fallback) = &other.spec else {
-            return None;
-        };
-        let skipped = fallback
-            .plugins
-            .iter()
-            .filter(|p| !spec.plugins.contains(p));
-        let skipped: Vec<_> = skipped.map(|usage| format!("`{}`", usage.name)).collect();
-        if skipped.is_empty() {
-            return None;
-        }
-        let detail = format!(
-            "service `{}` responds in place of service `{}` without its own plugins ({}): list them on service `{}` too, \
-             or on the routes",
-            fallback.name,
-            spec.name,
-            skipped.join(", "),
-            spec.name
-        );
-        let key = if other.revision > stored.revision {
-            fallback_key
-        } else {
-            key.clone()
-        };
-        Some(Warning { key, detail })
     }
 
     /// Reports all invalid service fields except the TLS settings. Returns whether the service is

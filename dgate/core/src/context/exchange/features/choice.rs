@@ -1,7 +1,9 @@
 //! Records the service that a request handler selected in place of the route's service. Caches, the
-//! access log and timeouts depend on the selection.
+//! access log and timeouts depend on the selection. The route compiler's `choice` module uses the
+//! [`ServiceHistory`] to keep one service's values from the next.
 
 use super::side_call::EntryId;
+use http::HeaderMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +26,10 @@ pub struct ServiceChoice {
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub skipped_entries: Vec<EntryId>,
+    /// What modules read in `ctx.service`.
+    // Used by `dgate-js` and `dgate-snapshot`.
+    #[doc(hidden)]
+    pub details: Arc<ServiceDetails>,
 }
 
 impl ServiceChoice {
@@ -35,6 +41,48 @@ impl ServiceChoice {
             awaits_plugins: false,
             idle_timeout: None,
             skipped_entries: Vec::new(),
+            details: Arc::default(),
         }
     }
+}
+
+/// The counterpart of the `service_` fields of a route, for a selected service.
+#[derive(Debug, Default)]
+pub struct ServiceDetails {
+    /// The service's tags.
+    pub tags: Vec<String>,
+    /// All URLs, including the backups.
+    pub urls: Vec<String>,
+    /// The URLs that serve only as backups.
+    pub backups: Vec<String>,
+}
+
+/// A call variable that describes the services whose plugins the call has passed.
+#[derive(Clone, Default)]
+pub struct ServiceHistory {
+    /// The services that the call has entered after the route's own, in order.
+    pub entered: Vec<ServiceChoice>,
+    /// The changes that have not been reverted, in order.
+    pub changes: Vec<Arc<ServiceChange>>,
+}
+
+/// What one plugin has changed in a request for one service.
+pub struct ServiceChange {
+    /// The service for which the change is meant.
+    pub service: Arc<str>,
+    /// The request before the plugin ran.
+    pub before: RequestFields,
+    /// The request that the plugin passed on.
+    pub after: RequestFields,
+    /// Whether the plugin also changes the body, which cannot be reverted.
+    pub changes_body: bool,
+}
+
+/// The parts of a request in which a change can be reverted.
+#[derive(Clone)]
+pub struct RequestFields {
+    /// The headers.
+    pub headers: HeaderMap,
+    /// The query, without the question mark.
+    pub query: String,
 }

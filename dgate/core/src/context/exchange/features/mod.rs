@@ -8,6 +8,7 @@ pub(crate) mod cache_scope;
 pub(crate) mod caching;
 pub(crate) mod cancellation;
 pub(crate) mod choice;
+pub(crate) mod client_headers;
 pub(crate) mod completion;
 pub(crate) mod consumer_metrics;
 pub(crate) mod deadline;

@@ -62,31 +62,10 @@ impl SideCallOrigin {
             entries: entries.clone(),
         });
 
-        if let Some(route) = caller.route() {
-            ctx.set_route(route.clone(), caller.unchecked_params().to_vec());
-        }
-        let call = &ctx.0.call;
-        call.authentication.copy_from(&caller.0.call.authentication);
-        if let Some(path) = caller.0.call.original_path.get() {
-            let _ = call.original_path.set(path.clone());
-        }
-        if caller.is_path_checked() {
-            ctx.set_path_checked();
-        }
-        if from.is_user_specific.load(Relaxed)
-            || caller.is_user_specific() && !ctx.is_user_specific()
-        {
-            ctx.set_personal();
-        }
+        let authentication = &caller.0.call.authentication;
+        ctx.0.call.authentication.copy_from(authentication);
+        share_routed_request(caller, &ctx);
         ctx.mark_passed_through_module();
-        ctx.set_revision(caller.revision());
-        ctx.set_max_body(caller.max_body());
-        ctx.set_max_buffered_body(caller.max_buffered_body(), true);
-        *ctx.state() = caller.state().clone();
-        for name in caller.id_headers() {
-            ctx.add_id_header(&name);
-        }
-        redaction::share_credentials(caller, &ctx);
         Shadow::share(caller, &ctx);
         ctx
     }
@@ -104,4 +83,31 @@ impl SideCallOrigin {
             caller.discard_shadow();
         }
     }
+}
+
+/// Gives a separate exchange what a service's plugins need to know about the caller's request: its
+/// route, limits and state. The exchange must already have the caller's authentications.
+pub(crate) fn share_routed_request(caller: &Exchange, ctx: &Exchange) {
+    if let Some(route) = caller.route() {
+        ctx.set_route(route.clone(), caller.unchecked_params().to_vec());
+    }
+    if let Some(path) = caller.0.call.original_path.get() {
+        let _ = ctx.0.call.original_path.set(path.clone());
+    }
+    if caller.is_path_checked() {
+        ctx.set_path_checked();
+    }
+    if caller.request().is_user_specific.load(Relaxed)
+        || caller.is_user_specific() && !ctx.is_user_specific()
+    {
+        ctx.set_personal();
+    }
+    ctx.set_revision(caller.revision());
+    ctx.set_max_body(caller.max_body());
+    ctx.set_max_buffered_body(caller.max_buffered_body(), true);
+    *ctx.state() = caller.state().clone();
+    for name in caller.id_headers() {
+        ctx.add_id_header(&name);
+    }
+    redaction::share_credentials(caller, ctx);
 }
