@@ -274,3 +274,63 @@ async fn access_log_names_last_called_service() {
     let record: Value = serde_json::from_str(&process.wait_for_line("answered")).unwrap();
     assert_eq!(record["service"], "b");
 }
+
+/// The access record of one request to a route with this entry, and with `a` as its service.
+async fn access_record(a: &TestUpstream, b: &TestUpstream, entry: Value, source: &str) -> Value {
+    let mut resources = two_service_bundle(a, b, [json!([]), json!([])]);
+    resources["modules"][0]["source"] = source.into();
+    resources["routes"] =
+        json!([{"name": "all", "paths": ["/**"], "service": "a", "plugins": [entry]}]);
+    let process = Process::start(json!({"log": {"format": "json"}, "resources": resources}));
+    dgate_tests::client::get(process.addr(), "/").await;
+    serde_json::from_str(&process.wait_for_line("answered")).unwrap()
+}
+
+#[tokio::test]
+async fn access_log_names_service_that_split_chose() {
+    let a = TestUpstream::echo();
+    let b = TestUpstream::echo();
+    let split = plugin(
+        "traffic-split",
+        json!({"rules": [{"backends": [{"service": "b"}]}]}),
+    );
+    let record = access_record(&a, &b, split, FALLBACK).await;
+    assert_eq!(record["service"], "b");
+    assert_eq!(record["endpoint"], b.url());
+}
+
+#[tokio::test]
+async fn access_log_names_only_the_responding_call() {
+    let a = TestUpstream::echo();
+    let b = TestUpstream::echo();
+    // In each handler, the call to `b` ends last, but before the handler returns.
+    for (steps, endpoint) in [
+        (
+            "const page = await ctx.next(); await inBackground(); return new Response(await page.text());",
+            json!(a.url()),
+        ),
+        (
+            "const page = await ctx.next(); await callB(); return new Response(await page.text());",
+            json!(a.url()),
+        ),
+        (
+            "const page = await ctx.next(); await (await callB()).text(); return new Response('', page);",
+            json!(a.url()),
+        ),
+        (
+            "await inBackground(); return new Response('accepted');",
+            Value::Null,
+        ),
+    ] {
+        let source = format!(
+            "export async function requestHandler(ctx) {{
+                const callB = () => ctx.next(new Request(ctx.url), {{ service: 'b' }});
+                const inBackground = () => {{ const call = callB(); ctx.waitUntil(call); return call; }};
+                {steps}
+            }}"
+        );
+        let record = access_record(&a, &b, json!("module/choose"), &source).await;
+        assert_eq!(record["service"], "a", "{steps}");
+        assert_eq!(record["endpoint"], endpoint, "{steps}");
+    }
+}

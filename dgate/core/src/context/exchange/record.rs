@@ -174,6 +174,11 @@ impl CallRecord {
         }
     }
 
+    /// Marks a result as coming from no call, although calls may be running in the background.
+    pub fn attach_empty(ctx: &Exchange, result: &mut Extensions) {
+        Self::default().attach(ctx, result);
+    }
+
     /// Copies the carried record to a result that is derived from another one.
     pub fn pass_on(original: &Extensions, derived: &mut Extensions) {
         if let Some(carried) = original.get::<Carried>() {

@@ -402,6 +402,7 @@ async fn run(
         number,
         status: response.status(),
         has_body: !response.body().is_end_stream(),
+        was_read: false,
         follows_wait_until: call.has_wait_until.load(Relaxed),
         outcome,
     };
@@ -463,13 +464,59 @@ fn warn_of_earlier_failures(call: &Call, results: &[CallResult], status: http::S
     }
 }
 
+/// Gives a handler's response what JavaScript cannot represent of the `ctx.next` call that it comes
+/// from.
+pub(crate) fn restore(call: &Call, response: &mut Response) {
+    let record = responding_record(call, response.status());
+    restore_extensions(call, response);
+    if let Some(record) = record {
+        CallRecord::pass_on(&record, response.extensions_mut());
+    }
+}
+
+/// Returns extensions with the record of the call that the access log names, or `None` if there is
+/// nothing to choose between.
+///
+/// A handler declares that call by returning its `Response` or its body, or by passing the `Response`
+/// as the options of a new one. Otherwise the response is the handler's own, and the log names the
+/// call that it most likely used, but no background work.
+fn responding_record(call: &Call, status: http::StatusCode) -> Option<http::Extensions> {
+    let has_wait_until = call.has_wait_until.load(Relaxed);
+    let forwarding = call.forwarding.lock();
+    let progress = forwarding.as_ref()?.progress.as_ref()?;
+    if progress.calls == 0 || progress.calls == 1 && !has_wait_until {
+        return None;
+    }
+    let mut results = progress.results.iter();
+    let responding = match progress.returned_body.or(progress.returned_head) {
+        Some(number) => results.find(|result| result.number == number),
+        None => results
+            .filter(|result| result.was_read || !result.follows_wait_until)
+            .max_by_key(|result| {
+                (
+                    !result.follows_wait_until,
+                    result.was_read,
+                    result.status == status,
+                )
+            }),
+    };
+    let mut record = http::Extensions::new();
+    match responding.map(|result| &result.outcome) {
+        Some(Ok(extensions)) => CallRecord::pass_on(extensions, &mut record),
+        Some(Err(error)) => CallRecord::pass_on(error.attachments(), &mut record),
+        None if has_wait_until => CallRecord::attach_empty(&call.exchange(), &mut record),
+        None => return None,
+    }
+    Some(record)
+}
+
 /// Copies the extensions of the originating `ctx.next` call to a handler's response, so that errors
 /// are logged and handled as they would be without the handler.
 ///
 /// Response modifiers skip responses with error extensions. These extensions are therefore kept
 /// only if the body is still the error itself. Otherwise data from another call could bypass the
 /// modifiers.
-pub(crate) fn restore(call: &Call, response: &mut Response) {
+fn restore_extensions(call: &Call, response: &mut Response) {
     let Some((result, is_same_content)) = take_originating_call(call, response) else {
         return;
     };

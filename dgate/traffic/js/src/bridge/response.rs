@@ -13,6 +13,7 @@ use super::read_to_end::ReadAs;
 use super::request::invalid_url_message;
 use super::shared_headers::SharedHeaders;
 use super::{dropped_headers, grpc};
+use crate::engine::forwarding::ForwardingProgress;
 use crate::engine::grpc_trailers::{BodyProgress, BodyTrailers};
 use crate::engine::raw;
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
@@ -54,6 +55,9 @@ pub struct Response<'js> {
     /// The trailers of the gRPC response that this one is, or was created from.
     #[qjs(skip_trace)]
     trailers: Option<Arc<BodyTrailers>>,
+    /// The number of the `ctx.next` call whose response this one is, or was created from.
+    #[qjs(skip_trace)]
+    call_number: Option<u32>,
 }
 
 /// The origin of a response.
@@ -130,8 +134,13 @@ impl<'js> Response<'js> {
             parts.headers.remove(CONTENT_LENGTH);
         }
         let body = BodyCell::from_received(body, coding);
+        let call_number = match source {
+            BodySource::Service(number) => Some(number),
+            _ => None,
+        };
         Self {
             kind: ResponseKind::Fetched { url, redirected },
+            call_number,
             ..Self::from_parts(parts.status.as_u16(), parts.headers, body)
         }
     }
@@ -188,6 +197,9 @@ impl<'js> Response<'js> {
             ));
         }
         let status = response.checked_status(ctx)?;
+        if let Some(number) = response.call_number {
+            update_progress(vm, |progress| progress.returned_head = Some(number));
+        }
         if response.socket.is_some() {
             return Ok(response.switching_protocols());
         }
@@ -254,6 +266,20 @@ impl<'js> Response<'js> {
         }
     }
 
+    /// Records that the handler uses the body of a `ctx.next` call.
+    fn note_read(&self, ctx: &Ctx<'js>) -> Result<()> {
+        let Some(number) = self.call_number else {
+            return Ok(());
+        };
+        update_progress(&*vm(ctx)?, |progress| {
+            let mut results = progress.results.iter_mut();
+            if let Some(result) = results.find(|result| result.number == number) {
+                result.was_read = true;
+            }
+        });
+        Ok(())
+    }
+
     fn checked_status(&self, ctx: &Ctx<'js>) -> Result<StatusCode> {
         StatusCode::from_u16(self.status)
             .map_err(|_| Exception::throw_range(ctx, "the status must be 200–599"))
@@ -269,6 +295,7 @@ impl<'js> Response<'js> {
             kind: ResponseKind::Constructed,
             has_original_encoding: false,
             trailers: None,
+            call_number: None,
         }
     }
 
@@ -324,7 +351,21 @@ impl<'js> Response<'js> {
             response.headers = HeadersCell::new(to_header_map(ctx, &headers)?);
             response.trailers = trailers_of(&headers);
         }
+        if let Some(source) = init.0.as_ref().and_then(downcast::<Response<'js>>) {
+            response.call_number = source.try_borrow()?.call_number;
+        }
         Ok(response)
+    }
+}
+
+/// Changes what the running handler remembers about its `ctx.next` calls.
+fn update_progress(vm: &Vm<'_>, change: impl FnOnce(&mut ForwardingProgress)) {
+    let current = vm.current.borrow();
+    if let Some(call) = &*current
+        && let Some(forwarding) = &mut *call.forwarding.lock()
+        && let Some(progress) = forwarding.progress.as_deref_mut()
+    {
+        change(progress);
     }
 }
 
@@ -412,6 +453,7 @@ impl<'js> Response<'js> {
     fn read(call: &NativeCall<'_, 'js>, read_as: ReadAs) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
         this.follow_trailers();
+        this.note_read(call.ctx())?;
         let promise = this.body.read(call.ctx(), read_as)?;
         Ok(NativeReturn::shared(&promise))
     }
@@ -458,6 +500,7 @@ impl<'js> Response<'js> {
     fn get_body(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
         this.follow_trailers();
+        this.note_read(call.ctx())?;
         Ok(NativeReturn::shared(&this.body.stream(call.ctx())?))
     }
 
@@ -642,6 +685,7 @@ impl<'js> Response<'js> {
             reason,
             kind,
             trailers: self.trailers.clone(),
+            call_number: self.call_number,
             ..Self::from_parts(
                 self.status,
                 self.headers.with(Clone::clone),

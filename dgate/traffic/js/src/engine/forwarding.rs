@@ -31,6 +31,9 @@ pub(crate) struct ForwardingProgress {
     pub(crate) results: SmallVec<CallResult, 1>,
     /// The number of the call whose unchanged body the handler returns.
     pub(crate) returned_body: Option<u32>,
+    /// The number of the call whose `Response` the handler returns, or has passed as the options of
+    /// its own.
+    pub(crate) returned_head: Option<u32>,
     /// Whether the handler has returned its response.
     pub(crate) has_responded: bool,
 }
@@ -40,6 +43,8 @@ pub(crate) struct CallResult {
     pub(crate) number: u32,
     pub(crate) status: StatusCode,
     pub(crate) has_body: bool,
+    /// Whether the handler has accessed the body.
+    pub(crate) was_read: bool,
     /// Whether the handler had called `waitUntil` when the result arrived.
     pub(crate) follows_wait_until: bool,
     pub(crate) outcome: Result<Extensions, Error>,
