@@ -82,9 +82,12 @@ pub(crate) async fn serve(
         .await;
     }
     let directives = Directives::from_headers(req.headers());
-    // A hit would skip the authentication and limits of the service that a handler has chosen.
+    // A hit would skip the authentication and limits of a selected service.
     let choice = req.extensions().get::<ServiceChoice>();
-    if directives.no_store || choice.is_some_and(|choice| choice.awaits_plugins) {
+    if directives.no_store
+        || choice.is_some_and(|choice| choice.awaits_plugins)
+        || ctx.chosen_service_awaits_plugins()
+    {
         ctx.trace_note(|| {
             if directives.no_store {
                 "bypass: the request has `no-store`"

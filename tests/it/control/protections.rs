@@ -61,18 +61,6 @@ fn with_function_and(source: &str, plugins: Value) -> Value {
     bundle
 }
 
-/// Adds the service `members`, which lists `key-auth`.
-fn with_members(mut bundle: Value) -> Value {
-    let members = json!({"name": "members", "urls": [URL], "plugins": ["key-auth"]});
-    bundle["services"].as_array_mut().unwrap().push(members);
-    bundle
-}
-
-fn with_fallback(route: Value) -> Value {
-    let breaker = json!({"fallback": {"service": "members"}});
-    with_members(with_service("circuit_breaker", breaker, route))
-}
-
 /// Bundles, each with a part of its error.
 fn ineffective_protections() -> Vec<(&'static str, Value)> {
     let protected =
@@ -89,7 +77,6 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
     let denylist = plugin("acl", json!({"deny": ["banned"]}));
     let mut early_denylist = with_plugins(json!([optional_key, denylist, "basic-auth"]));
     early_denylist["consumers"] = json!([{"name": "guest"}]);
-    let mirror = plugin("mirror", json!({"service": "members"}));
     let operation = json!({"post": {"requestBody": {"$ref": "#/missing"}}});
     let document = json!({"openapi": "3.1.0", "info": {}, "paths": {"/r": operation}});
     vec![
@@ -230,15 +217,6 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             with_service("plugins", json!([budget()]), json!({})),
         ),
         (
-            "without the `key-auth`",
-            with_members(with_plugins(json!([mirror]))),
-        ),
-        ("without the `key-auth`", with_fallback(json!({}))),
-        (
-            "without the `key-auth`",
-            with_fallback(json!({"tags": ["opens:another"]})),
-        ),
-        (
             "never sees",
             with_module(
                 "export const position = 'before-auth', requestModifier = () => {};",
@@ -342,8 +320,6 @@ async fn similar_values_that_work_are_accepted() {
             json!([budget()]),
             json!({"plugins": ["token-usage"]}),
         ),
-        with_fallback(json!({"plugins": ["key-auth"]})),
-        with_fallback(json!({"tags": ["opens:members"]})),
         as_plugin("export function isAuthenticated() {} // function authenticate() {}"),
         as_plugin(
             "function authenticate() {} export const requestModifier = () => authenticate();",
@@ -368,18 +344,6 @@ async fn change_of_another_resource_cannot_defeat_a_protection() {
         json!({"routes": unmetered["routes"]}),
         json!({"modules": misspelt["modules"]}),
     ] {
-        expect_status(gateway.admin_addr(), "POST", "apply", Some(change), 422).await;
-    }
-}
-
-#[tokio::test]
-async fn guard_cannot_be_added_where_requests_would_skip_it() {
-    let mut unprotected = with_fallback(json!({"paths": ["/a/:id"]}));
-    unprotected["services"][1]["plugins"] = json!([]);
-    let gateway = TestGateway::start(unprotected.clone());
-    for service in unprotected["services"].as_array_mut().unwrap() {
-        service["plugins"] = json!(["key-auth"]);
-        let change = json!({"services": [service]});
         expect_status(gateway.admin_addr(), "POST", "apply", Some(change), 422).await;
     }
 }

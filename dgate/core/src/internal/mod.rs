@@ -31,6 +31,9 @@ pub mod clock {
 pub mod exchange {
     pub use crate::exchange::authentication::SuppliedCredential;
     pub use crate::exchange::features::cache_scope::Miss;
+    pub use crate::exchange::features::choice::{
+        RequestFields, ServiceChange, ServiceDetails, ServiceHistory,
+    };
     pub use crate::exchange::features::completion::{CompletionHooks, TunnelToken};
     pub use crate::exchange::features::consumer_metrics::ConsumerCount;
     pub use crate::exchange::features::log_fields::CustomFields;
@@ -92,7 +95,9 @@ pub mod metrics {
 /// Service selection by modules, limits on nesting, the end of a stack, and worker timers.
 pub mod pipeline {
     pub use crate::pipeline::awaited::AwaitedLists;
-    pub use crate::pipeline::choice::{ChoiceError, FoundService, ServiceFinder};
+    pub use crate::pipeline::choice::{
+        ChoiceError, FoundService, ServiceFinder, record_entered_service, service_of_call,
+    };
     pub use crate::pipeline::deferred::at_end;
     pub use crate::pipeline::nested_calls::{
         TooManyNestedCalls, begin_repeating, count_nested_call, reset_nested_calls,
@@ -156,6 +161,7 @@ pub mod upstream {
     pub use crate::upstream::endpoint::Resolvers;
     pub use crate::upstream::forward::{AssignedHeader, ClientHeaders, CookieRules, HeaderSetter};
     pub use crate::upstream::hop::drop_alt_svc;
+    pub use crate::upstream::referenced::ReferencedService;
     pub use crate::upstream::side_call::SideCall;
     pub use crate::upstream::srv::SrvRecord;
     pub use crate::upstream::tcp::TcpUpstream;

@@ -34,10 +34,8 @@ pub enum Behavior {
     IgnoresPreflights,
     /// The plugin inserts configured values into requests, as `request-transform` does.
     ///
-    /// When the plugin is on a service, the values are confined to that service: a module cannot
-    /// send a body that the plugin [overwrites](super::Setup::overwrites) to another service. If a
-    /// value is a secret and `hide_client` is set, the service cannot have a fallback or a plugin
-    /// that [forwards requests](Self::ForwardsRequests).
+    /// When the plugin is on a service, the values are confined to that service. A body that the
+    /// plugin [overwrites](super::Setup::overwrites) cannot be sent to another service.
     WritesForUpstream,
     /// The plugin sends requests, or copies of them, to its own [services](super::Setup::service),
     /// as `mirror` does.
