@@ -78,7 +78,6 @@ function routes({ fn, worker, routes, cache, files, apiKey, plugins, neighbour }
 export function dgate(binary: string, fixture: Fixture, setup: Setup, limits?: object): string[] {
   const configuration = {
     version: 1,
-    storage: "none",
     log: setup.log ? undefined : { level: "warn", access: false },
     proxy: {
       workers: 1,

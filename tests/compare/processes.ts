@@ -6,7 +6,10 @@ import { basename, join } from "node:path";
 import { PATH } from "./tools.ts";
 
 /** Omits `DGATE_*` variables, because they would override the configuration. */
-const env = { ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("DGATE_"))), PATH };
+const inherited = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("DGATE_")));
+
+/** Disables storage with a variable, because releases before 4.0 reject `storage: none` in the file. */
+const env = { ...inherited, PATH, DGATE_STORAGE: "none" };
 
 /** Each program leads its own process group, which includes its workers. */
 const running = new Map<number, Promise<unknown>>();
