@@ -75,6 +75,12 @@ export async function podValues(step) {
     assert.doesNotMatch(JSON.stringify([selector, volumeClaimTemplates, objects["Service/dgate"].spec]), /team/);
   });
 
+  await step("`storage: none` is valid only for stateless pods", async () => {
+    const config = { storage: "none" };
+    assert.match(await render("pod-values", { mode: "stateless", config }), /storage: none/);
+    await assert.rejects(render("pod-values", { mode: "single", config }), /needs mode=stateless/);
+  });
+
   await step("extra containers and arguments follow those of the chart", async () => {
     const objects = await tryOut({
       mode: "stateless",

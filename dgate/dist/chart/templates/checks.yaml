@@ -56,7 +56,11 @@
 {{- if hasKey (.Values.files | default dict) "dgate.yaml" -}}
   {{- fail "files cannot have dgate.yaml: put its content under config" -}}
 {{- end -}}
-{{- if and (eq $mode "stateless") (hasKey .Values.config "storage") (ne (toString .Values.config.storage) "none") -}}
+{{- if eq (toString .Values.config.storage) "none" -}}
+  {{- if ne $mode "stateless" -}}
+    {{- fail "config.storage=none needs mode=stateless" -}}
+  {{- end -}}
+{{- else if and (eq $mode "stateless") (hasKey .Values.config "storage") -}}
   {{- fail "config.storage needs mode=single or mode=cluster" -}}
 {{- end -}}
 {{- if and (ne $mode "cluster") (hasKey .Values.config "cluster") -}}
@@ -80,7 +84,7 @@
 -}}
   {{- $value := $.Values.config -}}
   {{- range splitList "." $path -}}
-    {{- $value = get ($value | default dict) . -}}
+    {{- $value = get (kindIs "map" $value | ternary $value dict) . -}}
   {{- end -}}
   {{- if $value -}}
     {{- fail (printf "the chart sets config.%s: %s" $path $instead) -}}
