@@ -136,6 +136,23 @@ async fn cleartext_requests_use_absolute_form_unless_they_need_a_tunnel() {
 }
 
 #[tokio::test]
+async fn cleartext_requests_bypass_the_cache_of_the_proxy() {
+    let upstream = TestUpstream::echo();
+    let proxy = TestProxy::start();
+    let service = json!({"urls": [format!("http://{}", far(upstream.addr()))]});
+    let gateway = TestGateway::start(through(&proxy.url(), service));
+
+    let headers = "Host: a.test\r\nCache-Control: max-age=60\r\n";
+    for (method, first_line) in [("GET", "no-cache, no-store"), ("DELETE", "max-age=60")] {
+        let reply = send_head(gateway.addr(), method, "/", headers).await;
+        assert_eq!(reply.status, 200);
+        let requests = upstream.requests();
+        let forwarded = requests.last().unwrap().header("cache-control");
+        assert_eq!(forwarded, Some(first_line), "{method}");
+    }
+}
+
+#[tokio::test]
 async fn error_pages_of_the_proxy_do_not_reach_the_client() {
     for (head, code) in [
         ("407 X", "outbound_proxy_failed"),

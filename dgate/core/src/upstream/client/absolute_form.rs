@@ -53,9 +53,15 @@ impl ForwardProxy {
         text.extend_from_slice(self.authority.as_bytes());
     }
 
-    /// Writes the `Proxy-Authorization` line, if there are credentials.
+    /// Writes the header lines for the proxy. They must precede the request's own, because an open
+    /// quote in a client's `Cache-Control` would hide any later directives.
     #[cold]
-    pub(super) fn put_credentials(&self, text: &mut Vec<u8>) {
+    pub(super) fn put_headers(&self, text: &mut Vec<u8>, method: &Method) {
+        // The proxy cannot tell the gateway's clients apart, so its cache would give one client's
+        // response to another. Servers such as S3 would store this header with an upload.
+        if method == Method::GET || method == Method::HEAD {
+            put_header(text, "Cache-Control", b"no-cache, no-store", false);
+        }
         if let Some(credentials) = &self.server.authorization {
             put_header(text, "Proxy-Authorization", credentials.as_bytes(), false);
         }

@@ -87,6 +87,9 @@ impl RequestWriter {
             text.extend_from_slice(query.as_bytes());
         }
         text.extend_from_slice(b" HTTP/1.1\r\n");
+        if let Some(proxy) = proxy {
+            proxy.put_headers(&mut text, &head.method);
+        }
         let mut has_framing_header = false;
         let mut trailers = Vec::new();
         for (name, value) in &head.headers {
@@ -99,9 +102,6 @@ impl RequestWriter {
                 _ => {}
             }
             put_header(&mut text, name.as_str(), value.as_bytes(), title_case);
-        }
-        if let Some(proxy) = proxy {
-            proxy.put_credentials(&mut text);
         }
         match remaining {
             Some(0) if !has_framing_header => {}

@@ -259,14 +259,10 @@ async fn send(
     let invalid = |error: http::Error| Error::new(ErrorKind::Internal).with_cause(error);
     let host = probe.host(active);
     let host = HeaderValue::from_bytes(host.as_bytes()).map_err(|error| invalid(error.into()))?;
-    let mut request = request.header(
+    let request = request.header(
         header::USER_AGENT,
         concat!("dgate/", env!("CARGO_PKG_VERSION")),
     );
-    if probe.client.https_proxy.is_some() {
-        // A caching proxy must not respond in place of the endpoint.
-        request = request.header(header::CACHE_CONTROL, "no-cache");
-    }
     let (head, ()) = request.body(()).map_err(invalid)?.into_parts();
     let sender = Sender {
         client: &probe.client,
