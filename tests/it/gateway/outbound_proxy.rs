@@ -169,6 +169,14 @@ async fn error_pages_of_the_proxy_do_not_reach_the_client() {
             "502 X\r\nX-Squid-Error: ERR_ZERO_SIZE_OBJECT 0",
             ErrorKind::UpstreamReset.code(),
         ),
+        (
+            "500 X\r\nServer: tinyproxy/1.11.1",
+            "upstream_connect_failed",
+        ),
+        (
+            "503 X\r\nServer: tinyproxy/1.11.1",
+            ErrorKind::UpstreamReset.code(),
+        ),
         ("403 X", "from_endpoint"),
         ("503 X", "from_endpoint"),
     ] {

@@ -86,9 +86,13 @@ impl ForwardProxy {
         if !is_own {
             return None;
         }
-        let is_unreachable = squid_code.is_some_and(|code| {
-            code.starts_with(b"ERR_CONNECT_FAIL") || code.starts_with(b"ERR_DNS_FAIL")
-        });
+        let is_unreachable = match squid_code {
+            Some(code) => {
+                code.starts_with(b"ERR_CONNECT_FAIL") || code.starts_with(b"ERR_DNS_FAIL")
+            }
+            // Tinyproxy uses 500 only when it cannot connect, and 503 for later failures.
+            None => status == StatusCode::INTERNAL_SERVER_ERROR,
+        };
         if status.is_client_error() || is_unreachable {
             return Some(self.server.rejection(method, status, &self.authority));
         }
