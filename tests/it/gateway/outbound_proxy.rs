@@ -118,6 +118,8 @@ async fn cleartext_requests_use_absolute_form_unless_they_need_a_tunnel() {
     for (method, path, headers) in [
         ("GET", "/host", ""),
         ("TRACE", "/", ""),
+        ("OPTIONS", "/", "Max-Forwards: 0\r\n"),
+        ("GET", "/", "Cache-Control: max-stale, only-if-cached\r\n"),
         ("GET", "/", "Connection: Upgrade\r\nUpgrade: websocket\r\n"),
         ("GET", "/", "Authorization: NTLM TlRMTVNTUAAB\r\n"),
     ] {
@@ -132,7 +134,7 @@ async fn cleartext_requests_use_absolute_form_unless_they_need_a_tunnel() {
         assert_eq!(reply.json()["code"], "outbound_proxy_failed");
     }
     // The requests in absolute form have shared one connection.
-    assert_eq!(proxy.connections(), 5);
+    assert_eq!(proxy.connections(), 7);
 }
 
 #[tokio::test]

@@ -8,9 +8,10 @@
 use super::https_proxy::{ProxyServer, is_named_by_url};
 use super::outgoing::OutgoingRequest;
 use crate::buffer::put_header;
+use crate::content::list_items;
 use crate::error::{Error, ErrorKind};
 use crate::target::Target;
-use http::header::{HOST, PROXY_AUTHORIZATION, SERVER, UPGRADE};
+use http::header::{CACHE_CONTROL, HOST, MAX_FORWARDS, PROXY_AUTHORIZATION, SERVER, UPGRADE};
 use http::{HeaderValue, Method, StatusCode};
 use std::sync::Arc;
 
@@ -23,13 +24,24 @@ pub(super) fn can_forward(request: &OutgoingRequest, target: &Target) -> bool {
     // The response to `TRACE` would contain the proxy's credentials.
     let is_trace = request.method == Method::TRACE;
     let needs_own_connection = request.has_connection_auth || headers.contains_key(UPGRADE);
+    // The proxy would respond to these itself, and its error would count against the endpoint.
+    let stops_at_proxy = headers.contains_key(MAX_FORWARDS) && request.method == Method::OPTIONS
+        || list_items(headers, CACHE_CONTROL).any(is_only_if_cached);
     !target.https()
         && is_named_by_url(target)
         && has_host_of_url
         && request.path.path().starts_with('/')
         && !is_trace
+        && !stops_at_proxy
         && !needs_own_connection
         && !headers.contains_key(PROXY_AUTHORIZATION)
+}
+
+fn is_only_if_cached(directive: &[u8]) -> bool {
+    let mut parts = directive.split(|byte| *byte == b'=');
+    parts
+        .next()
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"only-if-cached"))
 }
 
 /// The proxy at the other end of a connection, and the endpoint to which it forwards.
