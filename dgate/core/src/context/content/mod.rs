@@ -30,8 +30,8 @@ pub use private_files::{is_private_file, is_private_resolved, keep_private};
 pub use range::cut_to_range;
 pub use signed::is_signed;
 pub(crate) use signed::signs_expect;
+pub use validators::invalidate_body_headers;
 pub(crate) use validators::remove_digests;
-pub use validators::{invalidate_body_headers, restore_if_match};
 
 use http::HeaderMap;
 use http::header::{AsHeaderName, CONTENT_ENCODING, CONTENT_LENGTH};

@@ -2,26 +2,6 @@
 
 use http::{HeaderMap, HeaderValue, header};
 
-/// Restores the upstream's original ETags in `If-Match` by removing the `W/` prefix that
-/// [`invalidate_body_headers`] added. Weak ETags never satisfy this condition (RFC 9110 §13.1.1).
-pub fn restore_if_match(headers: &mut HeaderMap) {
-    let header::Entry::Occupied(mut tags) = headers.entry(header::IF_MATCH) else {
-        return;
-    };
-    for tags in tags.iter_mut() {
-        // After splitting at quotes, odd parts are ETag contents and must not change. Even parts
-        // precede an ETag and hold its `W/` prefix.
-        let parts = tags.as_bytes().split(|byte| *byte == b'"').enumerate();
-        let parts = parts.map(|(at, part)| match at % 2 {
-            0 => part.strip_suffix(b"W/").unwrap_or(part),
-            _ => part,
-        });
-        if let Ok(strong) = HeaderValue::from_bytes(&parts.collect::<Vec<_>>().join(&b'"')) {
-            *tags = strong;
-        }
-    }
-}
-
 /// Removes or updates the headers that become invalid when a body is transformed.
 ///
 /// Set `empty` for a message without a body, such as a HEAD or 304 response, whose headers describe
