@@ -23,11 +23,10 @@ mod capacity;
 mod config;
 mod encoder;
 mod rules;
-mod tags;
 
 pub use config::{CompressConfig, Encoding, Levels};
 
-use dgate_core::content::{Encodings, is_signed, is_stream};
+use dgate_core::content::{Encodings, compressed_tag, is_signed, is_stream};
 use dgate_core::pipeline::{Answer, CompatibleService};
 use dgate_core::plugin::CacheRole;
 use dgate_core::reply::{PROBLEM_JSON, is_converted_error, is_relayed_error};
@@ -148,7 +147,7 @@ impl Answer for Compress {
         // Plugins that are listed earlier compare these tags too, so this cannot wait for `guard`.
         // `is_signed` has ruled out a signature that covers them.
         if request_info.has_weak_tag {
-            tags::restore(req.headers_mut(), IF_NONE_MATCH);
+            compressed_tag::restore(req.headers_mut(), IF_NONE_MATCH);
         }
         if rules.is_enabled() && !self.layer.has_guard {
             rules.prepare_request(&ctx, &mut req);

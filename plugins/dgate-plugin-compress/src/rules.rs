@@ -1,10 +1,9 @@
 //! Decides whether and how a response is compressed, and sets its headers.
 
 use crate::config::{CompressConfig, Encoding, Levels};
-use crate::tags;
 use dgate_core::content::{
-    MediaTypes, accepted_encodings, declared_length, invalidate_body_headers, is_encoded,
-    is_stream, list_items,
+    MediaTypes, accepted_encodings, compressed_tag, declared_length, invalidate_body_headers,
+    is_encoded, is_stream, list_items,
 };
 use dgate_core::hook::require_whole_body;
 use dgate_core::metrics::Counter;
@@ -72,7 +71,7 @@ impl CompressionRules {
     /// Adjusts request preconditions that may refer to a compressed response.
     pub(crate) fn prepare_request(self: &Arc<Self>, ctx: &Exchange, req: &mut Request) {
         if req.headers().contains_key(header::IF_MATCH) {
-            tags::restore(req.headers_mut(), header::IF_MATCH);
+            compressed_tag::restore(req.headers_mut(), header::IF_MATCH);
         }
         // Only a strong ETag proves that the client is resuming the uncompressed body, because both
         // representations have the same date.
@@ -107,7 +106,7 @@ impl CompressionRules {
     /// Weakens the ETag and removes the headers that describe the uncompressed bytes.
     fn invalidate_headers(&self, headers: &mut HeaderMap, is_empty: bool) {
         if self.restores_if_match {
-            tags::mark(headers);
+            compressed_tag::mark(headers);
         }
         invalidate_body_headers(headers, is_empty);
     }

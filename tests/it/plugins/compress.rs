@@ -133,6 +133,21 @@ async fn returns_upstream_etag_in_if_match() {
 }
 
 #[tokio::test]
+async fn returns_upstream_etag_in_if_match_on_route_without_plugin() {
+    let site = Site::with(json!([]));
+    for (sent, expected) in [
+        (r#"W/"1~compressed""#, r#""1""#),
+        (r#"W/"1~dg0123456789abcdef~compressed""#, r#""1""#),
+        (r#"W/"1~dg0123456789abcdef""#, r#"W/"1""#),
+        (r#"W/"1~2""#, r#"W/"1~2""#),
+    ] {
+        send(&site.gateway, &format!("PUT /\nIf-Match: {sent}")).await;
+        let requests = site.upstream.requests();
+        assert_eq!(requests.last().unwrap().header("if-match"), Some(expected));
+    }
+}
+
+#[tokio::test]
 async fn revalidates_compressed_response_wherever_plugin_is_listed() {
     let root = tempfile::tempdir().unwrap();
     std::fs::write(root.path().join("a.txt"), "text ".repeat(1000)).unwrap();

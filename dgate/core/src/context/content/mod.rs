@@ -3,6 +3,7 @@
 
 mod accept;
 mod charset;
+pub mod compressed_tag;
 mod content_type;
 mod encodings;
 mod file_types;

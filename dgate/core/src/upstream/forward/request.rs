@@ -2,6 +2,7 @@
 //! and adds this hop's headers.
 
 use super::ForwardLayer;
+use crate::content::{compressed_tag, tag_suffix};
 use crate::context::own_cookies;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
@@ -63,6 +64,7 @@ pub(super) fn outgoing(
     let mut upgrade = None;
     let mut upgrading = false;
     let mut cookie_lines = 0;
+    let mut has_marked_tag = false;
     let mut accepts_trailers = false;
     let mut has_connection_auth = false;
     let mut hop_headers: SmallVec<HeaderName, 6> = SmallVec::new();
@@ -97,6 +99,7 @@ pub(super) fn outgoing(
                 hop_headers.push(name.clone());
                 accepts_trailers |= options(value).any(|t| t.eq_ignore_ascii_case(b"trailers"));
             }
+            header::IF_MATCH => has_marked_tag |= value.as_bytes().contains(&b'~'),
             header::COOKIE => cookie_lines += 1,
             // These are not standard names in `http`, so they are cheapest to compare as strings.
             _ => match name.as_str() {
@@ -113,6 +116,11 @@ pub(super) fn outgoing(
     }
     if cookie_lines > 0 {
         own_cookies::remove(&mut headers);
+    }
+    // The client may have read the resource on another route, whose plugins marked the ETag.
+    if has_marked_tag {
+        compressed_tag::restore(&mut headers, header::IF_MATCH);
+        tag_suffix::restore_if_match(&mut headers);
     }
     let upgrade =
         upgrade.filter(|protocol| upgrading && may_upgrade(ctx) && !tunnels_http(protocol));

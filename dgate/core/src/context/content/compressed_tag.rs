@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 const MARKER: &[u8] = b"~compressed";
 
 /// Appends the marker to a strong `ETag`, which the caller then weakens.
-pub(crate) fn mark(headers: &mut HeaderMap) {
+pub fn mark(headers: &mut HeaderMap) {
     if let Some(tag) = headers.get(ETAG)
         && let [b'"', opaque @ .., b'"'] = tag.as_bytes()
         && let Ok(marked) = HeaderValue::from_bytes(&[&b"\""[..], opaque, MARKER, b"\""].concat())
@@ -21,7 +21,7 @@ pub(crate) fn mark(headers: &mut HeaderMap) {
 
 /// Removes the markers from a list of ETags. In `If-Match`, which weak tags never satisfy (RFC 9110
 /// §13.1.1), those tags also become strong again.
-pub(crate) fn restore(headers: &mut HeaderMap, name: HeaderName) {
+pub fn restore(headers: &mut HeaderMap, name: HeaderName) {
     let needs_strong_tags = name == IF_MATCH;
     let Entry::Occupied(mut lines) = headers.entry(name) else {
         return;
