@@ -100,6 +100,14 @@ async fn keeps_custom_forwarded_header_value() {
 }
 
 #[tokio::test]
+async fn forwards_server_port_whatever_host_says() {
+    let site = "server { listen 80; location / {
+        proxy_set_header X-Forwarded-Port $server_port; proxy_pass http://UPSTREAM;
+    } }";
+    assert_forwarded(site, "Host: a.test:8080", &[("x-forwarded-port", "80")]).await;
+}
+
+#[tokio::test]
 async fn appends_path_to_forwarded_host() {
     let site = "map $http_x_forwarded_host $site { default $http_x_forwarded_host; '' $host; }
         server { location / { proxy_set_header X-Forwarded-Host $site/office; proxy_pass http://UPSTREAM; } }";

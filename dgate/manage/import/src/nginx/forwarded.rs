@@ -69,9 +69,11 @@ pub(super) fn standard_value(
         ("x-forwarded-proto", "https") if scheme(request) == Some("https") => {
             Some("https".to_owned())
         }
+        // The gateway would take the port from `Host`.
         ("x-forwarded-port", "$server_port") => {
             let port = request.constant(set, set.arg(1));
-            Some(port.unwrap_or_else(|_| "{request.direct.port}".to_owned()))
+            let port = port.unwrap_or_else(|_| "{request.direct.port}".to_owned());
+            return Some(StandardValue::Replaced(port));
         }
         _ => return None,
     };
