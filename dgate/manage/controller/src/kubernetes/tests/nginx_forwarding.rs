@@ -121,6 +121,29 @@ async fn read_timeout_limits_each_attempt() {
 }
 
 #[tokio::test]
+async fn next_upstream_decides_whether_a_timeout_is_retried() {
+    for (annotation, retries_timeout, is_off) in [
+        ("proxy-next-upstream: 'error timeout'", true, false),
+        ("proxy-next-upstream: error", false, false),
+        ("proxy-next-upstream: 'off'", false, true),
+        ("proxy-next-upstream-tries: '1'", false, true),
+    ] {
+        let mut fixture = Fixture::new().await;
+        let annotations = format!("{{proxy-read-timeout: '30', {annotation}}}");
+        fixture.nginx("web", &annotations, &["Prefix / a"]);
+        fixture.expect(&[("/", "a")]).await;
+        let bundle = fixture.applier.to_yaml();
+        assert_eq!(
+            bundle.contains("connect_failure"),
+            retries_timeout,
+            "{bundle}"
+        );
+        assert_eq!(bundle.contains("attempts"), is_off, "{bundle}");
+        assert!(!fixture.warnings("Ingress web").contains("next-upstream"));
+    }
+}
+
+#[tokio::test]
 async fn a_backend_can_use_the_target_port_and_the_cluster_ip() {
     let mut fixture = Fixture::new().await;
     let mesh = TestUpstream::named("mesh");

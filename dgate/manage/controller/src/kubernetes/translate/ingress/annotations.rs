@@ -156,6 +156,17 @@ pub(super) fn check(
             {
                 continue;
             }
+            Some("proxy-next-upstream") => {
+                let is_supported = |word: &str| matches!(word, "off" | "error" | "timeout");
+                if !value.split_whitespace().all(is_supported) {
+                    builder.warn(format!(
+                        "the annotation `{name}` supports only `off`, `error` and `timeout`: \
+                         use a Filter with `backend.retry` for other conditions"
+                    ));
+                }
+                continue;
+            }
+            Some("proxy-next-upstream-tries") if matches!(value.trim(), "1" | "3") => continue,
             Some("custom-http-errors") => {
                 builder.warn(format!(
                     "the annotation `{name}` is not supported, so clients get the original errors: \

@@ -271,12 +271,23 @@ pub(super) fn add_backend(
         settings.insert("tls".to_owned(), tls);
     }
     filter::add_service_settings(builder, &target, &handler.backend_settings, &mut settings)?;
-    // nginx tries the next endpoint after a read timeout. A Filter's `retry` takes precedence.
-    if handler.sets_timeout("attempt") {
-        let retry = json!({"on": ["connect_failure", "reset", "timeout"]});
+    // A Filter's `retry` takes precedence.
+    if let Some(retry) = retry(rule.ingress, handler) {
         settings.entry("retry").or_insert(retry);
     }
     Ok(handler.add_backend(Backend::new(target, protocol, settings)))
+}
+
+/// The `retry` setting for `proxy-next-upstream`, unless the gateway's default has the same effect.
+fn retry(ingress: &Ingress, handler: &RouteHandler) -> Option<Value> {
+    let conditions = ingress.nginx("proxy-next-upstream");
+    let conditions = conditions.unwrap_or("error timeout");
+    let lists = |condition: &str| conditions.split_whitespace().any(|word| word == condition);
+    if lists("off") || ingress.nginx("proxy-next-upstream-tries") == Some("1") {
+        return Some(json!({"attempts": 0}));
+    }
+    (lists("timeout") && handler.sets_timeout("attempt"))
+        .then(|| json!({"on": ["connect_failure", "reset", "timeout"]}))
 }
 
 /// The buffer size for chunked requests, from `proxy-request-buffering`.
