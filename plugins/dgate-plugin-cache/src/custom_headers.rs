@@ -63,13 +63,14 @@ pub(crate) fn in_request<'a>(
 /// Whether browsers, proxies or tracers send this header for their own purposes.
 ///
 /// A vendor's whole prefix is rarely safe to list: `cf-access-`, `cloudfront-viewer-cert-`,
-/// `x-amzn-oidc-` and `x-forwarded-user` all carry identities.
+/// `sec-username`, `x-amzn-oidc-` and `x-forwarded-user` all carry identities.
 fn is_non_identifying(name: &str) -> bool {
-    const PREFIXES: [&str; 16] = [
+    const PREFIXES: [&str; 19] = [
         "accept-",
         "content-",
         "if-",
-        "sec-",
+        "sec-ch-",
+        "sec-fetch-",
         "cf-ip",
         "cf-region",
         "cloudfront-is-",
@@ -77,6 +78,8 @@ fn is_non_identifying(name: &str) -> bool {
         "fly-forwarded-",
         "ot-tracer-",
         "uberctx-",
+        "x-amzn-tls-",
+        "x-appengine-city",
         "x-b3-",
         "x-datadog-",
         "x-envoy-",
@@ -122,6 +125,10 @@ fn is_browser_header(name: &str) -> bool {
             | "referer"
             | "rtt"
             | "save-data"
+            | "sec-browsing-topics"
+            | "sec-gpc"
+            | "sec-purpose"
+            | "sec-speculation-tags"
             | "service-worker"
             | "te"
             | "upgrade"
@@ -170,16 +177,21 @@ fn is_proxy_header(name: &str) -> bool {
             | "fastly-ssl"
             | "fly-region"
             | "forwarded"
+            | "rndr-id"
             | "total-route-time"
             | "via"
             | "x-akamai-edgescape"
             | "x-amz-cf-id"
+            | "x-appengine-country"
+            | "x-appengine-region"
+            | "x-appengine-user-ip"
             | "x-arr-log-id"
             | "x-azure-clientip"
             | "x-azure-ja4-fingerprint"
             | "x-azure-ref"
             | "x-azure-requestchain"
             | "x-azure-socketip"
+            | "x-client-port"
             | "x-forwarded-scheme"
             | "x-forwarded-server"
             | "x-forwarded-ssl"

@@ -97,10 +97,11 @@ async fn hits_despite_headers_of_browsers_proxies_and_tracers_but_not_their_iden
         Via CF-Ray CF-Visitor CF-IPCountry CF-Connecting-IP True-Client-IP Fastly-FF X-Timer X-Varnish \
         X-Amz-Cf-Id CloudFront-Viewer-Country CloudFront-Is-Mobile-Viewer X-Amzn-Trace-Id X-Azure-Ref \
         X-Request-Id X-Request-Start X-Envoy-Attempt-Count Fly-Request-Id X-Vercel-Id \
+        Rndr-Id X-Client-Port X-Amzn-Tls-Version X-Appengine-CityLatLong \
         Traceparent Tracestate Baggage B3 X-B3-TraceId Uber-Trace-Id Sentry-Trace X-Datadog-Parent-Id \
         X-Cloud-Trace-Context Elastic-Apm-Traceparent";
     let identities = "Cf-Access-Jwt-Assertion CloudFront-Viewer-Cert-Subject X-Amzn-Oidc-Identity \
-        X-Goog-Authenticated-User-Id X-Ms-Client-Principal X-Client-Id";
+        X-Goog-Authenticated-User-Id X-Ms-Client-Principal X-Client-Id Sec-Username";
     let site = site_with_ttl();
     send(&site.gateway, "GET /").await;
     for (names, is_hit) in [(usual, true), (identities, false)] {
