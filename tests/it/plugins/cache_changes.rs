@@ -175,7 +175,8 @@ async fn invalidates_only_responses_of_changed_consumer() {
         assert_patch_effects(&site, &request, rows).await;
         // A recreated consumer does not get the responses of the deleted one.
         admin_change(&site, "DELETE", "consumer/default/ann", None).await;
-        site.gateway.apply(consumer("ann")).await;
+        let recreated = consumer("ann")["consumers"][0].take();
+        admin_change(&site, "PUT", "consumer/default/ann", Some(recreated)).await;
         assert!(!is_hit(&site, &request).await);
     }
 }

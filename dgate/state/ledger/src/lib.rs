@@ -700,7 +700,13 @@ impl Ledger {
     /// Like [`Self::plan`], but for any state.
     pub fn plan_on(&self, current: &State, entry: Entry) -> Result<PlannedChange, Rejection> {
         let at = entry.at;
-        let has_documents = |collection: &Key| self.holds_documents(collection, at);
+        let has_documents = |key: &Key| {
+            if key.kind == Kind::Document {
+                self.live_record(key, at).map(|record| record.is_some())
+            } else {
+                self.holds_documents(key, at)
+            }
+        };
         let is_urgent = entry.is_urgent();
         let mut planned = match &entry.command {
             Command::MigrateHandlerOrder(migration) => {

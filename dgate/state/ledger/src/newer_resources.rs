@@ -3,7 +3,7 @@
 
 use super::newer_documents::{OnNewer, refusal};
 use super::rejection::names;
-use super::withdrawals::{Withdrawal, consumer_in, credential_warning, credentials_in};
+use super::withdrawals::{Withdrawal, credential_warning, credentials_in, leave_out};
 use super::{Ledger, LedgerError, Rejection, clock};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{
@@ -143,15 +143,7 @@ impl Ledger {
             if withdrawal != Some(Withdrawal::Revoked) {
                 continue;
             }
-            // If the same username or ID has since been given a new secret, keep that secret.
-            let id = credential.id();
-            let current = consumer_in(state, key)
-                .into_iter()
-                .flat_map(Consumer::entries);
-            let successor = current.filter(|entry| entry.credential.id() == id);
-            consumer.remove_credential(&id);
-            let entries: Vec<_> = consumer.entries().chain(successor).collect();
-            consumer.set_entries(entries);
+            leave_out(state, key, consumer, &credential);
             let outcome = "is not restored, because it was revoked: if the consumer needs a new one, use \
                  `dgate credential add`";
             warnings.push(credential_warning(key, &credential, outcome));

@@ -1,6 +1,7 @@
 //! Looks up the *withdrawal records* of deleted consumers and removed credentials. Without them, a
 //! restore could not tell these from ones that the gateway has never had.
-//! [`writes`](super::writes) creates them.
+//! A credential that was withdrawn manually also gets a *ban*, so that files cannot add it again.
+//! [`writes`](super::writes) creates both.
 //!
 //! Each record is a plugin record that does not expire. Its ID is a keyed digest, so it reveals
 //! neither the consumer nor the credential.
@@ -27,6 +28,30 @@ pub(super) enum Withdrawal {
 pub(super) fn record_key(state: &State, consumer: &Key, credential: Option<&Credential>) -> Key {
     let text = format!("withdrawn\n{}\n{}", consumer.path(), json!(credential));
     Key::document(PLUGIN_RECORDS, WITHDRAWAL_RECORDS, &state.digest(&text))
+}
+
+/// The key of the record that prevents files from adding the credential with this declared digest.
+pub(super) fn ban_key(state: &State, consumer: &Key, digest: &str) -> Key {
+    let text = format!("banned\n{}\n{digest}", consumer.path());
+    Key::document(PLUGIN_RECORDS, WITHDRAWAL_RECORDS, &state.digest(&text))
+}
+
+/// Removes a withdrawn credential from a new version of a consumer. If the same username or ID has
+/// since been given a new secret, that secret is kept.
+pub(super) fn leave_out(
+    state: &State,
+    key: &Key,
+    consumer: &mut Consumer,
+    credential: &Credential,
+) {
+    let id = credential.id();
+    let current = consumer_in(state, key)
+        .into_iter()
+        .flat_map(Consumer::entries);
+    let successor = current.filter(|entry| entry.credential.id() == id);
+    consumer.remove_credential(&id);
+    let entries: Vec<_> = consumer.entries().chain(successor).collect();
+    consumer.set_entries(entries);
 }
 
 pub(super) fn consumer_in<'a>(state: &'a State, key: &Key) -> Option<&'a Consumer> {

@@ -132,6 +132,40 @@ async fn revoked_key_stays_revoked_when_the_files_add_another() {
 }
 
 #[tokio::test]
+async fn files_do_not_add_a_withdrawn_key_again() {
+    for way in WAYS {
+        let gateway = Gateway::new();
+        gateway.deploy(way, &ann_with_keys(&[FIRST])).await;
+        gateway.revoke_key(FIRST).await;
+        gateway.deploy(way, &ann_with_keys(&[SECOND])).await;
+        let mut files = ann_with_keys(&[FIRST, SECOND]);
+        gateway.deploy(way, &files).await;
+        gateway.assert_keys(&[SECOND], way).await;
+
+        gateway.expect_status("DELETE", ANN, None, 200).await;
+        // A reload recreates only a consumer whose declaration has changed.
+        files["consumers"][0]["groups"] = json!(["gold"]);
+        gateway.deploy(way, &files).await;
+        gateway.assert_keys(&[], way).await;
+
+        gateway.add_key(SECOND).await;
+        gateway.deploy(way, &files).await;
+        gateway.assert_keys(&[SECOND], way).await;
+    }
+}
+
+#[tokio::test]
+async fn files_can_declare_a_key_again_that_they_have_removed() {
+    for way in WAYS {
+        let gateway = Gateway::new();
+        for key in [FIRST, SECOND, FIRST] {
+            gateway.deploy(way, &ann_with_keys(&[key])).await;
+            gateway.assert_keys(&[key], way).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn omitting_credentials_revokes_only_those_of_the_owner() {
     for way in WAYS {
         let gateway = Gateway::new();

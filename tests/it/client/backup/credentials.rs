@@ -6,7 +6,7 @@
 //! - A *backup* is the encrypted copy of an earlier state, from [`back_up`]. Credentials that were
 //!   revoked since then are left out, and other newer changes need an option.
 //! - A *bundle* is a plain file that declares the wanted state, such as [`credentials_bundle`]. It
-//!   is applied as written, so it adds revoked credentials again, with a warning.
+//!   needs no option, and revoked credentials are left out too.
 
 use super::*;
 
@@ -228,32 +228,35 @@ async fn rotated_secret_is_replaced_only_with_overwrite() {
 }
 
 #[tokio::test]
-async fn bundle_warns_only_when_it_adds_revoked_credentials_again() {
+async fn bundle_leaves_out_withdrawn_credentials() {
     let gateway = Process::start(json!({}));
     admin_ok(&gateway, "POST", "apply?owner=shop", credentials_bundle()).await;
     let revoked = revoke_all(&gateway).await;
 
     // An owner's unchanged credentials are not written again.
     let response = admin_ok(&gateway, "POST", "apply?owner=shop", credentials_bundle()).await;
-    assert!(
-        !response.to_string().contains("adds it again"),
-        "{response}"
-    );
+    assert!(!response.to_string().contains("is not added"), "{response}");
 
-    // They are added again if the files drop them first. The password gets another hash, so it
-    // counts as new.
+    // Nor are they added if the files drop them first.
     apply(
         &gateway,
         json!({"consumers": [{"name": "ann", "credentials": []}]}),
     )
     .await;
-    let bundle = credentials_bundle();
-    let mut reported = revoked.clone();
-    reported.retain(|id| id != "user");
-    let dir = client(&gateway).file("bundle.json", &bundle.to_string());
+    let dir = client(&gateway).file("bundle.json", &credentials_bundle().to_string());
     for command in ["diff", "apply"] {
         let output = assert_exit_code(dir.run(&[command, "-f", "bundle.json"]), 0).stderr;
-        assert_reports_credentials(&output, &reported, "adds it again");
+        assert_reports_credentials(&output, &revoked, "is not added");
     }
-    assert_eq!(credential_ids(&gateway).await, revoked);
+    assert!(credential_ids(&gateway).await.is_empty());
+}
+
+#[tokio::test]
+async fn bundle_recreates_a_deleted_consumer_without_its_credentials() {
+    let gateway = Process::start(json!({}));
+    apply(&gateway, credentials_bundle()).await;
+    admin_ok(&gateway, "DELETE", CONSUMER, Value::Null).await;
+    apply(&gateway, credentials_bundle()).await;
+    assert!(credential_ids(&gateway).await.is_empty());
+    assert_eq!(status_with_basic_auth(&gateway, "user:old").await, 401);
 }

@@ -1,9 +1,11 @@
-//! Warns when a write removes credentials from a consumer.
+//! Keeps withdrawn credentials out of declared consumers, and warns when a write removes credentials.
 //!
 //! `credentials` is write-only, so the removal does not appear in a diff, and replacing the list
 //! with one new key is easily mistaken for an addition.
 
 use super::Plan;
+use crate::Rejection;
+use crate::withdrawals::{self, ban_key, credentials_in, leave_out};
 use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Consumer, Key, Spec, State};
@@ -13,6 +15,35 @@ use std::collections::BTreeSet;
 const MAX_LISTED: usize = 5;
 
 impl Plan<'_> {
+    /// Removes from a declared consumer the credentials that were withdrawn manually.
+    pub(super) fn leave_out_withdrawn(
+        &mut self,
+        key: &Key,
+        spec: &mut Spec,
+    ) -> Result<(), Rejection> {
+        let state = self.current;
+        let options = self.options;
+        let declared = options.findings.declarations.get(&key.to_string());
+        let (Spec::Consumer(consumer), Some(declared)) = (spec, declared) else {
+            return Ok(());
+        };
+        let mut added = consumer.credentials.clone().unwrap_or_default();
+        added.retain(|credential| !credentials_in(state, key).contains(credential));
+        for credential in added {
+            let Some(digest) = state.declared_digest(declared, &credential) else {
+                continue;
+            };
+            if (self.has_documents)(&ban_key(state, key, digest))? {
+                leave_out(state, key, consumer, &credential);
+                let outcome = "is not added, because it was withdrawn: declare a new one, or add it again with \
+                     `dgate credential add`";
+                let warning = withdrawals::credential_warning(key, &credential, outcome);
+                self.withdrawal_warnings.push(warning);
+            }
+        }
+        Ok(())
+    }
+
     /// Returns a warning for each updated consumer that loses credentials.
     pub(super) fn credential_warnings(&self) -> Vec<Warning> {
         // An explicit revocation needs no warning.

@@ -137,7 +137,7 @@ pub(super) struct DeletedContainer {
     pub(super) cascade: bool,
 }
 
-/// Returns whether a collection contains documents.
+/// Returns whether a collection contains documents, or whether a document exists.
 pub(super) type HasDocuments<'a> = &'a dyn Fn(&Key) -> Result<bool, LedgerError>;
 
 /// Whether the planner checks for remaining references to a deleted resource.
@@ -186,6 +186,7 @@ pub(super) fn plan(
         documents: Vec::new(),
         deleted_containers: Vec::new(),
         retention_warnings: Vec::new(),
+        withdrawal_warnings: Vec::new(),
         errors: Vec::new(),
         ownership_conflicts: Vec::new(),
     };
@@ -240,6 +241,7 @@ pub(super) fn plan(
         plan.finalize_revision(entry.change.updated_by());
     }
     let mut warnings = plan.credential_warnings();
+    warnings.append(&mut plan.withdrawal_warnings);
     warnings.extend(plan.consumer_route_warnings());
     if let Some(identity) = identity {
         plan.restore_authors(identity, entry.has_3_5_replicas);
@@ -284,6 +286,8 @@ struct Plan<'a> {
     documents: Vec<DocumentOp>,
     deleted_containers: Vec<DeletedContainer>,
     retention_warnings: Vec<Warning>,
+    /// The declared credentials that were left out.
+    withdrawal_warnings: Vec<Warning>,
     /// Validation errors, such as missing sensitive fields and data that is nested too deeply.
     errors: Vec<Diagnostic>,
     /// Resources in the input that belong to other owners.
@@ -320,6 +324,9 @@ impl Plan<'_> {
         let ownership = self.claim_ownership(&key, &mut spec, &pointer);
         let ownership = ownership.or_else(|| self.restored_ownership(&key));
         let declarations = self.merge_declaration(&key, &mut spec);
+        if declarations.is_some() {
+            self.leave_out_withdrawn(&key, &mut spec)?;
+        }
         if let Some(identity) = &self.options.identity {
             identity.restore_creation_times(&mut spec);
         }

@@ -2,7 +2,7 @@
 
 use super::Writes;
 use crate::record::Versions;
-use crate::withdrawals::{Withdrawal, credential_warning, credentials_in, record_key};
+use crate::withdrawals::{Withdrawal, ban_key, credential_warning, credentials_in, record_key};
 use crate::{Change, Rejection};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, State};
@@ -27,6 +27,8 @@ impl Writes<'_> {
         } else {
             Withdrawal::Revoked
         };
+        let is_manual =
+            self.entry.options.is_manual_consumer_write || withdrawal == Withdrawal::Revoked;
         let keys = changes.iter().map(|change| &change.key);
         for key in keys.filter(|key| key.kind == Kind::Consumer) {
             if after.get(key).is_none() {
@@ -36,8 +38,15 @@ impl Writes<'_> {
             let new = credentials_in(after, key);
             for removed in old.iter().filter(|credential| !new.contains(credential)) {
                 self.put_withdrawal(record_key(after, key, Some(removed)), withdrawal)?;
+                if is_manual {
+                    for digest in before.possible_digests(key, removed) {
+                        self.put_withdrawal(ban_key(after, key, &digest), withdrawal)?;
+                    }
+                }
             }
             for added in new.iter().filter(|credential| !old.contains(credential)) {
+                let digest = after.declaration(&json!(added), None);
+                self.delete_withdrawal(ban_key(after, key, &digest))?;
                 if self.delete_withdrawal(record_key(after, key, Some(added)))? {
                     let outcome = "was withdrawn, and this change adds it again: if that is unintended, revoke it \
                          with `dgate credential remove`";

@@ -12,6 +12,7 @@ use crate::resource::{Consumer, Key, Kind, Spec};
 use dgate_core::consumer::Credential;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use time::OffsetDateTime;
 
@@ -220,6 +221,30 @@ impl State {
             let at = list.binary_search_by_key(&id, |declared| &*declared.id);
             list.get(at.ok()?)
         })
+    }
+
+    /// Returns the digest with which a file declares a credential.
+    pub fn declared_digest<'a>(
+        &self,
+        declared: &'a Declaration,
+        credential: &Credential,
+    ) -> Option<&'a str> {
+        let found = self.find_declared(declared.credentials.as_deref()?, credential)?;
+        Some(&found.digest)
+    }
+
+    /// Returns the digests with which files can declare a consumer's stored credential. A password
+    /// is stored as a hash, so only the last declarations know its digest.
+    pub fn possible_digests(&self, consumer: &Key, credential: &Credential) -> BTreeSet<Box<str>> {
+        let stored = self.get(consumer);
+        let records = stored.and_then(|stored| stored.declarations.as_deref());
+        let lists = records
+            .into_iter()
+            .flat_map(|known| known.credentials.all());
+        let declared = lists.filter_map(|list| self.find_declared(list, credential));
+        let mut digests: BTreeSet<_> = declared.map(|found| found.digest.clone()).collect();
+        digests.insert(self.declaration(&json!(credential), None));
+        digests
     }
 
     /// Replaces the values in `spec` whose declarations are unchanged with the stored ones. Returns
