@@ -132,6 +132,19 @@ async fn revoked_key_stays_revoked_when_the_files_add_another() {
 }
 
 #[tokio::test]
+async fn added_key_stays_until_the_files_remove_one_of_theirs() {
+    for way in WAYS {
+        let gateway = Gateway::new();
+        gateway.deploy(way, &ann_with_keys(&[FIRST])).await;
+        gateway.add_key(ADDED).await;
+        gateway.deploy(way, &ann_with_keys(&[FIRST, SECOND])).await;
+        gateway.assert_keys(&[FIRST, SECOND, ADDED], way).await;
+        gateway.deploy(way, &ann_with_keys(&[SECOND])).await;
+        gateway.assert_keys(&[SECOND], way).await;
+    }
+}
+
+#[tokio::test]
 async fn files_do_not_add_a_withdrawn_key_again() {
     for way in WAYS {
         let gateway = Gateway::new();

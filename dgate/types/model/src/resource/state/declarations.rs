@@ -344,7 +344,18 @@ impl State {
             }
             Some(kept)
         };
-        let merged: Vec<Entry> = consumer.entries().filter_map(merge).collect();
+        let mut merged: Vec<Entry> = consumer.entries().filter_map(merge).collect();
+        // A list that only grows keeps the credentials that the Admin API has added.
+        let digests: BTreeSet<_> = list.iter().map(|new| &new.digest).collect();
+        let mut earlier = replaced.iter().flatten();
+        if !replaced.is_empty()
+            && !list.is_empty()
+            && earlier.all(|old| digests.contains(&old.digest))
+        {
+            let is_undeclared =
+                |entry: &&Entry| self.find_declared(list, &entry.credential).is_none();
+            merged.extend(current.iter().filter(is_undeclared).cloned());
+        }
         consumer.set_entries(merged);
     }
 
