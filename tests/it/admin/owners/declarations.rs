@@ -226,6 +226,25 @@ async fn files_lift_only_their_own_suspension_by_omission() {
 }
 
 #[tokio::test]
+async fn older_export_does_not_lift_a_suspension() {
+    let files = json!({"consumers": [{"name": "bob", "disabled": false}]});
+    let gateway = Gateway::new();
+    gateway.apply("", &files).await;
+    gateway.put(ANN, json!({"disabled": false})).await;
+    let export = gateway.get("export").await;
+    assert_eq!(changes(&gateway.apply("", &export).await), NO_CHANGES);
+
+    let bob = "consumer/default/bob";
+    for path in [ANN, bob] {
+        gateway.put(path, json!({"disabled": true})).await;
+    }
+    gateway.apply("", &export).await;
+    gateway.apply("", &files).await;
+    assert!(gateway.is_ann_suspended().await);
+    assert_eq!(gateway.get(bob).await["disabled"], true);
+}
+
+#[tokio::test]
 async fn prune_spares_customers_and_other_owners() {
     let service = |name: &str| json!({"name": name, "urls": [URL]});
     let resources = json!({"services": [service("from-file")]});

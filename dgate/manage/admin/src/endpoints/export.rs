@@ -73,6 +73,17 @@ pub(super) fn streamed<T: Into<Vec<u8>> + Send + 'static, E: Error + Send + Sync
     }))
 }
 
+/// Omits a consumer's `disabled: false`, because applying that would end a later suspension.
+fn exported_json(spec: &Spec) -> Value {
+    let mut json = spec.to_json_with_assets();
+    if matches!(spec, Spec::Consumer(consumer) if !consumer.disabled)
+        && let Some(fields) = json.as_object_mut()
+    {
+        fields.retain(|name, _| name != "disabled");
+    }
+    json
+}
+
 /// The resources and documents to export. Iterating yields the documents in non-empty pages.
 struct ExportReader {
     /// The bundle without documents.
@@ -99,7 +110,7 @@ impl ExportReader {
             .filter(|(key, _)| is_in_namespaces(key, namespaces.as_ref()));
         Self {
             resources: resources_json(visible, |spec: &Spec| {
-                masks::hidden(spec.to_json_with_assets(), &schemas)
+                masks::hidden(exported_json(spec), &schemas)
             })
             .into(),
             control,

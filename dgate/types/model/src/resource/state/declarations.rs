@@ -142,6 +142,10 @@ impl Declarations {
         if declared == Some(true) && is_suspended && !is_suspended_by_file {
             return false;
         }
+        // An export omits `disabled: false`, so the files that declare it must not count as changed.
+        if declared.is_none() && !has_owner && !is_suspended_by_file {
+            return false;
+        }
         let replaced = self.disabled.update(declared.as_ref(), has_owner);
         replaced.is_some_and(|replaced| declared.is_some() || replaced.contains(&true))
     }
