@@ -207,6 +207,7 @@ async function confirmAndDelete(kind: string, key: string, etag: string, fromFil
   const cascade = h("input", { type: "checkbox" });
   const contents = ({ namespace: "all its resources and documents", collection: "its documents" } as Resource)[kind];
   const isIrreversible = ["secret", "document"].includes(kind);
+  const recovery = kind === "consumer" ? "An undo can restore it, but a rollback cannot." : "A rollback can restore it.";
   const action = async () => {
     const headers = { "if-match": etag, ...messageHeader(message.value) };
     const options = { headers, query: { cascade: cascade.checked || undefined } };
@@ -225,7 +226,7 @@ async function confirmAndDelete(kind: string, key: string, etag: string, fromFil
   const visibleWarnings = preview?.data.warnings?.filter(({ code }) => code || !fromFile);
   const warnings = new Set(visibleWarnings?.map(({ detail }) => detail));
   const body = [
-    h("p", {}, isIrreversible ? "A rollback cannot restore it." : "A rollback can restore it."),
+    h("p", {}, isIrreversible ? "A rollback cannot restore it." : recovery),
     fromFile && notice(FROM_FILE_NOTICE),
     [...warnings].map((detail) => notice(sentence(detail))),
     !!contents && h("label", {}, cascade, ` Also delete ${contents}. Documents cannot be restored.`),

@@ -43,6 +43,7 @@ async function revert(target: { to: number } | { undo: number }, signal: AbortSi
   const { revision: from, changes, warnings = [] } = preview.data;
   if (changes.length === 0) return toast(`There is nothing to change. ${warnings[0]?.detail ?? ""}`);
   const message = h("input", { autofocus: true, placeholder: "Why?" });
+  const kept = isUndo ? "Secrets and documents" : "Secrets, documents, credentials and suspensions";
   const previewed = warnings.map(({ detail }) => detail);
   let created = from;
   const confirmed = await dialog({
@@ -50,11 +51,7 @@ async function revert(target: { to: number } | { undo: number }, signal: AbortSi
     wide: true,
     confirm: isUndo ? "Undo" : "Roll back",
     body: [
-      h(
-        "p",
-        {},
-        `A new revision changes ${plural(changes.length, "resource")}. Secrets and documents stay as they are.`,
-      ),
+      h("p", {}, `A new revision changes ${plural(changes.length, "resource")}. ${kept} stay as they are.`),
       previewed.map((detail) => h("p", { class: "notice warn" }, withInlineCode(detail))),
       field("Message", message),
       renderDiffs(changes),
