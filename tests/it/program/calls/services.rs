@@ -247,3 +247,33 @@ async fn follows_changes_of_the_other_services_plugins() {
         assert_eq!(received.header(header), Some("two"));
     }
 }
+
+#[tokio::test]
+async fn other_service_gets_only_the_identity_from_an_authentication_module() {
+    let source = "export const credentials = [{ cookie: 'session', hide: true }];
+        export const authenticate = () => ({ name: 'bob' });
+        export function requestModifier(ctx) {
+            ctx.request.headers.set('x-first', 'secret');
+            ctx.request.headers.set('x-user', 'bob');
+        }";
+    let choose =
+        "export const requestHandler = (ctx) => ctx.next(ctx.request, { service: 'second' });";
+    for chooser in [split_to("second"), json!("module/choose")] {
+        let first = Backend::start("first").await;
+        let second = Backend::start("second").await;
+        let guard = json!(["module/login"]);
+        let mut resources = two_services((&first.url, guard), (&second.url, json!([])));
+        resources["routes"][0]["plugins"] = json!([chooser]);
+        resources["modules"] =
+            json!([{"name": "login", "source": source}, {"name": "choose", "source": choose}]);
+        let gateway = configured(resources).build().await.unwrap();
+
+        let sent = [("x-user", "root"), ("cookie", "session=1; theme=dark")];
+        assert_eq!(get(&gateway, URL, &sent).await.status(), 200, "{chooser}");
+        let headers = second.take_requests().remove(0).headers;
+        assert_eq!(headers["x-consumer-username"], "bob", "{chooser}");
+        assert_eq!(headers["cookie"], "theme=dark", "{chooser}");
+        assert_eq!(headers.get("x-first"), None, "{chooser}");
+        assert_eq!(headers.get("x-user"), None, "{chooser}");
+    }
+}

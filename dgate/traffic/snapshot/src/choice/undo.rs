@@ -8,7 +8,7 @@
 
 use crate::on_request::on_request;
 use crate::order::{ChainMember, PluginOrder};
-use dgate_core::authenticate::{hide_again, retain_values};
+use dgate_core::authenticate::{claims_identity, hide_again, retain_values};
 use dgate_core::hook::HookSet;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::{RequestFields, ServiceChange, ServiceHistory};
@@ -84,8 +84,8 @@ pub(crate) fn record_changes_of_service(
     let is_own = |member: &ChainMember<'_>| member.listing.owner == Some(Kind::Service);
     let may_write = |member: &ChainMember<'_>| member.may_transform() || member.transforms_body();
     order.wrap_plugins(members, |member| {
-        let is_writer = is_own(member) && may_write(member);
-        is_writer.then(|| record_changes(service.into(), member.transforms_body()))
+        let is_writer = may_write(member) || member.authenticates_and_modifies();
+        (is_own(member) && is_writer).then(|| record_changes(service.into(), member))
     });
     order.wrap_handlers(members, |member| {
         let is_writer = if member.is_module() {
@@ -105,7 +105,9 @@ pub(crate) fn record_changes_of_service(
 }
 
 /// Returns layers that record the changes made by the plugin that they wrap.
-fn record_changes(service: Arc<str>, changes_body: bool) -> AuthenticationObserver {
+fn record_changes(service: Arc<str>, member: &ChainMember<'_>) -> AuthenticationObserver {
+    let changes_body = member.transforms_body();
+    let authenticates = member.authenticates_and_modifies();
     let before = on_request(|ctx, req| {
         ctx.locals().insert(BeforePlugin(fields_of(req)));
     });
@@ -119,6 +121,7 @@ fn record_changes(service: Arc<str>, changes_body: bool) -> AuthenticationObserv
             before,
             after: fields_of(req),
             changes_body,
+            authenticates,
         };
         record(ctx, change);
     });
@@ -145,6 +148,7 @@ fn record_handler_changes(service: Arc<str>, changes_body: bool) -> Authenticati
             before: before.fields,
             after: fields_of(req),
             changes_body,
+            authenticates: false,
         };
         record(ctx, change);
     });
@@ -184,9 +188,10 @@ fn undo(
     replaced: ReplacedValues,
 ) {
     let namespace = ctx.route().map_or("", |route| &route.namespace);
-    let is_restored =
-        |name: &str| replaced == ReplacedValues::Restore || is_credential_name(namespace, name);
     for change in changes.iter().rev() {
+        // The client must not choose a value that authentication has replaced, such as `X-User`.
+        let restores_all = replaced == ReplacedValues::Restore && !change.authenticates;
+        let is_restored = |name: &str| restores_all || is_credential_name(namespace, name);
         undo_headers(change, req.headers_mut(), |name| {
             is_restored(name) || ALWAYS_RESTORED.iter().any(|start| name.starts_with(start))
         });
@@ -203,7 +208,7 @@ fn undo_headers(
     for name in change.after.headers.keys() {
         let before = change.before.headers.get_all(name);
         let after = change.after.headers.get_all(name);
-        if before == after {
+        if before == after || change.authenticates && claims_identity(name) {
             continue;
         }
         if headers.get_all(name) == after {

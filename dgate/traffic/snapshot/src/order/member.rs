@@ -312,6 +312,13 @@ impl<'a> ChainMember<'a> {
         self.auth.is_none() && (self.is_opaque || changes_head)
     }
 
+    /// Returns whether this is an authentication module with a request modifier, which may set
+    /// values for the upstream.
+    pub(crate) fn authenticates_and_modifies(&self) -> bool {
+        let hooks = self.settings.module_hooks;
+        self.auth.is_some() && hooks.is_some_and(|all| all.contains(HookSet::REQUEST_MODIFIER))
+    }
+
     /// Returns whether the plugin is a transform that can add to the request body.
     pub(crate) fn transforms_body(&self) -> bool {
         self.declares(&Behavior::WritesForUpstream) && self.effect_on(&Fact::Body).is_some()

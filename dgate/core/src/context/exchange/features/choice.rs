@@ -76,6 +76,8 @@ pub struct ServiceChange {
     pub after: RequestFields,
     /// Whether the plugin also changes the body, which cannot be reverted.
     pub changes_body: bool,
+    /// Whether the plugin also authenticates, so that the change includes the client's identity.
+    pub authenticates: bool,
 }
 
 /// The parts of a request in which a change can be reverted.
