@@ -277,3 +277,23 @@ async fn other_service_gets_only_the_identity_from_an_authentication_module() {
         assert_eq!(headers.get("x-user"), None, "{chooser}");
     }
 }
+
+/// Adds `key-auth` and `upstream-jwt` to the first route. The token is sent in `X-Identity`.
+fn issue_tokens(resources: &mut Value) {
+    let config = json!({"secret": "s".repeat(32), "header": "X-Identity"});
+    resources["routes"][0]["plugins"] = json!(["key-auth", plugin("module/issuer", config)]);
+    resources["modules"] = json!([{"name": "issuer", "package": "dgate/upstream-jwt"}]);
+}
+
+#[tokio::test]
+async fn header_of_upstream_jwt_is_removed_on_public_routes() {
+    let app = Backend::start("app").await;
+    let mut resources = two_services((&app.url, json!([])), (&app.url, json!([])));
+    issue_tokens(&mut resources);
+    let public = json!({"name": "hooks", "paths": ["/hooks/**"], "service": "first"});
+    resources["routes"].as_array_mut().unwrap().push(public);
+    let gateway = configured(resources).build().await.unwrap();
+
+    get(&gateway, "http://a.test/hooks/1", &[("x-identity", "own")]).await;
+    assert_eq!(app.take_values("x-identity"), [""]);
+}

@@ -75,7 +75,7 @@ impl Compilation<'_> {
     ) -> Option<PluginArtifact> {
         use crate::order::ConfigSummary;
         use dgate_core::internal::plugin::DeclaredCredential;
-        use dgate_core::plugin::{Fact, Login, PluginInstance, Setup};
+        use dgate_core::plugin::{Behavior, Fact, Login, PluginInstance, Setup};
         use dgate_model::resource::masks::{is_mask, marked_fields};
         use dgate_model::resource::{Kind, Spec};
         use dgate_model::shipped;
@@ -144,6 +144,7 @@ impl Compilation<'_> {
             setup.provides(Fact::Consumer);
         }
         let module_key = Key::new(Kind::Module, &*owner.namespace, usage.module()?);
+        let mut token_header = None;
         if let Some(stored) = self.state.get(&module_key)
             && let Spec::Module(spec) = &stored.spec
             && let Some(plugin) = spec.package.as_deref().and_then(shipped::find)
@@ -151,6 +152,10 @@ impl Compilation<'_> {
             for cookie in plugin.cookies() {
                 setup.owns_cookies(&cookie);
             }
+            token_header = plugin.token_header(&config);
+        }
+        if let Some(name) = token_header {
+            setup.declare("", Behavior::ReservesHeader(name.to_owned()));
         }
         for detail in &uncalled_hooks {
             setup.warn_outdated("", detail);

@@ -146,6 +146,14 @@ impl ShippedPlugin {
         serde_json::from_value(self.manifest()["cookies"].take()).unwrap_or_default()
     }
 
+    /// The request header in which an entry with this `config` sends the upstream a token that
+    /// identifies the client. `None` if the plugin issues no such tokens.
+    pub fn token_header<'a>(&self, config: &'a Json) -> Option<&'a str> {
+        let manifest = self.manifest();
+        let setting = manifest["token_header_setting"].as_str()?;
+        config[setting].as_str()
+    }
+
     /// Tells the user how to enable the plugin.
     pub fn usage_hint(&self) -> String {
         format!(
