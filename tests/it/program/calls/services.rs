@@ -297,3 +297,26 @@ async fn header_of_upstream_jwt_is_removed_on_public_routes() {
     get(&gateway, "http://a.test/hooks/1", &[("x-identity", "own")]).await;
     assert_eq!(app.take_values("x-identity"), [""]);
 }
+
+#[tokio::test]
+async fn upstream_jwt_of_the_route_issues_a_token_for_the_other_service() {
+    let source = "export function requestModifier({ request }) {
+            const claims = request.headers.get('x-identity').split('.')[1];
+            request.headers.set('x-audience', JSON.parse(Buffer.from(claims, 'base64url').toString()).aud);
+        }";
+    let down = ClosedPort::new();
+    for link in Link::ALL {
+        let first = Backend::start("first").await;
+        let second = Backend::start("second").await;
+        let reader = json!(["module/audience"]);
+        let mut resources = two_services((&first.url, json!([])), (&second.url, reader));
+        issue_tokens(&mut resources);
+        let module = json!({"name": "audience", "source": source});
+        resources["modules"].as_array_mut().unwrap().push(module);
+        let gateway = linked(resources, link, &down).await;
+
+        assert_eq!(get(&gateway, URL, &[ANN]).await.status(), 200, "{link:?}");
+        wait_for_request(&second).await;
+        assert_eq!(second.take_values("x-audience")[0], "second", "{link:?}");
+    }
+}

@@ -18,23 +18,23 @@ mod undo;
 
 pub(crate) use undo::record_changes_of_service;
 
-use super::order::PluginOrder;
+use super::order::{ChainMember, PluginOrder};
 use super::stack::OuterLayers;
 use super::upstream;
 use crate::on_request::on_request;
 use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::{CallRecord, EntryId, ServiceHistory, SideCallOrigin};
-use dgate_core::internal::hook::enter_chosen_service;
+use dgate_core::internal::hook::{HandlerLayer, enter_chosen_service};
 use dgate_core::internal::pipeline::{
-    FoundService, ServiceFinder, record_entered_service, with_stack_guard,
+    FoundService, Neighbors, ServiceFinder, record_entered_service, with_stack_guard,
 };
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::{Behavior, PluginInstance};
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response, Upstream,
 };
-use dgate_model::resource::{Route, Service, Spec, Stored};
+use dgate_model::resource::{Kind, Route, Service, Spec, Stored};
 use http_body::Body as _;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -132,6 +132,17 @@ impl<'a> Callers<'a> {
     }
 }
 
+/// Returns the handlers among a route's plugins that issue a token for one service, as
+/// `upstream-jwt` does. A service's own plugins are left out, because their tokens are reverted.
+pub(crate) fn token_issuers(plugins: &[ChainMember<'_>]) -> Arc<[HandlerLayer]> {
+    plugins
+        .iter()
+        .filter(|member| member.settings.issues_tokens)
+        .filter(|member| member.listing.owner != Some(Kind::Service))
+        .map(|member| member.plugged.handler_layer(Neighbors::default()))
+        .collect()
+}
+
 /// The services that one route can choose, with the settings that it applies to them.
 #[derive(Clone)]
 pub(crate) struct RouteServices {
@@ -140,6 +151,8 @@ pub(crate) struct RouteServices {
     pub(crate) route: Option<Arc<Stored>>,
     /// The prefixes that `strip_path` removes.
     pub(crate) prefixes: Arc<[Box<str>]>,
+    /// See [`token_issuers`].
+    pub(crate) token_issuers: Arc<[HandlerLayer]>,
 }
 
 impl RouteServices {
@@ -149,6 +162,7 @@ impl RouteServices {
             services,
             route: None,
             prefixes: Arc::default(),
+            token_issuers: Arc::default(),
         }
     }
 
@@ -233,6 +247,12 @@ impl RouteServices {
         stack = service
             .outer
             .around(service.order.around_service(stack, is_skipped));
+        // The route may have issued its tokens for an earlier service, so they are issued again.
+        if callers.side_call.is_none() {
+            for issuer in self.token_issuers.iter().rev() {
+                stack = issuer.layer(stack);
+            }
+        }
         // The plugins add to the depth of the caller's chain, and may call further services.
         if choice.awaits_plugins {
             stack = with_stack_guard(stack);

@@ -168,6 +168,7 @@ impl Compilation<'_> {
         settings.declares_position = module.declared_position().is_some();
         settings.must_see_rejections = module.must_see_rejections();
         settings.handler_never_forwards = !may_forward;
+        settings.issues_tokens = token_header.is_some();
         if module
             .javascript_hooks()
             .contains(dgate_core::HookSet::REQUEST_MODIFIER)

@@ -4,7 +4,7 @@
 
 use super::super::CompiledRoute;
 use super::super::ambiguity::RouteResources;
-use super::super::choice::{Chooser, RouteServices, record_changes_of_service};
+use super::super::choice::{Chooser, RouteServices, record_changes_of_service, token_issuers};
 use super::super::host_groups::HostGroups;
 use super::super::order::{
     ChainMember, PluginOrder, RouteShape, track_client_credentials, track_upstream_headers,
@@ -662,6 +662,7 @@ impl Compilation<'_> {
             services: all.choosable.clone(),
             route: Some(inputs.route.clone()),
             prefixes: prefixes.clone(),
+            token_issuers: token_issuers(&active_plugins),
         });
         add_referenced_services(&mut info, &referenced, choosable.as_ref(), |shared| {
             upstream::for_route(shared, spec, &prefixes)

@@ -61,6 +61,8 @@ pub(crate) struct ConfigSummary {
     /// Whether a module's request handler appears never to pass a request on. Only for checks of
     /// the configuration.
     pub(crate) handler_never_forwards: bool,
+    /// Whether a module's request handler replaces a header with a token for `ctx.service`.
+    pub(crate) issues_tokens: bool,
 }
 
 impl ConfigSummary {
