@@ -158,7 +158,9 @@ impl RequestCopies {
 
 /// Creates the exchange in which a copy passes the plugins of its service.
 fn exchange_for_copy(original: &Exchange, shadow_header: HeaderValue) -> Exchange {
-    let copy = Shadow::bare_copy(original, shadow_header);
+    // A copy of a rollout's shadow request keeps that request's restrictions.
+    let is_mirrored = !original.is_shadow() || Shadow::is_mirrored(original);
+    let copy = Shadow::bare_copy(original, shadow_header, is_mirrored);
     share_routed_request(original, &copy);
     share_hidden_credentials(original, &copy);
     share_placeholder_values(original, &copy);

@@ -320,3 +320,22 @@ async fn upstream_jwt_of_the_route_issues_a_token_for_the_other_service() {
         assert_eq!(second.take_values("x-audience")[0], "second", "{link:?}");
     }
 }
+
+#[tokio::test]
+async fn module_of_mirror_service_can_request_an_access_token() {
+    let provider = TestUpstream::with(|_| async {
+        http::Response::new(r#"{"access_token": "second"}"#.to_owned())
+    });
+    let first = Backend::start("first").await;
+    let second = Backend::start("second").await;
+    let config =
+        json!({"url": provider.url(), "client_id": "gateway", "client_secret": "a-client-secret"});
+    let token = json!([plugin("module/token", config)]);
+    let mut resources = two_services((&first.url, json!([])), (&second.url, token));
+    resources["modules"] = json!([{"name": "token", "package": "dgate/oauth2-client-credentials", "permissions": {"net": [provider.addr()]}}]);
+    let gateway = linked(resources, Link::Mirror, &ClosedPort::new()).await;
+
+    get(&gateway, URL, &[]).await;
+    wait_for_request(&second).await;
+    assert_eq!(second.take_values("authorization"), ["Bearer second"]);
+}

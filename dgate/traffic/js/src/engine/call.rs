@@ -19,6 +19,7 @@ use super::waits::{WaitCounts, WaitKind};
 use dgate_core::exchange::SelectionInputs;
 use dgate_core::exchange::{Client, WeakExchange};
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::Shadow;
 use dgate_core::internal::pipeline::reset_nested_calls;
 use dgate_core::{Error, ErrorKind, Exchange};
 use futures_util::task::AtomicWaker;
@@ -414,9 +415,10 @@ impl Call {
         Ok(())
     }
 
-    /// Applies `check_side_effect` to an outbound request, unless its method is GET or HEAD.
+    /// Applies `check_side_effect` to an outbound request, unless its method is GET or HEAD. The
+    /// modules of a mirror service may use any method, for example to request an access token.
     pub(crate) fn check_outbound_method(&self, ctx: &Ctx<'_>, method: &Method) -> Result<()> {
-        if matches!(*method, Method::GET | Method::HEAD) {
+        if matches!(*method, Method::GET | Method::HEAD) || Shadow::is_mirrored(&self.exchange()) {
             return Ok(());
         }
         let allowed = self.check_side_effect("fetch with a method other than GET or HEAD");

@@ -13,6 +13,8 @@ const X_DGATE_SHADOW: HeaderName = HeaderName::from_static("x-dgate-shadow");
 pub struct Shadow {
     /// The value of [`X_DGATE_SHADOW`].
     header_value: HeaderValue,
+    /// Whether the copy goes to another service, instead of passing the original's route again.
+    is_mirrored: bool,
     discarded: AtomicBool,
     /// Each [`Background`] holds a receiver of this channel.
     background: watch::Sender<()>,
@@ -63,6 +65,12 @@ impl Shadow {
         shadow.is_some_and(|shadow| shadow.discarded.load(Relaxed))
     }
 
+    /// Whether this is a copy for another service, as the `mirror` plugin sends it.
+    pub fn is_mirrored(ctx: &Exchange) -> bool {
+        let shadow = ctx.slots().get::<Self>();
+        shadow.is_some_and(|shadow| shadow.is_mirrored)
+    }
+
     /// Sets `X-DGate-Shadow` if this is a shadow request.
     #[inline]
     pub fn mark(ctx: &Exchange, headers: &mut HeaderMap) {
@@ -77,6 +85,7 @@ impl Shadow {
         if let Some(shadow) = from.slots().get::<Self>() {
             to.slots().get_or_init(|| Self {
                 header_value: shadow.header_value.clone(),
+                is_mirrored: shadow.is_mirrored,
                 discarded: AtomicBool::new(false),
                 background: shadow.background.clone(),
             });
@@ -98,7 +107,11 @@ impl Shadow {
 
     /// Creates an exchange for a shadow copy of this request, without the client connection or any
     /// registered hooks.
-    pub(crate) fn bare_copy(ctx: &Exchange, header_value: HeaderValue) -> Exchange {
+    pub(crate) fn bare_copy(
+        ctx: &Exchange,
+        header_value: HeaderValue,
+        is_mirrored: bool,
+    ) -> Exchange {
         let client = Client {
             connection: None,
             ..ctx.request().client.clone()
@@ -113,6 +126,7 @@ impl Shadow {
         }
         copy.slots().get_or_init(|| Self {
             header_value: header_value.clone(),
+            is_mirrored,
             discarded: AtomicBool::new(false),
             background: watch::Sender::default(),
         });
@@ -122,7 +136,7 @@ impl Shadow {
     /// Like [`Self::bare_copy`], but also copies the state that layers stored before
     /// routing.
     pub(crate) fn copy(ctx: &Exchange, header_value: HeaderValue) -> Exchange {
-        let mut copy = Self::bare_copy(ctx, header_value);
+        let mut copy = Self::bare_copy(ctx, header_value, false);
         copy.0.call.target.set(ctx.target());
         *copy.locals() = ctx.locals().clone();
         let from = ctx.request();
