@@ -339,3 +339,17 @@ async fn module_of_mirror_service_can_request_an_access_token() {
     wait_for_request(&second).await;
     assert_eq!(second.take_values("authorization"), ["Bearer second"]);
 }
+
+#[tokio::test]
+async fn copy_passes_forward_auth_that_has_admitted_the_original() {
+    let auth = TestUpstream::echo();
+    let first = Backend::start("first").await;
+    let second = Backend::start("second").await;
+    let guard = json!([plugin("forward-auth", json!({"address": auth.url()}))]);
+    let resources = two_services((&first.url, guard.clone()), (&second.url, guard));
+    let gateway = linked(resources, Link::Mirror, &ClosedPort::new()).await;
+
+    assert_eq!(get(&gateway, URL, &[]).await.status(), 200);
+    wait_for_request(&second).await;
+    assert_eq!(auth.requests().len(), 1);
+}

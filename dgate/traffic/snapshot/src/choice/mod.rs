@@ -24,7 +24,7 @@ use super::upstream;
 use crate::on_request::on_request;
 use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::internal::exchange::{CallRecord, EntryId, ServiceHistory, SideCallOrigin};
+use dgate_core::internal::exchange::{CallRecord, EntryId, ServiceHistory, Shadow, SideCallOrigin};
 use dgate_core::internal::hook::{HandlerLayer, enter_chosen_service};
 use dgate_core::internal::pipeline::{
     FoundService, Neighbors, ServiceFinder, record_entered_service, with_stack_guard,
@@ -100,6 +100,7 @@ pub(crate) struct Callers<'a> {
     /// plugins can call it without recursion.
     handlers: &'a [EntryId],
     history: Option<Arc<ServiceHistory>>,
+    is_mirrored: bool,
 }
 
 impl<'a> Callers<'a> {
@@ -108,6 +109,7 @@ impl<'a> Callers<'a> {
             side_call: SideCallOrigin::of(ctx),
             handlers,
             history: ctx.call_var(),
+            is_mirrored: Shadow::is_mirrored(ctx),
         }
     }
 
@@ -153,6 +155,9 @@ pub(crate) struct RouteServices {
     pub(crate) prefixes: Arc<[Box<str>]>,
     /// See [`token_issuers`].
     pub(crate) token_issuers: Arc<[HandlerLayer]>,
+    /// The services' plugins that repeat a `forward-auth` of the route. A mirrored request skips
+    /// them, because the original has passed that check, and a copy must not renew a session.
+    pub(crate) repeated_checks: Arc<[PluginInstance]>,
 }
 
 impl RouteServices {
@@ -163,6 +168,7 @@ impl RouteServices {
             route: None,
             prefixes: Arc::default(),
             token_issuers: Arc::default(),
+            repeated_checks: Arc::default(),
         }
     }
 
@@ -187,6 +193,7 @@ impl RouteServices {
             name: name.into(),
             chooser,
             from_route: OnceLock::new(),
+            mirrored_from_route: OnceLock::new(),
         })
     }
 
@@ -216,6 +223,11 @@ impl RouteServices {
         upstream.pipeline()
     }
 
+    fn is_repeated_check(&self, plugin: &PluginInstance) -> bool {
+        let mut checks = self.repeated_checks.iter();
+        checks.any(|check| Arc::ptr_eq(&check.hooks, &plugin.hooks))
+    }
+
     /// Assembles the stack for one call to a service.
     pub(crate) fn find(
         &self,
@@ -242,7 +254,9 @@ impl RouteServices {
         let has_returned = is_route_service && callers.side_call.is_none()
             || callers.entered().iter().any(|other| *other.name == *name);
         let is_skipped = |plugin: &PluginInstance| {
-            callers.includes(plugin) || has_returned && service.forwards_with(plugin)
+            callers.includes(plugin)
+                || has_returned && service.forwards_with(plugin)
+                || callers.is_mirrored && self.is_repeated_check(plugin)
         };
         stack = service
             .outer
@@ -279,16 +293,23 @@ struct Forward {
     chooser: Chooser,
     /// The stack for requests that come directly from the route's chain.
     from_route: OnceLock<Option<FoundService>>,
+    /// Like `from_route`, for mirrored requests.
+    mirrored_from_route: OnceLock<Option<FoundService>>,
 }
 
 impl Forward {
     fn service_for(&self, ctx: &Exchange) -> Option<FoundService> {
         let callers = Callers::new(ctx, &[]);
         let assemble = || self.services.find(&self.name, self.chooser, &callers);
-        if callers.is_route() {
-            return self.from_route.get_or_init(assemble).clone();
+        if !callers.is_route() {
+            return assemble();
         }
-        assemble()
+        let saved = if callers.is_mirrored {
+            &self.mirrored_from_route
+        } else {
+            &self.from_route
+        };
+        saved.get_or_init(assemble).clone()
     }
 }
 

@@ -663,6 +663,7 @@ impl Compilation<'_> {
             route: Some(inputs.route.clone()),
             prefixes: prefixes.clone(),
             token_issuers: token_issuers(&active_plugins),
+            repeated_checks: self.repeated_checks(&key.namespace, &targets, &active_plugins),
         });
         add_referenced_services(&mut info, &referenced, choosable.as_ref(), |shared| {
             upstream::for_route(shared, spec, &prefixes)
@@ -724,6 +725,27 @@ impl Compilation<'_> {
             cost_modules,
             consumers,
         })
+    }
+
+    /// See [`RouteServices::repeated_checks`].
+    fn repeated_checks(
+        &self,
+        namespace: &str,
+        targets: &ForwardingTargets,
+        route_plugins: &[ChainMember<'_>],
+    ) -> Arc<[PluginInstance]> {
+        if targets.names.is_empty() {
+            return Arc::default();
+        }
+        let names = targets.names.iter();
+        let services = names.map(|name| Key::new(Kind::Service, namespace, name.as_str()));
+        let listed = self.artifacts.plugins_for(services);
+        let members = self.members(namespace, &listed);
+        members
+            .iter()
+            .filter(|member| route_plugins.iter().any(|own| member.delegates_like(own)))
+            .map(|member| member.plugged.clone())
+            .collect()
     }
 
     /// Creates the plugins for [`RouteSpecs::plugin_lists`], omitting any that fail.

@@ -287,6 +287,15 @@ impl<'a> ChainMember<'a> {
         self.auth.is_some_and(|auth| !auth.is_delegated) && self.has_credential(fact)
     }
 
+    /// Returns whether both plugins ask an authentication service the same question, as two equal
+    /// `forward-auth` entries do.
+    pub(crate) fn delegates_like(&self, other: &ChainMember<'_>) -> bool {
+        self.is_built_in
+            && self.auth.is_some_and(|auth| auth.is_delegated)
+            && self.name() == other.name()
+            && self.settings.digest == other.settings.digest
+    }
+
     /// Returns whether the plugin strips this credential from the request. Later authentication
     /// plugins can still read it.
     pub(super) fn hides(&self, fact: &Fact) -> bool {
