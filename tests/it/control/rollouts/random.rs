@@ -91,11 +91,7 @@ impl Case {
             ThrowingHook,
         ];
         let change = random.choice(changes).unwrap();
-        let link = match change {
-            // The plugins of a service that `traffic-split` chooses do not run.
-            HarmlessHook | ThrowingHook => random.choice([Link::OwnRoute, Link::Handler]),
-            _ => random.choice([Link::OwnRoute, Link::TrafficSplit, Link::Handler]),
-        };
+        let link = random.choice([Link::OwnRoute, Link::TrafficSplit, Link::Handler]);
         let masks = [
             Mask::Nothing,
             Mask::Fallback,
