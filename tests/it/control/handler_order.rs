@@ -41,7 +41,7 @@ fn resources(function: &str) -> Value {
 }
 
 /// Stops a gateway, and leaves its storage as release 3.5 would have.
-fn stop_as_release_3_5(gateway: TestGateway) {
+pub(super) fn stop_as_release_3_5(gateway: TestGateway) {
     let (store, _) = gateway.control().ledger().storage();
     let mut meta: Value = serde_json::from_slice(&store.get(b"meta").unwrap().unwrap()).unwrap();
     meta.as_object_mut()
@@ -50,6 +50,14 @@ fn stop_as_release_3_5(gateway: TestGateway) {
         .unwrap();
     let mut batch = Batch::new();
     batch.put("meta", meta.to_string());
+    store
+        .scan(b"", None, &mut |key, _| {
+            if String::from_utf8_lossy(key).contains("dgate.withdrawals") {
+                batch.delete(key);
+            }
+            true
+        })
+        .unwrap();
     store.write(batch).unwrap();
     store.sync().unwrap();
     stop(gateway);

@@ -14,6 +14,7 @@ mod incremental;
 #[cfg(target_os = "linux")]
 mod large;
 mod modules;
+mod older_revocations;
 mod outdated;
 mod protections;
 #[cfg(target_os = "linux")]

@@ -31,6 +31,11 @@ impl Control {
                 }
             }
         }
+        let findings = &mut entry.options.findings;
+        let mut keys = entry.change.ops.iter().map(Op::key);
+        if !findings.declarations.is_empty() && keys.any(|key| state.is_undeclared_consumer(&key)) {
+            findings.older_revocations = self.ledger.unrecorded_revocations(&state);
+        }
         if entry.options.owner.is_none() {
             return;
         }

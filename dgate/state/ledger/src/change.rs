@@ -220,6 +220,10 @@ pub struct Findings {
     /// What files declare for consumers and secrets, with or without an owner.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub declarations: BTreeMap<String, Declaration>,
+    /// For the first declaration of a stored consumer, the digests of the credentials that were
+    /// revoked before release 4.0.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub older_revocations: BTreeSet<String>,
     /// With `unchanged_since`, the resources that have not existed since that revision.
     pub missing: BTreeSet<String>,
     /// The ownership to assign to restored resources.
@@ -241,6 +245,7 @@ impl Findings {
     fn is_empty(&self) -> bool {
         self.declared.is_empty()
             && self.declarations.is_empty()
+            && self.older_revocations.is_empty()
             && self.missing.is_empty()
             && self.holders.is_empty()
             && self.not_imported.is_empty()

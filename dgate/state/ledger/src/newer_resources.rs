@@ -37,6 +37,7 @@ impl Ledger {
     ) -> Result<ComparedResources, Rejection> {
         let state = self.committed();
         let unrecorded = self.changes_without_records(&state);
+        let revocations = self.unrecorded_revocations(&state);
         let mut compared = ComparedResources::default();
         let mut newer = BTreeSet::new();
         let mut created = Vec::new();
@@ -52,8 +53,13 @@ impl Ledger {
             }
             let mut is_withdrawn = false;
             if let Spec::Consumer(consumer) = spec {
-                is_withdrawn =
-                    self.leave_out_revoked(&state, &key, consumer, &mut compared.warnings)?;
+                is_withdrawn = self.leave_out_revoked(
+                    &state,
+                    &key,
+                    consumer,
+                    &revocations,
+                    &mut compared.warnings,
+                )?;
             }
             let Some(live) = state.get(&key) else {
                 if key.kind == Kind::Consumer
@@ -132,13 +138,18 @@ impl Ledger {
         state: &State,
         key: &Key,
         consumer: &mut Consumer,
+        unrecorded: &BTreeSet<String>,
         warnings: &mut Vec<Warning>,
     ) -> Result<bool, LedgerError> {
         let mut added = consumer.credentials.clone().unwrap_or_default();
         added.retain(|credential| !credentials_in(state, key).contains(credential));
         let mut has_withdrawn = false;
         for credential in added {
-            let withdrawal = self.withdrawal(state, key, Some(&credential))?;
+            let revocation = consumer.revocation(&credential, &|text| state.digest(text));
+            let older = unrecorded
+                .contains(&revocation)
+                .then_some(Withdrawal::Revoked);
+            let withdrawal = self.withdrawal(state, key, Some(&credential))?.or(older);
             has_withdrawn |= withdrawal == Some(Withdrawal::Removed);
             if withdrawal != Some(Withdrawal::Revoked) {
                 continue;

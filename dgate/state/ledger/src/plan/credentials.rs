@@ -29,11 +29,14 @@ impl Plan<'_> {
         };
         let mut added = consumer.credentials.clone().unwrap_or_default();
         added.retain(|credential| !credentials_in(state, key).contains(credential));
+        let is_first = state.is_undeclared_consumer(key);
         for credential in added {
             let Some(digest) = state.declared_digest(declared, &credential) else {
                 continue;
             };
-            if (self.has_documents)(&ban_key(state, key, digest))? {
+            let revocation = consumer.revocation(&credential, &|text| state.digest(text));
+            let is_revoked = is_first && options.findings.older_revocations.contains(&revocation);
+            if is_revoked || (self.has_documents)(&ban_key(state, key, digest))? {
                 leave_out(state, key, consumer, &credential);
                 let outcome = "is not added, because it was withdrawn: declare a new one, or add it again with \
                      `dgate credential add`";

@@ -4,7 +4,7 @@
 use super::{ChangeRecord, Changed, Revision};
 use crate::record::Record;
 use crate::{Ledger, LedgerError, Ownership, PAGE_BYTES, Unreadable, layout};
-use dgate_model::resource::{Key, Kind, Spec, rfc3339};
+use dgate_model::resource::{Key, Kind, Spec, State, rfc3339};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
@@ -263,6 +263,22 @@ impl Ledger {
             resources,
             consumer_changes: consumer_changes.collect::<Result<_, _>>()?,
         })
+    }
+
+    /// Returns the digests of the credentials that were revoked under a release without withdrawal
+    /// records, as far as the history knows them.
+    pub fn unrecorded_revocations(&self, state: &State) -> BTreeSet<String> {
+        let mut revoked = BTreeSet::new();
+        let end = match state.listed_order_since() {
+            Some(0) => return revoked,
+            Some(upgraded_at) => layout::change(upgraded_at + 1, 0),
+            None => layout::changes_end(),
+        };
+        // An unreadable history must not prevent a restore or a deployment.
+        let _ = self.visit_changes(&layout::change(0, 0), &end, &mut |_, record| {
+            revoked.extend(record.revoked);
+        });
+        revoked
     }
 
     /// Returns the data needed to undo revision `id`, or `None` if that revision is not stored.

@@ -227,6 +227,14 @@ impl State {
         })
     }
 
+    /// Returns whether `key` is a stored consumer for which no declaration is recorded.
+    pub fn is_undeclared_consumer(&self, key: &Key) -> bool {
+        key.kind == Kind::Consumer
+            && self
+                .get(key)
+                .is_some_and(|stored| stored.declarations.is_none())
+    }
+
     /// Returns the digest with which a file declares a credential.
     pub fn declared_digest<'a>(
         &self,
