@@ -207,7 +207,8 @@ async function confirmAndDelete(kind: string, key: string, etag: string, fromFil
   const cascade = h("input", { type: "checkbox" });
   const contents = ({ namespace: "all its resources and documents", collection: "its documents" } as Resource)[kind];
   const isIrreversible = ["secret", "document"].includes(kind);
-  const recovery = kind === "consumer" ? "An undo can restore it, but a rollback cannot." : "A rollback can restore it.";
+  const recovery =
+    kind === "consumer" ? "An undo can restore it, but a rollback cannot." : "A rollback can restore it.";
   const action = async () => {
     const headers = { "if-match": etag, ...messageHeader(message.value) };
     const options = { headers, query: { cascade: cascade.checked || undefined } };
