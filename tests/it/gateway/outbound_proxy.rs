@@ -118,6 +118,8 @@ async fn cleartext_requests_use_absolute_form_unless_they_need_a_tunnel() {
     for (method, path, headers) in [
         ("GET", "/host", ""),
         ("TRACE", "/", ""),
+        ("OPTIONS", "/", "Max-Forwards: 0\r\n"),
+        ("GET", "/", "Cache-Control: max-stale, only-if-cached\r\n"),
         ("GET", "/", "Connection: Upgrade\r\nUpgrade: websocket\r\n"),
         ("GET", "/", "Authorization: NTLM TlRMTVNTUAAB\r\n"),
     ] {
@@ -132,7 +134,24 @@ async fn cleartext_requests_use_absolute_form_unless_they_need_a_tunnel() {
         assert_eq!(reply.json()["code"], "outbound_proxy_failed");
     }
     // The requests in absolute form have shared one connection.
-    assert_eq!(proxy.connections(), 5);
+    assert_eq!(proxy.connections(), 7);
+}
+
+#[tokio::test]
+async fn cleartext_requests_bypass_the_cache_of_the_proxy() {
+    let upstream = TestUpstream::echo();
+    let proxy = TestProxy::start();
+    let service = json!({"urls": [format!("http://{}", far(upstream.addr()))]});
+    let gateway = TestGateway::start(through(&proxy.url(), service));
+
+    let headers = "Host: a.test\r\nCache-Control: max-age=60\r\n";
+    for (method, first_line) in [("GET", "no-cache, no-store"), ("DELETE", "max-age=60")] {
+        let reply = send_head(gateway.addr(), method, "/", headers).await;
+        assert_eq!(reply.status, 200);
+        let requests = upstream.requests();
+        let forwarded = requests.last().unwrap().header("cache-control");
+        assert_eq!(forwarded, Some(first_line), "{method}");
+    }
 }
 
 #[tokio::test]
@@ -150,6 +169,14 @@ async fn error_pages_of_the_proxy_do_not_reach_the_client() {
         ),
         (
             "502 X\r\nX-Squid-Error: ERR_ZERO_SIZE_OBJECT 0",
+            ErrorKind::UpstreamReset.code(),
+        ),
+        (
+            "500 X\r\nServer: tinyproxy/1.11.1",
+            "upstream_connect_failed",
+        ),
+        (
+            "503 X\r\nServer: tinyproxy/1.11.1",
             ErrorKind::UpstreamReset.code(),
         ),
         ("403 X", "from_endpoint"),

@@ -188,6 +188,10 @@ pub struct Options {
     /// Whether the changeset is a rollback, whose changes of consumers the next rollback can revert.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_rollback: bool,
+    /// Whether the changeset is a manual write of one consumer. Files cannot add the credentials
+    /// that it removes again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_manual_consumer_write: bool,
     /// Inputs that the proposing node computed for the options above.
     #[serde(skip_serializing_if = "Findings::is_empty")]
     pub findings: Findings,
@@ -216,6 +220,10 @@ pub struct Findings {
     /// What files declare for consumers and secrets, with or without an owner.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub declarations: BTreeMap<String, Declaration>,
+    /// For the first declaration of a stored consumer, the digests of the credentials that were
+    /// revoked before release 4.0.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub older_revocations: BTreeSet<String>,
     /// With `unchanged_since`, the resources that have not existed since that revision.
     pub missing: BTreeSet<String>,
     /// The ownership to assign to restored resources.
@@ -237,6 +245,7 @@ impl Findings {
     fn is_empty(&self) -> bool {
         self.declared.is_empty()
             && self.declarations.is_empty()
+            && self.older_revocations.is_empty()
             && self.missing.is_empty()
             && self.holders.is_empty()
             && self.not_imported.is_empty()

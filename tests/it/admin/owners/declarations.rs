@@ -132,6 +132,53 @@ async fn revoked_key_stays_revoked_when_the_files_add_another() {
 }
 
 #[tokio::test]
+async fn added_key_stays_until_the_files_remove_one_of_theirs() {
+    for way in WAYS {
+        let gateway = Gateway::new();
+        gateway.deploy(way, &ann_with_keys(&[FIRST])).await;
+        gateway.add_key(ADDED).await;
+        gateway.deploy(way, &ann_with_keys(&[FIRST, SECOND])).await;
+        gateway.assert_keys(&[FIRST, SECOND, ADDED], way).await;
+        gateway.deploy(way, &ann_with_keys(&[SECOND])).await;
+        gateway.assert_keys(&[SECOND], way).await;
+    }
+}
+
+#[tokio::test]
+async fn files_do_not_add_a_withdrawn_key_again() {
+    for way in WAYS {
+        let gateway = Gateway::new();
+        gateway.deploy(way, &ann_with_keys(&[FIRST])).await;
+        gateway.revoke_key(FIRST).await;
+        gateway.deploy(way, &ann_with_keys(&[SECOND])).await;
+        let mut files = ann_with_keys(&[FIRST, SECOND]);
+        gateway.deploy(way, &files).await;
+        gateway.assert_keys(&[SECOND], way).await;
+
+        gateway.expect_status("DELETE", ANN, None, 200).await;
+        // A reload recreates only a consumer whose declaration has changed.
+        files["consumers"][0]["groups"] = json!(["gold"]);
+        gateway.deploy(way, &files).await;
+        gateway.assert_keys(&[], way).await;
+
+        gateway.add_key(SECOND).await;
+        gateway.deploy(way, &files).await;
+        gateway.assert_keys(&[SECOND], way).await;
+    }
+}
+
+#[tokio::test]
+async fn files_can_declare_a_key_again_that_they_have_removed() {
+    for way in WAYS {
+        let gateway = Gateway::new();
+        for key in [FIRST, SECOND, FIRST] {
+            gateway.deploy(way, &ann_with_keys(&[key])).await;
+            gateway.assert_keys(&[key], way).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn omitting_credentials_revokes_only_those_of_the_owner() {
     for way in WAYS {
         let gateway = Gateway::new();
@@ -176,6 +223,25 @@ async fn files_lift_only_their_own_suspension_by_omission() {
             );
         }
     }
+}
+
+#[tokio::test]
+async fn older_export_does_not_lift_a_suspension() {
+    let files = json!({"consumers": [{"name": "bob", "disabled": false}]});
+    let gateway = Gateway::new();
+    gateway.apply("", &files).await;
+    gateway.put(ANN, json!({"disabled": false})).await;
+    let export = gateway.get("export").await;
+    assert_eq!(changes(&gateway.apply("", &export).await), NO_CHANGES);
+
+    let bob = "consumer/default/bob";
+    for path in [ANN, bob] {
+        gateway.put(path, json!({"disabled": true})).await;
+    }
+    gateway.apply("", &export).await;
+    gateway.apply("", &files).await;
+    assert!(gateway.is_ann_suspended().await);
+    assert_eq!(gateway.get(bob).await["disabled"], true);
 }
 
 #[tokio::test]

@@ -247,3 +247,109 @@ async fn follows_changes_of_the_other_services_plugins() {
         assert_eq!(received.header(header), Some("two"));
     }
 }
+
+#[tokio::test]
+async fn other_service_gets_only_the_identity_from_an_authentication_module() {
+    let source = "export const credentials = [{ cookie: 'session', hide: true }];
+        export const authenticate = () => ({ name: 'bob' });
+        export function requestModifier(ctx) {
+            ctx.request.headers.set('x-first', 'secret');
+            ctx.request.headers.set('x-user', 'bob');
+        }";
+    let choose =
+        "export const requestHandler = (ctx) => ctx.next(ctx.request, { service: 'second' });";
+    for chooser in [split_to("second"), json!("module/choose")] {
+        let first = Backend::start("first").await;
+        let second = Backend::start("second").await;
+        let guard = json!(["module/login"]);
+        let mut resources = two_services((&first.url, guard), (&second.url, json!([])));
+        resources["routes"][0]["plugins"] = json!([chooser]);
+        resources["modules"] =
+            json!([{"name": "login", "source": source}, {"name": "choose", "source": choose}]);
+        let gateway = configured(resources).build().await.unwrap();
+
+        let sent = [("x-user", "root"), ("cookie", "session=1; theme=dark")];
+        assert_eq!(get(&gateway, URL, &sent).await.status(), 200, "{chooser}");
+        let headers = second.take_requests().remove(0).headers;
+        assert_eq!(headers["x-consumer-username"], "bob", "{chooser}");
+        assert_eq!(headers["cookie"], "theme=dark", "{chooser}");
+        assert_eq!(headers.get("x-first"), None, "{chooser}");
+        assert_eq!(headers.get("x-user"), None, "{chooser}");
+    }
+}
+
+/// Adds `key-auth` and `upstream-jwt` to the first route. The token is sent in `X-Identity`.
+fn issue_tokens(resources: &mut Value) {
+    let config = json!({"secret": "s".repeat(32), "header": "X-Identity"});
+    resources["routes"][0]["plugins"] = json!(["key-auth", plugin("module/issuer", config)]);
+    resources["modules"] = json!([{"name": "issuer", "package": "dgate/upstream-jwt"}]);
+}
+
+#[tokio::test]
+async fn header_of_upstream_jwt_is_removed_on_public_routes() {
+    let app = Backend::start("app").await;
+    let mut resources = two_services((&app.url, json!([])), (&app.url, json!([])));
+    issue_tokens(&mut resources);
+    let public = json!({"name": "hooks", "paths": ["/hooks/**"], "service": "first"});
+    resources["routes"].as_array_mut().unwrap().push(public);
+    let gateway = configured(resources).build().await.unwrap();
+
+    get(&gateway, "http://a.test/hooks/1", &[("x-identity", "own")]).await;
+    assert_eq!(app.take_values("x-identity"), [""]);
+}
+
+#[tokio::test]
+async fn upstream_jwt_of_the_route_issues_a_token_for_the_other_service() {
+    let source = "export function requestModifier({ request }) {
+            const claims = request.headers.get('x-identity').split('.')[1];
+            request.headers.set('x-audience', JSON.parse(Buffer.from(claims, 'base64url').toString()).aud);
+        }";
+    let down = ClosedPort::new();
+    for link in Link::ALL {
+        let first = Backend::start("first").await;
+        let second = Backend::start("second").await;
+        let reader = json!(["module/audience"]);
+        let mut resources = two_services((&first.url, json!([])), (&second.url, reader));
+        issue_tokens(&mut resources);
+        let module = json!({"name": "audience", "source": source});
+        resources["modules"].as_array_mut().unwrap().push(module);
+        let gateway = linked(resources, link, &down).await;
+
+        assert_eq!(get(&gateway, URL, &[ANN]).await.status(), 200, "{link:?}");
+        wait_for_request(&second).await;
+        assert_eq!(second.take_values("x-audience")[0], "second", "{link:?}");
+    }
+}
+
+#[tokio::test]
+async fn module_of_mirror_service_can_request_an_access_token() {
+    let provider = TestUpstream::with(|_| async {
+        http::Response::new(r#"{"access_token": "second"}"#.to_owned())
+    });
+    let first = Backend::start("first").await;
+    let second = Backend::start("second").await;
+    let config =
+        json!({"url": provider.url(), "client_id": "gateway", "client_secret": "a-client-secret"});
+    let token = json!([plugin("module/token", config)]);
+    let mut resources = two_services((&first.url, json!([])), (&second.url, token));
+    resources["modules"] = json!([{"name": "token", "package": "dgate/oauth2-client-credentials", "permissions": {"net": [provider.addr()]}}]);
+    let gateway = linked(resources, Link::Mirror, &ClosedPort::new()).await;
+
+    get(&gateway, URL, &[]).await;
+    wait_for_request(&second).await;
+    assert_eq!(second.take_values("authorization"), ["Bearer second"]);
+}
+
+#[tokio::test]
+async fn copy_passes_forward_auth_that_has_admitted_the_original() {
+    let auth = TestUpstream::echo();
+    let first = Backend::start("first").await;
+    let second = Backend::start("second").await;
+    let guard = json!([plugin("forward-auth", json!({"address": auth.url()}))]);
+    let resources = two_services((&first.url, guard.clone()), (&second.url, guard));
+    let gateway = linked(resources, Link::Mirror, &ClosedPort::new()).await;
+
+    assert_eq!(get(&gateway, URL, &[]).await.status(), 200);
+    wait_for_request(&second).await;
+    assert_eq!(auth.requests().len(), 1);
+}

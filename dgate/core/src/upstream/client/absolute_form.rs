@@ -8,9 +8,10 @@
 use super::https_proxy::{ProxyServer, is_named_by_url};
 use super::outgoing::OutgoingRequest;
 use crate::buffer::put_header;
+use crate::content::list_items;
 use crate::error::{Error, ErrorKind};
 use crate::target::Target;
-use http::header::{HOST, PROXY_AUTHORIZATION, SERVER, UPGRADE};
+use http::header::{CACHE_CONTROL, HOST, MAX_FORWARDS, PROXY_AUTHORIZATION, SERVER, UPGRADE};
 use http::{HeaderValue, Method, StatusCode};
 use std::sync::Arc;
 
@@ -23,13 +24,24 @@ pub(super) fn can_forward(request: &OutgoingRequest, target: &Target) -> bool {
     // The response to `TRACE` would contain the proxy's credentials.
     let is_trace = request.method == Method::TRACE;
     let needs_own_connection = request.has_connection_auth || headers.contains_key(UPGRADE);
+    // The proxy would respond to these itself, and its error would count against the endpoint.
+    let stops_at_proxy = headers.contains_key(MAX_FORWARDS) && request.method == Method::OPTIONS
+        || list_items(headers, CACHE_CONTROL).any(is_only_if_cached);
     !target.https()
         && is_named_by_url(target)
         && has_host_of_url
         && request.path.path().starts_with('/')
         && !is_trace
+        && !stops_at_proxy
         && !needs_own_connection
         && !headers.contains_key(PROXY_AUTHORIZATION)
+}
+
+fn is_only_if_cached(directive: &[u8]) -> bool {
+    let mut parts = directive.split(|byte| *byte == b'=');
+    parts
+        .next()
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"only-if-cached"))
 }
 
 /// The proxy at the other end of a connection, and the endpoint to which it forwards.
@@ -53,9 +65,15 @@ impl ForwardProxy {
         text.extend_from_slice(self.authority.as_bytes());
     }
 
-    /// Writes the `Proxy-Authorization` line, if there are credentials.
+    /// Writes the header lines for the proxy. They must precede the request's own, because an open
+    /// quote in a client's `Cache-Control` would hide any later directives.
     #[cold]
-    pub(super) fn put_credentials(&self, text: &mut Vec<u8>) {
+    pub(super) fn put_headers(&self, text: &mut Vec<u8>, method: &Method) {
+        // The proxy cannot tell the gateway's clients apart, so its cache would give one client's
+        // response to another. Servers such as S3 would store this header with an upload.
+        if method == Method::GET || method == Method::HEAD {
+            put_header(text, "Cache-Control", b"no-cache, no-store", false);
+        }
         if let Some(credentials) = &self.server.authorization {
             put_header(text, "Proxy-Authorization", credentials.as_bytes(), false);
         }
@@ -80,9 +98,13 @@ impl ForwardProxy {
         if !is_own {
             return None;
         }
-        let is_unreachable = squid_code.is_some_and(|code| {
-            code.starts_with(b"ERR_CONNECT_FAIL") || code.starts_with(b"ERR_DNS_FAIL")
-        });
+        let is_unreachable = match squid_code {
+            Some(code) => {
+                code.starts_with(b"ERR_CONNECT_FAIL") || code.starts_with(b"ERR_DNS_FAIL")
+            }
+            // Tinyproxy uses 500 only when it cannot connect, and 503 for later failures.
+            None => status == StatusCode::INTERNAL_SERVER_ERROR,
+        };
         if status.is_client_error() || is_unreachable {
             return Some(self.server.rejection(method, status, &self.authority));
         }

@@ -18,23 +18,23 @@ mod undo;
 
 pub(crate) use undo::record_changes_of_service;
 
-use super::order::PluginOrder;
+use super::order::{ChainMember, PluginOrder};
 use super::stack::OuterLayers;
 use super::upstream;
 use crate::on_request::on_request;
 use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::internal::exchange::{CallRecord, EntryId, ServiceHistory, SideCallOrigin};
-use dgate_core::internal::hook::enter_chosen_service;
+use dgate_core::internal::exchange::{CallRecord, EntryId, ServiceHistory, Shadow, SideCallOrigin};
+use dgate_core::internal::hook::{HandlerLayer, enter_chosen_service};
 use dgate_core::internal::pipeline::{
-    FoundService, ServiceFinder, record_entered_service, with_stack_guard,
+    FoundService, Neighbors, ServiceFinder, record_entered_service, with_stack_guard,
 };
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::{Behavior, PluginInstance};
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response, Upstream,
 };
-use dgate_model::resource::{Route, Service, Spec, Stored};
+use dgate_model::resource::{Kind, Route, Service, Spec, Stored};
 use http_body::Body as _;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -100,6 +100,7 @@ pub(crate) struct Callers<'a> {
     /// plugins can call it without recursion.
     handlers: &'a [EntryId],
     history: Option<Arc<ServiceHistory>>,
+    is_mirrored: bool,
 }
 
 impl<'a> Callers<'a> {
@@ -108,6 +109,7 @@ impl<'a> Callers<'a> {
             side_call: SideCallOrigin::of(ctx),
             handlers,
             history: ctx.call_var(),
+            is_mirrored: Shadow::is_mirrored(ctx),
         }
     }
 
@@ -132,6 +134,17 @@ impl<'a> Callers<'a> {
     }
 }
 
+/// Returns the handlers among a route's plugins that issue a token for one service, as
+/// `upstream-jwt` does. A service's own plugins are left out, because their tokens are reverted.
+pub(crate) fn token_issuers(plugins: &[ChainMember<'_>]) -> Arc<[HandlerLayer]> {
+    plugins
+        .iter()
+        .filter(|member| member.settings.issues_tokens)
+        .filter(|member| member.listing.owner != Some(Kind::Service))
+        .map(|member| member.plugged.handler_layer(Neighbors::default()))
+        .collect()
+}
+
 /// The services that one route can choose, with the settings that it applies to them.
 #[derive(Clone)]
 pub(crate) struct RouteServices {
@@ -140,6 +153,11 @@ pub(crate) struct RouteServices {
     pub(crate) route: Option<Arc<Stored>>,
     /// The prefixes that `strip_path` removes.
     pub(crate) prefixes: Arc<[Box<str>]>,
+    /// See [`token_issuers`].
+    pub(crate) token_issuers: Arc<[HandlerLayer]>,
+    /// The services' plugins that repeat a `forward-auth` of the route. A mirrored request skips
+    /// them, because the original has passed that check, and a copy must not renew a session.
+    pub(crate) repeated_checks: Arc<[PluginInstance]>,
 }
 
 impl RouteServices {
@@ -149,6 +167,8 @@ impl RouteServices {
             services,
             route: None,
             prefixes: Arc::default(),
+            token_issuers: Arc::default(),
+            repeated_checks: Arc::default(),
         }
     }
 
@@ -173,6 +193,7 @@ impl RouteServices {
             name: name.into(),
             chooser,
             from_route: OnceLock::new(),
+            mirrored_from_route: OnceLock::new(),
         })
     }
 
@@ -202,6 +223,11 @@ impl RouteServices {
         upstream.pipeline()
     }
 
+    fn is_repeated_check(&self, plugin: &PluginInstance) -> bool {
+        let mut checks = self.repeated_checks.iter();
+        checks.any(|check| Arc::ptr_eq(&check.hooks, &plugin.hooks))
+    }
+
     /// Assembles the stack for one call to a service.
     pub(crate) fn find(
         &self,
@@ -228,11 +254,19 @@ impl RouteServices {
         let has_returned = is_route_service && callers.side_call.is_none()
             || callers.entered().iter().any(|other| *other.name == *name);
         let is_skipped = |plugin: &PluginInstance| {
-            callers.includes(plugin) || has_returned && service.forwards_with(plugin)
+            callers.includes(plugin)
+                || has_returned && service.forwards_with(plugin)
+                || callers.is_mirrored && self.is_repeated_check(plugin)
         };
         stack = service
             .outer
             .around(service.order.around_service(stack, is_skipped));
+        // The route may have issued its tokens for an earlier service, so they are issued again.
+        if callers.side_call.is_none() {
+            for issuer in self.token_issuers.iter().rev() {
+                stack = issuer.layer(stack);
+            }
+        }
         // The plugins add to the depth of the caller's chain, and may call further services.
         if choice.awaits_plugins {
             stack = with_stack_guard(stack);
@@ -259,16 +293,23 @@ struct Forward {
     chooser: Chooser,
     /// The stack for requests that come directly from the route's chain.
     from_route: OnceLock<Option<FoundService>>,
+    /// Like `from_route`, for mirrored requests.
+    mirrored_from_route: OnceLock<Option<FoundService>>,
 }
 
 impl Forward {
     fn service_for(&self, ctx: &Exchange) -> Option<FoundService> {
         let callers = Callers::new(ctx, &[]);
         let assemble = || self.services.find(&self.name, self.chooser, &callers);
-        if callers.is_route() {
-            return self.from_route.get_or_init(assemble).clone();
+        if !callers.is_route() {
+            return assemble();
         }
-        assemble()
+        let saved = if callers.is_mirrored {
+            &self.mirrored_from_route
+        } else {
+            &self.from_route
+        };
+        saved.get_or_init(assemble).clone()
     }
 }
 

@@ -61,6 +61,8 @@ pub(crate) struct ConfigSummary {
     /// Whether a module's request handler appears never to pass a request on. Only for checks of
     /// the configuration.
     pub(crate) handler_never_forwards: bool,
+    /// Whether a module's request handler replaces a header with a token for `ctx.service`.
+    pub(crate) issues_tokens: bool,
 }
 
 impl ConfigSummary {
@@ -285,6 +287,15 @@ impl<'a> ChainMember<'a> {
         self.auth.is_some_and(|auth| !auth.is_delegated) && self.has_credential(fact)
     }
 
+    /// Returns whether both plugins ask an authentication service the same question, as two equal
+    /// `forward-auth` entries do.
+    pub(crate) fn delegates_like(&self, other: &ChainMember<'_>) -> bool {
+        self.is_built_in
+            && self.auth.is_some_and(|auth| auth.is_delegated)
+            && self.name() == other.name()
+            && self.settings.digest == other.settings.digest
+    }
+
     /// Returns whether the plugin strips this credential from the request. Later authentication
     /// plugins can still read it.
     pub(super) fn hides(&self, fact: &Fact) -> bool {
@@ -310,6 +321,13 @@ impl<'a> ChainMember<'a> {
             .iter()
             .any(|output| is_in_head(&output.fact));
         self.auth.is_none() && (self.is_opaque || changes_head)
+    }
+
+    /// Returns whether this is an authentication module with a request modifier, which may set
+    /// values for the upstream.
+    pub(crate) fn authenticates_and_modifies(&self) -> bool {
+        let hooks = self.settings.module_hooks;
+        self.auth.is_some() && hooks.is_some_and(|all| all.contains(HookSet::REQUEST_MODIFIER))
     }
 
     /// Returns whether the plugin is a transform that can add to the request body.

@@ -12,6 +12,7 @@ use crate::resource::{Consumer, Key, Kind, Spec};
 use dgate_core::consumer::Credential;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use time::OffsetDateTime;
 
@@ -141,6 +142,10 @@ impl Declarations {
         if declared == Some(true) && is_suspended && !is_suspended_by_file {
             return false;
         }
+        // An export omits `disabled: false`, so the files that declare it must not count as changed.
+        if declared.is_none() && !has_owner && !is_suspended_by_file {
+            return false;
+        }
         let replaced = self.disabled.update(declared.as_ref(), has_owner);
         replaced.is_some_and(|replaced| declared.is_some() || replaced.contains(&true))
     }
@@ -220,6 +225,38 @@ impl State {
             let at = list.binary_search_by_key(&id, |declared| &*declared.id);
             list.get(at.ok()?)
         })
+    }
+
+    /// Returns whether `key` is a stored consumer for which no declaration is recorded.
+    pub fn is_undeclared_consumer(&self, key: &Key) -> bool {
+        key.kind == Kind::Consumer
+            && self
+                .get(key)
+                .is_some_and(|stored| stored.declarations.is_none())
+    }
+
+    /// Returns the digest with which a file declares a credential.
+    pub fn declared_digest<'a>(
+        &self,
+        declared: &'a Declaration,
+        credential: &Credential,
+    ) -> Option<&'a str> {
+        let found = self.find_declared(declared.credentials.as_deref()?, credential)?;
+        Some(&found.digest)
+    }
+
+    /// Returns the digests with which files can declare a consumer's stored credential. A password
+    /// is stored as a hash, so only the last declarations know its digest.
+    pub fn possible_digests(&self, consumer: &Key, credential: &Credential) -> BTreeSet<Box<str>> {
+        let stored = self.get(consumer);
+        let records = stored.and_then(|stored| stored.declarations.as_deref());
+        let lists = records
+            .into_iter()
+            .flat_map(|known| known.credentials.all());
+        let declared = lists.filter_map(|list| self.find_declared(list, credential));
+        let mut digests: BTreeSet<_> = declared.map(|found| found.digest.clone()).collect();
+        digests.insert(self.declaration(&json!(credential), None));
+        digests
     }
 
     /// Replaces the values in `spec` whose declarations are unchanged with the stored ones. Returns
@@ -319,7 +356,18 @@ impl State {
             }
             Some(kept)
         };
-        let merged: Vec<Entry> = consumer.entries().filter_map(merge).collect();
+        let mut merged: Vec<Entry> = consumer.entries().filter_map(merge).collect();
+        // A list that only grows keeps the credentials that the Admin API has added.
+        let digests: BTreeSet<_> = list.iter().map(|new| &new.digest).collect();
+        let mut earlier = replaced.iter().flatten();
+        if !replaced.is_empty()
+            && !list.is_empty()
+            && earlier.all(|old| digests.contains(&old.digest))
+        {
+            let is_undeclared =
+                |entry: &&Entry| self.find_declared(list, &entry.credential).is_none();
+            merged.extend(current.iter().filter(is_undeclared).cloned());
+        }
         consumer.set_entries(merged);
     }
 
