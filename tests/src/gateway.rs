@@ -24,7 +24,7 @@ use std::time::Duration;
 use dgate::config::Node;
 use dgate::{Admin, Builder, DGate, Server};
 use dgate_control::Control;
-use dgate_model::config::{Environment, Loaded, check};
+use dgate_model::config::{Environment, Loaded, check_for_application};
 use dgate_program::inner_gateway;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -58,7 +58,7 @@ pub fn loaded(bundle: Value, mut config: Value) -> Loaded {
     config["version"] = 1.into();
     config["resources"] = bundle;
     let no_variables = Environment::default();
-    match check(Path::new("test"), Node::from_json(&config), &no_variables) {
+    match check_for_application(Path::new("test"), Node::from_json(&config), &no_variables) {
         Ok(loaded) => loaded,
         Err(error) => panic!("the configuration of the test is invalid:\n{error}"),
     }

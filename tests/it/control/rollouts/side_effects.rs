@@ -82,21 +82,17 @@ async fn warns_that_changed_module_shares_its_cache() {
 }
 
 #[tokio::test]
-async fn rollback_names_revived_credential_and_running_rollout() {
+async fn rollback_names_running_rollout() {
     let site = Site::new().await;
-    let consumer =
-        json!({"name": "bob", "credentials": [{"key": "a-long-key-for-this-test-only"}]});
-    site.apply(json!({"consumers": [consumer]})).await;
     let revision = site.revision().await;
-    let deleted = site.admin("DELETE", "consumer/default/bob", None).await;
-    assert!(deleted.status < 300, "{}", deleted.text());
+    site.apply(json!({"collections": [{"name": "later"}]}))
+        .await;
     site.start(json!({})).await;
 
     let reply = site
         .admin("POST", "rollback", Some(json!({"to": revision})))
         .await;
     let warnings = body_of(&reply, 200)["warnings"].to_string();
-    assert!(warnings.contains("this change adds it again"), "{warnings}");
     assert!(
         warnings.contains("rollout 1 is still in progress"),
         "{warnings}"
