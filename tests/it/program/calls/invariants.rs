@@ -429,6 +429,7 @@ fn linked_services(seed: u64, backends: &[Backend], down: &ClosedPort) -> Vec<Va
     // `None` stands for a module.
     let mut links = Vec::from(Link::ALL.map(Some));
     links.push(None);
+    let mut is_fallback = false;
     let mut services = Vec::new();
     for (level, backend) in backends[..count].iter().enumerate() {
         let name = format!("s{seed}{}", "x".repeat(level));
@@ -438,7 +439,11 @@ fn linked_services(seed: u64, backends: &[Backend], down: &ClosedPort) -> Vec<Va
         let plugins = json!([set_headers(headers), format!("module/signer-{level}")]);
         let mut service = json!({"name": name, "urls": [backend.url], "plugins": plugins});
         if level + 1 < count {
-            let link = links[rng.usize(..links.len())];
+            // A fallback service's own fallback is not used.
+            let mut usable = links.clone();
+            usable.retain(|link| !is_fallback || *link != Some(Link::Fallback));
+            let link = usable[rng.usize(..usable.len())];
+            is_fallback = link == Some(Link::Fallback);
             match link {
                 Some(link) => link.add(&mut service, &format!("{name}x"), down),
                 None => {
