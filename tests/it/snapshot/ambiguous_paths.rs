@@ -320,6 +320,7 @@ async fn rejects_a_protected_path_with_another_trailing_slash() {
         ("/users", "/users%2F", "/about%2F"),
         ("/users/", "/users", "/about"),
         ("/users/{id}", "/users/7/", "/users/"),
+        ("/users/{id}", "/users/7//", "/users//"),
         (r"/{*file:.+\.sql}", "/a/dump.sql/", "/a/dump.txt/"),
         ("~^/users$", "/users/", "/users/x/"),
     ] {

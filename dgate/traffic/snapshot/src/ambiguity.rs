@@ -206,9 +206,7 @@ pub(super) fn check_letter_case<'t>(
     if !table.checked_routes.may_be_missed_by(raw_path, is_plain) {
         return Ok(());
     }
-    let route = table.redirect_target(selected.value());
-    let is_stricter =
-        |other: &Arc<CompiledRoute>| table.redirect_target(other).is_stricter_than(route);
+    let is_stricter = |other: &Arc<CompiledRoute>| table.is_stricter(other, selected.value());
     let mut other = table.find_ignoring_case(lookup, lookup.path, Some(selected), &is_stricter);
     if !is_plain {
         let alternatives = interpretation::alternatives(lookup.path);
@@ -237,6 +235,14 @@ pub(super) fn check_letter_case<'t>(
 }
 
 impl Table {
+    /// Returns whether `route` has an access check that a request avoids by going to `selected`. A
+    /// route that rejects every request, such as a 404 fallback, avoids none.
+    pub(super) fn is_stricter(&self, route: &CompiledRoute, selected: &CompiledRoute) -> bool {
+        let selected = self.redirect_target(selected);
+        self.redirect_target(route).is_stricter_than(selected)
+            && !selected.order.checks().reject_all()
+    }
+
     /// Returns the route to which a `trailing_slash` redirect leads, or else `route` itself.
     fn redirect_target<'t>(&'t self, route: &'t CompiledRoute) -> &'t CompiledRoute {
         let is_redirect = route.redirect.is_none()

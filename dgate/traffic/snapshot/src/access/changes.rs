@@ -411,11 +411,7 @@ fn find_moved_request(
             && (public.serves_same_content(protected, probe)
                 || protected.is_deny_route() && was_blocked(probe))
     };
-    // A wider route cannot take the other form of a protected path, which is rejected as ambiguous.
-    let may_take_variant =
-        may_outrank(public, protected) || public.paths().iter().any(Pattern::is_fixed);
-    let has_slash_variants =
-        protected.spec.trailing_slash == TrailingSlash::Ignore && may_take_variant;
+    let has_slash_variants = protected.spec.trailing_slash == TrailingSlash::Ignore;
     let with_variants = protected.paths().iter().filter(|_| has_slash_variants);
     let slash_variants: Vec<_> = with_variants
         .filter_map(Pattern::with_toggled_trailing_slash)

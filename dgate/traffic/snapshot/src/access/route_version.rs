@@ -357,13 +357,14 @@ impl<'a> RouteVersion<'a> {
                 .all(|check| check.is_module() && is_listed(check))
     }
 
-    /// Returns whether an unauthenticated request is routed here and is not rejected by
-    /// `require_auth`.
+    /// Returns whether an unauthenticated request is routed here and is not rejected as ambiguous
+    /// or by `require_auth`.
     pub(super) fn admits(&self, probe: &Probe) -> bool {
         let found = self.version.route_for_unauthenticated(probe);
         let mut destinations = self.route.destinations.iter();
         found.is_some_and(|route| std::ptr::eq(route, self.route))
             && !destinations.all(|destination| self.is_rejected_by(destination, probe))
+            && !probe.is_ambiguous_in(self.version.table)
     }
 
     /// Returns whether two versions of a route are equivalent for the audit, so that the new one

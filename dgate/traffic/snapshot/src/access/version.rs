@@ -64,6 +64,31 @@ impl Probe {
         })
     }
 
+    /// Returns whether the request is rejected as [ambiguous](crate::ambiguity), because it misses
+    /// a protected route only by letter case or a trailing slash.
+    pub(super) fn is_ambiguous_in(&self, table: &Table) -> bool {
+        let path = dgate_pattern::path::normalize(&self.path);
+        let applies = |conditions: Option<&Conditions>, _: &Arc<CompiledRoute>| {
+            conditions.is_none_or(|all| self.meets(all) && all.audience.allows_any_client())
+        };
+        let router = &table.router;
+        let Ok(selected) = router.search(&self.host, &self.method, &path, &applies) else {
+            return false;
+        };
+        let is_stricter = |conditions: Option<&Conditions>, other: &Arc<CompiledRoute>| {
+            applies(conditions, other) && table.is_stricter(other, selected.value())
+        };
+        router
+            .search_ignoring_case(
+                &self.host,
+                &self.method,
+                &path,
+                Some(&selected),
+                &is_stricter,
+            )
+            .is_some()
+    }
+
     /// Returns whether the request matches `route`, ignoring `clients` and routes with higher
     /// precedence.
     pub(super) fn matches_route(&self, table: &Table, route: &CompiledRoute) -> bool {

@@ -285,6 +285,12 @@ impl Checks {
         self.short_circuits
     }
 
+    /// Whether every request is rejected, with no custom code that could serve it first.
+    pub(crate) fn reject_all(&self) -> bool {
+        let rejects = |check: &Check| matches!(check.restriction, Restriction::RejectsAll);
+        self.iter().any(rejects) && !self.has_code()
+    }
+
     /// Whether a module or a plugin without declarations sees the requests.
     pub(crate) fn has_code(&self) -> bool {
         self.iter()

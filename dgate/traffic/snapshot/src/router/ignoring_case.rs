@@ -100,11 +100,13 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
         }
     }
 
-    /// Tries `/a` for the path `/a/`, and `/a/` for the path `/a`.
+    /// Tries `/a` for the paths `/a/` and `/a//`, and `/a/` for the path `/a`.
     fn try_other_slash_form(&mut self, nodes: &[&'r Node<T>], remaining: Option<&str>) {
         let mut ends = Nodes::new();
         match remaining {
-            Some("") => ends.extend(nodes.iter().copied()),
+            Some(rest) if trim_leading_slashes(rest).is_empty() => {
+                ends.extend(nodes.iter().copied())
+            }
             Some(_) => {}
             None => {
                 for node in nodes {
