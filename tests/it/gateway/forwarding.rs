@@ -1,7 +1,7 @@
 //! Tests of forwarding in a whole gateway: request and response headers, `strict_requests`, and the
 //! errors for failed upstreams.
 
-use dgate_tests::client::send_raw;
+use dgate_tests::client::{exchange, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
@@ -275,7 +275,7 @@ async fn takes_the_port_from_the_host() {
     }
 
     // Without `Host`, only the listener's port is known.
-    send_raw(gateway.addr(), "GET / HTTP/1.0\r\n\r\n").await;
+    exchange(gateway.addr(), "GET / HTTP/1.0\r\n\r\n").await;
     let forwarded = upstream.requests().pop().unwrap();
     assert_eq!(header_values(&forwarded, "x-forwarded-port"), [&*own]);
 }

@@ -533,7 +533,7 @@ async fn unchanged_since_detects_conflicting_changes() {
 
     // Revision 5 pushes revision 2 out of the history of three. The gateway can then no longer tell
     // whether a service `new` was deleted after revision 1, so it does not create one.
-    gateway.put("consumer/shop/ann", json!({})).await;
+    gateway.put("collection/shop/notes", json!({})).await;
     assert!(
         conflict_detail_since(1, &["cart", "new"])
             .await

@@ -167,7 +167,14 @@ async fn a_later_restore_keeps_what_overwrite_has_restored() {
     let dir = operator(&gateway).file("backup", &back_up(&gateway));
     apply(&gateway, documents("active", 1, "keep_newer")).await;
     let later_backup = back_up(&gateway);
-    assert_succeeds(&dir, &["restore", "backup", "--overwrite", "default/keys"]);
+    let only_keys = [
+        "restore",
+        "backup",
+        "--keep-newer",
+        "--overwrite",
+        "default/keys",
+    ];
+    assert_succeeds(&dir, &only_keys);
     restore(&gateway, &later_backup);
     assert_eq!(document_data(&gateway, "keys/0").await, "suspended");
 }

@@ -118,7 +118,7 @@ pub(super) fn service<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Option<Value<'
     let chosen = service_of_call(&exchange);
     let (name, tags, urls, backups) = match (&chosen, &route.service) {
         (Some(chosen), _) => {
-            let details = &chosen.details;
+            let details = &chosen.service_details;
             (&chosen.name, &details.tags, &details.urls, &details.backups)
         }
         (None, Some(name)) => (

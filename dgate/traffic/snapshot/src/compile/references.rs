@@ -270,7 +270,7 @@ impl Compilation<'_> {
         order.plan_stages(&running, &[], RouteShape::with_service(handler_order));
         let version = NEXT_VERSION.fetch_add(1, Relaxed);
         let mut choice = ServiceChoice::new(spec.name.as_str().into(), version);
-        choice.details = Arc::new(service_details(spec));
+        choice.service_details = Arc::new(service_details(spec));
         ChoosableService {
             stored: sources.service.stored.clone(),
             choice,

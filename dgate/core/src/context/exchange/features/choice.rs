@@ -29,7 +29,7 @@ pub struct ServiceChoice {
     /// What modules read in `ctx.service`.
     // Used by `dgate-js` and `dgate-snapshot`.
     #[doc(hidden)]
-    pub details: Arc<ServiceDetails>,
+    pub service_details: Arc<ServiceDetails>,
 }
 
 impl ServiceChoice {
@@ -41,7 +41,7 @@ impl ServiceChoice {
             awaits_plugins: false,
             idle_timeout: None,
             skipped_entries: Vec::new(),
-            details: Arc::default(),
+            service_details: Arc::default(),
         }
     }
 }

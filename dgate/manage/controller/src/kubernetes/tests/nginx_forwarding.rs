@@ -133,11 +133,7 @@ async fn next_upstream_decides_whether_a_timeout_is_retried() {
         fixture.nginx("web", &annotations, &["Prefix / a"]);
         fixture.expect(&[("/", "a")]).await;
         let bundle = fixture.applier.to_yaml();
-        assert_eq!(
-            bundle.contains("connect_failure"),
-            retries_timeout,
-            "{bundle}"
-        );
+        assert_eq!(bundle.contains("- timeout"), retries_timeout, "{bundle}");
         assert_eq!(bundle.contains("attempts"), is_off, "{bundle}");
         assert!(!fixture.warnings("Ingress web").contains("next-upstream"));
     }
