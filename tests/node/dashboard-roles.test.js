@@ -36,7 +36,7 @@ async function visitor(t, name, firstView = "Overview") {
   await page.getByRole("button", { name: "Log in" }).click();
   await page.getByRole("heading", { level: 1, name: firstView }).waitFor();
   const failed = [];
-  page.on("response", (response) => response.status() >= 400 && failed.push(response.url()));
+  page.on("response", (response) => response.status() >= 400 && failed.push(`${response.status()} ${response.url()}`));
   const main = page.getByRole("main");
   async function offers(view, text) {
     await page.evaluate((view) => {
@@ -47,7 +47,7 @@ async function visitor(t, name, firstView = "Overview") {
     assert.deepEqual(failed, []);
     return (await main.locator("button:visible, a.button:visible").allTextContents()).join("|");
   }
-  return { gateway, page, main, offers };
+  return { gateway, page, main, offers, failed };
 }
 
 test("a viewer sees all namespaces, and is offered no change", async (t) => {
@@ -107,7 +107,7 @@ test("a team's new domain starts with its own host, and another host is an error
 });
 
 test("the role `data` manages consumers and documents, and is offered nothing else", async (t) => {
-  const { gateway, page, main, offers } = await visitor(t, "sign-up", "Consumers");
+  const { gateway, page, main, offers, failed } = await visitor(t, "sign-up", "Consumers");
   await gateway.api("PUT", "collection/shop/orders", {});
   await gateway.api("PUT", "document/shop/orders/first-order", { data: {} });
   const links = await page.getByRole("navigation").getByRole("link").allTextContents();
@@ -119,6 +119,8 @@ test("the role `data` manages consumers and documents, and is offered nothing el
   await main.getByRole("button", { name: "Save" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Create" }).click();
   await page.getByRole("heading", { level: 1, name: "consumer shop/my-consumer" }).waitFor();
+  // The editor has checked that the name is free.
+  assert.match(failed.splice(0).join(), /^404 [^,]*\/consumer\/shop\/my-consumer$/);
   assert.match(await offers("consumers", "my-consumer"), /New consumer/);
   const buttons = await offers("resources/consumer/shop/my-consumer", "Details");
   assert.match(buttons, /Disable.*Delete.*Edit/);
