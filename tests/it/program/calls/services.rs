@@ -3,7 +3,7 @@
 
 use super::{ANN, Backend, configured, get};
 use dgate::DGate;
-use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::client::{DEADLINE, poll_until, send_head};
 use dgate_tests::fixtures::{bundle, plugin, with_fields};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::tables::send;
@@ -113,6 +113,22 @@ async fn other_service_reads_credential_that_the_first_has_hidden() {
         wait_for_request(&second).await;
         assert_eq!(second.take_values("apikey")[0], "", "{link:?}");
     }
+}
+
+#[tokio::test]
+async fn other_service_gets_repeated_header_that_a_module_has_copied() {
+    let backend = Backend::start("app").await;
+    let plugins = json!(["module/copy", split_to("second")]);
+    let mut resources = two_services((&backend.url, plugins), (&backend.url, json!([])));
+    let source = "export function requestModifier({ request: { headers } }) {
+        headers.set('baggage', headers.get('baggage'));
+    }";
+    resources["modules"] = json!([{"name": "copy", "source": source}]);
+    let gateway = TestGateway::start(resources);
+
+    let headers = "host: a.test\r\nbaggage: a=1\r\nbaggage: b=2\r\n";
+    send_head(gateway.addr(), "GET", "/page", headers).await;
+    assert_eq!(backend.take_values("baggage"), ["a=1, b=2"]);
 }
 
 #[tokio::test]

@@ -17,8 +17,9 @@ use dgate_core::internal::secrets::is_credential_name;
 use dgate_core::plugin::{AuthenticationObserver, Behavior};
 use dgate_core::{Exchange, Request, query};
 use dgate_model::resource::Kind;
+use http::header::COOKIE;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use std::sync::Arc;
 
 /// Prefixes of the headers that describe the message itself, or that only the gateway sets.
@@ -208,7 +209,7 @@ fn undo_headers(
     for name in change.after.headers.keys() {
         let before = change.before.headers.get_all(name);
         let after = change.after.headers.get_all(name);
-        if before == after || change.authenticates && claims_identity(name) {
+        if !is_changed(change, name) || change.authenticates && claims_identity(name) {
             continue;
         }
         if headers.get_all(name) == after {
@@ -232,6 +233,18 @@ fn undo_headers(
                 .any(|added| contains(value.as_bytes(), added.as_bytes()))
         });
     }
+}
+
+/// A module that copies a repeated header joins its lines, which does not change its value.
+fn is_changed(change: &ServiceChange, name: &HeaderName) -> bool {
+    let before = &change.before.headers;
+    let after = &change.after.headers;
+    let separator: &[u8] = if name == COOKIE { b"; " } else { b", " };
+    let joined = |headers: &HeaderMap| {
+        Vec::from_iter(headers.get_all(name).iter().map(HeaderValue::as_bytes)).join(separator)
+    };
+    before.get_all(name) != after.get_all(name)
+        && (!before.contains_key(name) || joined(before) != joined(after))
 }
 
 fn undo_query(change: &ServiceChange, uri: &mut Uri, is_restored: impl Fn(&str) -> bool) {
