@@ -146,6 +146,7 @@ impl Ledger {
                 after: &after,
                 options,
                 is_manual,
+                delete_from: entry.has_3_5_replicas.then_some(meta.oldest),
             };
             meta.revision = revision.id;
             let retention = &mut inner.retention;

@@ -126,6 +126,8 @@ pub(super) struct NewRevision<'a> {
     pub(super) options: &'a Options,
     /// Whether this is a manual change, as opposed to an owner's `apply`.
     pub(super) is_manual: bool,
+    /// While a replica runs release 3.5, the revision from which all replicas delete.
+    pub(super) delete_from: Option<u64>,
 }
 
 impl NewRevision<'_> {
@@ -242,8 +244,12 @@ impl Ledger {
             batch.put(layout::change(revision.id, at), to_bytes(&record));
         }
         retention.push(revision.id, is_consumer_change);
+        let excess = match new_revision.delete_from {
+            Some(oldest) => retention.take_oldest(oldest, self.history),
+            None => retention.take_excess(self.history),
+        };
         let mut complete_from = 1;
-        for id in retention.take_excess(self.history) {
+        for id in excess {
             complete_from = (id + 1).max(complete_from);
             batch.delete(layout::revision(id));
             let from = layout::change(id, 0);

@@ -43,6 +43,17 @@ impl Retention {
         }
         excess
     }
+
+    /// Like [`Self::take_excess`], but counts both classes together from revision `oldest`, as a
+    /// replica with release 3.5 does.
+    pub(super) fn take_oldest(&mut self, oldest: u64, limit: u64) -> Vec<u64> {
+        let first_retained = (self.newest + 1).saturating_sub(limit);
+        let excess = Vec::from_iter((oldest.max(1)..first_retained).take(MAX_DELETIONS));
+        for ids in [&mut self.deployments, &mut self.consumer_changes] {
+            ids.retain(|id| !excess.contains(id));
+        }
+        excess
+    }
 }
 
 impl Ledger {
@@ -113,4 +124,20 @@ fn consumer_updates(revision: &Revision) -> Option<Vec<u32>> {
         }
     }
     Some(updates)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Retention;
+
+    #[test]
+    fn consumer_changes_push_out_deployments_only_beside_release_3_5() {
+        let mut retention = Retention::default();
+        for id in 1..=4 {
+            retention.push(id, id > 2);
+        }
+        assert_eq!(retention.take_excess(2), Vec::<u64>::new());
+        assert_eq!(retention.take_oldest(2, 2), [2]);
+        assert_eq!(retention.deployments, [1]);
+    }
 }
