@@ -327,6 +327,7 @@ impl Checks {
     }
 
     /// Returns the first check in `required` for which `self` has no equally strict counterpart.
+    #[cfg(feature = "js")]
     pub(crate) fn first_skipped<'a>(&self, required: &'a Self) -> Option<&'a Check> {
         let has_counterpart = |check: &Check| {
             self.iter()
