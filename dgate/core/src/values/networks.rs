@@ -19,7 +19,9 @@ pub fn parse_network(text: &str) -> Result<IpNet, String> {
 }
 
 /// Converts IPv4-mapped IPv6 networks (`::ffff:10.0.0.0/104`) to IPv4, as for addresses.
-fn canonical(network: IpNet) -> IpNet {
+// Used by `dgate-js`.
+#[doc(hidden)]
+pub fn canonical(network: IpNet) -> IpNet {
     if let IpNet::V6(v6) = network
         && let Some(prefix_len) = v6.prefix_len().checked_sub(96)
         && let Some(ip) = v6.addr().to_ipv4_mapped()

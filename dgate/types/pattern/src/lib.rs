@@ -18,4 +18,5 @@ pub mod interpretation;
 pub mod matcher;
 pub mod path;
 pub mod path_regex;
+pub mod path_set;
 pub mod route;

@@ -82,6 +82,13 @@ const CASES: &[ApiCase] = &[
         steps_after_restart: None,
     },
     ApiCase {
+        name: "values",
+        api: "dgate/values",
+        handler: "return new Response(`${api.parseSize('1KiB')} bytes`);",
+        steps: &[("GET /values/a", "1024 bytes")],
+        steps_after_restart: None,
+    },
+    ApiCase {
         name: "secrets",
         api: "dgate/secrets",
         handler: "return new Response(await api.get('token'));",

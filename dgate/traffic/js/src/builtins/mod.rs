@@ -33,6 +33,7 @@ mod table;
 mod tcp;
 mod usage;
 pub(super) mod v1;
+mod values;
 mod web;
 pub(super) mod workers;
 

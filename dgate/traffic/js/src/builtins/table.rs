@@ -4,7 +4,7 @@
 use super::builtin::Builtin;
 use super::{
     cache, caches, conditions, console, crypto, debugger, fetch, host, html, http, intl, language,
-    metrics, node, secrets, socket, stack, state, tcp, usage, v1, web, workers,
+    metrics, node, secrets, socket, stack, state, tcp, usage, v1, values, web, workers,
 };
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -48,6 +48,7 @@ const BASE: &[Builtin] = &[
     module!("dgate/secrets", "secrets.js").natives(&[secrets::install]).public(),
     module!("dgate/state", "state.js").natives(&[state::install]).public(),
     module!("dgate/usage", "usage.ts").optional().natives(&[usage::install]).public(),
+    module!("dgate/values", "values.ts").optional().natives(&[values::install]).public(),
     #[cfg(feature = "testing")]
     module!(TEST, "test.js").optional().public(),
     #[cfg(feature = "testing")]

@@ -2,7 +2,8 @@
 
 use dgate_core::json_schema::{CompiledSchema, Instance, SchemaErrorKind, SchemaOptions};
 use dgate_model::config::{
-    Diagnostic, Node, Span, schema_at_with_items, unknown_field_in, with_own_formats,
+    Diagnostic, Node, Span, describe_format, schema_at_with_items, unknown_field_in,
+    with_own_formats,
 };
 use dgate_model::input::{drop_nulls, join, steps};
 use percent_encoding::percent_decode_str;
@@ -92,7 +93,7 @@ impl ConfigSchema {
         let mut diagnostics = Vec::new();
         for error in self.compiled.errors(&Instance::from(config)) {
             let pointer = format!("{prefix}{}", error.pointer);
-            // These two errors read as they do for native plugins.
+            // These errors read as they do for native plugins.
             match error.kind {
                 SchemaErrorKind::MissingProperty(name) => {
                     let detail = format!("missing field `{name}`");
@@ -104,6 +105,11 @@ impl ConfigSchema {
                     for name in names {
                         diagnostics.push(unknown_field_in(&name, object, &self.json, &pointer));
                     }
+                }
+                SchemaErrorKind::Format(format) => {
+                    let expected = describe_format(&format).map(|text| format!("expected {text}"));
+                    let detail = expected.unwrap_or(error.message);
+                    diagnostics.push(Diagnostic::new(pointer, Span::NONE, detail));
                 }
                 _ => diagnostics.push(Diagnostic::new(pointer, Span::NONE, error.message)),
             }

@@ -18,6 +18,6 @@ async fn public_modules_export_the_listed_names() {
 #[test]
 fn an_internal_module_is_an_unknown_import_and_the_error_lists_the_public_ones() {
     let error = JsModule::from_resources("test", &[module("import 'dgate:native';")]).unwrap_err();
-    let public = "dgate, dgate/cache, dgate/conditions, dgate/crypto, dgate/events, dgate/metrics, dgate/secrets, dgate/state or dgate/usage";
+    let public = "dgate, dgate/cache, dgate/conditions, dgate/crypto, dgate/events, dgate/metrics, dgate/secrets, dgate/state, dgate/usage or dgate/values";
     assert!(error.to_string().ends_with(public), "{error}");
 }

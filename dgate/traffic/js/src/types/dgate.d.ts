@@ -1,7 +1,7 @@
 // Type declarations for DGate modules, as printed by `dgate module types`.
 //
 // One ambient file: it declares the modules "dgate", "dgate/state", "dgate/cache", "dgate/secrets",
-// "dgate/crypto", "dgate/events", "dgate/metrics", "dgate/conditions", "dgate/usage" and "dgate/test",
+// "dgate/crypto", "dgate/events", "dgate/metrics", "dgate/conditions", "dgate/usage", "dgate/values" and "dgate/test",
 // and the web globals that exist in a module.
 // Use it without the DOM library and without @types/node, so that the editor reports APIs that modules do not have:
 //
@@ -788,6 +788,40 @@ declare module "dgate/usage" {
    * code "forbidden" if the source is not permitted, and with "not_found" for an unknown declared consumer.
    */
   export function quotas(consumer: QuotaHolder): Promise<QuotaUsage[]>;
+}
+
+/** The gateway's own parsers and matchers, for addresses, paths, sizes and durations. */
+declare module "dgate/values" {
+  /** IP addresses and CIDR ranges, as in a route's `clients`. A lookup is a binary search. */
+  export class NetworkSet {
+    /** Throws a `TypeError` for a string that does not have the format `dgate-network`. */
+    constructor(networks: readonly string[]);
+    /** An IPv4-mapped address counts as IPv4. Returns false for a value that is not an IP address. */
+    has(ip: string | null | undefined): boolean;
+  }
+
+  /** Path patterns, as in a route's `paths`. */
+  export class PathSet {
+    /** Throws a `TypeError` for a string that does not have the format `dgate-path`. */
+    constructor(patterns: readonly string[]);
+    /**
+     * Looks up a path, or the path of an absolute URL such as `ctx.request.url`. "ambiguous" means that only some
+     * upstreams read it as a path in the set. Exempt a request only for "yes", and protect it unless the result is "no".
+     */
+    match(pathOrUrl: string): "yes" | "no" | "ambiguous";
+  }
+
+  /**
+   * Returns an IP address or CIDR range in canonical form, such as "10.1.2.3/32", or null if it is invalid. `prefix`
+   * widens the result: `{ ipv4: 24, ipv6: 64 }` gives "10.1.2.0/24".
+   */
+  export function toNetwork(text: string | null | undefined, prefix?: { ipv4?: number; ipv6?: number }): string | null;
+
+  /** Returns the bytes in a size such as "64KiB". Throws a `TypeError` if the size is invalid. */
+  export function parseSize(size: string | number): number;
+
+  /** Returns the milliseconds in a duration such as "1m30s". Throws a `TypeError` if the duration is invalid. */
+  export function parseDuration(duration: string): number;
 }
 
 /** Reads the namespace's secrets that are listed in the module's `permissions.secrets`. */

@@ -8,6 +8,7 @@ use dgate_core::json_schema::SchemaOptions;
 use dgate_core::units::{
     DURATION_FORMAT, Duration, SIZE_FORMAT, STATUS_FORMAT, Size, Statuses, UnitError,
 };
+use dgate_pattern::route::Pattern;
 use serde_json::{Map, Value as Json};
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, UtcOffset};
@@ -40,9 +41,27 @@ pub(super) fn format_error(format: &str, text: &str) -> Option<String> {
         TIME_FORMAT => parse_time(text).err()?.to_owned(),
         NAME_SERVER_FORMAT => parse_name_server(text).err()?.to_string(),
         NETWORK_FORMAT => parse_network(text).err()?.to_string(),
+        PATH_FORMAT => Pattern::parse(text).err()?.to_string(),
         _ => return None,
     })
 }
+
+/// Describes the strings that have one of DGate's own formats.
+pub fn describe_format(format: &str) -> Option<&'static str> {
+    Some(match format {
+        DURATION_FORMAT => "a duration such as `5s`",
+        SIZE_FORMAT => "a size such as `64KiB`",
+        STATUS_FORMAT => "statuses such as `500-599`",
+        LISTEN_FORMAT | SOCKET_FORMAT => "an address such as `127.0.0.1:8080`",
+        NAME_SERVER_FORMAT => "a DNS server such as `127.0.0.1:8600`",
+        NETWORK_FORMAT => "a network such as `10.0.0.0/8`",
+        PATH_FORMAT => "a path as in a route, such as `/api/**` or `/users/{id}`",
+        _ => return None,
+    })
+}
+
+/// The JSON Schema format for a route's path pattern.
+const PATH_FORMAT: &str = "dgate-path";
 
 /// The JSON Schema format for timestamps.
 pub(crate) const TIME_FORMAT: &str = "date-time";
@@ -54,6 +73,7 @@ pub fn with_own_formats(mut options: SchemaOptions) -> SchemaOptions {
         LISTEN_FORMAT,
         NAME_SERVER_FORMAT,
         NETWORK_FORMAT,
+        PATH_FORMAT,
         SIZE_FORMAT,
         SOCKET_FORMAT,
         STATUS_FORMAT,
@@ -277,15 +297,7 @@ fn collect_expectations(
     let custom_description = rules
         .get("x-expect")
         .and_then(Json::as_str)
-        .or(match format {
-            Some(DURATION_FORMAT) => Some("a duration such as `5s`"),
-            Some(SIZE_FORMAT) => Some("a size such as `64KiB`"),
-            Some(STATUS_FORMAT) => Some("statuses such as `500-599`"),
-            Some(LISTEN_FORMAT | SOCKET_FORMAT) => Some("an address such as `127.0.0.1:8080`"),
-            Some(NAME_SERVER_FORMAT) => Some("a DNS server such as `127.0.0.1:8600`"),
-            Some(NETWORK_FORMAT) => Some("a network such as `10.0.0.0/8`"),
-            _ => None,
-        });
+        .or_else(|| describe_format(format?));
     if let Some(description) = custom_description {
         return add(description.to_owned());
     }

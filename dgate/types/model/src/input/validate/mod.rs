@@ -53,7 +53,7 @@ pub use lenient::drop_nulls;
 pub(crate) use lenient::needs_coercion;
 pub(crate) use messages::{TIME_FORMAT, parse_time};
 use messages::{describe, literals, name_list, unknown_value};
-pub use messages::{nearest, with_own_formats};
+pub use messages::{describe_format, nearest, with_own_formats};
 
 /// Validates `node` against `schema` and returns all errors, with pointers relative to `node`. The
 /// result is empty if the node is valid.
