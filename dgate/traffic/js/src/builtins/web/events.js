@@ -103,15 +103,30 @@ export class CustomEvent extends Event {
 
 let hasListeners, addListener, dispatch;
 
+// A callback can be registered twice, with and without `capture`, so the capturing listener has a key of its own.
+let capturingKeys;
+function listenerKey(callback, capture) {
+  if (!capture || !isObject(callback)) return callback;
+  capturingKeys ??= new WeakMap();
+  if (!capturingKeys.has(callback)) capturingKeys.set(callback, {});
+  return capturingKeys.get(callback);
+}
+
+// Numbers the listeners in the order of their registration.
+let registrations = 0;
+
 export class EventTarget {
+  // For each type, a map from `listenerKey` to the listener.
   #listeners = null;
 
   static {
     addListener = (target, type, callback, capture, once, passive) => {
-      const map = (target.#listeners ??= new Map()), list = map.get(type) ?? [];
-      if (list.some((l) => l.callback === callback && l.capture === capture)) return;
-      // Each change creates a new array, so that a running dispatch continues with the old one.
-      map.set(type, [...list, { callback, capture, once, passive, removed: false }]);
+      const types = (target.#listeners ??= new Map());
+      let listeners = types.get(type);
+      if (listeners === undefined) types.set(type, (listeners = new Map()));
+      const key = listenerKey(callback, capture);
+      if (listeners.has(key)) return;
+      listeners.set(key, { callback, capture, once, passive, number: ++registrations });
       listenersChanged(target, type);
     };
     hasListeners = (target, type) => target.#listeners?.has(type) ?? false;
@@ -134,8 +149,10 @@ export class EventTarget {
   }
 
   #invoke(list, event, state) {
-    for (const listener of list) {
-      if (listener.removed) continue;
+    const last = registrations;
+    for (const listener of list.values()) {
+      // A listener that was added during the dispatch does not get this event.
+      if (listener.number > last) break;
       const { callback } = listener;
       if (listener.once) this.#remove(state.type, callback, listener.capture);
       state.passive = listener.passive;
@@ -154,11 +171,9 @@ export class EventTarget {
     }
   }
   #remove(type, callback, capture) {
-    const list = this.#listeners?.get(type), found = list?.find((l) => l.callback === callback && l.capture === capture);
-    if (found === undefined) return;
-    found.removed = true;
-    if (list.length === 1) this.#listeners.delete(type);
-    else this.#listeners.set(type, list.filter((l) => l !== found));
+    const listeners = this.#listeners?.get(type);
+    if (!listeners?.delete(listenerKey(callback, capture))) return;
+    if (listeners.size === 0) this.#listeners.delete(type);
     listenersChanged(this, type);
   }
 

@@ -12,7 +12,7 @@ const PROTOCOL = 0, USERNAME = 1, PASSWORD = 2, HOST = 3, HOSTNAME = 4, PORT = 5
 // Up to this length, searching a query string for each `get` costs less than parsing it into a list.
 const MAX_SEARCHED_QUERY = 256;
 
-let linkParams, relinkParams;
+let takeChangedQuery, relinkParams;
 // Creates `URLSearchParams` from a query string that has no leading question mark.
 export let paramsFrom;
 
@@ -38,6 +38,25 @@ function listFrom(init) {
   return list;
 }
 
+// Returns the index of the next pair with this name, or -1.
+function indexOfName(list, name, from) {
+  let at = list.indexOf(name, from);
+  while (at % 2 === 1) at = list.indexOf(name, at + 1);
+  return at;
+}
+
+// Removes the pairs with this name, and with this value unless it is undefined, from the index `from` on.
+function removePairs(list, name, value, from) {
+  let length = indexOfName(list, name, from);
+  if (length === -1) return;
+  for (let i = length; i < list.length; i += 2) {
+    if (list[i] === name && (value === undefined || list[i + 1] === value)) continue;
+    list[length++] = list[i];
+    list[length++] = list[i + 1];
+  }
+  list.length = length;
+}
+
 class ParamsIterator {
   #list;
   #at = 0;
@@ -61,8 +80,6 @@ export class URLSearchParams {
   // The query string, which is parsed into `#list` on demand. Null after a modification.
   #text = "";
   #list = null;
-  // The owning URL's parts. Referencing the URL itself would create a cycle, which reference counting cannot free.
-  #parts = null;
 
   constructor(init = "") {
     if (init === "") return;
@@ -71,12 +88,8 @@ export class URLSearchParams {
   }
 
   static {
-    linkParams = (params, parts) => {
-      const changed = params.#parts === null && params.#text === null;
-      params.#parts = parts;
-      if (changed) params.#changed();
-      return params;
-    };
+    // Returns the query string once after each modification, and otherwise undefined.
+    takeChangedQuery = (params) => (params.#text === null ? (params.#text = queryText(params.#list)) : undefined);
     paramsFrom = (query) => {
       const params = new URLSearchParams();
       params.#text = query;
@@ -92,9 +105,7 @@ export class URLSearchParams {
     return (this.#list ??= queryParse(this.#text));
   }
   #changed() {
-    const parts = this.#parts;
     this.#text = null;
-    if (parts !== null) Object.assign(parts, urlSet(parts[HREF], SEARCH, queryText(this.#list)));
   }
 
   get size() {
@@ -111,11 +122,7 @@ export class URLSearchParams {
     requireArguments(arguments, 1, "delete");
     name = usv(name);
     if (value !== undefined) value = usv(value);
-    const list = this.#items(), remaining = [];
-    for (let i = 0; i < list.length; i += 2) {
-      if (list[i] !== name || (value !== undefined && list[i + 1] !== value)) remaining.push(list[i], list[i + 1]);
-    }
-    this.#list = remaining;
+    removePairs(this.#items(), name, value, 0);
     this.#changed();
   }
   get(name) {
@@ -123,9 +130,8 @@ export class URLSearchParams {
     if (isSearched && typeof name === "string") return queryGet(this.#text, name);
     const list = this.#items();
     if (name === undefined) requireArguments(arguments, 1, "get");
-    name = usv(name);
-    for (let i = 0; i < list.length; i += 2) if (list[i] === name) return list[i + 1];
-    return null;
+    const at = indexOfName(list, usv(name), 0);
+    return at === -1 ? null : list[at + 1];
   }
   getAll(name) {
     const list = this.#items(), all = [];
@@ -139,8 +145,8 @@ export class URLSearchParams {
     if (name === undefined) requireArguments(arguments, 1, "has");
     name = usv(name);
     if (value !== undefined) value = usv(value);
-    for (let i = 0; i < list.length; i += 2) {
-      if (list[i] === name && (value === undefined || list[i + 1] === value)) return true;
+    for (let at = indexOfName(list, name, 0); at !== -1; at = indexOfName(list, name, at + 2)) {
+      if (value === undefined || list[at + 1] === value) return true;
     }
     return false;
   }
@@ -149,17 +155,13 @@ export class URLSearchParams {
     requireArguments(arguments, 2, "set");
     name = usv(name);
     value = usv(value);
-    const list = this.#items(), remaining = [];
-    let found = false;
-    for (let i = 0; i < list.length; i += 2) {
-      if (list[i] !== name) remaining.push(list[i], list[i + 1]);
-      else if (!found) {
-        found = true;
-        remaining.push(name, value);
-      }
+    const list = this.#items();
+    const at = indexOfName(list, name, 0);
+    if (at === -1) list.push(name, value);
+    else {
+      list[at + 1] = value;
+      removePairs(list, name, undefined, at + 2);
     }
-    if (!found) remaining.push(name, value);
-    this.#list = remaining;
     this.#changed();
   }
   sort() {
@@ -218,7 +220,7 @@ export class URL {
   static {
     urlWith = (href, params) => {
       const url = new URL(href);
-      if (params !== undefined) url.#params = linkParams(params, url.#parts);
+      if (params !== undefined) url.#params = params;
       return url;
     };
   }
@@ -233,32 +235,40 @@ export class URL {
     return parse(url, base) !== undefined;
   }
 
+  // Applies the changes of `searchParams`. Doing so at each change would take quadratic time.
+  #withQuery() {
+    const query = takeChangedQuery(this.#params);
+    if (query !== undefined) this.#parts = urlSet(this.#parts[HREF], SEARCH, query) ?? this.#parts;
+    return this.#parts;
+  }
+  #href() {
+    return (this.#params === null ? this.#parts : this.#withQuery())[HREF];
+  }
   #slice(start, end) {
     const parts = this.#parts;
     return parts[HREF].slice(parts[start], parts[end]);
   }
   #tail(start, end) {
-    const parts = this.#parts, from = parts[start], to = end === undefined ? parts[HREF].length : parts[end];
+    const parts = this.#params === null ? this.#parts : this.#withQuery();
+    const from = parts[start], to = end === undefined ? parts[HREF].length : parts[end];
     return to - from < 2 ? "" : parts[HREF].slice(from, to);
   }
   #set(part, value) {
-    this.#replace(urlSet(this.#parts[HREF], part, usv(value)) ?? this.#parts);
-  }
-  #replace(parts) {
-    this.#parts = parts;
-    if (this.#params !== null) linkParams(this.#params, parts);
+    const _ = this.#parts, text = usv(value);
+    this.#parts = urlSet(this.#href(), part, text) ?? this.#parts;
   }
   #relink() {
-    if (this.#params !== null) relinkParams(this.#params, stripQuestionMark(this.search));
+    const parts = this.#parts;
+    if (this.#params !== null) relinkParams(this.#params, parts[HREF].slice(parts[PATH_END] + 1, parts[QUERY_END]));
   }
 
   get href() {
-    return this.#parts[HREF];
+    return this.#href();
   }
   set href(value) {
     const _ = this.#parts, text = usv(value), parts = urlParse(text);
     if (parts === undefined) throw invalid();
-    this.#replace(parts);
+    this.#parts = parts;
     this.#relink();
   }
   get origin() {
@@ -324,7 +334,7 @@ export class URL {
     this.#relink();
   }
   get searchParams() {
-    return (this.#params ??= linkParams(new URLSearchParams(this.search), this.#parts));
+    return (this.#params ??= new URLSearchParams(this.search));
   }
   get hash() {
     return this.#tail(QUERY_END);
@@ -333,14 +343,14 @@ export class URL {
     this.#set(HASH, value);
   }
   toString() {
-    return this.#parts[HREF];
+    return this.#href();
   }
   toJSON() {
-    return this.#parts[HREF];
+    return this.#href();
   }
 
   static hrefOf(value) {
-    return isObject(value) && #parts in value ? value.#parts[HREF] : undefined;
+    return isObject(value) && #parts in value ? value.#href() : undefined;
   }
 }
 export const hrefOf = URL.hrefOf;
