@@ -140,6 +140,8 @@ async fn compares_strings_by_collation() {
             sorted('a A', { caseFirst: 'upper' }),
             ['a'.localeCompare('A'), 'a'.localeCompare('Á', undefined, { sensitivity: 'base' }), 'é'.localeCompare('e\\u0301')],
             '-2'.localeCompare('1', undefined, { numeric: true }),
+            sorted('ка йа ик Иа Þór zoo'),
+            ['a-b'.localeCompare('ab', 'en', { ignorePunctuation: true }), 'a\u200bb'.localeCompare('ab'), '0'.localeCompare('1')],
         ];";
     let expected = json!([
         "_x 1 apple Apple Banana éclair pear Quince",
@@ -148,6 +150,8 @@ async fn compares_strings_by_collation() {
         "A a",
         [-1, 0, 0],
         -1,
+        "zoo Þór Иа ик йа ка",
+        [0, 0, -1],
     ]);
     assert_eq!(value_of(body).await, expected);
 }

@@ -1,6 +1,7 @@
 //! Patches that make QuickJS behave like V8: `Function.prototype.toString`, `localeCompare`,
 //! `RegExp.$1`, and local time conversion in `Date`.
 
+mod collation;
 mod last_match;
 
 use super::builtin::Builtin;
@@ -11,7 +12,7 @@ use rquickjs::{Ctx, Object, Result};
 
 #[rustfmt::skip]
 pub(super) const MODULES: &[Builtin] = &[
-    part!("language/collation").hints(&["localeCompare"]),
+    part!("language/collation").natives(&[collation::install]).hints(&["localeCompare"]),
     part!("language/functions").natives(&[install]),
     part!("language/last_match").natives(&[install_for_last_match]),
     part!("language/local_time"),

@@ -1,0 +1,281 @@
+//! The order of `localeCompare`: the default Unicode collation, which English, German, French and
+//! many other languages use. `collation.ts` reads the options.
+//!
+//! Strings are compared by base letters, then by accents, then by case. The tables cover the Latin
+//! script; other letters sort after it by code point. A comparison stops at the first difference.
+
+use crate::engine::long_calls::{self, estimate_for_text};
+use crate::engine::raw::native::{self, NativeCall, NativeReturn};
+use crate::engine::text::coerced;
+use icu_normalizer::DecomposingNormalizerBorrowed;
+use icu_properties::props::{GeneralCategory, GeneralCategoryGroup, VariationSelector};
+use icu_properties::{CodePointMapData, CodePointSetData};
+use rquickjs::{Ctx, Object, Result};
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::str::Chars;
+
+// Each table is in collation order.
+const PUNCTUATION: &str = "\t\n\x0b\x0c\r _-‐–—,;:!¡?¿.·'‘’‚‹›\"“”„«»()[]{}§¶@*/\\&#%•";
+const SYMBOLS: &str = "`´¨^¯°©®+±÷×<=>¬|¦~";
+const CURRENCIES: &str = "¤¢$£¥€";
+const ACCENTS: &str = "\u{301}\u{300}\u{306}\u{302}\u{30c}\u{30a}\u{308}\u{30b}\u{303}\u{307}\u{338}\u{327}\u{328}\u{304}\u{335}";
+
+pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("collate", native::function(ctx, 2, collate)?)
+}
+
+fn collate<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
+    let ctx = call.ctx();
+    let [left, right] = call.arguments()?;
+    let left = coerced(ctx, &left)?;
+    let right = coerced(ctx, &right)?;
+    let is_set = |index| call.optional(index).and_then(|value| value.as_bool()) == Some(true);
+    let rules = Rules {
+        ignore_accents: is_set(2),
+        ignore_case: is_set(3),
+        upper_first: is_set(4),
+        numeric: is_set(5),
+        ignore_punctuation: is_set(6),
+    };
+    // The strings are normalized once, and read up to three times.
+    let estimate = estimate_for_text((left.len() + right.len()).saturating_mul(4));
+    let order = long_calls::run(ctx, estimate, move || rules.compare(&left, &right))?;
+    NativeReturn::new(ctx, order as i32)
+}
+
+#[derive(Clone, Copy)]
+struct Rules {
+    ignore_accents: bool,
+    ignore_case: bool,
+    upper_first: bool,
+    numeric: bool,
+    ignore_punctuation: bool,
+}
+
+impl Rules {
+    fn compare(self, left: &str, right: &str) -> Ordering {
+        let left = decompose(left);
+        let right = decompose(right);
+        let left = || Elements::new(&left, self);
+        let right = || Elements::new(&right, self);
+        let mut order = left()
+            .filter_map(Element::base)
+            .cmp(right().filter_map(Element::base));
+        if order.is_eq() && !self.ignore_accents {
+            order = left()
+                .map(Element::accent)
+                .cmp(right().map(Element::accent));
+        }
+        if order.is_eq() && !self.ignore_case {
+            order = left()
+                .filter_map(Element::case)
+                .cmp(right().filter_map(Element::case));
+        }
+        order
+    }
+}
+
+fn decompose(text: &str) -> Cow<'_, str> {
+    if text.is_ascii() {
+        return Cow::Borrowed(text);
+    }
+    DecomposingNormalizerBorrowed::new_nfkd().normalize(text)
+}
+
+/// A character without its accents and case, or a number. The variants are in collation order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Base<'t> {
+    Punctuation(usize),
+    Symbol(usize),
+    OtherSymbol(char),
+    Currency(usize),
+    /// The number of significant digits, and those digits.
+    Number(usize, &'t str),
+    /// An ASCII letter, or the letter that follows it.
+    Latin {
+        letter: char,
+        follows: bool,
+    },
+    OtherLetter(char),
+}
+
+#[derive(Clone, Copy)]
+enum Element<'t> {
+    Base { base: Base<'t>, has_last_case: bool },
+    Accent(usize),
+}
+
+impl<'t> Element<'t> {
+    fn base(self) -> Option<Base<'t>> {
+        match self {
+            Self::Base { base, .. } => Some(base),
+            Self::Accent(_) => None,
+        }
+    }
+
+    fn accent(self) -> Option<usize> {
+        match self {
+            Self::Base { .. } => None,
+            Self::Accent(rank) => Some(rank),
+        }
+    }
+
+    fn case(self) -> Option<bool> {
+        match self {
+            Self::Base { has_last_case, .. } => Some(has_last_case),
+            Self::Accent(_) => None,
+        }
+    }
+}
+
+/// The elements of a decomposed string.
+struct Elements<'t> {
+    rest: &'t str,
+    rules: Rules,
+    /// What remains of the [`expansion`] of the current character.
+    expanded: Chars<'static>,
+    is_upper: bool,
+}
+
+impl<'t> Elements<'t> {
+    fn new(text: &'t str, rules: Rules) -> Self {
+        Self {
+            rest: text,
+            rules,
+            expanded: "".chars(),
+            is_upper: false,
+        }
+    }
+
+    fn with_case(&self, base: Base<'t>) -> Element<'t> {
+        Element::Base {
+            base,
+            has_last_case: self.is_upper != self.rules.upper_first,
+        }
+    }
+
+    /// Takes one digit, or with `numeric` all consecutive digits.
+    fn take_number(&mut self) -> Element<'t> {
+        let length = if self.rules.numeric {
+            self.rest.bytes().take_while(u8::is_ascii_digit).count()
+        } else {
+            1
+        };
+        let (digits, rest) = self.rest.split_at(length);
+        self.rest = rest;
+        self.is_upper = false;
+        let significant = digits.trim_start_matches('0');
+        self.with_case(Base::Number(significant.len(), significant))
+    }
+
+    /// Takes a character, and returns it in lower case.
+    fn take_character(&mut self) -> Option<char> {
+        let character = self.rest.chars().next()?;
+        self.rest = &self.rest[character.len_utf8()..];
+        if character.is_ascii() {
+            self.is_upper = character.is_ascii_uppercase();
+            return Some(character.to_ascii_lowercase());
+        }
+        let lower = character.to_lowercase().next()?;
+        self.is_upper = lower != character;
+        // The Cyrillic short I is a separate letter, although Unicode decomposes it.
+        if lower == 'и'
+            && let Some(rest) = self.rest.strip_prefix('\u{306}')
+        {
+            self.rest = rest;
+            return Some('й');
+        }
+        self.expanded = expansion(lower).chars();
+        self.expanded.next().or(Some(lower))
+    }
+
+    /// Returns the element of a lower-case character, unless the character is ignored.
+    fn element(&self, character: char) -> Option<Element<'t>> {
+        let latin = |letter| {
+            let follows = letter != character;
+            Some(self.with_case(Base::Latin { letter, follows }))
+        };
+        match character {
+            'a'..='z' => return latin(character),
+            'ə' => return latin('e'),
+            'ı' => return latin('i'),
+            'ŋ' => return latin('n'),
+            'þ' => return latin('z'),
+            _ => {}
+        }
+        let category = CodePointMapData::<GeneralCategory>::new().get(character);
+        let base = match category {
+            GeneralCategory::LowercaseLetter | GeneralCategory::OtherLetter => {
+                Base::OtherLetter(character)
+            }
+            GeneralCategory::NonspacingMark | GeneralCategory::EnclosingMark => {
+                if CodePointSetData::new::<VariationSelector>().contains(character) {
+                    return None;
+                }
+                let rank = ACCENTS.find(character).unwrap_or(character as usize);
+                return Some(Element::Accent(rank));
+            }
+            _ => self.symbol(character, category)?,
+        };
+        Some(self.with_case(base))
+    }
+
+    fn symbol(&self, character: char, category: GeneralCategory) -> Option<Base<'t>> {
+        if let Some(rank) = PUNCTUATION.find(character) {
+            return (!self.rules.ignore_punctuation).then_some(Base::Punctuation(rank));
+        }
+        if let Some(rank) = SYMBOLS.find(character) {
+            return Some(Base::Symbol(rank));
+        }
+        if let Some(rank) = CURRENCIES.find(character) {
+            return Some(Base::Currency(rank));
+        }
+        if matches!(category, GeneralCategory::Control | GeneralCategory::Format) {
+            return None;
+        }
+        let symbols = GeneralCategoryGroup::Punctuation
+            .union(GeneralCategoryGroup::Symbol)
+            .union(GeneralCategoryGroup::Separator);
+        if symbols.contains(category) {
+            return Some(Base::OtherSymbol(character));
+        }
+        Some(Base::OtherLetter(character))
+    }
+}
+
+impl<'t> Iterator for Elements<'t> {
+    type Item = Element<'t>;
+
+    fn next(&mut self) -> Option<Element<'t>> {
+        loop {
+            let character = match self.expanded.next() {
+                Some(character) => character,
+                None if self.rest.as_bytes().first()?.is_ascii_digit() => {
+                    return Some(self.take_number());
+                }
+                None => self.take_character()?,
+            };
+            if let Some(element) = self.element(character) {
+                return Some(element);
+            }
+        }
+    }
+}
+
+/// Some letters sort as accented forms of other letters, although Unicode does not decompose them.
+/// Returns an empty string for all others.
+fn expansion(letter: char) -> &'static str {
+    match letter {
+        'ß' => "s\u{36f}s",
+        'æ' => "a\u{36f}e",
+        'œ' => "o\u{36f}e",
+        'ø' => "o\u{338}",
+        'ł' => "l\u{335}",
+        'đ' => "d\u{335}",
+        'ħ' => "h\u{335}",
+        'ð' => "d\u{36f}",
+        'ς' => "σ",
+        _ => "",
+    }
+}
