@@ -94,6 +94,7 @@ impl Control {
                     (self.resources_at(&current, to)?, BTreeSet::new())
                 }
                 Target::Undo(id) => {
+                    options.is_undo = true;
                     // Unlike `expected_revision`, this allows concurrent changes to unrelated
                     // resources.
                     let expected = *options.unchanged_since.get_or_insert(base_revision);

@@ -188,10 +188,9 @@ pub struct Options {
     /// Whether the changeset is a rollback, whose changes of consumers the next rollback can revert.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_rollback: bool,
-    /// Whether the changeset is a manual write of one consumer. Files cannot add the credentials
-    /// that it removes again.
+    /// Whether the changeset is an undo, which brings back no revoked credential.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_manual_consumer_write: bool,
+    pub is_undo: bool,
     /// Inputs that the proposing node computed for the options above.
     #[serde(skip_serializing_if = "Findings::is_empty")]
     pub findings: Findings,

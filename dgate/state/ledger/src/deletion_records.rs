@@ -6,10 +6,13 @@
 //! consists of the document's namespace, its collection and a hash, separated by `NUL`. One
 //! [tombstone](super::removal) can therefore delete the records of a collection, and a record does
 //! not retain the deleted document's ID. In release 3.4, the ID is only the hash.
+//!
+//! Any other collection has a single record with its [`DeletionSpan`], so that its size does not
+//! grow with the deletions.
 
 use super::inventory::DELETION_RECORDS;
 use super::pages::Pages;
-use super::record::DocumentHead;
+use super::record::{DocumentHead, DocumentRecord, millis};
 use super::{Ledger, LedgerError, layout};
 use data_encoding::HEXLOWER;
 use dgate_model::resource::{Key, Kind, PLUGIN_RECORDS};
@@ -47,6 +50,37 @@ pub(super) fn record_key(document: &Key) -> Key {
     let (collection, _) = document.place();
     let id = format!("{}\0{collection}\0{}", document.namespace, hash(document));
     Key::document(PLUGIN_RECORDS, DELETION_RECORDS, &id)
+}
+
+/// The end of the ID of a [`DeletionSpan`]'s record.
+const SPAN_SUFFIX: &str = "\0span";
+
+/// The time in which a collection's deleted documents existed, as Unix timestamps in milliseconds.
+/// A missing document that was written outside it was never on this gateway.
+#[derive(Clone, Copy)]
+pub(super) struct DeletionSpan {
+    pub(super) first_creation: u64,
+    pub(super) last_deletion: u64,
+}
+
+impl DeletionSpan {
+    /// The key of the record for a document's collection.
+    pub(super) fn record_key(document: &Key) -> Key {
+        let (collection, _) = document.place();
+        let id = format!("{}\0{collection}{SPAN_SUFFIX}", document.namespace);
+        Key::document(PLUGIN_RECORDS, DELETION_RECORDS, &id)
+    }
+
+    pub(super) fn from_record(record: &DocumentRecord) -> Self {
+        Self {
+            first_creation: record.data.parse().unwrap_or(0),
+            last_deletion: millis(record.head.updated_at),
+        }
+    }
+
+    pub(super) fn contains(self, time: u64) -> bool {
+        (self.first_creation..=self.last_deletion).contains(&time)
+    }
 }
 
 /// The key of a document's record in release 3.4.
@@ -93,6 +127,9 @@ impl Ledger {
         let mut records = Pages::new(&self.store, prefix);
         let mut sizes = DeletionRecordSizes::default();
         while let Some((store_key, value)) = records.next_if(|_| true)? {
+            if store_key.ends_with(SPAN_SUFFIX.as_bytes()) {
+                continue;
+            }
             let bytes = (store_key.len() + value.len()) as u64;
             sizes.count += 1;
             sizes.bytes += bytes;

@@ -17,7 +17,7 @@ pub const USAGE_WRITERS: &str = "dgate.usage.writers";
 /// The plugin record collection that lists the documents that a restore must not bring back.
 pub(super) const DELETION_RECORDS: &str = "dgate.deletions";
 
-/// The plugin record collection that lists deleted consumers and removed credentials.
+/// The plugin record collection that lists deleted consumers and secrets, and removed credentials.
 pub(super) const WITHDRAWAL_RECORDS: &str = "dgate.withdrawals";
 
 /// A kind of stored data.
@@ -120,10 +120,8 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
         Records(DELETION_RECORDS),
         Excluded("a new gateway must get every document of the backup that it restores"),
     ),
-    (
-        Records(WITHDRAWAL_RECORDS),
-        Excluded("a new gateway must get every consumer of the backup that it restores"),
-    ),
+    // The files that a restored gateway gets may still declare a revoked credential.
+    (Records(WITHDRAWAL_RECORDS), BackedUp),
     (Records("rate-limit"), BackedUp),
     (Records(SENSITIVE_SETTINGS), BackedUp),
     (Records(USAGE_RECORDS), BackedUp),

@@ -1,9 +1,10 @@
 //! Compares a backup's documents with the live ones. A collection with `on_restore: keep_newer`
 //! keeps the changes and deletions that were made after the backup. For other collections,
-//! [`OnNewer`] decides about the changes.
+//! [`OnNewer`] decides about them.
 //!
 //! The comparison is part of the restore's commit, so no write can come between the two.
 
+use super::deletion_records::DeletionSpan;
 use super::record::{DocumentHead, DocumentRecord, millis};
 use super::{Ledger, LedgerError};
 use dgate_model::resource::{
@@ -82,7 +83,7 @@ impl RestoreRules {
     pub(super) fn refusal(&self, newer: &NewerByCollection) -> Option<String> {
         let overwritten = newer
             .iter()
-            .filter(|(_, changes)| !changes.are_kept && changes.documents > 0);
+            .filter(|(_, changes)| !changes.are_kept && changes.documents + changes.deletions > 0);
         let collections: Vec<_> = overwritten.map(|(key, _)| key.path()).collect();
         (self.on_newer == OnNewer::Refuse && !collections.is_empty())
             .then(|| refusal(&format!("documents in {}", collections.join(", "))))
@@ -118,12 +119,17 @@ impl RestoreRules {
             counts.documents += u64::from(data != document.data || has_new_expiry && !is_protected);
             return Ok(counts.are_kept.then_some(head));
         }
-        if !is_protected {
-            return Ok(None);
-        }
-        let deletion = ledger.deletion_record(&key, now)?.filter(is_newer);
+        let deletion = if is_protected {
+            ledger.deletion_record(&key, now)?.filter(is_newer)
+        } else if document.expires_at.is_some_and(|expiry| expiry <= now) {
+            None
+        } else {
+            let span = ledger.live_record(&DeletionSpan::record_key(&key), now)?;
+            span.filter(|record| DeletionSpan::from_record(record).contains(written_at))
+                .map(|record| record.head)
+        };
         counts.deletions += u64::from(deletion.is_some());
-        Ok(deletion)
+        Ok(deletion.filter(|_| counts.are_kept))
     }
 
     /// Whether `overwrite` names the document or its collection.
@@ -174,7 +180,7 @@ fn has_keep_newer(spec: &Spec) -> bool {
     matches!(spec, Spec::Collection(collection) if collection.on_restore == OnRestore::KeepNewer)
 }
 
-fn collection_of(document: &Key) -> Key {
+pub(super) fn collection_of(document: &Key) -> Key {
     let (name, _) = document.place();
     Key::new(Kind::Collection, &*document.namespace, name)
 }

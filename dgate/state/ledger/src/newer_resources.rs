@@ -1,13 +1,16 @@
 //! Compares a backup's consumers and secrets with the live ones, on the node that receives the
 //! restore. The planner then rejects the restore if one of them has changed in the meantime.
 
+use super::inventory::WITHDRAWAL_RECORDS;
 use super::newer_documents::{OnNewer, refusal};
 use super::rejection::names;
-use super::withdrawals::{Withdrawal, credential_warning, credentials_in, leave_out};
+use super::withdrawals::{
+    Withdrawal, credential_records, credential_warning, credentials_in, leave_out,
+};
 use super::{Ledger, LedgerError, Rejection, clock};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{
-    Bundle, Consumer, Identity, Key, Kind, Ownership, Spec, State, Stored,
+    Bundle, Consumer, Identity, Key, Kind, Ownership, Spec, State, Stored, is_plugin_record,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use time::OffsetDateTime;
@@ -40,6 +43,9 @@ impl Ledger {
         let revocations = self.unrecorded_revocations(&state);
         let mut compared = ComparedResources::default();
         let mut newer = BTreeSet::new();
+        if on_newer != OnNewer::Overwrite {
+            remove_outdated_withdrawals(&state, bundle, identity.as_deref());
+        }
         let mut created = Vec::new();
         if prunes {
             created = pruned_newer_consumers(&state, bundle, identity.as_deref());
@@ -61,11 +67,13 @@ impl Ledger {
                     &mut compared.warnings,
                 )?;
             }
+            let backed_up = written_at(identity.as_deref(), &key);
             let Some(live) = state.get(&key) else {
-                if key.kind == Kind::Consumer
-                    && (unrecorded.contains_key(&key)
-                        || self.withdrawal(&state, &key, None)?.is_some())
-                {
+                let deleted_at = self.withdrawn_at(&state, Withdrawal::Deleted(&key))?;
+                let is_deleted = deleted_at.is_some_and(|deleted_at| {
+                    backed_up.is_none_or(|time| time <= deleted_at || time > clock::now())
+                });
+                if is_deleted || is_withdrawn || unrecorded.contains_key(&key) {
                     newer.insert(key);
                 }
                 continue;
@@ -74,8 +82,7 @@ impl Ledger {
             if key.kind == Kind::Consumer || state.listed_order_since().is_some() {
                 compared.revisions.insert(key.to_string(), live.revision);
             }
-            let authorship = identity.as_deref().and_then(|all| all.authorship(&key));
-            if !is_withdrawn && !is_written_after(live, authorship.map(|it| it.updated_at)) {
+            if !is_withdrawn && !is_written_after(live, backed_up) {
                 continue;
             }
             spec.retain_omitted_sensitive(&live.spec);
@@ -146,12 +153,10 @@ impl Ledger {
         let mut has_withdrawn = false;
         for credential in added {
             let revocation = consumer.revocation(&credential, &|text| state.digest(text));
-            let older = unrecorded
-                .contains(&revocation)
-                .then_some(Withdrawal::Revoked);
-            let withdrawal = self.withdrawal(state, key, Some(&credential))?.or(older);
-            has_withdrawn |= withdrawal == Some(Withdrawal::Removed);
-            if withdrawal != Some(Withdrawal::Revoked) {
+            let revoked_at = self.withdrawn_at(state, Withdrawal::Revoked(key, &credential))?;
+            if revoked_at.is_none() && !unrecorded.contains(&revocation) {
+                let removed_at = self.withdrawn_at(state, Withdrawal::Removed(key, &credential))?;
+                has_withdrawn |= removed_at.is_some();
                 continue;
             }
             leave_out(state, key, consumer, &credential);
@@ -161,6 +166,30 @@ impl Ledger {
         }
         Ok(has_withdrawn)
     }
+}
+
+/// Removes from a backup the withdrawal records of what this gateway has added again since.
+fn remove_outdated_withdrawals(state: &State, bundle: &mut Bundle, identity: Option<&Identity>) {
+    let is_withdrawal = |key: Key| is_plugin_record(&key) && key.place().0 == WITHDRAWAL_RECORDS;
+    if !bundle.iter().any(|(spec, _)| is_withdrawal(spec.key())) {
+        return;
+    }
+    let mut outdated = BTreeSet::new();
+    let resources = state.of_kind(Kind::Consumer);
+    for (key, live) in resources.chain(state.of_kind(Kind::Secret)) {
+        let mut records = Withdrawal::Deleted(key).possible_keys(state);
+        for credential in credentials_in(state, key) {
+            records.extend(credential_records(state, key, credential));
+        }
+        records.retain(|record| is_written_after(live, written_at(identity, record)));
+        outdated.extend(records);
+    }
+    bundle.retain(|(spec, _)| !outdated.contains(&spec.key()));
+}
+
+/// When the backup's version of a resource or record was written.
+fn written_at(identity: Option<&Identity>, key: &Key) -> Option<OffsetDateTime> {
+    Some(identity?.authorship(key)?.updated_at)
 }
 
 /// Returns the consumers that `prune` would delete, although they may be newer than the backup.

@@ -162,10 +162,7 @@ pub(super) fn precondition_options(
     key: &Key,
     headers: &HeaderMap,
 ) -> Result<Options, ApiError> {
-    let mut options = Options {
-        is_manual_consumer_write: key.kind == Kind::Consumer,
-        ..Options::default()
-    };
+    let mut options = Options::default();
     match EntityTags::new(shared.gateway.control()).if_match(headers)? {
         None => {}
         Some(IfMatch::Any) => options.if_exists = true,

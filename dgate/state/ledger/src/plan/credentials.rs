@@ -5,7 +5,7 @@
 
 use super::Plan;
 use crate::Rejection;
-use crate::withdrawals::{self, ban_key, credentials_in, leave_out};
+use crate::withdrawals::{self, Withdrawal, ban_key, credentials_in, leave_out};
 use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Consumer, Key, Spec, State};
@@ -36,7 +36,10 @@ impl Plan<'_> {
             };
             let revocation = consumer.revocation(&credential, &|text| state.digest(text));
             let is_revoked = is_first && options.findings.older_revocations.contains(&revocation);
-            if is_revoked || (self.has_documents)(&ban_key(state, key, digest))? {
+            let mut digests = state.credential_digests(&credential);
+            digests.push(digest.into());
+            let bans = digests.iter().map(|digest| ban_key(key, digest));
+            if is_revoked || self.has_any_record(bans)? {
                 leave_out(state, key, consumer, &credential);
                 let outcome = "is not added, because it was withdrawn: declare a new one, or add it again with \
                      `dgate credential add`";
@@ -45,6 +48,39 @@ impl Plan<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Removes the revoked credentials from a consumer that an undo restores. The history knows
+    /// only those that were revoked under the same name.
+    pub(super) fn leave_out_revoked(&mut self, spec: &mut Spec) -> Result<(), Rejection> {
+        if !self.options.is_undo || !self.tracks_declarations {
+            return Ok(());
+        }
+        let state = self.current;
+        let key = spec.key();
+        let Spec::Consumer(consumer) = spec else {
+            return Ok(());
+        };
+        let mut added = consumer.credentials.clone().unwrap_or_default();
+        added.retain(|credential| !credentials_in(state, &key).contains(credential));
+        for credential in added {
+            if self.has_any_record(Withdrawal::Revoked(&key, &credential).possible_keys(state))? {
+                leave_out(state, &key, consumer, &credential);
+                let outcome = "is not restored, because it was revoked";
+                let warning = withdrawals::credential_warning(&key, &credential, outcome);
+                self.withdrawal_warnings.push(warning);
+            }
+        }
+        Ok(())
+    }
+
+    fn has_any_record(&self, keys: impl IntoIterator<Item = Key>) -> Result<bool, Rejection> {
+        for key in keys {
+            if (self.has_documents)(&key)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns a warning for each updated consumer that loses credentials.

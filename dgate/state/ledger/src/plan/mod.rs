@@ -208,7 +208,8 @@ pub(super) fn plan(
                     plan.put_declared(spec, pointer)?;
                 }
             },
-            Op::Restore(spec) => {
+            Op::Restore(mut spec) => {
+                plan.leave_out_revoked(&mut spec)?;
                 let ownership = options.findings.holders.get(&spec.key().to_string());
                 plan.put_resource(*spec, String::new(), ownership.cloned())?;
             }

@@ -9,9 +9,9 @@
 //! Log entries from [release 3.4](crate::release_3_4) write the records as that release did.
 
 use super::Writes;
-use crate::deletion_records::{legacy_record_key, record_key, record_prefix};
-use crate::newer_documents::keeps_newer;
-use crate::record::{DocumentHead, DocumentRecord, Versions};
+use crate::deletion_records::{DeletionSpan, legacy_record_key, record_key, record_prefix};
+use crate::newer_documents::{collection_of, keeps_newer};
+use crate::record::{DocumentHead, DocumentRecord, Versions, millis};
 use crate::{Rejection, layout};
 use dgate_model::resource::Key;
 use std::time::Duration;
@@ -23,18 +23,21 @@ const RETENTION: Duration = Duration::from_secs(366 * 24 * 3600);
 const NO_DATA: &str = "null";
 
 impl Writes<'_> {
-    /// Records that a document is being deleted, if its collection keeps newer documents.
+    /// Records that a document is being deleted.
     pub(super) fn record_deletion(
         &mut self,
         key: &Key,
         deleted: &DocumentHead,
     ) -> Result<(), Rejection> {
         // A restore only repeats earlier deletions, so its time says nothing about them.
-        if self.entry.options.identity.is_some() || !keeps_newer(self.state, key) {
+        if self.entry.options.identity.is_some() {
             return Ok(());
         }
         // The document may have been written before a fast clock was corrected.
         let deleted_at = self.entry.at.max(deleted.updated_at);
+        if !keeps_newer(self.state, key) {
+            return self.extend_span(key, deleted.created_at, deleted_at);
+        }
         if self.entry.has_3_4_replicas {
             let expires_at = self.retained_until(deleted.expires_at);
             return self.put_record(
@@ -45,6 +48,30 @@ impl Writes<'_> {
             );
         }
         self.extend_record(key, deleted_at, deleted.expires_at)
+    }
+
+    /// Makes the [`DeletionSpan`] of a document's collection cover the document's lifetime.
+    fn extend_span(
+        &mut self,
+        key: &Key,
+        created_at: OffsetDateTime,
+        mut deleted_at: OffsetDateTime,
+    ) -> Result<(), Rejection> {
+        // Plugin records have no collection.
+        if self.entry.has_3_5_replicas || self.state.get(&collection_of(key)).is_none() {
+            return Ok(());
+        }
+        let record_key = DeletionSpan::record_key(key);
+        let record = match self.written.deletion_records.get(&record_key) {
+            Some(versions) => versions.current.clone(),
+            None => self.versions(&record_key)?.current,
+        };
+        let mut first_creation = millis(created_at.min(self.entry.at));
+        if let Some(record) = record {
+            first_creation = first_creation.min(DeletionSpan::from_record(&record).first_creation);
+            deleted_at = deleted_at.max(record.head.updated_at);
+        }
+        self.put_record(record_key, first_creation.to_string(), deleted_at, None)
     }
 
     /// Writes a record if a version that expires at `older_expiry` would outlast the version or the

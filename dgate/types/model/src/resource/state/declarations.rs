@@ -245,6 +245,15 @@ impl State {
         Some(&found.digest)
     }
 
+    /// Returns a credential's digest under each key of the key ring.
+    pub fn credential_digests(&self, credential: &Credential) -> Vec<Box<str>> {
+        let text = json!(credential).to_string();
+        let digests = self.keys.all().map(|key| key.digest(&text));
+        digests
+            .map(|digest| digest[..DIGEST_HEX_LEN].into())
+            .collect()
+    }
+
     /// Returns the digests with which files can declare a consumer's stored credential. A password
     /// is stored as a hash, so only the last declarations know its digest.
     pub fn possible_digests(&self, consumer: &Key, credential: &Credential) -> BTreeSet<Box<str>> {
