@@ -173,3 +173,23 @@ async fn reassembles_fragments_across_ping_and_outgoing_messages() {
     }
     while client.read() != "bc".into() {}
 }
+
+#[tokio::test]
+async fn rejects_large_message_at_frame_header() {
+    let code = format!("{ECHO} server.accept({{ maxMessageBytes: 5 }});");
+    let gateway = start_worker(&code, json!({}));
+
+    // The payload of the last frame never arrives.
+    for (frames, close_code) in [
+        (&b"\x82\x86\0\0\0\0"[..], MESSAGE_TOO_BIG),
+        (b"\x02\x83\0\0\0\0abc\x80\x83\0\0\0\0", MESSAGE_TOO_BIG),
+        (b"\x89\xfe\xff\xff\0\0\0\0", PROTOCOL_ERROR),
+    ] {
+        let mut client = Peer::open(&gateway);
+        client.send(Message::Ping("longer than a message".into()));
+        assert!(client.read().is_pong());
+        client.assert_echoes();
+        client.socket.get_mut().write_all(frames).unwrap();
+        assert_eq!(client.read_close_code(), close_code);
+    }
+}

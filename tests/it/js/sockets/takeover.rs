@@ -186,3 +186,31 @@ fn slow_client_slows_down_service() {
         assert_eq!(client.read().len(), MESSAGE_SIZE);
     }
 }
+
+#[test]
+fn passes_pings_on_to_quiet_side() {
+    let server = Server::new();
+    let source = format!("{RELAY}\n{HANDLER}");
+    let gateway = TestGateway::start(bundle(json!({
+        "services": [{"name": "chat", "urls": [format!("http://{}", server.addr)]}],
+        "modules": [{"name": "relay", "source": source, "limits": {"wall": "2s"}}],
+        "routes": [{"name": "app", "paths": ["/**"], "service": "chat", "plugins": ["module/relay"]}],
+    })));
+    let mut client = Peer::open(&gateway);
+    let mut origin = server.accept();
+    assert_relays_ping(&mut origin, &mut client);
+    assert_relays_ping(&mut client, &mut origin);
+}
+
+/// Pings until the receiver has been quiet for long enough to get a ping too.
+fn assert_relays_ping(sender: &mut Peer, receiver: &mut Peer) {
+    std::thread::scope(|scope| {
+        let received = scope.spawn(|| receiver.read());
+        while !received.is_finished() {
+            sender.send(Message::Ping("there?".into()));
+            while !sender.read().is_pong() {}
+            std::thread::sleep(std::time::Duration::from_millis(50));
+        }
+        assert!(received.join().unwrap().is_ping());
+    });
+}

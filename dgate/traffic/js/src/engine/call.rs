@@ -30,6 +30,7 @@ use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// The state of one hook invocation, shared between its `Invocation` and the built-in functions.
 pub(crate) struct Call {
@@ -76,6 +77,7 @@ pub(crate) struct Call {
     pub(crate) grpc_trailers: OnceLock<Arc<FallbackTrailers>>,
     /// The streams that are being sent.
     streams: Mutex<Vec<Arc<Channel>>>,
+    socket_pings: OnceLock<watch::Sender<()>>,
     /// Number of pending operations that are never kept alive for other invocations, such as
     /// `AbortSignal` timeouts.
     unshared_operations: AtomicU32,
@@ -195,6 +197,7 @@ impl Call {
             has_wait_until: AtomicBool::new(false),
             grpc_trailers: OnceLock::new(),
             streams: Mutex::default(),
+            socket_pings: OnceLock::new(),
             unshared_operations: AtomicU32::new(0),
             inherited: Mutex::default(),
             has_inherited: AtomicBool::new(false),
@@ -469,6 +472,13 @@ impl Call {
         streams
             .iter()
             .any(|stream| stream.is_socket() && !stream.is_closed())
+    }
+
+    /// The channel on which the invocation's WebSocket connections announce the pings that they
+    /// receive.
+    pub(crate) fn socket_pings(&self) -> watch::Sender<()> {
+        let pings = self.socket_pings.get_or_init(|| watch::Sender::new(()));
+        pings.clone()
     }
 
     /// Records an incoming WebSocket message. While serving a client's WebSocket, each message

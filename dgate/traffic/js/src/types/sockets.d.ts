@@ -62,8 +62,11 @@ interface WebSocket extends EventTarget, WebSocketStates {
   onmessage: ((event: MessageEvent) => unknown) | null;
   onerror: ((event: ErrorEvent) => unknown) | null;
   onclose: ((event: CloseEvent) => unknown) | null;
-  /** Starts delivering events on a socket that comes from a `WebSocketPair` or a response. */
-  accept(): void;
+  /**
+   * Starts delivering events on a socket that comes from a `WebSocketPair` or a response. An incoming message above
+   * `maxMessageBytes` closes the socket with 1009, before it is buffered.
+   */
+  accept(options?: { maxMessageBytes?: number }): void;
   send(data: string | ArrayBuffer | ArrayBufferView): void;
   /** @param reason at most 123 bytes */
   close(code?: number, reason?: string): void;

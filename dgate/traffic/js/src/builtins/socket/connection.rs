@@ -3,12 +3,14 @@
 
 use super::link::{CloseStatus, LinkEnd, Received, code};
 use super::transport::Transport;
+use bytes::Bytes;
 use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tungstenite::protocol::CloseFrame;
 use tungstenite::{Error, Message};
@@ -22,6 +24,10 @@ const LINGER: Duration = Duration::from_secs(1);
 /// After this many pings, reading pauses until the pongs are flushed, so that they cannot
 /// accumulate.
 const MAX_UNANSWERED_PINGS: u32 = 64;
+
+/// A ping is passed on to a connection that has been quiet for its idle timeout divided by this
+/// number, so a peer cannot flood the other side with pings.
+const PINGS_PER_IDLE_TIMEOUT: u32 = 20;
 
 /// Why the message loop ended.
 enum CloseCause {
@@ -69,15 +75,18 @@ pub(super) struct Connection {
     is_blocked: bool,
     /// The number of control frames whose replies may not have been flushed yet.
     unanswered_pings: u32,
+    /// Announces pings to all connections of the invocation.
+    pings: watch::Sender<()>,
 }
 
 impl Connection {
-    pub(super) fn new(transport: Transport, end: LinkEnd) -> Self {
+    pub(super) fn new(transport: Transport, end: LinkEnd, pings: watch::Sender<()>) -> Self {
         Self {
             transport,
             end,
             is_blocked: false,
             unanswered_pings: 0,
+            pings,
         }
     }
 
@@ -90,11 +99,13 @@ impl Connection {
     ) -> Closure {
         let mut stop = pin!(stop);
         let mut idle = idle_timeout;
+        let mut pings = self.pings.subscribe();
         let cause = loop {
             tokio::select! {
                 biased;
                 close_status = &mut stop => break CloseCause::Forced(close_status),
                 cause = poll_fn(|cx| self.poll_messages(cx)) => break cause,
+                _ = pings.changed() => self.relay_ping(idle_timeout).await,
                 () = sleep(idle) => {}
             }
             idle = idle_timeout.saturating_sub(self.transport.last_activity().elapsed());
@@ -124,6 +135,22 @@ impl Connection {
         };
         let _ = timeout(LINGER, self.shut_down(unsent)).await;
         closure
+    }
+
+    /// Passes on the ping of another connection. A module sees no pings, so the quiet side of a
+    /// relayed socket would otherwise time out, in the gateway or in a load balancer.
+    async fn relay_ping(&mut self, idle_timeout: Duration) {
+        let quiet_time = self.transport.last_activity().elapsed();
+        if self.is_blocked || quiet_time < idle_timeout / PINGS_PER_IDLE_TIMEOUT {
+            return;
+        }
+        poll_fn(|cx| {
+            // Any error recurs on the next flush.
+            let _ = self.transport.write(cx, Message::Ping(Bytes::new()));
+            let _ = self.transport.poll_flush(cx);
+            Poll::Ready(())
+        })
+        .await;
     }
 
     fn poll_messages(&mut self, cx: &mut Context<'_>) -> Poll<CloseCause> {
@@ -176,12 +203,18 @@ impl Connection {
                 }
                 self.unanswered_pings = 0;
             }
+            self.transport.limit_messages(self.end.peer_max_message());
             match ready!(self.transport.poll_read(cx)) {
                 Ok(Message::Close(frame)) => {
                     return Poll::Ready(CloseCause::Remote(from_frame(frame)));
                 }
                 Ok(message @ (Message::Text(_) | Message::Binary(_))) => self.end.send(message),
-                Ok(_) => self.unanswered_pings += 1,
+                Ok(control) => {
+                    self.unanswered_pings += 1;
+                    if control.is_ping() {
+                        self.pings.send_replace(());
+                    }
+                }
                 Err(error) => return Poll::Ready(cause_from_error(&error)),
             }
         }
@@ -243,7 +276,7 @@ fn to_frame(close_status: &CloseStatus) -> Option<Message> {
 fn cause_from_error(error: &Error) -> CloseCause {
     use tungstenite::error::ProtocolError::ResetWithoutClosingHandshake;
     let close_status = match error {
-        Error::Capacity(_) => CloseStatus::failure(code::TOO_LARGE, "the message is too large"),
+        Error::Capacity(_) => CloseStatus::too_large(),
         Error::Utf8(_) => CloseStatus::failure(code::INVALID_TEXT, "the text is not valid UTF-8"),
         Error::Io(error) if error.kind() == ErrorKind::OutOfMemory => CloseStatus::overflow(),
         Error::Protocol(error) if *error != ResetWithoutClosingHandshake => {

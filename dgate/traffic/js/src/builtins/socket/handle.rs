@@ -64,6 +64,11 @@ impl Handle {
         Self::from(self.end.peer())
     }
 
+    /// Limits the size of the messages that this end receives.
+    pub fn limit(&self, bytes: f64) {
+        self.end.set_max_message(bytes as usize);
+    }
+
     /// Makes the current invocation the owner. Returns false if this end was already returned in a
     /// response.
     pub fn accept(&self, ctx: Ctx<'_>) -> Result<bool> {

@@ -23,6 +23,7 @@ pub(super) mod code {
     pub(crate) const INTERNAL_ERROR: u16 = 1011;
     pub(crate) const RESTART: u16 = 1012;
     pub(crate) const OVERLOADED: u16 = 1013;
+    pub(crate) const BAD_GATEWAY: u16 = 1014;
 }
 
 /// The queue size in bytes above which the sender gets backpressure.
@@ -60,6 +61,10 @@ impl CloseStatus {
         Self::failure(code::ABNORMAL, "the connection ended without a close frame")
     }
 
+    pub(super) fn too_large() -> Self {
+        Self::failure(code::TOO_LARGE, "the message is too large")
+    }
+
     pub(super) fn overflow() -> Self {
         Self::failure(code::OVERLOADED, "too many bytes are buffered")
     }
@@ -88,6 +93,8 @@ struct EndState {
     claimant: Claimant,
     messages: VecDeque<Message>,
     buffer: SocketReservation,
+    /// The maximum size of a message that this end receives.
+    max_message: usize,
     /// Delivered after the queued messages.
     close_status: Option<CloseStatus>,
 }
@@ -144,6 +151,7 @@ impl LinkEnd {
             claimant: Claimant::Unclaimed,
             messages: VecDeque::new(),
             buffer: module.socket_buffer(),
+            max_message: usize::MAX,
             close_status: None,
         };
         let link = Link {
@@ -212,6 +220,16 @@ impl LinkEnd {
     /// Returns whether the other end is attached to a network connection.
     pub(super) fn has_remote_peer(&self) -> bool {
         self.peer().is_used_by_network()
+    }
+
+    /// Makes both directions fail when this end receives a larger message.
+    pub(super) fn set_max_message(&self, bytes: usize) {
+        self.link.lock().sides[self.index].max_message = bytes;
+    }
+
+    /// The maximum size of a message that the other end receives.
+    pub(super) fn peer_max_message(&self) -> usize {
+        self.link.lock().sides[self.peer_index()].max_message
     }
 
     /// Sends a message unless this direction is closed. If the buffer overflows, both directions
@@ -290,6 +308,15 @@ impl LinkEnd {
                 None => link.wait(cx),
             };
         };
+        if message.len() > side.max_message {
+            side.discard_messages();
+            side.close_status = Some(CloseStatus::too_large());
+            link.sides[self.peer_index()]
+                .close_status
+                .get_or_insert_with(CloseStatus::too_large);
+            link.wake();
+            return Poll::Ready(Received::Closed(CloseStatus::too_large()));
+        }
         let size = side.buffer.size() - message.len() - MESSAGE_OVERHEAD;
         side.buffer.resize(size);
         if was_congested && !side.is_congested() {

@@ -34,7 +34,7 @@ pub(super) fn attach(
     permit: SocketReservation,
 ) -> CloseOnDrop {
     end.claim_for_network();
-    let connection = Connection::new(transport, end.clone());
+    let connection = Connection::new(transport, end.clone(), call.socket_pings());
     let idle_timeout = call.module.limits.socket_idle_timeout();
     tokio::spawn(async move {
         connection.run(idle_timeout, pending()).await;

@@ -29,6 +29,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::DuplexStream;
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tungstenite::protocol::Role;
 
@@ -102,6 +103,7 @@ pub(crate) fn serve<'js>(
         completion: CompletionHooks::tunnel_token(&exchange),
         module: module.clone(),
         end,
+        pings: call.socket_pings(),
         permit,
     };
     let guard = exchange.vars().get::<TunnelGuard>().cloned();
@@ -186,6 +188,7 @@ struct Client {
     completion: TunnelToken,
     module: Arc<ModuleInfo>,
     end: LinkEnd,
+    pings: watch::Sender<()>,
     permit: SocketReservation,
 }
 
@@ -205,7 +208,7 @@ impl Client {
                 () = module.sockets.retired() => CloseStatus::new(code::RESTART, "the module has changed"),
             }
         };
-        let connection = Connection::new(transport, self.end.clone());
+        let connection = Connection::new(transport, self.end.clone(), self.pings);
         let closure = connection
             .run(module.limits.socket_idle_timeout(), stop)
             .await;

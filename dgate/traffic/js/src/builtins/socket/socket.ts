@@ -11,6 +11,7 @@ interface CloseStatus {
 /** See `handle.rs`. */
 interface Handle {
   peer(): Handle;
+  limit(bytes: number): void;
   accept(): boolean;
   send(data: string | ArrayBuffer | ArrayBufferView): boolean;
   close(code: number, reason: string): void;
@@ -123,7 +124,11 @@ export class WebSocket extends EventTarget {
     if (type === "blob" || type === "arraybuffer") this.#binaryType = type;
   }
 
-  accept() {
+  accept({ maxMessageBytes }: { maxMessageBytes?: number } = {}) {
+    if (maxMessageBytes !== undefined) {
+      if (!(maxMessageBytes >= 0)) throw new TypeError("WebSocket: `maxMessageBytes` must be a number of bytes");
+      this.#handle?.limit(Number(maxMessageBytes));
+    }
     if (this.#isAccepted) return;
     const handle = this.#handle;
     if (!handle?.accept()) throw new TypeError("WebSocket: a socket that a response has returned cannot be accepted");
