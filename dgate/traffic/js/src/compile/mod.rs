@@ -426,6 +426,7 @@ impl Engine {
             let cache_owner = CacheOwner {
                 namespace: namespace.to_owned(),
                 private_module: module.private.then(|| module.name.clone()),
+                shipped_plugin: module.package.clone().filter(|_| module.is_shipped()),
                 created_at: since(module),
             };
             let meta = ModuleInfo {

@@ -1,5 +1,5 @@
 //! The in-memory cache behind `dgate/cache` and `caches`. Modules in a namespace share one cache,
-//! and each private module has its own.
+//! and each private module and each shipped plugin has its own.
 
 use dgate_core::expiring::{Entry, ExpiringCache};
 use std::sync::Arc;
@@ -18,6 +18,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 128;
 pub(crate) struct CacheOwner {
     pub(crate) namespace: String,
     pub(crate) private_module: Option<String>,
+    /// A shipped plugin keeps counters and limits, which other modules must not evict or change.
+    pub(crate) shipped_plugin: Option<String>,
     /// An owner that is deleted and created again gets an empty cache.
     pub(crate) created_at: OffsetDateTime,
 }
