@@ -19,6 +19,13 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "dgate::js::hooks::scheduled";
 
+/// What a successful run reports.
+enum Activity {
+    Worked,
+    /// The handler has returned `"idle"`, so that a polling job does not fill the log.
+    Idle,
+}
+
 /// The runtime for the timers and connections of all scheduled runs. It never shuts down, because
 /// `fetch` pools connections between runs.
 static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
@@ -65,12 +72,12 @@ impl JsModule {
         meta.metrics
             .record_run(Hook::Scheduled, result.is_ok(), started_at.elapsed());
         match &result {
-            Ok(()) => meta.metrics.clear_job_failures(),
+            Ok(_) => meta.metrics.clear_job_failures(),
             Err(_) => meta.metrics.record_job_failure(),
         }
         if let Err(failure) = &result {
             call.report_failure(Hook::Scheduled.name(), failure);
-        } else if !meta.services.is_isolated() {
+        } else if matches!(result, Ok(Activity::Worked)) && !meta.services.is_isolated() {
             tracing::event!(
                 target: LOG_TARGET,
                 tracing::Level::INFO,
@@ -82,10 +89,12 @@ impl JsModule {
                 "scheduled run ended"
             );
         }
-        result.map_err(|failure| CallError::new(meta, &failure))
+        result
+            .map(drop)
+            .map_err(|failure| CallError::new(meta, &failure))
     }
 
-    async fn scheduled(&self, call: Arc<Call>, cron: &str, time: i64) -> Result<(), Failure> {
+    async fn scheduled(&self, call: Arc<Call>, cron: &str, time: i64) -> Result<Activity, Failure> {
         let hook_call = call.clone();
         let begin = as_begin_fn(move |ctx, vm| {
             let missing =
@@ -105,7 +114,16 @@ impl JsModule {
         });
         let mut invocation =
             Invocation::new(self.0.group.new_engine()?, call, Instant::now()).without_client();
-        let result = invocation.run(begin, as_convert_fn(|_, _, _| Ok(()))).await;
-        result.and(invocation.complete().await)
+        let convert = as_convert_fn(|_, _, value| {
+            let text = value.as_string().and_then(|text| text.to_string().ok());
+            Ok(match text.as_deref() {
+                Some("idle") => Activity::Idle,
+                _ => Activity::Worked,
+            })
+        });
+        let result = invocation.run(begin, convert).await;
+        let completion = invocation.complete().await;
+        let activity = result?;
+        completion.map(|()| activity)
     }
 }

@@ -17,7 +17,10 @@ type ExecutionContext = import("dgate").Context;
 interface ExportedHandler<E = Env> {
   /** Handles a request. If the module also exports a hook, its resource must set `api: workers`. */
   fetch?(request: Request, env: E, ctx: ExecutionContext): Response | Promise<Response>;
-  /** Runs on the module's `schedule`. `ctx` has no request, but `ctx.next(request, { service })` calls a service. */
+  /**
+   * Runs on the module's `schedule`. `ctx` has no request, but `ctx.next(request, { service })` calls a service.
+   * Return "idle" to omit the run from the log.
+   */
   scheduled?(event: ScheduledController, env: E, ctx: ExecutionContext): unknown;
 }
 
