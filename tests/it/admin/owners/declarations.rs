@@ -168,6 +168,81 @@ async fn files_do_not_add_a_withdrawn_key_again() {
 }
 
 #[tokio::test]
+async fn a_renamed_consumer_keeps_only_its_valid_keys() {
+    for way in WAYS {
+        let gateway = Gateway::new();
+        let mut files = ann_with_keys(&[FIRST, SECOND]);
+        gateway.deploy(way, &files).await;
+        gateway.revoke_key(FIRST).await;
+        // An owner's files must keep one resource.
+        files["collections"] = json!([{"name": "orders"}]);
+        gateway.deploy(way, &files).await;
+        for name in ["anne", "ann"] {
+            files["consumers"][0]["name"] = name.into();
+            gateway.deploy(way, &files).await;
+            let path = format!("consumer/default/{name}/credential");
+            let items = gateway.get(&path).await["items"].take();
+            assert_eq!(items.as_array().unwrap().len(), 1, "{way:?}");
+            assert_eq!(items[0]["id"], id_of(SECOND), "{way:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_consumer_keeps_its_suspension_and_expiry() {
+    let expiry = "2020-01-01T00:00:00Z";
+    for way in WAYS {
+        let gateway = Gateway::new();
+        let mut files = ann_with_keys(&[FIRST]);
+        files["collections"] = json!([{"name": "orders"}]);
+        gateway.deploy(way, &files).await;
+        let expired = json!({"key": FIRST, "expires_at": expiry});
+        gateway
+            .patch_ann(json!({"disabled": true, "credentials": [expired]}))
+            .await;
+        files["consumers"][0]["name"] = "anne".into();
+        for _ in 0..2 {
+            gateway.deploy(way, &files).await;
+            let anne = gateway.get("consumer/default/anne").await;
+            assert_eq!(anne["disabled"], true, "{way:?}");
+            let page = gateway.get("consumer/default/anne/credential").await;
+            assert_eq!(page["items"][0]["expires_at"], expiry, "{way:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn deleting_a_namespace_withdraws_its_keys() {
+    let gateway = Gateway::new();
+    let mut files = ann_with_keys(&[FIRST]);
+    files["namespaces"] = json!([{"name": "shop"}]);
+    files["consumers"][0]["namespace"] = "shop".into();
+    gateway.apply("", &files).await;
+    let path = "namespace/shop?cascade=true";
+    gateway.expect_status("DELETE", path, None, 200).await;
+    gateway.apply("", &files).await;
+    let page = gateway.get("consumer/shop/ann/credential").await;
+    assert_eq!(page["items"], json!([]));
+}
+
+#[tokio::test]
+async fn an_undo_does_not_restore_a_key_that_another_consumer_has_revoked() {
+    let gateway = Gateway::new();
+    let bob = "consumer/default/bob";
+    gateway.put(ANN, json!({})).await;
+    gateway.add_key(FIRST).await;
+    gateway.expect_status("DELETE", ANN, None, 200).await;
+    let deletion = gateway.newest_revision().await;
+    let credentials = json!({"credentials": [{"key": FIRST}]});
+    gateway.put(bob, credentials).await;
+    let path = format!("{bob}/credential/{}", id_of(FIRST));
+    gateway.expect_status("DELETE", &path, None, 200).await;
+
+    gateway.revert(json!({"undo": deletion}), 200).await;
+    gateway.assert_keys(&[], Way::Apply).await;
+}
+
+#[tokio::test]
 async fn files_can_declare_a_key_again_that_they_have_removed() {
     for way in WAYS {
         let gateway = Gateway::new();

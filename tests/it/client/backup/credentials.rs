@@ -260,3 +260,56 @@ async fn bundle_recreates_a_deleted_consumer_without_its_credentials() {
     assert!(credential_ids(&gateway).await.is_empty());
     assert_eq!(status_with_basic_auth(&gateway, "user:old").await, 401);
 }
+
+#[tokio::test]
+async fn a_restored_gateway_remembers_revoked_credentials() {
+    let lost = Process::start(json!({}));
+    apply(&lost, credentials_bundle()).await;
+    let older_backup = back_up(&lost);
+    revoke_all(&lost).await;
+    admin_ok(&lost, "DELETE", CONSUMER, Value::Null).await;
+    let backup = back_up(&lost);
+
+    let new = Process::start(json!({}));
+    restore(&new, &backup);
+    apply(&new, credentials_bundle()).await;
+    assert!(credential_ids(&new).await.is_empty());
+
+    // This gateway keeps its own state key.
+    let used = Process::start(json!({}));
+    apply(&used, json!({"consumers": [{"name": "bob"}]})).await;
+    restore(&used, &backup);
+    restore(&used, &older_backup);
+    assert!(credential_ids(&used).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_backup_does_not_withdraw_a_key_that_was_added_again() {
+    let gateway = Process::start(json!({}));
+    let credentials = json!([{"key": "the-leaked-key-of-ann"}]);
+    let files = |name: &str| json!({"consumers": [{"name": name, "credentials": credentials}]});
+    apply(&gateway, files("bob")).await;
+    let bob = "consumer/default/bob";
+    admin_ok(&gateway, "PATCH", bob, json!({"credentials": []})).await;
+    let dir = operator(&gateway).file("backup", &back_up(&gateway));
+    admin_ok(&gateway, "PATCH", bob, json!({"credentials": credentials})).await;
+    assert_succeeds(&dir, &["restore", "backup", "--keep-newer"]);
+
+    admin_ok(&gateway, "POST", "apply?prune=true", files("ann")).await;
+    assert_eq!(credential_ids(&gateway).await.len(), 1);
+}
+
+#[tokio::test]
+async fn deleted_secret_returns_only_with_overwrite() {
+    let gateway = Process::start(json!({}));
+    let secret = "secret/default/token";
+    admin_ok(&gateway, "PUT", secret, json!({"data": "leaked"})).await;
+    let dir = operator(&gateway).file("backup", &back_up(&gateway));
+    admin_ok(&gateway, "DELETE", secret, Value::Null).await;
+
+    assert_restore_is_refused(&dir, "default/token");
+    for (option, status) in [("--keep-newer", 404), ("--overwrite", 200)] {
+        assert_succeeds(&dir, &["restore", "backup", option]);
+        assert_eq!(gateway.call_api("GET", secret, None).await.status, status);
+    }
+}

@@ -51,22 +51,40 @@ async fn a_newer_document_needs_an_option_even_in_the_last_batch() {
         let gateway = Process::start(json!({"admin": {"max_body": max_body}}));
         apply(&gateway, documents("old", 100, "overwrite")).await;
         let dir = operator(&gateway).file("backup", &back_up(&gateway));
-        delete_document(&gateway, "keys/0").await;
         let newer = json!({"data": "new"});
         admin_ok(&gateway, "PUT", "document/default/pages/99", newer).await;
 
         assert_restore_is_refused(&dir, "default/pages");
         let other_collection = ["restore", "backup", "--overwrite", "default/keys"];
+        delete_document(&gateway, "keys/0").await;
         assert_fails(&dir, &other_collection, 1, &["default/pages"]);
         assert_eq!(document_ids(&gateway, "keys").await.len(), 99);
 
         assert_succeeds(&dir, &["restore", "backup", "--keep-newer"]);
-        assert_eq!(document_data(&gateway, "keys/0").await, "old");
+        assert_eq!(document_ids(&gateway, "keys").await.len(), 99);
         assert_eq!(document_data(&gateway, "pages/99").await, "new");
 
-        assert_succeeds(&dir, &["restore", "backup", "--overwrite", "default/pages"]);
+        let only_pages = ["restore", "backup", "--overwrite", "default/pages"];
+        assert_fails(&dir, &only_pages, 1, &["default/keys"]);
+        assert_succeeds(&dir, &[&other_collection[..], &["--keep-newer"]].concat());
+        assert_succeeds(&dir, &only_pages);
+        assert_eq!(document_data(&gateway, "keys/0").await, "old");
         assert_eq!(document_data(&gateway, "pages/99").await, "old");
     }
+}
+
+#[tokio::test]
+async fn a_replacement_that_has_deleted_its_own_document_gets_all_of_the_backup() {
+    let lost = Process::start(json!({}));
+    apply(&lost, documents("old", 3, "overwrite")).await;
+    let backup = back_up(&lost);
+    let replacement = Process::start(json!({}));
+    apply(&replacement, documents("new", 1, "overwrite")).await;
+    delete_document(&replacement, "pages/0").await;
+
+    let dir = operator(&replacement).file("backup", &backup);
+    assert_succeeds(&dir, &["restore", "backup", "--keep-newer"]);
+    assert_eq!(document_data(&replacement, "pages/2").await, "old");
 }
 
 async fn document_ids(gateway: &Process, collection: &str) -> Vec<String> {

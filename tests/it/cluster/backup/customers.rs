@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const ROUNDS: usize = 4;
 
-/// The consumer that the files declare. All others sign up through the Admin API.
+/// The start of the name of the consumer that the files declare. All others sign up through the
+/// Admin API.
 const PARTNER: &str = "partner";
 
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +21,7 @@ enum Step {
     WriteDocuments,
     Deploy,
     DeployNewKey,
+    Rename,
     RollOut,
     RollBack,
     Export,
@@ -27,9 +29,10 @@ enum Step {
     Restart,
     BackUp,
     Restore,
+    MoveToNewGateway,
 }
 
-const STEPS: [Step; 15] = [
+const STEPS: [Step; 17] = [
     Step::SignUp,
     Step::SignUp,
     Step::Revoke,
@@ -38,6 +41,7 @@ const STEPS: [Step; 15] = [
     Step::WriteDocuments,
     Step::Deploy,
     Step::DeployNewKey,
+    Step::Rename,
     Step::RollOut,
     Step::RollBack,
     Step::Export,
@@ -45,6 +49,7 @@ const STEPS: [Step; 15] = [
     Step::Restart,
     Step::BackUp,
     Step::Restore,
+    Step::MoveToNewGateway,
 ];
 
 /// The gateway's nodes, and everything that they have acknowledged.
@@ -53,7 +58,9 @@ struct Shop {
     random: Rng,
     /// The number of steps so far, which makes names and values unique.
     count: usize,
-    /// The keys of [`PARTNER`] in the files.
+    /// The name of the consumer in the files.
+    partner: String,
+    /// The keys of that consumer.
     declared_keys: Vec<String>,
     /// The consumer of each key that was not withdrawn.
     keys: BTreeMap<String, String>,
@@ -72,7 +79,7 @@ impl Shop {
         json!({
             "collections": [{"name": "orders"}],
             "documents": [{"collection": "orders", "id": "count", "data": 0}],
-            "consumers": [{"name": PARTNER, "credentials": credentials}],
+            "consumers": [{"name": self.partner, "credentials": credentials}],
             "routes": [{"name": "api", "paths": ["/"], "plugins": [{"name": "key-auth"}, mock]}],
         })
     }
@@ -136,7 +143,10 @@ impl Shop {
                 }
             }
             Step::DeleteCustomer => {
-                if let Some((key, name)) = self.any_key().filter(|(_, name)| name != PARTNER) {
+                if let Some((key, name)) = self
+                    .any_key()
+                    .filter(|(_, name)| !name.starts_with(PARTNER))
+                {
                     self.write("DELETE", &format!("consumer/default/{name}"), None)
                         .await;
                     self.withdraw(key);
@@ -151,13 +161,35 @@ impl Shop {
             }
             Step::Deploy => self.deploy().await,
             Step::DeployNewKey => {
-                let key = self.new_key(PARTNER);
+                let key = self.new_key(&self.partner.clone());
                 self.declared_keys.push(key);
                 if self.declared_keys.len() > 2 {
                     let oldest = self.declared_keys.remove(0);
                     self.withdraw(oldest);
                 }
                 self.deploy().await;
+            }
+            Step::Rename => {
+                let name = format!("{PARTNER}-{count}");
+                for holder in self.keys.values_mut() {
+                    if *holder == self.partner {
+                        holder.clone_from(&name);
+                    }
+                }
+                if self.suspended.contains(&self.partner)
+                    && self.keys.values().any(|it| *it == name)
+                {
+                    self.suspended.insert(name.clone());
+                }
+                self.partner = name;
+                self.deploy().await;
+            }
+            Step::MoveToNewGateway => {
+                if let [old] = &mut self.nodes[..] {
+                    let backup = back_up(old).await;
+                    *old = start_with_storage();
+                    restore(old, &backup);
+                }
             }
             Step::RollOut => {
                 let body = json!({"changes": self.files(), "steps": ["50%"], "sticky": "none"});
@@ -238,11 +270,16 @@ impl Shop {
     }
 }
 
+fn start_with_storage() -> Process {
+    Process::start(json!({"storage": {"path": "data"}}))
+}
+
 async fn run_random_steps(nodes: Vec<Process>, seed: u64) {
     let mut shop = Shop {
         nodes,
         random: Rng::with_seed(seed),
         count: 0,
+        partner: PARTNER.to_owned(),
         declared_keys: Vec::new(),
         keys: BTreeMap::new(),
         withdrawn_keys: BTreeSet::new(),
@@ -267,8 +304,7 @@ async fn run_random_steps(nodes: Vec<Process>, seed: u64) {
 #[tokio::test]
 async fn deployments_never_touch_customers_on_one_node() {
     for seed in 1..=3 {
-        let node = Process::start(json!({"storage": {"path": "data"}}));
-        run_random_steps(vec![node], seed).await;
+        run_random_steps(vec![start_with_storage()], seed).await;
     }
 }
 

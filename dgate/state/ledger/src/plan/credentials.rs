@@ -4,12 +4,12 @@
 //! with one new key is easily mistaken for an addition.
 
 use super::Plan;
-use crate::Rejection;
 use crate::withdrawals::{self, Withdrawal, ban_key, credentials_in, leave_out};
+use crate::{Change, Rejection};
 use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Consumer, Key, Spec, State};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of credentials that a warning names.
 const MAX_LISTED: usize = 5;
@@ -72,6 +72,50 @@ impl Plan<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Prevents files from ending a suspension or an expiry by moving a credential to another
+    /// consumer. Must run after all deletions are planned.
+    pub(super) fn restrict_moved_credentials(&mut self) {
+        if !self.tracks_declarations {
+            return;
+        }
+        let state = self.current;
+        let mut departed = BTreeMap::new();
+        for Change { key, .. } in &self.changes {
+            let (Some(stored), Some(former)) = (state.get(key), consumer(state, key)) else {
+                continue;
+            };
+            let remaining = credentials_in(&self.next, key);
+            for entry in former.entries() {
+                if !remaining.contains(&entry.credential) {
+                    // The ID, because a moved password gets a new hash.
+                    let place = (&key.namespace, entry.credential.id());
+                    departed.insert(place, (key, stored, entry));
+                }
+            }
+        }
+        if departed.is_empty() {
+            return;
+        }
+        let declarations = &self.options.findings.declarations;
+        for Change { key, .. } in &self.changes {
+            let declared = self.next.get(key);
+            let Some(stored) = declared.filter(|_| declarations.contains_key(&key.to_string()))
+            else {
+                continue;
+            };
+            let mut spec = stored.spec.clone();
+            for credential in credentials_in(&self.next, key) {
+                if let Some((former_key, former, entry)) =
+                    departed.get(&(&key.namespace, credential.id()))
+                    && *former_key != key
+                {
+                    state.inherit_restrictions(&mut spec, former, entry);
+                }
+            }
+            self.next.put(spec, self.now);
+        }
     }
 
     fn has_any_record(&self, keys: impl IntoIterator<Item = Key>) -> Result<bool, Rejection> {

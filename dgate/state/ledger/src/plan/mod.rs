@@ -225,6 +225,7 @@ pub(super) fn plan(
         plan.reconcile_file(declaration)?;
     }
     plan.reconcile_owner(explicit_deletions)?;
+    plan.restrict_moved_credentials();
     let identity = options.identity.as_ref().filter(|_| may_change_keys);
     if let Some(identity) = identity {
         plan.restore_identity(identity)?;

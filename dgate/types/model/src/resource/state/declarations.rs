@@ -380,6 +380,39 @@ impl State {
         consumer.set_entries(merged);
     }
 
+    /// Gives a declared consumer the restrictions that the Admin API has set for a credential under
+    /// its `former` consumer: the expiry, and for a new consumer also the suspension.
+    pub fn inherit_restrictions(&self, spec: &mut Spec, former: &Stored, moved: &Entry) {
+        let is_new = self.get(&spec.key()).is_none();
+        let (Spec::Consumer(consumer), Spec::Consumer(former_consumer)) =
+            (&mut *spec, &former.spec)
+        else {
+            return;
+        };
+        let none = Declarations::default();
+        let records = former.declarations.as_deref().unwrap_or(&none);
+        let mut lists = records.credentials.all();
+        let declared = lists.find_map(|list| self.find_declared(list, &moved.credential));
+        if let Some(expiry) = moved.times.expires_at
+            && declared.and_then(|declared| declared.expires_at) != Some(expiry.unix_timestamp())
+        {
+            let id = moved.credential.id();
+            let mut entries: Vec<Entry> = consumer.entries().collect();
+            for entry in entries.iter_mut().filter(|it| it.credential.id() == id) {
+                let own_expiry = entry.times.expires_at.unwrap_or(expiry);
+                entry.times.expires_at = Some(own_expiry.min(expiry));
+            }
+            consumer.set_entries(entries);
+        }
+        let is_suspended_by_file = records.disabled.all().any(|disabled| *disabled);
+        if is_new && former_consumer.disabled && !is_suspended_by_file {
+            consumer.disabled = true;
+            let mut json = spec.to_json();
+            json["disabled"] = true.into();
+            spec.record_declared_form(json);
+        }
+    }
+
     /// Stores a resource's declarations. Returns whether they have changed.
     pub fn set_declarations(&mut self, key: &Key, declarations: Option<Arc<Declarations>>) -> bool {
         if self
