@@ -68,6 +68,29 @@ async fn applying_an_export_resets_documents_only_with_the_option() {
 }
 
 #[tokio::test]
+async fn applying_an_export_touches_no_customer() {
+    let gateway = gateway();
+    apply_via_api(&gateway, json!({"consumers": [{"name": "partner"}]})).await;
+    let dir = client(&gateway);
+    for name in ["ann", "bob"] {
+        assert_succeeds(&dir, &["put", "consumer", name, "groups=free"]);
+    }
+    let export = assert_succeeds(&dir, &["export"]);
+    assert!(export.contains("partner"), "{export}");
+    assert!(assert_succeeds(&dir, &["export", "--with-customers"]).contains("bob"));
+    dir.write("export.yaml", &export);
+    assert_succeeds(&dir, &["patch", "consumer", "ann", "groups=pro"]);
+    assert_succeeds(&dir, &["delete", "consumer", "bob"]);
+
+    assert_succeeds(&dir, &["apply", "-f", "export.yaml", "--owner", "git"]);
+    dir.write("later.yaml", "namespaces: [{name: default}]");
+    assert_succeeds(&dir, &["apply", "-f", "later.yaml", "--owner", "git"]);
+    let page = get(gateway.admin_addr(), "/api/v1/consumer").await.json();
+    assert_eq!(page["items"].as_array().unwrap().len(), 1, "{page}");
+    assert_eq!(page["items"][0]["groups"], json!(["pro"]));
+}
+
+#[tokio::test]
 async fn export_round_trips_without_expanding_variables() {
     let source = gateway();
     apply_via_api(&source, bundle_with_variable_syntax()).await;

@@ -12,7 +12,7 @@ use dgate_api::messages::{ExportFormat, ExportQuery, MAX_LIMIT};
 use dgate_control::{Control, DocumentQuery, LedgerError, PAGE_BYTES, StoredDocument};
 use dgate_core::BoxError;
 use dgate_model::config::{export_mark, to_yaml};
-use dgate_model::resource::{self, Key, Kind, Spec, masks};
+use dgate_model::resource::{self, Key, Kind, Spec, Stored, masks};
 use futures_util::stream;
 use http::header;
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ pub(super) async fn export(call: Call<ExportQuery>) -> ApiResult {
             let detail = format!("namespace `{name}` does not exist");
             return Err(ApiError::not_found(detail));
         }
-        let mut reader = ExportReader::new(control, namespaces, query.without_documents);
+        let mut reader = ExportReader::new(control, namespaces, &query);
         let is_small = reader.fits_in(PAGE_BYTES)?;
         if !is_small {
             // The export marker stops `${…}` from being expanded when the bundle is applied. Always
@@ -84,6 +84,15 @@ fn exported_json(spec: &Spec) -> Value {
     json
 }
 
+/// Whether a resource is a consumer that the Admin API created, and that files do not manage.
+fn is_customer(key: &Key, stored: &Stored) -> bool {
+    let declarations = stored.declarations.as_deref();
+    key.kind == Kind::Consumer
+        && stored.owner.is_none()
+        && stored.file.is_none()
+        && !declarations.is_some_and(|declarations| declarations.is_prunable)
+}
+
 /// The resources and documents to export. Iterating yields the documents in non-empty pages.
 struct ExportReader {
     /// The bundle without documents.
@@ -101,13 +110,14 @@ impl ExportReader {
     fn new(
         control: Arc<Control>,
         namespaces: Option<BTreeSet<String>>,
-        without_documents: bool,
+        query: &ExportQuery,
     ) -> Self {
         let state = control.state();
         let schemas = control.plugin_schemas();
         let visible = state
             .all()
-            .filter(|(key, _)| is_in_namespaces(key, namespaces.as_ref()));
+            .filter(|(key, _)| is_in_namespaces(key, namespaces.as_ref()))
+            .filter(|(key, stored)| !(query.without_customers && is_customer(key, stored)));
         Self {
             resources: resources_json(visible, |spec: &Spec| {
                 masks::hidden(exported_json(spec), &schemas)
@@ -118,7 +128,7 @@ impl ExportReader {
             namespaces,
             prefetched: VecDeque::new(),
             after: None,
-            ended: without_documents,
+            ended: query.without_documents,
         }
     }
 
