@@ -1,6 +1,7 @@
 //! Tests of the role `data`. `table.rs` checks that all other endpoints reject it.
 
-use super::{Teams, config};
+use super::{Teams, config, key};
+use dgate_tests::cli::{assert_succeeds, client};
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
 use jsonwebtoken::{EncodingKey, Header, encode};
@@ -91,6 +92,12 @@ async fn reads_nothing_about_other_kinds() {
     assert_eq!(status["resources"]["routes"], 0);
     assert_eq!(status["listeners"], json!([]));
     assert_eq!(status["notices"], json!([]));
+
+    for (who, has_counts) in [("billing", false), ("ops", true)] {
+        let dir = client(&teams.0).env("DGATE_ADMIN_KEY", &key(who));
+        let report = assert_succeeds(&dir, &["status"]);
+        assert_eq!(report.contains(" routes, "), has_counts, "{report}");
+    }
 }
 
 #[tokio::test]

@@ -102,23 +102,29 @@ fn format_notices(status: &GatewayStatus) -> String {
     text
 }
 
-fn format_overview(status: &GatewayStatus) -> String {
+/// Formats the revision with its resource counts, unless the caller may read none of those kinds.
+fn format_revision(status: &GatewayStatus) -> String {
+    let grants = &status.caller.grants;
+    if !grants.is_empty() && grants.iter().all(|grant| grant.role == "data") {
+        return status.revision.to_string();
+    }
     let counts = status.resources;
-    let traffic = &status.traffic;
     let resources = [
         pluralize(counts.routes as u64, "route"),
         pluralize(counts.services as u64, "service"),
         pluralize(counts.modules as u64, "module"),
     ];
+    format!("{} ({})", status.revision, resources.join(", "))
+}
+
+fn format_overview(status: &GatewayStatus) -> String {
+    let traffic = &status.traffic;
     let cluster = status.cluster.as_ref().map(format_cluster);
     let backup = status.backups.as_ref().map(newest_backup);
     let overview = [
         ("version:", status.version.clone()),
         ("started:", time(&status.started_at)),
-        (
-            "revision:",
-            format!("{} ({})", status.revision, resources.join(", ")),
-        ),
+        ("revision:", format_revision(status)),
         ("cluster:", cluster.unwrap_or_default()),
         ("backup:", backup.unwrap_or_default()),
         (
