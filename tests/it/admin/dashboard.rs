@@ -295,5 +295,5 @@ async fn shows_rollout_changes_until_it_ends() {
     assert_eq!(get_changes(2).await.status, 404);
 
     gateway.admin("POST", "/api/v1/rollout/1/abort", None).await;
-    assert_eq!(get_changes(1).await.json()["code"], "rollout_ended");
+    assert_eq!(get_changes(1).await.json(), diff);
 }

@@ -229,6 +229,7 @@ impl Control {
         #[cfg(feature = "seal")]
         self.passwords.hash(&mut entry.change, &self.committed())?;
         let _older_modules = self.keep_older_handler_order(&mut entry)?;
+        self.record_rollout_endings(&mut entry);
         entry.stamp();
         self.enable_rollout_completion(&mut entry);
         let author = entry.change.author.clone();

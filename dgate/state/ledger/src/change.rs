@@ -1,6 +1,7 @@
 //! Changesets: the requested operations and their result.
 
 use super::Scope;
+use super::command::RolloutEnding;
 use super::documents::StoredDocument;
 use super::dry_run::DryRun;
 use super::newer_documents::{NewerByCollection, RestoreRules};
@@ -191,6 +192,9 @@ pub struct Options {
     /// Whether the changeset is an undo, which brings back no revoked credential.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_undo: bool,
+    /// For each rollout that the changeset may end, what its record then keeps.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rollout_endings: Vec<RolloutEnding>,
     /// Inputs that the proposing node computed for the options above.
     #[serde(skip_serializing_if = "Findings::is_empty")]
     pub findings: Findings,

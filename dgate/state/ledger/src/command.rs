@@ -100,6 +100,17 @@ pub enum RolloutCommand {
     },
 }
 
+/// What a rollout keeps if the entry ends it. Only a running node knows the statistics, and which
+/// plugin settings are sensitive.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RolloutEnding {
+    pub id: u64,
+    /// The final statistics, unless the command contains them.
+    pub figures: Option<Json>,
+    /// The value of `Rollout::tried`.
+    pub tried: Vec<Json>,
+}
+
 /// An action on a rollout. Automatic decisions include the state they were based on, and are
 /// rejected if it has changed.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -134,6 +134,8 @@ pub struct Snapshot {
     pub shadows: split::shadow::Shadows,
     /// The rollouts whose candidates cannot serve requests, by id.
     pub candidate_errors: BTreeMap<u64, CandidateError>,
+    /// The last working splits of those rollouts, which keep their statistics until they end.
+    pub outdated_splits: Vec<Arc<Split>>,
     /// Whether the application has layers around the router, which may set the consumer.
     has_app_layers: bool,
     /// The ports of all HTTP and HTTPS listeners that serve this configuration, if they are known.

@@ -12,17 +12,16 @@ use crate::problem::ApiError;
 use axum::Json;
 use axum::response::IntoResponse;
 use dgate_api::messages::{
-    Applied, Change, ChangeWarning, PruneQuery, ResourceVersions, RolledOut, RolloutChanges,
-    RolloutsQuery, StepQuery, WriteQuery, page_size,
+    Applied, Change, ChangeWarning, PruneQuery, RolledOut, RolloutChanges, RolloutsQuery,
+    StepQuery, WriteQuery, page_size,
 };
 use dgate_control::pipeline::{Files, Outcome};
 use dgate_control::{ChangeSet, Control, Op, Options, Rejection, RolloutStatsMap};
 use dgate_ledger::rollouts::Action;
 use dgate_model::config::{Diagnostic, Node, Span, Value, typed};
 use dgate_model::resource::rollout::{Rollout, Settings};
-use dgate_model::resource::{Bundle, Key, Spec, masks, read_bundle};
+use dgate_model::resource::{Bundle, Key, read_bundle};
 use http::{StatusCode, header};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) async fn start(call: Call<WriteQuery>) -> ApiResult {
@@ -230,24 +229,12 @@ pub(super) async fn changes(call: Call) -> ApiResult {
     let caller = caller();
     let read = move || -> ApiResult<RolloutChanges> {
         let rollout = find(&control, &caller, id)?;
-        let live = control.state();
-        if !rollout.is_active() {
+        let changes = control.rollout_changes(&rollout);
+        if changes.is_empty() && !rollout.is_active() {
             let detail = format!("rollout {id} has ended, and its candidate is no longer stored");
             return Err(ApiError::conflict("rollout_ended", detail));
         }
-        let candidate = rollout.candidate.0.iter();
-        let candidate: BTreeMap<_, _> = candidate.map(|spec| (spec.key(), spec)).collect();
-        let schemas = control.plugin_schemas();
-        let redact = |spec: &Spec| masks::hidden(spec.to_json(), &schemas);
-        let changes = rollout.keys().map(|key| ResourceVersions {
-            kind: key.kind.singular(),
-            key: key.path(),
-            before: live.get(&key).map(|stored| redact(&stored.spec)),
-            after: candidate.get(&key).map(|spec| redact(spec)),
-        });
-        Ok(RolloutChanges {
-            changes: changes.collect(),
-        })
+        Ok(RolloutChanges { changes })
     };
     Ok(json_response(&run_blocking(read).await?))
 }

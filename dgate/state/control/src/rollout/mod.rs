@@ -2,6 +2,7 @@
 //! other change. [`supervisor`] advances or rolls back rollouts automatically, based on the
 //! analysis in [`guard`].
 
+mod ending;
 mod guard;
 mod notify;
 mod stage;
@@ -153,7 +154,7 @@ impl Control {
     /// Returns this node's rollout statistics, keyed by rollout ID and round.
     pub fn own_figures(&self) -> Vec<((u64, u64), RolloutStats)> {
         let snapshot = self.snapshot.load();
-        let splits = snapshot.splits();
+        let splits = snapshot.splits().chain(&snapshot.outdated_splits);
         splits
             .map(|split| ((split.rollout.id, split.rollout.round), split.stats()))
             .collect()

@@ -133,11 +133,16 @@ impl Supervisor {
                 }
             }
         };
+        let all = control.figures();
+        let state = control.state();
         for (id, error) in &snapshot.candidate_errors {
             let reason = outdated_reason(error, snapshot.revision());
-            store_decision(*id, Action::Outdate { reason }, &RolloutStats::default());
+            let stats = state
+                .rollouts()
+                .get(id)
+                .map(|rollout| all.for_rollout(rollout));
+            store_decision(*id, Action::Outdate { reason }, &stats.unwrap_or_default());
         }
-        let all = control.figures();
         for split in snapshot.splits() {
             let stats = all.for_rollout(&split.rollout);
             let monitor = self.monitor(&split.rollout);

@@ -109,6 +109,8 @@ impl BackupSnapshot {
             let mut closed = Rollout::clone(rollout);
             closed.close(&self.state, rollout.figures.clone());
             closed.outbox = None;
+            // A restore sends all rollouts in one entry, whose size is limited.
+            closed.tried.clear();
             identity.past.rollouts.push(closed);
         }
         identity

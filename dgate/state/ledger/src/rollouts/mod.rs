@@ -8,7 +8,7 @@
 mod records;
 mod supersede;
 
-pub use super::command::Action;
+pub use super::command::{Action, RolloutEnding};
 
 use super::command::{Command, RolloutCommand};
 use super::notifications;
@@ -27,6 +27,35 @@ const MAX_SIZE: usize = 16 << 20;
 
 /// Plans an entry, including its effects on rollouts.
 pub(super) fn plan(
+    current: &State,
+    entry: Entry,
+    has_documents: HasDocuments<'_>,
+) -> Result<PlannedChange, Rejection> {
+    let endings = entry.options.rollout_endings.clone();
+    let mut planned = plan_command(current, entry, has_documents)?;
+    if let Some(next) = &mut planned.next_state {
+        for ending in endings {
+            keep_ending(current, next, ending);
+        }
+    }
+    Ok(planned)
+}
+
+/// Completes the record of a rollout that is active in `current` and has ended in `next`.
+fn keep_ending(current: &State, next: &mut State, ending: RolloutEnding) {
+    let was_active = current.active_rollouts().any(|r| r.id == ending.id);
+    if let Some(ended) = next.rollouts().get(&ending.id)
+        && was_active
+        && !ended.is_active()
+    {
+        let mut ended = Rollout::clone(ended);
+        ended.figures = ended.figures.or(ending.figures);
+        ended.tried = ending.tried;
+        next.put_rollout(ended);
+    }
+}
+
+fn plan_command(
     current: &State,
     mut entry: Entry,
     has_documents: HasDocuments<'_>,
@@ -133,6 +162,7 @@ fn start(
         candidate: Specs(changes.iter().filter_map(spec).collect()),
         versions: Vec::new(),
         figures: None,
+        tried: Vec::new(),
         baseline: None,
         questioned: Vec::new(),
         failed_round: None,

@@ -72,7 +72,14 @@ impl Compiler {
                     live.splits.push(Arc::new(split));
                     live.candidate_artifacts.insert(rollout.id, artifacts);
                 }
-                Err(error) => drop(live.candidate_errors.insert(rollout.id, error)),
+                Err(error) => {
+                    live.candidate_errors.insert(rollout.id, error);
+                    let earlier = previous
+                        .into_iter()
+                        .flat_map(|previous| previous.splits().chain(&previous.outdated_splits));
+                    let last = earlier.filter(|split| split.rollout.id == rollout.id);
+                    live.outdated_splits.extend(last.cloned());
+                }
             }
         }
         live.splits.sort_by_key(|split| Arc::as_ptr(&split.live));

@@ -197,15 +197,6 @@ pub struct RolledOut<R = Rollout> {
 /// The live and candidate versions of a rollout's resources.
 #[derive(Serialize)]
 pub struct RolloutChanges {
-    pub changes: Vec<ResourceVersions>,
-}
-
-#[derive(Serialize)]
-pub struct ResourceVersions {
-    pub kind: &'static str,
-    pub key: String,
-    /// The live version.
-    pub before: Option<Value>,
-    /// The candidate.
-    pub after: Option<Value>,
+    /// Each resource's `kind` and `key`, with the live version as `before` and the candidate as `after`.
+    pub changes: Vec<Value>,
 }

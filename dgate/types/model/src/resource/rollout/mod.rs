@@ -67,6 +67,10 @@ pub struct Rollout {
     pub versions: Vec<String>,
     /// The final statistics. Set when the rollout ends.
     pub figures: Option<Json>,
+    /// Each resource `before` and `after` the change, without sensitive fields. Set when the rollout
+    /// ends.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tried: Vec<Json>,
     /// The guard's statistics for the live version from earlier steps. Cleared when the rollout
     /// ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
