@@ -154,6 +154,7 @@ pub mod upstream {
     pub use crate::upstream::client::{
         CertificateFault, DialError, Dialer, Duplex, SocketTls, TlsConnection,
     };
+    pub use crate::upstream::client::{ConnectionFilter, filter_connections};
     pub use crate::upstream::client::{HttpsProxy, InvalidProxy, ProxySettings};
     pub use crate::upstream::client::{RelayEnd, RelaySummary, SwitchedConnection, WebSocketLog};
     pub use crate::upstream::client::{SIDE_THREADS, enter_worker};

@@ -3,7 +3,7 @@
 
 use super::Upstream;
 use super::client::is_worker;
-use super::client::{Client, HttpsProxy, Resolve, Tls};
+use super::client::{Client, HttpsProxy, Resolve, Tls, connection_filter};
 use super::config::{
     ConnectionLimits, ConnectionsConfig, HeaderCase, Protocol, ProxyProtocol, Timeouts,
     TimeoutsConfig, TlsConfig, TlsFields,
@@ -486,6 +486,7 @@ impl UpstreamBuilder {
             },
             resolver: self.resolver.unwrap_or_else(SystemResolver::shared),
             https_proxy: self.https_proxy,
+            filter: connection_filter(),
         };
         let breaker = |scope: Scope| {
             let config = self.breaker.clone().filter(|config| config.scope == scope);

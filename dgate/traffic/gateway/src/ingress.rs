@@ -29,6 +29,10 @@ const LOG_TARGET: &str = "dgate::gateway::ingress";
 const HTTP: HeaderValue = HeaderValue::from_static("http");
 const HTTPS: HeaderValue = HeaderValue::from_static("https");
 
+/// A request extension with the port on which a test's request counts as received.
+#[derive(Clone, Copy)]
+pub struct ListenerPort(pub u16);
+
 /// Determines the client and sets `X-Forwarded-*` accordingly. Also returns whether the request has
 /// a debug token.
 pub(super) fn identify_client(
@@ -48,6 +52,9 @@ pub(super) fn identify_client(
         }
         None => {
             client.peer = embedded_peer(req);
+            if let Some(port) = req.extensions().get::<ListenerPort>() {
+                client.listener_port = port.0;
+            }
             client.tls = req.extensions().get::<ClientTls>().cloned().map(Arc::new);
         }
     }

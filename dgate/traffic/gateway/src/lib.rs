@@ -41,6 +41,7 @@ mod strict;
 mod trailers;
 
 pub use declared::{DeclaredBundle, apply_bundle, apply_file_resources};
+pub use ingress::ListenerPort;
 pub use settings::Settings;
 
 use arc_swap::ArcSwap;

@@ -89,6 +89,8 @@ pub struct Builder {
     pub(super) site: Option<super::site::Flags>,
     #[cfg(all(feature = "cli", feature = "js"))]
     engine: Option<dgate_js::Engine>,
+    #[cfg(all(feature = "cli", feature = "js"))]
+    pub(crate) isolation: Option<Isolation>,
     pub(super) start_kind: StartKind,
     /// The address at which the Admin API will listen, if it has no authentication.
     pub(crate) open_admin: Option<std::net::SocketAddr>,
@@ -101,6 +103,16 @@ pub struct Builder {
     pub(super) rehearsed_engine: Option<dgate_js::Engine>,
     #[cfg(feature = "admin")]
     pub(super) admin: Option<dgate_admin::Admin>,
+}
+
+/// What separates the gateway of a project's test from the network.
+#[cfg(all(feature = "cli", feature = "js"))]
+#[derive(Clone)]
+pub(crate) struct Isolation {
+    /// Replaces the network and the log of the modules.
+    pub(crate) environment: Arc<dyn dgate_js::HostEnvironment>,
+    /// Applies to services and native plugins.
+    pub(crate) filter: dgate_core::internal::upstream::ConnectionFilter,
 }
 
 /// The part that a startup plays in `dgate reload --replace`.
@@ -643,6 +655,10 @@ impl Builder {
             GatewayContext::for_new_gateway()
         };
         let _entered = context.enter();
+        #[cfg(all(feature = "cli", feature = "js"))]
+        if let Some(isolation) = &self.isolation {
+            dgate_core::internal::upstream::filter_connections(isolation.filter.clone());
+        }
         // The first call sets the time.
         dgate_core::internal::metrics::gateway_created_at();
         self = self.load()?;
@@ -829,6 +845,14 @@ impl Builder {
         #[cfg(feature = "cli")]
         if let Some(engine) = self.engine.take() {
             return engine;
+        }
+        #[cfg(feature = "cli")]
+        if let Some(Isolation { environment, .. }) = self.isolation.take() {
+            return dgate_js::Engine::with_host_environment(
+                environment,
+                Some(stores.clone()),
+                Some(stores),
+            );
         }
         if let Some(rehearsed) = &self.rehearsed_engine {
             return rehearsed.with_other_stores(stores.clone(), stores);

@@ -66,6 +66,8 @@ pub(crate) mod warnings;
 mod watch;
 
 pub use builder::Builder;
+#[cfg(all(feature = "cli", feature = "js"))]
+pub(crate) use builder::Isolation;
 pub use route_match::RouteMatch;
 pub use running::RunningGateway;
 pub(crate) use storage::open as open_storage;

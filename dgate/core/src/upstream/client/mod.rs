@@ -8,6 +8,7 @@ mod dial;
 mod dial_types;
 mod direction;
 mod early_response;
+mod filter;
 mod happy_eyeballs;
 mod http1;
 mod http2;
@@ -31,6 +32,8 @@ mod workers;
 
 pub use dial::Dialer;
 pub use dial_types::{CertificateFault, DialError, Duplex, SocketTls, TlsConnection};
+pub(super) use filter::connection_filter;
+pub use filter::{ConnectionFilter, filter_connections};
 pub use https_proxy::{HttpsProxy, InvalidProxy, ProxySettings};
 pub use ip_policy::is_public as is_public_address;
 pub use relay::{RelayEnd, RelaySummary};
@@ -71,6 +74,7 @@ pub(crate) struct Client {
     pub(super) tls: Arc<Tls>,
     pub(super) resolver: Arc<dyn Resolve>,
     pub(super) https_proxy: Option<Arc<HttpsProxy>>,
+    pub(super) filter: Option<ConnectionFilter>,
 }
 
 impl Client {

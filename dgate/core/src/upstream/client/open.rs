@@ -67,8 +67,19 @@ impl Route {
 }
 
 impl Client {
+    fn check_filter(&self, target: &Target) -> Result<(), Error> {
+        match &self.filter {
+            Some(allows) if !allows(target.host(), target.port()) => {
+                let detail = format!("connections to {} are blocked", target.origin());
+                Err(connect_error(detail.into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Resolves the names that a connection to `target` needs.
     async fn route_to(&self, target: &Target) -> Result<Route, Error> {
+        self.check_filter(target)?;
         let resolver = &*self.resolver;
         let Some(proxy) = self.proxy_for(target) else {
             return Ok(Route::Direct(connect::addresses(target, resolver).await?));
@@ -193,6 +204,7 @@ impl Client {
         stage: &StageCell,
     ) -> Result<Opened, Error> {
         stage.set(Stage::Dns);
+        self.check_filter(target)?;
         let route = proxy.route_to(target, &*self.resolver).await?;
         let tcp = with_connect_timeout(limit, route.connect(stage)).await?;
         let established = connect::establish(tcp, target, Protocol::Http1, &self.tls, &[], stage);

@@ -4,6 +4,7 @@
 //! reject spaces in values, which would corrupt secrets.
 
 use serde::de::IgnoredAny;
+use std::collections::BTreeSet;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 const QUOTES: [char; 3] = ['"', '\'', '`'];
@@ -31,6 +32,8 @@ pub(super) enum LineProblem {
 pub(super) struct Parsed {
     /// Names and values, in file order.
     pub(super) assignments: Vec<(String, String)>,
+    /// The positions in `assignments` of the values in single quotes.
+    pub(super) single_quoted: BTreeSet<usize>,
     /// Problems with their line numbers. Parsing stops at the first problem that would lose a
     /// value.
     pub(super) problems: Vec<(usize, LineProblem)>,
@@ -84,6 +87,9 @@ impl Parsed {
         let start = after_name.trim_start_matches(|c| c == '\n' || is_blank(c));
         if start.starts_with(QUOTES) {
             let (value, rest) = split_quoted(start)?;
+            if start.starts_with('\'') {
+                self.single_quoted.insert(self.assignments.len());
+            }
             self.assignments.push((name.to_owned(), value));
             return Ok(rest);
         }

@@ -32,4 +32,5 @@ pub use local::{LocalProjects, LocalResources};
 pub(crate) use routes::Pattern;
 pub use types::env_types;
 pub(crate) use variables::SecretFiles;
+pub use variables::add_env_file;
 pub(crate) use worker::Worker;

@@ -1,12 +1,13 @@
 //! Reads a Worker's secrets from `dgate deploy --secrets-file`, or from `.dev.vars` or `.env` in
-//! local development. The files use JSON or dotenv syntax. Messages never include their values.
+//! local development, and the `.env` of a project with bundles. The files use JSON or dotenv syntax.
+//! Messages never include their values.
 
-use super::dotenv::{self, LineProblem};
+use super::dotenv::{self, LineProblem, Parsed};
 use super::references;
 use crate::bundler::jsonc;
 use crate::bundler::problem;
 use dgate_model::config::{self, Diagnostic, Format, Problem, Span, Value, text};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 pub(crate) type Variables = BTreeMap<String, String>;
@@ -31,7 +32,7 @@ enum Purpose {
 impl SecretFiles {
     pub(crate) fn for_deploy(file: &Path) -> Result<Self, Vec<Problem>> {
         let mut secrets = Self::default();
-        secrets.variables = Variables::from_iter(secrets.read(file, Purpose::Deploy)?);
+        secrets.variables = Variables::from_iter(secrets.read(file, Purpose::Deploy)?.assignments);
         if secrets.variables.is_empty() {
             let file = file.display();
             let warning = format!(
@@ -62,7 +63,7 @@ impl SecretFiles {
         match existing(dev_vars).pop() {
             Some(file) => {
                 secrets.variables =
-                    Variables::from_iter(secrets.read(&file, Purpose::Development)?);
+                    Variables::from_iter(secrets.read(&file, Purpose::Development)?.assignments);
             }
             None => secrets.add_dot_env(&existing(dot_env))?,
         }
@@ -75,7 +76,7 @@ impl SecretFiles {
         let mut names = Vec::new();
         let mut last = BTreeMap::new();
         for file in files {
-            for (name, value) in self.read(file, Purpose::Development)? {
+            for (name, value) in self.read(file, Purpose::Development)?.assignments {
                 if last.insert(name.clone(), (file, value)).is_none() {
                     names.push(name);
                 }
@@ -83,22 +84,14 @@ impl SecretFiles {
         }
         for name in names {
             let (file, value) = &last[&name];
-            let Some(value) = references::replace(value, &self.variables) else {
-                let detail =
-                    format!("the references in `{name}` make it longer than 1MiB: remove some");
-                return Err(vec![problem(file, None, detail)]);
-            };
+            let value = expand(file, &name, value, &self.variables)?;
             self.variables.insert(name, value);
         }
         Ok(())
     }
 
-    /// Returns a file's assignments in order.
-    fn read(
-        &mut self,
-        file: &Path,
-        purpose: Purpose,
-    ) -> Result<Vec<(String, String)>, Vec<Problem>> {
+    /// Parses a file, and records its warnings.
+    fn read(&mut self, file: &Path, purpose: Purpose) -> Result<Parsed, Vec<Problem>> {
         let text =
             text::read(file).map_err(|error| vec![problem(file, None, error.to_string())])?;
         let located = |span, detail| Problem {
@@ -109,10 +102,15 @@ impl SecretFiles {
         self.files.push(file.to_owned());
         let json = jsonc::to_json(&text);
         if json.trim_start().starts_with('{') {
-            return parse_json(&json).map_err(|(span, detail)| vec![located(span, detail)]);
+            let assignments =
+                parse_json(&json).map_err(|(span, detail)| vec![located(span, detail)])?;
+            return Ok(Parsed {
+                assignments,
+                ..Parsed::default()
+            });
         }
         let parsed = dotenv::parse(&text);
-        for (line, problem) in parsed.problems {
+        for &(line, problem) in &parsed.problems {
             let found = located(Span::new(line, 1), problem.to_string());
             let is_warning = problem == LineProblem::TruncatedValue
                 || problem == LineProblem::NoValue && purpose == Purpose::Development;
@@ -122,8 +120,39 @@ impl SecretFiles {
             self.warnings
                 .push(found.diagnostic.render(&file.display().to_string()));
         }
-        Ok(parsed.assignments)
+        Ok(parsed)
     }
+}
+
+/// Adds the variables of a `.env` file that `variables` lacks, and returns the file's warnings. As
+/// in Docker Compose, a value can refer to other variables unless it is in single quotes.
+///
+/// # Errors
+/// The file cannot be read, or has a syntax error.
+pub fn add_env_file(
+    file: &Path,
+    variables: &mut BTreeMap<String, String>,
+) -> Result<Vec<String>, Vec<Problem>> {
+    let mut reader = SecretFiles::default();
+    let parsed = reader.read(file, Purpose::Development)?;
+    let overridden: BTreeSet<_> = variables.keys().cloned().collect();
+    for (at, (name, mut value)) in parsed.assignments.into_iter().enumerate() {
+        if overridden.contains(&name) {
+            continue;
+        }
+        if !parsed.single_quoted.contains(&at) {
+            value = expand(file, &name, &value, variables)?;
+        }
+        variables.insert(name, value);
+    }
+    Ok(reader.warnings)
+}
+
+fn expand(file: &Path, name: &str, value: &str, known: &Variables) -> Result<String, Vec<Problem>> {
+    references::replace(value, known).ok_or_else(|| {
+        let detail = format!("the references in `{name}` make it longer than 1MiB: remove some");
+        vec![problem(file, None, detail)]
+    })
 }
 
 /// Parses a JSON object with string values. Errors include their position.

@@ -61,7 +61,7 @@ class Gateway {
   #id;
   #client;
   constructor(options) {
-    if (!isObject(options)) throw new TypeError("gateway needs its options, at least { modules: […] } or { plugins: […] }");
+    if (!isObject(options)) throw new TypeError("gateway needs its options, at least `project`, `plugins` or `modules`");
     this.#id = native.testGateway(JSON.stringify(options));
     this.#client = options.client?.ip;
   }

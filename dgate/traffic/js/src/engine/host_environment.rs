@@ -23,6 +23,9 @@ pub trait HostEnvironment: Send + Sync + 'static {
     /// Receives console output and exceptions of modules.
     fn log(&self, record: LogRecord);
 
+    /// Called for each unhandled promise rejection, with its description and stack trace.
+    fn unhandled_rejection(&self, _module: &str, _description: &str) {}
+
     /// Called for each measurement of `dgate/metrics`.
     fn measure(&self, _: &CustomSeries, _: Measurement<'_>) {}
 

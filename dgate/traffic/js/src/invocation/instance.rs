@@ -492,5 +492,9 @@ fn log_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, initiator: &Call) {
         let text = module.describe(&thrown);
         module.record_exception(&exchange, what, &thrown.name, &text, &thrown.stack);
         module.log_uncaught(&exchange, "warn", &format!("{what}: {text}"));
+        if let Some(host_environment) = &module.services.host_environment {
+            let text = module.env.redact_for(&exchange, &text);
+            host_environment.unhandled_rejection(&module.name, &text);
+        }
     }
 }

@@ -22,6 +22,7 @@ use dgate_model::resource::Increment;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -33,6 +34,8 @@ pub(super) struct Gateway {
     namespace: String,
     options: Value,
     state: Arc<Collections>,
+    /// Takes the place of `state` for a project.
+    project_documents: OnceLock<Arc<dyn DocumentStore>>,
     environment: Arc<TestEnvironment>,
     built: OnceLock<Result<Serve, String>>,
 }
@@ -59,6 +62,7 @@ impl Gateway {
                 Arc::downgrade(file_context),
                 file_context.log.clone(),
             )),
+            project_documents: OnceLock::new(),
             built: OnceLock::new(),
             options,
         }
@@ -77,15 +81,27 @@ impl Gateway {
                 Some(self.state.clone()),
                 Some(Arc::new(secrets)),
             );
+            let environment = self.environment.clone();
             let built = (file_context.make)(GatewayPlan {
                 options: self.options.clone(),
                 folder: file_context.folder.clone(),
                 engine,
+                environment: self.environment.clone(),
+                may_connect: Arc::new(move |host: &str, port: u16| {
+                    environment.may_connect(host, port)
+                }),
             })?;
+            if let Some(documents) = built.documents {
+                self.project_documents.get_or_init(|| documents);
+            }
             self.state.bindings.get_or_init(|| built.bindings);
             Ok(built.serve)
         };
         self.built.get_or_init(make).clone()
+    }
+
+    pub(super) fn is_project(&self) -> bool {
+        self.options.get("project").is_some()
     }
 
     pub(super) fn is_built(&self) -> bool {
@@ -122,6 +138,11 @@ impl Gateway {
         collection: String,
         request: StateRequest,
     ) -> Result<Value, StateFailure> {
+        if let Some(documents) = self.project_documents.get() {
+            let unqualified = (self.namespace.as_str(), collection.as_str());
+            let (namespace, name) = collection.split_once('/').unwrap_or(unqualified);
+            return request.execute(&**documents, namespace, name).await;
+        }
         let collection = self.state.resolve_name(collection);
         request
             .execute(&*self.state, &self.namespace, &collection)
@@ -160,6 +181,17 @@ impl TestEnvironment {
             log_fields: Mutex::default(),
         }
     }
+
+    fn may_connect(&self, host: &str, port: u16) -> bool {
+        let Some(file_context) = self.file_context.upgrade() else {
+            return false;
+        };
+        let is_mock = host.parse().is_ok_and(|ip| {
+            let address = SocketAddr::new(ip, port);
+            file_context.fixtures.lock().addresses.contains(&address)
+        });
+        is_mock || matches!(self.socket(host, Some(port)), SocketRule::Permitted(_))
+    }
 }
 
 impl HostEnvironment for TestEnvironment {
@@ -194,6 +226,14 @@ impl HostEnvironment for TestEnvironment {
     fn log(&self, record: LogRecord) {
         self.gateway_log.lock().push(record.clone());
         self.log.lock().push(record);
+    }
+
+    fn unhandled_rejection(&self, module: &str, description: &str) {
+        if let Some(file_context) = self.file_context.upgrade() {
+            let mut first = file_context.rejection.lock();
+            first
+                .get_or_insert_with(|| format!("Unhandled rejection in `{module}`: {description}"));
+        }
     }
 
     fn measure(&self, series: &CustomSeries, measurement: Measurement<'_>) {

@@ -16,22 +16,24 @@ use crate::engine::cache::Cache;
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::env::Env;
 use crate::engine::failure::{Failure, Limit};
-use crate::engine::host_environment::LogRecord;
+use crate::engine::host_environment::{HostEnvironment, LogRecord};
 use crate::engine::inspector::{self, Inspector};
 use crate::engine::links::ServiceBindings;
 use crate::engine::module_info::{Limits, ModuleInfo, Permissions};
 use crate::engine::services::Services;
 use crate::engine::source_maps::SourceMaps;
+use crate::engine::store::DocumentStore;
 use crate::invocation::Invocation;
 use crate::invocation::instance::EngineInstance;
 use dgate_core::exchange::Client;
+use dgate_core::internal::upstream::ConnectionFilter;
 use dgate_core::{BoxFuture, Exchange, Request, Response};
 use dgate_model::resource::{Module, NetPermission, OnError};
 use gateway::Gateway;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use std::collections::HashMap;
-use std::net::IpAddr;
+use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
@@ -49,8 +51,12 @@ pub struct GatewayPlan {
     pub options: serde_json::Value,
     /// The folder of the test file.
     pub folder: PathBuf,
-    /// The engine for the gateway's modules.
+    /// An engine with the test's own collections and secrets.
     pub engine: Engine,
+    /// The test's mocks and log, for a gateway that has its own stores.
+    pub environment: Arc<dyn HostEnvironment>,
+    /// Allows connections to the test's mock upstreams, and to the hosts in `--permit-net`.
+    pub may_connect: ConnectionFilter,
 }
 
 /// Handles a request from the given client IP address.
@@ -61,6 +67,8 @@ pub struct BuiltGateway {
     pub serve: Serve,
     /// The KV bindings from wrangler files. Tests can use their collections without declaring them.
     pub bindings: Vec<KvBinding>,
+    /// The gateway's own documents, if it does not use the plan's engine.
+    pub documents: Option<Arc<dyn DocumentStore>>,
 }
 
 /// Binds a name in `env` to a collection.
@@ -180,6 +188,9 @@ impl TestFile {
         );
         let test_list = loaded.await.map_err(|f| load_error(&f))?;
         drop(invocation);
+        file_context
+            .check_rejections()
+            .map_err(TestLoadError::Failed)?;
         let test_list = match test_list {
             Some(json) => serde_json::from_str(&json)
                 .map_err(|e| load_error(&Failure::Internal(format!("the list of tests: {e}"))))?,
@@ -220,21 +231,19 @@ impl TestFile {
         let ended = self.file_context.fixtures.lock().end();
         // Dropped without the lock, because this ends requests, which write to the log.
         drop(ended);
-        result.map_err(|failure| self.failed(&failure, timeout))
+        result
     }
 
     /// Runs a group's `beforeAll` hooks. Their gateways and mock servers last as long as the file.
     pub async fn set_up(&self, group: usize) -> Result<(), TestFailure> {
         let timeout = self.group(group).timeout;
-        let result = self.call_runner("setUp", group, timeout).await;
-        result.map_err(|failure| self.failed(&failure, timeout))
+        self.call_runner("setUp", group, timeout).await
     }
 
     /// Runs a group's `afterAll` hooks.
     pub async fn tear_down(&self, group: usize) -> Result<(), TestFailure> {
         let timeout = self.group(group).timeout;
-        let result = self.call_runner("tearDown", group, timeout).await;
-        result.map_err(|failure| self.failed(&failure, timeout))
+        self.call_runner("tearDown", group, timeout).await
     }
 
     async fn call_runner(
@@ -242,7 +251,7 @@ impl TestFile {
         function: &'static str,
         index: usize,
         timeout_ms: u64,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), TestFailure> {
         let timeout = Duration::from_millis(timeout_ms);
         // The JavaScript runner enforces the timeout for the test and its setup and teardown hooks.
         // These limits stop code that the runner cannot interrupt.
@@ -255,12 +264,10 @@ impl TestFile {
             move |ctx, _| runner::run(ctx, function, index),
             |_, _, _| Ok(()),
         );
-        result.await
-    }
-
-    fn failed(&self, failure: &Failure, timeout_ms: u64) -> TestFailure {
-        self.file_context
-            .failed(failure, Duration::from_millis(timeout_ms))
+        match result.await {
+            Ok(()) => self.file_context.check_rejections(),
+            Err(failure) => Err(self.file_context.failed(&failure, timeout)),
+        }
     }
 }
 
@@ -284,6 +291,8 @@ struct FileContext {
     /// The time that gateways have taken to load their modules. It does not count against the
     /// timeout of a test.
     loading_time: Mutex<Duration>,
+    /// The message for the first unhandled rejection of the running test or its gateways.
+    rejection: Mutex<Option<String>>,
     log: Arc<Mutex<Vec<LogRecord>>>,
 }
 
@@ -293,6 +302,8 @@ struct Fixtures {
     next: u64,
     gateways: HashMap<u64, Arc<Gateway>>,
     listeners: Vec<(FixtureScope, mock_servers::MockListener)>,
+    /// The addresses of the file's mock upstreams.
+    addresses: HashSet<SocketAddr>,
     scope: FixtureScope,
 }
 
@@ -351,6 +362,7 @@ impl FileContext {
                 calls: Mutex::default(),
                 running_call_id: AtomicU64::new(0),
                 loading_time: Mutex::default(),
+                rejection: Mutex::default(),
                 log,
             }
         })
@@ -404,7 +416,18 @@ impl FileContext {
         call
     }
 
+    /// Fails if a rejection has been left unhandled since the last check.
+    fn check_rejections(&self) -> Result<(), TestFailure> {
+        let Some(message) = self.rejection.lock().take() else {
+            return Ok(());
+        };
+        let log = std::mem::take(&mut *self.log.lock());
+        Err(TestFailure { message, log })
+    }
+
     fn failed(&self, failure: &Failure, limit: Duration) -> TestFailure {
+        // The log of this failure shows the rejection, so it must not fail the next test.
+        *self.rejection.lock() = None;
         let message = match failure {
             Failure::Thrown(thrown) => self.call(limit).module.describe(thrown),
             Failure::Limit(Limit::Cpu | Limit::Wall) => {

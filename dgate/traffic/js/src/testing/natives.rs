@@ -11,6 +11,7 @@ use crate::engine::inspector::{self, Inspector};
 use crate::engine::operation::{OperationError, Outcome};
 use crate::engine::text::{JsonText, Text};
 use crate::engine::vm::vm;
+use dgate_core::exchange::ClientTls;
 use dgate_core::units;
 use http::{HeaderValue, header};
 use rquickjs::convert::List;
@@ -79,6 +80,7 @@ fn register_listener(
     let mut fixtures = file_context.fixtures.lock();
     let scope = fixtures.scope;
     fixtures.listeners.push((scope, listener));
+    fixtures.addresses.insert(address);
     Ok(format!("http://{address}"))
 }
 
@@ -138,6 +140,10 @@ fn fetch<'js>(
         http_request
             .headers_mut()
             .insert(header::CONTENT_LENGTH, length.into());
+    }
+    if gateway.is_project() && url.scheme() == "https" {
+        let tls = ClientTls::new("TLSv1.3", url.domain().map(Into::into));
+        http_request.extensions_mut().insert(tls);
     }
     let test_call = call.clone();
     let work = async move {

@@ -2,6 +2,8 @@
 //! `${NAME:-default}`, `${NAME:?error}` and `${NAME:+text}`. The last three can omit the colon and
 //! contain nested variables. `$${` escapes `${`.
 
+use std::collections::BTreeSet;
+
 use super::variable_file::VariableFileError;
 use crate::input::{Diagnostic, DiagnosticKind, Span};
 
@@ -113,9 +115,12 @@ impl Expansion {
     /// are not evaluated.
     ///
     /// # Errors
-    /// Returns an error without a location if a required variable is unset or its file is unreadable.
+    /// Returns an error without a location that names each variable that is required but unset, or
+    /// whose file is unreadable.
     pub(super) fn expand(&mut self, text: &str, lookup: Lookup<'_>) -> Result<String, Diagnostic> {
         let mut expanded = String::with_capacity(text.len());
+        let mut failure: Option<Diagnostic> = None;
+        let mut failed_names = BTreeSet::new();
         let mut rest = text;
         while let Some(dollar) = rest.find('$') {
             expanded.push_str(&rest[..dollar]);
@@ -128,7 +133,14 @@ impl Expansion {
                     self.warning
                         .get_or_insert_with(|| early_end_warning(expression.name));
                 }
-                expanded += &self.evaluate(&expression, lookup)?;
+                match self.evaluate(&expression, lookup) {
+                    Ok(value) => expanded += &value,
+                    Err(_) if !failed_names.insert(expression.name) => {}
+                    Err(error) => match &mut failure {
+                        Some(first) => first.detail += &format!("; {}", error.detail),
+                        None => failure = Some(error),
+                    },
+                }
                 rest = after;
             } else {
                 // The gateway replaces `${secret:NAME}`.
@@ -142,7 +154,7 @@ impl Expansion {
                 rest = &rest[1..];
             }
         }
-        Ok(expanded + rest)
+        failure.map_or(Ok(expanded + rest), Err)
     }
 
     fn evaluate(

@@ -105,6 +105,7 @@ impl Dev {
             overlays: self.overlays.clone(),
             environment: self.env.clone(),
             other_workers: self.other_workers.clone(),
+            ..project::Options::default()
         };
         let project = Project::new(&self.dir, options, builder.all_plugins());
         let layout = project.survey().layout;
@@ -152,13 +153,9 @@ impl Dev {
     ) -> Result<(), StartError> {
         let signals = Signals::new().map_err(StartError::io("signal handlers"))?;
         let watch = Watch::new(&self.dir).map_err(StartError::io("failed to watch the folder"))?;
-        let loaded = match layout.configuration() {
-            Some(file) => {
-                self.load(&mut project, &Layout::Configuration(file.clone()))?
-                    .loaded
-            }
-            None => self.with_options(project::default_config(&self.dir)?),
-        };
+        let loaded = project.load_settings(layout)?;
+        default_certificate(&loaded.config, &loaded.base_dir, loaded.source.as_deref())?;
+        let loaded = self.with_options(loaded);
         let folder = WatchedFolder {
             project,
             watch,

@@ -59,8 +59,9 @@ pub(super) enum Module {
     ///
     /// Tests import `test`, `expect`, `gateway`, `upstream` and `mockFetch` from `dgate/test`. They
     /// use real gateways and have no network access, except for sockets to the hosts in
-    /// --permit-net. In a Worker project, modules get the same variables, secrets and bindings as
-    /// in `dgate dev`.
+    /// --permit-net. `gateway({ project })` serves a folder's bundles, with the variables in its
+    /// .env file. In a Worker project, modules get the same variables, secrets and bindings as in
+    /// `dgate dev`.
     ///
     /// The exit code is 1 if a test fails or no tests are found, and 78 if a test file does not
     /// compile.

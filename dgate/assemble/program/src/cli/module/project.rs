@@ -58,6 +58,15 @@ impl Options {
         variables.collect()
     }
 
+    /// Returns the options that select a Worker's environment and its service bindings.
+    pub(super) fn for_loader(&self) -> crate::cli::project::Options {
+        crate::cli::project::Options {
+            environment: self.environment().map(str::to_owned),
+            other_workers: self.other_workers.clone(),
+            ..Default::default()
+        }
+    }
+
     fn environment(&self) -> Option<&str> {
         self.env.iter().rev().find_map(|argument| match argument {
             EnvArgument::Environment(name) => Some(name.as_str()),
@@ -190,7 +199,7 @@ impl Projects {
             loaded => loaded?,
         };
         for warning in warnings {
-            self.warn(warning);
+            self.warn(&warning);
         }
         Ok(Project {
             resources: resources.to_json(),
@@ -200,15 +209,17 @@ impl Projects {
     }
 
     pub(super) fn warn_with_problems(&self, consequence: &str, problems: &[Problem]) {
-        self.warn(format!("{consequence}: {}", describe(problems)));
+        self.warn(&format!("{consequence}: {}", describe(problems)));
     }
 
-    /// Prints a warning once.
-    fn warn(&self, warning: String) {
-        let mut printed = self.warnings.lock();
-        if !printed.contains(&warning) {
-            eprintln!("warning: {warning}");
-            printed.insert(warning);
+    fn warn(&self, warning: &str) {
+        self.print_once(&format!("warning: {warning}"));
+    }
+
+    /// Prints a line, unless an earlier gateway has caused it too.
+    pub(super) fn print_once(&self, line: &str) {
+        if self.warnings.lock().insert(line.to_owned()) {
+            eprintln!("{line}");
         }
     }
 }

@@ -1,29 +1,40 @@
 //! Reads a project's bundles as `dgate apply` does, for an in-process gateway.
 
-use super::layout::{BundleFiles, is_same_file};
-use super::{LoadedProject, left_out};
+use super::layout::{BundleFiles, Layout, Survey, is_same_file, project_root};
+use super::{LoadedProject, Options, left_out};
 use dgate_cli::bundler::{add_inputs, bundle_resources};
 use dgate_core::Registry;
 use dgate_model::StartError;
-use dgate_model::config::joined::{BundleReader, JoinedBundle, OnUnsetVariable, expand_folders};
+use dgate_model::config::joined::{
+    BundleReader, JoinedBundle, OnUnsetVariable, expand_folders, has_resources,
+};
 use dgate_model::config::{self, ConfigError, Environment, Files, Loaded, Node, Problem, Value};
-use std::path::PathBuf;
+use dgate_model::input::DiagnosticKind;
+use dgate_model::shipped;
+use std::path::{Path, PathBuf};
 
 /// Replaces the resources of `settings` with those of all files.
 pub(super) fn load(
-    settings: Loaded,
+    settings: Result<Loaded, ConfigError>,
     files: &BundleFiles,
     overlays: &[PathBuf],
+    environment: &Environment,
     plugins: &Registry,
 ) -> Result<LoadedProject, StartError> {
     let overlays = expand_folders(overlays, &[])?;
+    let settings = settings.map_err(|mut error| {
+        if let ConfigError::Invalid { problems, .. } = &mut error {
+            problems.extend(unset_variables(&files.bundles, &overlays, environment));
+        }
+        error
+    })?;
     let configuration = files.configuration.clone();
     let configuration = configuration.filter(|_| settings.resources.is_some());
     let paths: Vec<_> = configuration
         .into_iter()
         .chain(files.bundles.clone())
         .collect();
-    let mut joined = join(&paths, &overlays)?;
+    let mut joined = join(&paths, &overlays, environment)?;
     let schema_of = |name: &str| plugins.get(name).map(|plugin| plugin.schema());
     joined
         .variables
@@ -69,9 +80,72 @@ pub(super) fn load(
     })
 }
 
-fn join(paths: &[PathBuf], overlays: &[PathBuf]) -> Result<JoinedBundle, ConfigError> {
+fn unset_variables(
+    paths: &[PathBuf],
+    overlays: &[PathBuf],
+    environment: &Environment,
+) -> Vec<Problem> {
+    let Err(ConfigError::Invalid { mut problems, .. }) = join(paths, overlays, environment) else {
+        return Vec::new();
+    };
+    problems.retain(|problem| problem.diagnostic.kind == DiagnosticKind::UnsetVariable);
+    problems
+}
+
+/// Where a declared module's code comes from.
+pub(in crate::cli) enum DeclaredSource {
+    /// A `source_file`, or the entry point of an npm package.
+    File(PathBuf),
+    Inline(String),
+    /// The `package` of a shipped plugin.
+    Shipped(String),
+}
+
+/// Returns the source of the module `name`, if the project that contains `folder` declares it.
+pub(in crate::cli) fn declared_source(
+    folder: &Path,
+    name: &str,
+) -> Result<Option<DeclaredSource>, ConfigError> {
+    let options = Options {
+        prefers_bundles: true,
+        ..Options::default()
+    };
+    let layout = Survey::new(&project_root(folder), &options).layout;
     let environment = Environment::from_env();
     let mut reader = BundleReader::new(&environment);
+    if let Some(path) = layout.configuration() {
+        let bytes = config::read_file(path)?;
+        if has_resources(path, &bytes) {
+            reader.file(path, &bytes);
+        }
+    }
+    if let Layout::Bundles(files) = &layout {
+        for path in &files.bundles {
+            reader.file(path, &config::read_file(path)?);
+        }
+    }
+    reader.keep_only_source_of(name);
+    let mut joined = reader
+        .finish(OnUnsetVariable::Reject)
+        .map_err(merge_errors)?;
+    if let Some(file) = joined.files.remove("/modules/0/source") {
+        return Ok(Some(DeclaredSource::File(file)));
+    }
+    let text = |pointer: &str| Some(joined.bundle.at(pointer)?.as_str()?.to_owned());
+    Ok(match text("/modules/0/package") {
+        Some(package) if package.starts_with(shipped::PREFIX) => {
+            Some(DeclaredSource::Shipped(package))
+        }
+        _ => text("/modules/0/source").map(DeclaredSource::Inline),
+    })
+}
+
+fn join(
+    paths: &[PathBuf],
+    overlays: &[PathBuf],
+    environment: &Environment,
+) -> Result<JoinedBundle, ConfigError> {
+    let mut reader = BundleReader::new(environment);
     for path in overlays {
         reader.overlay(path, &config::read_file(path)?);
     }

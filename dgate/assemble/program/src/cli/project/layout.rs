@@ -85,7 +85,10 @@ impl Survey {
                 skipped.extend(bundles.iter().map(|file| left_out(&file.path, reason)));
                 Layout::Modules
             }
-            None if options.overlays.is_empty() && !replace_modules(&bundles, dir, &modules) => {
+            None if !options.prefers_bundles
+                && options.overlays.is_empty()
+                && !replace_modules(&bundles, dir, &modules) =>
+            {
                 let reason = "it declares none of the module files, which are served instead: list them under `modules`, or pass a folder that contains only bundles";
                 skipped.extend(bundles.iter().map(|file| left_out(&file.path, reason)));
                 Layout::Modules
@@ -135,6 +138,22 @@ impl Layout {
 pub(in crate::cli) fn config_file(dir: &Path) -> Option<PathBuf> {
     let mut files = CONFIG_FILE_NAMES.iter().map(|name| dir.join(name));
     files.find(|path| path.is_file())
+}
+
+/// Returns the nearest folder with a configuration file or a `package.json`, starting at `folder`.
+/// The search ends at the working directory.
+pub(super) fn project_root(folder: &Path) -> PathBuf {
+    let folder = Path::new(".").join(folder);
+    let absolute = folder.canonicalize().unwrap_or_default();
+    let working_dir = std::env::current_dir().unwrap_or_default();
+    let root = absolute.ancestors().find(|dir| {
+        *dir == working_dir || config_file(dir).is_some() || dir.join("package.json").is_file()
+    });
+    match root {
+        Some(root) if root == working_dir => PathBuf::from("."),
+        Some(root) => root.strip_prefix(&working_dir).unwrap_or(root).to_owned(),
+        None => folder,
+    }
 }
 
 /// Whether the bundles are served instead of the module files in `dir`. A bundle in a subfolder may
@@ -217,7 +236,7 @@ impl YamlFile {
 }
 
 /// The items of the list at `pointer` in each YAML document.
-pub(super) fn items(trees: &[Node], pointer: &str) -> Vec<Node> {
+fn items(trees: &[Node], pointer: &str) -> Vec<Node> {
     let lists = trees
         .iter()
         .filter_map(|tree| match &tree.at(pointer)?.value {

@@ -1,24 +1,21 @@
-//! Loads a project's folder for `dgate dev` and `dgate check`.
+//! Loads a project's folder for `dgate dev`, `dgate check` and `dgate module test`.
 //!
 //! - `layout` determines which files declare the resources.
 //! - `bundles` reads bundles with the reader and the bundler of `dgate apply`.
-//! - `declarations` finds one declared module, for `dgate module test`.
 //! - `modules` generates resources for a folder that declares none.
 //!
 //! A Cloudflare Worker is converted by `dgate_cli::wrangler`, as for `dgate deploy`.
 
 mod bundles;
-mod declarations;
 mod layout;
 mod modules;
 
-pub(super) use bundles::bundle_modules;
-pub(super) use declarations::declared_source;
+pub(super) use bundles::{DeclaredSource, bundle_modules, declared_source};
 pub(super) use layout::{Layout, Survey, config_file};
 pub(super) use modules::is_source;
 
 use dgate_cli::bundler::relocate;
-use dgate_cli::wrangler::LocalProjects;
+use dgate_cli::wrangler::{LocalProjects, add_env_file};
 use dgate_core::Registry;
 use dgate_model::StartError;
 use dgate_model::config::joined::JoinedBundle;
@@ -27,6 +24,7 @@ use dgate_model::config::{
 };
 use dgate_model::resource::Module;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The options that change what a folder serves.
@@ -38,6 +36,10 @@ pub(super) struct Options {
     /// The environment in the wrangler file.
     pub(super) environment: Option<String>,
     pub(super) other_workers: Vec<PathBuf>,
+    /// Variables that take precedence over the environment.
+    pub(super) variables: BTreeMap<String, String>,
+    /// Whether bundles are served even if they declare none of the folder's module files.
+    pub(super) prefers_bundles: bool,
 }
 
 /// A project's folder, which can be loaded repeatedly.
@@ -76,20 +78,54 @@ impl Project {
     pub(super) fn load(&mut self, layout: &Layout) -> Result<LoadedProject, StartError> {
         let options = &self.options;
         let upstream = options.upstream.as_deref();
-        match layout {
+        let (environment, warnings) = self.environment(layout)?;
+        let mut version = match layout {
             Layout::Modules => {
                 modules::load(&self.dir, upstream, &options.packages, &mut self.compiler)
             }
             Layout::Worker => self.load_worker(),
-            Layout::Configuration(file) => self.load_configuration(file),
+            Layout::Configuration(file) => self.load_configuration(file, &environment),
             Layout::Bundles(files) => {
                 let settings = match &files.configuration {
-                    Some(file) => self.read_configuration(file)?,
-                    None => default_config(&self.dir)?,
+                    Some(file) => self.read_configuration(file, &environment),
+                    None => config::load_environment(&self.dir, &environment),
                 };
-                bundles::load(settings, files, &options.overlays, &self.plugins)
+                let overlays = &options.overlays;
+                bundles::load(settings, files, overlays, &environment, &self.plugins)
             }
+        }?;
+        version.warnings.extend(warnings);
+        Ok(version)
+    }
+
+    /// Reads the settings without the bundles, whose errors do not prevent a server from starting.
+    pub(super) fn load_settings(&mut self, layout: &Layout) -> Result<Loaded, StartError> {
+        let Some(file) = layout.configuration() else {
+            let (environment, _) = self.environment(layout)?;
+            return Ok(config::load_environment(&self.dir, &environment)?);
+        };
+        match self.load(&Layout::Configuration(file.clone())) {
+            Ok(version) => Ok(version.loaded),
+            // The complete load also names the variables that the bundles lack.
+            Err(error) => Err(self.load(layout).err().unwrap_or(error)),
         }
+    }
+
+    /// Returns the variables for the project's files, and the warnings about its `.env` file. A
+    /// Worker reads that file as its secrets, and a folder of modules has no variables.
+    fn environment(&self, layout: &Layout) -> Result<(Environment, Vec<String>), ConfigError> {
+        let mut variables: BTreeMap<_, _> = std::env::vars_os()
+            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+            .collect();
+        variables.extend(self.options.variables.clone());
+        let file = self.dir.join(".env");
+        let mut warnings = Vec::new();
+        if matches!(layout, Layout::Bundles(_) | Layout::Configuration(_)) && file.is_file() {
+            dgate_core::content::keep_private(&file);
+            warnings = add_env_file(&file, &mut variables)
+                .map_err(|problems| ConfigError::from_problems(None, problems))?;
+        }
+        Ok((variables.into_iter().collect(), warnings))
     }
 
     /// Whether loading may read files in any folder, which a failed load does not report.
@@ -99,8 +135,12 @@ impl Project {
             || modules::needs_bundling(&self.dir)
     }
 
-    fn load_configuration(&self, file: &Path) -> Result<LoadedProject, StartError> {
-        let mut loaded = self.read_configuration(file)?;
+    fn load_configuration(
+        &self,
+        file: &Path,
+        environment: &Environment,
+    ) -> Result<LoadedProject, StartError> {
+        let mut loaded = self.read_configuration(file, environment)?;
         let warnings = match &mut loaded.resources {
             Some(resources) => bundle_modules(resources, &mut loaded.files)?,
             None => Vec::new(),
@@ -108,9 +148,13 @@ impl Project {
         Ok(LoadedProject::new(loaded, warnings))
     }
 
-    fn read_configuration(&self, file: &Path) -> Result<Loaded, ConfigError> {
+    fn read_configuration(
+        &self,
+        file: &Path,
+        environment: &Environment,
+    ) -> Result<Loaded, ConfigError> {
         let Some(url) = &self.options.upstream else {
-            return config::load_file(file, &Environment::from_env());
+            return config::load_file(file, environment);
         };
         let detail = format!(
             "this file defines the services: add one with `urls: [{url}]`, or remove --upstream"
@@ -161,7 +205,7 @@ impl LoadedProject {
 
 /// Returns the default configuration with environment overrides, for a folder without a
 /// configuration file.
-pub(super) fn default_config(dir: &Path) -> Result<Loaded, ConfigError> {
+fn default_config(dir: &Path) -> Result<Loaded, ConfigError> {
     config::load_environment(dir, &Environment::from_env())
 }
 

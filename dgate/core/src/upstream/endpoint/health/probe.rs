@@ -54,6 +54,7 @@ impl Probe {
                     tls: self.client.tls.clone(),
                     resolver: self.client.resolver.clone(),
                     https_proxy: self.client.https_proxy.clone(),
+                    filter: self.client.filter.clone(),
                     ..*self.client
                 });
             }

@@ -37,10 +37,19 @@ struct FunctionTicks {
 fn costliest_functions(nodes: &[CallNode]) -> Vec<FunctionTime> {
     let mut functions: BTreeMap<&ProfiledFunction, FunctionTicks> = BTreeMap::new();
     for node in nodes.iter().filter(|node| node.ticks > 0) {
-        functions.entry(&node.function).or_default().own += node.ticks;
-        // A recursive function counts once.
         let stack = successors(Some(node), |node| nodes.get(node.caller?));
-        let distinct: HashSet<_> = stack.map(|node| &*node.function).collect();
+        let stack: Vec<_> = stack.map(|node| &*node.function).collect();
+        // Built-in functions count as their caller, which is the code that the user can change.
+        let mut credited = stack.clone();
+        credited.retain(|function| function.position.is_some());
+        if credited.is_empty() {
+            credited.extend(stack.last());
+        }
+        if let Some(innermost) = credited.first() {
+            functions.entry(*innermost).or_default().own += node.ticks;
+        }
+        // A recursive function counts once.
+        let distinct: HashSet<_> = credited.into_iter().collect();
         for function in distinct {
             functions.entry(function).or_default().total += node.ticks;
         }

@@ -33,6 +33,9 @@ impl IgnoreList {
     /// Whether a path such as `/css/site.css` is ignored. The caller does not enter ignored
     /// folders.
     pub(super) fn ignores(&self, path: &str, is_folder: bool) -> bool {
+        if path.rsplit('/').next().is_some_and(is_variables_file) {
+            return true;
+        }
         let matches = |pattern: &&Pattern| {
             (is_folder || !pattern.is_for_folders) && pattern.regex.is_match(path)
         };
@@ -44,6 +47,15 @@ impl IgnoreList {
             None => path.rsplit('/').next().is_some_and(is_hidden_name),
         }
     }
+}
+
+/// Whether a file such as `.env` or `.env.local` contains local secrets. No pattern can include it.
+fn is_variables_file(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    [".env", ".dev.vars"].iter().any(|stem| {
+        let suffix = name.strip_prefix(stem);
+        suffix.is_some_and(|suffix| suffix.is_empty() || suffix.starts_with('.'))
+    })
 }
 
 impl Pattern {

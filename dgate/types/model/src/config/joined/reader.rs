@@ -244,6 +244,24 @@ impl<'e> BundleReader<'e> {
         self.joined.documents.push(PackedDocument::new(item));
     }
 
+    /// Discards everything but the source of the module `name`, so that the variables and files of
+    /// other resources need not exist.
+    pub fn keep_only_source_of(&mut self, name: &str) {
+        const FIELDS: [&str; 4] = ["source", "source_file", "package", "package_version"];
+        self.lists
+            .retain(|(key, _)| key.text == Kind::Module.plural());
+        for (_, list) in &mut self.lists {
+            if let Value::List(items) = &mut list.value {
+                items.retain(|item| item.get("name").and_then(Node::as_str) == Some(name));
+                for item in items {
+                    item.retain(|field, _| FIELDS.contains(&field));
+                }
+            }
+        }
+        self.joined.documents.clear();
+        self.variables = SubstitutionReport::default();
+    }
+
     /// Applies the overlays, and replaces variables and file references.
     ///
     /// # Errors

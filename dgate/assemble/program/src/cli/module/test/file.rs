@@ -1,6 +1,7 @@
 //! Runs one test file: loads it, selects its tests, and calls the hooks of their groups.
 
 use super::gateway::{LoadedModules, build_gateway};
+use super::project_gateway::build_project_gateway;
 use super::results::{CaseResult, FileResult, Outcome};
 use super::text;
 use crate::cli::module::project::Projects;
@@ -8,7 +9,9 @@ use crate::cli::module::secrets::Secrets;
 use crate::cli::module::show::{SourceFiles, fault, report};
 use crate::start::Builder;
 use dgate_cli::bundler::{ModuleFilesError, module_with_imports};
-use dgate_js::testing::{MakeGateway, Mode, Test, TestFailure, TestFile, TestLoadError};
+use dgate_js::testing::{
+    GatewayPlan, MakeGateway, Mode, Test, TestFailure, TestFile, TestLoadError,
+};
 use dgate_js::{Fault, LogRecord, ModuleFile};
 use dgate_model::config::ConfigError;
 use dgate_model::resource::NetPermission;
@@ -91,8 +94,13 @@ impl FileRun<'_> {
         let builder = settings.builder.clone();
         let projects = settings.projects.clone();
         let loaded = self.modules.clone();
-        let make_gateway: MakeGateway =
-            Arc::new(move |plan| build_gateway(builder.clone(), plan, &projects, &loaded));
+        let make_gateway: MakeGateway = Arc::new(move |plan: GatewayPlan| {
+            if plan.options.get("project").is_some() {
+                build_project_gateway(builder.clone(), plan, &projects, &loaded)
+            } else {
+                build_gateway(builder.clone(), plan, &projects, &loaded)
+            }
+        });
         let secrets = settings.secrets.clone();
         let permit_net = settings.permit_net.clone();
         let file = TestFile::load(path, &modules, make_gateway, secrets, permit_net).await;

@@ -5,15 +5,16 @@ use crate::cli::module::consumer::Consumer;
 use crate::cli::module::project::Projects;
 use crate::cli::module::show::report;
 use crate::cli::module::sources::{Sources, build_with_bundle};
-use crate::cli::project::declared_source;
+use crate::cli::project::{DeclaredSource, declared_source};
 use crate::start::Builder;
 use async_trait::async_trait;
 use dgate_core::exchange::Identity;
 use dgate_core::hook::{Flow, HookSet, Hooks};
 use dgate_core::{Exchange, HookLayer, Request};
+use dgate_gateway::Gateway;
 use dgate_js::testing::{BuiltGateway, GatewayPlan, Serve};
 use dgate_js::{Inspector, ModuleFile};
-use dgate_model::config::{Config, Node, PluginUse};
+use dgate_model::config::{Config, Loaded, Node, PluginUse};
 use dgate_model::input::source_map::InlineMap;
 use dgate_model::{resource, shipped};
 use parking_lot::Mutex;
@@ -57,9 +58,8 @@ struct Options {
 }
 
 impl Options {
-    /// The modules that the route and the services list as `module/NAME`. Invalid entries are
-    /// reported with their resource.
-    fn plugin_modules(&self) -> BTreeSet<String> {
+    /// The plugins of the route and the services. Invalid entries are reported with their resource.
+    fn all_plugins(&self) -> Vec<PluginUse> {
         let services = self.services.values().chain(&self.service);
         let lists = services
             .filter_map(|service| service.get("plugins"))
@@ -68,7 +68,6 @@ impl Options {
         entries
             .filter_map(|entry| PluginUse::deserialize(entry).ok())
             .chain(self.plugins.iter().cloned())
-            .filter_map(|entry| entry.module().map(str::to_owned))
             .collect()
     }
 }
@@ -91,13 +90,34 @@ pub(super) struct LoadedModules {
 
 impl LoadedModules {
     pub(super) fn add(&self, path: &Path, module: &resource::Module) {
-        if let Some(inspector) = Inspector::current() {
-            inspector.add_file(&module.name, &module.source, path);
+        self.add_source(path, &module.name, &module.source);
+    }
+
+    /// Adds the modules of a project, and all other files that it has read.
+    pub(super) fn add_project(&self, project: &Loaded) {
+        for (pointer, path) in &project.files {
+            if let Some(resources) = &project.resources
+                && let Some(module) = pointer.strip_suffix("/source")
+                && let Some(name) = resources
+                    .at(&format!("{module}/name"))
+                    .and_then(Node::as_str)
+                && let Some(source) = resources.at(pointer).and_then(Node::as_str)
+            {
+                self.add_source(path, name, source);
+            }
         }
-        self.paths
+        let files = project.files.values().chain(&project.source);
+        self.inputs
             .lock()
-            .insert(module.name.clone(), path.to_owned());
-        let map = InlineMap::from_source(&module.source);
+            .extend(files.filter(|file| file.is_file()).cloned());
+    }
+
+    fn add_source(&self, path: &Path, name: &str, source: &str) {
+        if let Some(inspector) = Inspector::current() {
+            inspector.add_file(name, source, path);
+        }
+        self.paths.lock().insert(name.to_owned(), path.to_owned());
+        let map = InlineMap::from_source(source);
         let bundled = map.iter().flat_map(InlineMap::files);
         let bundled = bundled.filter(|file| !file.contains("node_modules/"));
         let inputs = bundled.map(|file| path.with_file_name(file));
@@ -125,23 +145,35 @@ pub(super) fn build_gateway(
 ) -> Result<BuiltGateway, String> {
     let env = projects.options.variables();
     let options: Options = serde_json::from_value(plan.options).map_err(|e| e.to_string())?;
-    let plugin_modules = options.plugin_modules();
-    let mut sources = Sources::default();
+    let plugins = options.all_plugins();
+    let mut found = FoundModules::default();
     let mut declared: HashMap<String, Map<String, Value>> = HashMap::new();
     let mut names = Vec::new();
     for (index, module) in options.modules.into_iter().enumerate() {
-        let (name, fields) = add(&mut sources, projects, &plan.folder, index, module)?;
+        let (name, fields) = found.add(projects, &plan.folder, index, module)?;
         declared.insert(name.clone(), fields);
         names.push(name);
     }
-    for name in plugin_modules.iter().map(String::as_str) {
+    let plugin_modules: BTreeSet<_> = plugins.iter().filter_map(PluginUse::module).collect();
+    for name in plugin_modules {
         if !declared.contains_key(name) {
-            let file = find_module_file(&plan.folder, name)?;
-            sources
-                .add_in_project(projects, &file, Some(name.to_owned()))
-                .map_err(|error| error.to_string())?;
+            found.add_by_name(projects, &plan.folder, name, Some(name.to_owned()))?;
         }
         names.retain(|listed| listed != name);
+    }
+    let FoundModules {
+        sources,
+        mut packages,
+    } = found;
+    for plugin in plugins
+        .iter()
+        .filter_map(|entry| shipped::find(&entry.name))
+    {
+        // A conflict with another module's name is reported for the entry.
+        if sources.all().all(|(_, module)| module.name != plugin.name) {
+            let name = plugin.name.to_owned();
+            packages.entry(name).or_insert_with(|| plugin.package());
+        }
     }
     for (path, module) in sources.all() {
         // The imports of a module without a file are relative to the test's folder.
@@ -152,9 +184,16 @@ pub(super) fn build_gateway(
         let secrets: Vec<_> = options.secrets.keys().collect();
         (!secrets.is_empty()).then(|| json!({"secrets": secrets}))
     });
-    let (modules, files) = sources.modules(|name| {
+    let fields_of = |name: &str| {
         let mut fields = declared.get(name).cloned().unwrap_or_default();
-        let defaults = [("permissions", &permissions), ("limits", &options.limits)];
+        // A shipped plugin keeps the permissions that it declares.
+        let permissions = permissions
+            .as_ref()
+            .filter(|_| !packages.contains_key(name));
+        let defaults = [
+            ("permissions", permissions),
+            ("limits", options.limits.as_ref()),
+        ];
         for (field, value) in defaults {
             if !fields.contains_key(field)
                 && let Some(value) = value
@@ -171,7 +210,14 @@ pub(super) fn build_gateway(
             *declared = shared.into_iter().chain(std::mem::take(declared)).collect();
         }
         Value::Object(fields)
-    });
+    };
+    let (mut modules, files) = sources.modules(fields_of);
+    for (name, package) in &packages {
+        let mut module = fields_of(name);
+        module["name"] = json!(name);
+        module["package"] = json!(package);
+        modules.push(module);
+    }
     let mut route = options.route;
     // Test requests arrive without a listener port, so they could never match `ports`.
     route.remove("ports");
@@ -240,13 +286,26 @@ pub(super) fn build_gateway(
         // Otherwise, only the namespace `default` gets requests for all hosts.
         bundle["domains"] = json!([{"namespace": namespace, "name": "test", "patterns": ["*"]}]);
     }
-    let bundle = with_shipped_plugins(&bundle, options.limits.as_ref())?;
+    let mut bundle = Node::from_json(&bundle);
+    if let Some(error) = shipped::expand_entries(&mut bundle).first() {
+        return Err(error.detail.clone());
+    }
+    let bundle = bundle.to_json();
     let mut builder = builder.engine(plan.engine).config(Config::default());
     if let Some(consumer) = options.consumer {
         builder = builder.layer(HookLayer::new(FixedIdentity(consumer.into())));
     }
     let gateway = build_with_bundle(builder, &bundle, &files).map_err(|e| report(&e))?;
-    let serve: Serve = Arc::new(move |mut request: Request, ip| {
+    Ok(BuiltGateway {
+        serve: serve(gateway),
+        bindings,
+        documents: None,
+    })
+}
+
+/// Returns the function that passes a test's requests to a gateway.
+pub(super) fn serve(gateway: Gateway) -> Serve {
+    Arc::new(move |mut request: Request, ip| {
         let peer = SocketAddr::new(ip, 40_000);
         request
             .extensions_mut()
@@ -256,80 +315,89 @@ pub(super) fn build_gateway(
             let Ok(response) = response_future.await;
             response
         })
-    });
-    Ok(BuiltGateway { serve, bindings })
+    })
 }
 
-/// Adds the modules of `dgate/NAME` entries. They get the test's `limits`, but keep the permissions
-/// that they declare.
-fn with_shipped_plugins(bundle: &Value, limits: Option<&Value>) -> Result<Value, String> {
-    let mut expanded = Node::from_json(bundle);
-    if let Some(error) = shipped::expand_entries(&mut expanded).first() {
-        return Err(error.detail.clone());
+/// The modules that a test's options name.
+#[derive(Default)]
+struct FoundModules {
+    sources: Sources,
+    /// The `package` of each shipped plugin, by module name.
+    packages: BTreeMap<String, String>,
+}
+
+impl FoundModules {
+    /// Loads one entry of the `modules` option. Returns the module's name and its remaining
+    /// resource fields.
+    fn add(
+        &mut self,
+        projects: &Projects,
+        folder: &Path,
+        index: usize,
+        module: Module,
+    ) -> Result<(String, Map<String, Value>), String> {
+        let mut fields = match module {
+            Module::File(file) => Map::from_iter([("file".to_owned(), Value::String(file))]),
+            Module::Fields(fields) => fields,
+        };
+        let mut text = |field: &str| match fields.remove(field) {
+            None | Some(Value::Null) => Ok(None),
+            Some(Value::String(text)) => Ok(Some(text)),
+            Some(_) => Err(format!("modules[{index}].{field} must be a string")),
+        };
+        let file = text("file")?;
+        let source = text("source")?;
+        let name = text("name")?;
+        let name = match (file, source) {
+            (Some(file), None) => self.add_by_name(projects, folder, &file, name)?,
+            (None, Some(source)) => {
+                let name = name.unwrap_or_else(|| format!("module-{index}"));
+                self.sources.add_inline(projects, folder, &name, source)?;
+                name
+            }
+            _ => return Err(format!("modules[{index}] needs either `file` or `source`")),
+        };
+        Ok((name, fields))
     }
-    let own_modules = bundle["modules"].as_array().map_or(0, Vec::len);
-    let mut expanded = expanded.to_json();
-    if let Some(limits) = limits
-        && let Some(modules) = expanded["modules"].as_array_mut()
-    {
-        for module in modules.iter_mut().skip(own_modules) {
-            module["limits"] = limits.clone();
+
+    /// Loads the file `wanted` beside the test, with or without an extension, or else the module
+    /// that the project declares under that name. Returns the module's name.
+    fn add_by_name(
+        &mut self,
+        projects: &Projects,
+        folder: &Path,
+        wanted: &str,
+        name: Option<String>,
+    ) -> Result<String, String> {
+        let candidates =
+            ModuleFile::ENTRIES.map(|extension| folder.join(format!("{wanted}.{extension}")));
+        let mut all = candidates.into_iter().chain([folder.join(wanted)]);
+        let source = match all.find(|path| path.is_file()) {
+            Some(file) => Some(DeclaredSource::File(file)),
+            None => declared_source(folder, wanted).map_err(|error| error.to_string())?,
+        };
+        match source {
+            Some(DeclaredSource::File(path)) => {
+                // Normalize `./x` to `x` for messages.
+                let path: PathBuf = path.components().collect();
+                let added = self.sources.add_in_project(projects, &path, name);
+                added.map_err(|error| error.to_string())
+            }
+            Some(DeclaredSource::Inline(source)) => {
+                let name = name.unwrap_or_else(|| wanted.to_owned());
+                self.sources.add_inline(projects, folder, &name, source)?;
+                Ok(name)
+            }
+            Some(DeclaredSource::Shipped(package)) => {
+                let name = name.unwrap_or_else(|| wanted.to_owned());
+                self.packages.insert(name.clone(), package);
+                Ok(name)
+            }
+            None => Err(format!(
+                "module `{wanted}` not found: expected {wanted}.ts or {wanted}.js"
+            )),
         }
     }
-    Ok(expanded)
-}
-
-/// Loads one entry of the `modules` option. Returns the module's name and its remaining resource
-/// fields.
-fn add(
-    sources: &mut Sources,
-    projects: &Projects,
-    folder: &Path,
-    index: usize,
-    module: Module,
-) -> Result<(String, Map<String, Value>), String> {
-    let mut fields = match module {
-        Module::File(file) => Map::from_iter([("file".to_owned(), Value::String(file))]),
-        Module::Fields(fields) => fields,
-    };
-    let mut text = |field: &str| match fields.remove(field) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::String(text)) => Ok(Some(text)),
-        Some(_) => Err(format!("modules[{index}].{field} must be a string")),
-    };
-    let file = text("file")?;
-    let source = text("source")?;
-    let name = text("name")?;
-    let name = match (file, source) {
-        (Some(file), None) => {
-            let path = find_module_file(folder, &file)?;
-            sources
-                .add_in_project(projects, &path, name)
-                .map_err(|error| error.to_string())?
-        }
-        (None, Some(source)) => {
-            let name = name.unwrap_or_else(|| format!("module-{index}"));
-            sources.add_inline(projects, folder, &name, source)?;
-            name
-        }
-        _ => return Err(format!("modules[{index}] needs either `file` or `source`")),
-    };
-    Ok((name, fields))
-}
-
-/// Resolves a module name, with or without an extension, to a file beside the test, or else to the
-/// file that the project declares.
-fn find_module_file(folder: &Path, name: &str) -> Result<PathBuf, String> {
-    let candidates =
-        ModuleFile::ENTRIES.map(|extension| folder.join(format!("{name}.{extension}")));
-    let mut all = candidates.into_iter().chain([folder.join(name)]);
-    let found = match all.find(|path| path.is_file()) {
-        Some(file) => Some(file),
-        None => declared_source(folder, name).map_err(|error| error.to_string())?,
-    };
-    // Normalize `./x` to `x` for messages.
-    let found = found.map(|path| path.components().collect());
-    found.ok_or_else(|| format!("module `{name}` not found: expected {name}.ts or {name}.js"))
 }
 
 /// Builds a service resource from a URL, a URL list or an object. The retry backoff defaults to 1

@@ -5,6 +5,7 @@ mod discovery;
 mod file;
 mod gateway;
 mod junit;
+mod project_gateway;
 mod results;
 mod text;
 
