@@ -42,7 +42,9 @@ pub mod exchange {
     pub use crate::exchange::features::shadow::{Background, Shadow};
     pub use crate::exchange::features::side_call::{EntryId, SideCallOrigin};
     pub use crate::exchange::features::socket_claim::{ClaimedUpgrade, ClientIo, SocketClaim};
-    pub use crate::exchange::features::uses::{Use, UseKey, UseKind, UseRecorder, UseResult};
+    pub use crate::exchange::features::uses::{
+        ChangedModules, Use, UseKey, UseKind, UseRecorder, UseResult,
+    };
     pub use crate::exchange::features::{live_trace, spans};
     pub use crate::exchange::interim::EarlyHints;
     pub use crate::exchange::locals::Locals;

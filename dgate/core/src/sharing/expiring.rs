@@ -154,6 +154,22 @@ impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
         removed.is_some_and(|(_, entry)| !entry.has_expired())
     }
 
+    /// Moves the entry for `key`, with its expiry, to another cache. Used by `dgate-js`.
+    #[doc(hidden)]
+    pub fn move_to(&self, key: &K, other: &Self) {
+        if let Some((key, entry)) = self.entries.remove(key)
+            && !entry.has_expired()
+        {
+            other.insert(key, entry);
+        }
+    }
+
+    /// Returns the keys, including those of expired entries. Used by `dgate-js`.
+    #[doc(hidden)]
+    pub fn keys(&self) -> Vec<K> {
+        self.entries.iter().map(|(key, _)| key).collect()
+    }
+
     /// Accounts for an inserted entry and sweeps expired entries when due.
     fn count(&self, entry: &Entry<V>) {
         if entry.expires.is_none() {

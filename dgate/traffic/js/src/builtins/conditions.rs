@@ -8,6 +8,7 @@ use crate::engine::vm::vm;
 use dgate_core::Exchange;
 use dgate_core::condition::Severity;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::UseResult;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Object, Result, Value};
 use std::time::Duration;
@@ -16,6 +17,10 @@ const MAX_CODE_BYTES: usize = 64;
 const MAX_SUMMARY_BYTES: usize = 200;
 const MAX_DETAIL_BYTES: usize = 1000;
 const MAX_KEY_BYTES: usize = 1000;
+
+/// The name under which a rollout compares the attempts that a module reports. Codes and keys are not
+/// part of it, because their number is unlimited.
+const REPORTED_ATTEMPTS: &str = "recordFailure";
 
 /// Conditions expire, because the code that would clear one may be replaced, or may move to another
 /// node.
@@ -58,7 +63,7 @@ fn clear(ctx: Ctx<'_>, Text(code): Text) -> Result<()> {
     Ok(())
 }
 
-/// Ignores the calls of a rollout's candidate, whose failures must not outlast the rollout.
+/// A candidate's failures count only for its rollout, because a condition would outlast the rollout.
 fn record_failure<'js>(
     ctx: Ctx<'js>,
     Text(code): Text,
@@ -68,6 +73,8 @@ fn record_failure<'js>(
 ) -> Result<()> {
     let call = vm(&ctx)?.call(&ctx, "dgate/conditions")?;
     let condition = read_condition(&ctx, "recordFailure", &code, &description)?;
+    call.module
+        .report_use(&call.exchange(), REPORTED_ATTEMPTS, UseResult::Error);
     if is_live(&call.exchange()) {
         let module = &call.module;
         let id = operation_id(code, key);
@@ -79,6 +86,8 @@ fn record_failure<'js>(
 
 fn record_success(ctx: Ctx<'_>, Text(code): Text, Text(key): Text) -> Result<()> {
     let call = vm(&ctx)?.call(&ctx, "dgate/conditions")?;
+    call.module
+        .report_use(&call.exchange(), REPORTED_ATTEMPTS, UseResult::Success);
     if is_live(&call.exchange()) {
         let failures = &call.module.metrics.failures;
         failures.record_success(&operation_id(code, key));

@@ -2,11 +2,13 @@
 
 use super::{Artifacts, Snapshot};
 use dgate_core::Target;
+use dgate_core::internal::exchange::ChangedModules;
 use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::Rollout;
 use dgate_model::resource::{Key, Kind, Service, Spec};
 use dgate_model::rollout_stats::{ChangedResource, UseKey, UseKind};
-use std::collections::BTreeSet;
+use serde_json::Value as Json;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 /// A deleted service or module is not listed, because its former users show whether it is missed.
@@ -18,6 +20,11 @@ pub(super) fn changed_resources(
     let resource = |kind, name: &str| ChangedResource::new(UseKey::new(kind, name));
     let mut changes = Vec::new();
     let mut jobs = BTreeSet::new();
+    let live_entries = plugin_entries(live, &rollout.settings.namespace);
+    let with_entries = |kind, spec: &Spec| ChangedResource {
+        configured_modules: configured_modules(spec, live, &live_entries),
+        ..resource(kind, &spec.key().name)
+    };
     for spec in rollout.candidate.0.iter() {
         let key = spec.key();
         // Only the owner has changed.
@@ -25,9 +32,9 @@ pub(super) fn changed_resources(
             continue;
         }
         match spec {
-            Spec::Route(_) => changes.push(resource(UseKind::Route, &key.name)),
+            Spec::Route(_) => changes.push(with_entries(UseKind::Route, spec)),
             Spec::Service(service) => {
-                changes.push(resource(UseKind::Service, &key.name));
+                changes.push(with_entries(UseKind::Service, spec));
                 changes.extend(added_endpoints(&key, service, live));
             }
             Spec::Module(_) => {
@@ -51,6 +58,77 @@ pub(super) fn changed_resources(
         ..resource(UseKind::Route, &key.name)
     }));
     changes
+}
+
+/// Returns the modules that the candidate has compiled again, which includes the importers of a
+/// changed library, and the modules to which it gives new settings.
+pub(super) fn changed_modules(
+    rollout: &Rollout,
+    changes: &[ChangedResource],
+    live: &Artifacts,
+    candidate: &Artifacts,
+) -> ChangedModules {
+    let namespace = rollout.settings.namespace.as_str();
+    let mut names: BTreeSet<Arc<str>> = BTreeSet::new();
+    for (key, _) in candidate
+        .state
+        .of_kind_in_namespace(Kind::Module, namespace)
+    {
+        let old = live.module(namespace, &key.name);
+        let versions = old.zip(candidate.module(namespace, &key.name));
+        if !versions.is_some_and(|(old, new)| Arc::ptr_eq(old, new)) {
+            names.insert(key.name.as_str().into());
+        }
+    }
+    for resource in changes {
+        names.extend(resource.configured_modules.iter().cloned());
+    }
+    ChangedModules {
+        rollout: rollout.id,
+        names,
+    }
+}
+
+/// The name and configuration of each plugin entry in a namespace.
+type PluginEntries<'a> = HashSet<(&'a str, &'a Json)>;
+
+fn plugin_entries<'a>(version: &'a Artifacts, namespace: &'a str) -> PluginEntries<'a> {
+    let mut entries = HashSet::new();
+    for kind in [Kind::Service, Kind::Route] {
+        for (_, stored) in version.state.of_kind_in_namespace(kind, namespace) {
+            let plugins = stored.spec.plugins().iter();
+            entries.extend(plugins.map(|entry| (entry.name.as_str(), &entry.config)));
+        }
+    }
+    entries
+}
+
+/// The modules that `spec` runs with a configuration or an `env` that the live version lacks. An entry
+/// that has only moved is not new.
+fn configured_modules<'a>(
+    spec: &'a Spec,
+    live: &Artifacts,
+    live_entries: &PluginEntries<'a>,
+) -> Vec<Arc<str>> {
+    let mut names: Vec<Arc<str>> = Vec::new();
+    for entry in spec.plugins() {
+        if !live_entries.contains(&(entry.name.as_str(), &entry.config)) {
+            names.extend(entry.module().map(Arc::from));
+        }
+    }
+    if let Spec::Route(route) = spec {
+        let old_env = match live.state.get(&spec.key()).map(|stored| &stored.spec) {
+            Some(Spec::Route(old)) => Some(&old.module_env),
+            _ => None,
+        };
+        for name in &route.modules {
+            let name: &str = name;
+            if route.module_env.get(name) != old_env.and_then(|env| env.get(name)) {
+                names.push(name.into());
+            }
+        }
+    }
+    names
 }
 
 /// The URLs that the live version of a service does not use. A service's only URL is not listed,

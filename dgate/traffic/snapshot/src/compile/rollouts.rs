@@ -8,7 +8,7 @@
 
 use super::super::split::Split;
 use super::super::split::shadow::Shadows;
-use super::rollout_changes::changed_resources;
+use super::rollout_changes::{changed_modules, changed_resources};
 use super::{Artifacts, Compiler, Problem, Snapshot, secrets};
 use dgate_model::problem::CompileReason;
 use dgate_model::resource::rollout::{Rollout, Status};
@@ -114,6 +114,7 @@ impl Compiler {
             return Err(CandidateError::Invalid(errors));
         }
         let changes = changed_resources(rollout, live, &artifacts);
+        let modules = changed_modules(rollout, &changes, live, &artifacts);
         let table = |artifacts: &Artifacts| artifacts.tables.get(namespace).cloned();
         let live = table(live).ok_or(CandidateError::NoRoute)?;
         let candidate = table(&artifacts).ok_or(CandidateError::NoRoute)?;
@@ -121,7 +122,14 @@ impl Compiler {
             return Err(CandidateError::NoRoute);
         }
         Ok((
-            Split::new(rollout.clone(), changes, live, candidate, previous_version),
+            Split::new(
+                rollout.clone(),
+                changes,
+                modules,
+                live,
+                candidate,
+                previous_version,
+            ),
             artifacts,
         ))
     }

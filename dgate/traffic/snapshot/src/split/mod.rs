@@ -19,6 +19,7 @@ mod uses;
 use self::metrics::CandidateMetrics;
 use super::{CompiledRoute, Resolved, Site, Table};
 use counters::Counters;
+use dgate_core::internal::exchange::ChangedModules;
 use dgate_core::plugin::PluginInstance;
 use dgate_core::upstream::HashKey;
 use dgate_core::{Error, Exchange, Request};
@@ -71,6 +72,7 @@ impl Split {
     pub(super) fn new(
         rollout: Arc<Rollout>,
         changes: Vec<ChangedResource>,
+        modules: ChangedModules,
         live: Arc<Table>,
         candidate: Arc<Table>,
         older: Option<&Self>,
@@ -90,7 +92,7 @@ impl Split {
             },
             suspended: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
-            changes: Arc::new(Changes::new(changes)),
+            changes: Arc::new(Changes::new(changes, modules)),
             pairing: Pairing::new(&live, &candidate),
             live,
             candidate: Site::new(candidate),

@@ -48,8 +48,10 @@ struct ObservedRequest {
     split: Arc<Split>,
     request: Arc<CountedRequest>,
     in_flight_id: InFlightId,
-    /// `None` for a CORS preflight, which says nothing about the request that it announces.
-    uses: Option<Arc<RequestUses>>,
+    uses: Arc<RequestUses>,
+    /// The uses of a CORS preflight are not counted, because they say nothing about the request that
+    /// it announces.
+    is_preflight: bool,
     /// The [`route_id`] of the route.
     route: usize,
     classifier: FaultClassifier,
@@ -102,8 +104,7 @@ impl Split {
         };
         let version = assignment.version;
         let slot = assignment.point.slot(self.rollout.share());
-        let uses = (!is_preflight(req))
-            .then(|| Arc::new(RequestUses::new(self, version, slot, &key.name, live)));
+        let uses = Arc::new(RequestUses::new(self, version, slot, &key.name, live));
         let request = Arc::new(CountedRequest {
             route: key,
             version,
@@ -119,6 +120,7 @@ impl Split {
             in_flight_id: self.counters.begin(request.clone()),
             request,
             uses,
+            is_preflight: is_preflight(req),
             route: route_id(route),
             classifier,
             adds_rollout_header: assignment.version == Version::Candidate && !hides_headers,
@@ -256,8 +258,8 @@ impl ObservedRequest {
             ..self.request.event(status)
         };
         // The uses come first, so that the guard never sees a request without its hidden failures.
-        if let Some(uses) = &self.uses {
-            uses.finish(RequestEnding {
+        if !self.is_preflight {
+            self.uses.finish(RequestEnding {
                 id: event.request.to_owned(),
                 status,
                 result: RequestEnding::result(status, fault).filter(|_| !abandoned),
@@ -282,10 +284,8 @@ impl ObservedRequest {
             self.split
                 .counters
                 .record(&request.route, request.slot, [(request.version, event)]);
-            if let Some(uses) = &self.uses
-                && fault != Fault::ModuleLimit
-            {
-                uses.correct(fault);
+            if fault != Fault::ModuleLimit {
+                self.uses.correct(fault);
             }
         }
     }
@@ -344,8 +344,7 @@ impl Observer for RolloutObserver {
     }
 
     fn use_recorder(&self) -> Option<Arc<dyn UseRecorder>> {
-        let uses = self.0.uses.clone()?;
-        Some(uses)
+        Some(self.0.uses.clone())
     }
 
     fn client_caused_failure(&self) {

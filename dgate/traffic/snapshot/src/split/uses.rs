@@ -8,7 +8,7 @@ use super::counters::Counters;
 use super::{CompiledRoute, Split};
 use dgate_core::ErrorKind;
 use dgate_core::error::Origin;
-use dgate_core::internal::exchange::UseRecorder;
+use dgate_core::internal::exchange::{ChangedModules, UseRecorder};
 use dgate_model::rollout_stats::{
     ChangedResource, Event, Fault, Status, Use, UseKey, UseKind, UseResult, Version,
 };
@@ -23,21 +23,32 @@ pub(super) struct Changes {
     /// The [rows](ChangedResource::rows) of all changed resources.
     rows: HashSet<UseKey>,
     deleted_routes: HashSet<Arc<str>>,
+    modules: Arc<ChangedModules>,
 }
 
 impl Changes {
-    pub(super) fn new(list: Vec<ChangedResource>) -> Self {
+    pub(super) fn new(list: Vec<ChangedResource>, modules: ChangedModules) -> Self {
         let deleted = list.iter().filter(|resource| resource.is_deleted);
         Self {
             rows: list.iter().flat_map(ChangedResource::rows).collect(),
             deleted_routes: deleted.map(|route| route.key.name.clone()).collect(),
             list: list.into(),
+            modules: Arc::new(modules),
         }
     }
 
     fn contains(&self, used: &UseKey) -> bool {
         self.rows
             .contains(&UseKey::new(used.kind, used.name.clone()))
+    }
+
+    /// Whether a use also has a row for its route, so that busier routes cannot dilute its failures.
+    fn is_counted_per_route(&self, used: &UseKey) -> bool {
+        match used.kind {
+            UseKind::Service => self.contains(used),
+            UseKind::Module | UseKind::Function => self.modules.names.contains(&used.name),
+            UseKind::Route | UseKind::Endpoint | UseKind::Job => false,
+        }
     }
 }
 
@@ -176,8 +187,15 @@ impl RequestUses {
         let is_exposed = progress.is_from_cache
             || is_changed && (used.is_self_contained || !ending.is_turned_away());
         let request = Event::new(&ending.id, ending.status);
+        let on_route = self.changes.is_counted_per_route(&used.key).then(|| {
+            let mut on_route = used.clone();
+            on_route.key.route = Some(self.route.clone());
+            on_route
+        });
         self.counters.update(|stats| {
-            stats.record_use(used, self.version, self.slot, request, is_proof);
+            for row in std::iter::once(used).chain(&on_route) {
+                stats.record_use(row, self.version, self.slot, request, is_proof);
+            }
             if is_exposed && !progress.is_exposed {
                 stats.record_exposure(&self.route, self.version);
             }
@@ -205,5 +223,9 @@ impl UseRecorder for RequestUses {
 
     fn record_cache_hit(&self) {
         self.progress.lock().is_from_cache = true;
+    }
+
+    fn changed_modules(&self) -> Option<Arc<ChangedModules>> {
+        (self.version == Version::Candidate).then(|| self.changes.modules.clone())
     }
 }

@@ -119,9 +119,12 @@ pub struct ResourceEvidence {
     pub name: String,
     /// The URL of an endpoint.
     pub url: Option<String>,
-    /// `unused` is a deleted route without successful requests.
-    #[schemars(extend("enum" = ["succeeded", "failing", "not_tried", "unused"]))]
+    /// A `degraded` resource has succeeded, but fails more often than on the live version. `unused`
+    /// is a deleted route without successful requests.
+    #[schemars(extend("enum" = ["succeeded", "degraded", "failing", "not_tried", "unused"]))]
     pub state: String,
+    /// Where the errors of a `degraded` or `failing` resource are, such as one hook or endpoint.
+    pub failing_part: Option<String>,
     pub live: UseCounts,
     pub candidate: UseCounts,
 }

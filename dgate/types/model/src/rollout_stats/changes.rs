@@ -11,6 +11,13 @@ use std::sync::Arc;
 /// The maximum number of changed resources listed in an Admin API response.
 const MAX_LISTED_RESOURCES: usize = 1000;
 
+/// The number of standard errors by which the error rate of a `degraded` resource exceeds the live
+/// rate. It is below the guard's threshold, so that a resource that causes a rollback has this state.
+const DEGRADED_Z_SCORE: f64 = 2.5;
+
+/// The error rate with which a resource without live uses is compared.
+const ASSUMED_ERROR_RATE: f64 = 0.01;
+
 /// A route, service, endpoint, module or job that a rollout changes.
 #[derive(Clone, Debug)]
 pub struct ChangedResource {
@@ -20,6 +27,9 @@ pub struct ChangedResource {
     /// For a module, the modules whose uses count as its own: itself, or those that import a
     /// library.
     pub modules: Vec<Arc<str>>,
+    /// For a route or service, the modules to which it gives new settings. Their failures count
+    /// against it, but their successes prove nothing.
+    pub configured_modules: Vec<Arc<str>>,
 }
 
 /// How the uses of something have ended on one version.
@@ -56,6 +66,7 @@ impl ChangedResource {
             key,
             is_deleted: false,
             modules: Vec::new(),
+            configured_modules: Vec::new(),
         }
     }
 
@@ -100,7 +111,35 @@ impl UseTotals {
     }
 
     fn successes(&self) -> u64 {
-        self.successes.saturating_sub(self.corrections)
+        let uncorrected = self.successes.saturating_sub(self.corrections);
+        uncorrected.min(self.uses.saturating_sub(self.errors))
+    }
+
+    /// Adds the responses of a module to the runs of its hooks. A handler's call appears in both, so
+    /// only responses without a run, such as assets, are further uses.
+    fn add_responses(&mut self, responses: &Self) {
+        self.uses = self.uses.max(responses.uses);
+        self.successes = self.successes.max(responses.successes);
+        self.redirects = self.redirects.max(responses.redirects);
+        self.errors += responses.errors;
+        self.corrections += responses.corrections;
+    }
+
+    /// Whether the error rate is higher than the live version's by more than chance explains.
+    fn has_more_errors_than(&self, live: &Self) -> bool {
+        if self.uses == 0 {
+            return false;
+        }
+        let uses = self.uses as f64;
+        let rate = (self.errors as f64 / uses).min(1.0);
+        if live.uses == 0 {
+            let variance = ASSUMED_ERROR_RATE * (1.0 - ASSUMED_ERROR_RATE) / uses;
+            return rate - ASSUMED_ERROR_RATE > DEGRADED_Z_SCORE * variance.sqrt();
+        }
+        let live_uses = live.uses as f64;
+        let pooled = (self.errors + live.errors) as f64 / (uses + live_uses);
+        let variance = pooled * (1.0 - pooled) * (1.0 / uses + 1.0 / live_uses);
+        rate - live.errors as f64 / live_uses > DEGRADED_Z_SCORE * variance.sqrt()
     }
 
     fn has_only_failed(&self) -> bool {
@@ -112,41 +151,85 @@ impl UseTotals {
     }
 }
 
+/// A kind of use, with its totals indexed by [`Version`].
+type Row<'a> = (&'a UseKey, &'a [UseTotals; 2]);
+
 impl RolloutStats {
-    /// Returns the rows of uses that belong to a resource, with the totals of both versions.
-    pub fn rows_of(&self, resource: &ChangedResource) -> Vec<(&UseKey, &[UseTotals; 2])> {
-        let mut found = Vec::new();
-        for first in resource.rows() {
-            let rows = self.use_totals.range(&first..).take_while(|(key, _)| {
-                key.kind == first.kind
-                    && key.name == first.name
-                    && (first.part.is_none() || key.part == first.part)
-            });
-            found.extend(rows);
+    /// Returns the rows of uses that belong to a resource, including those for single routes.
+    pub fn rows_of(&self, resource: &ChangedResource) -> Vec<Row<'_>> {
+        let keys = resource.rows();
+        keys.iter().flat_map(|key| self.rows_within(key)).collect()
+    }
+
+    /// Returns the row of `whole`, and the rows that narrow it.
+    fn rows_within(&self, whole: &UseKey) -> Vec<Row<'_>> {
+        let rows = self.use_totals.range(whole..).take_while(|(key, _)| {
+            key.kind == whole.kind
+                && key.name == whole.name
+                && (whole.part.is_none() || key.part == whole.part)
+        });
+        rows.collect()
+    }
+
+    /// Returns the rows whose errors count against a resource.
+    fn parts_of(&self, resource: &ChangedResource) -> Vec<Row<'_>> {
+        let owner = &resource.key;
+        let mut parts = self.rows_of(resource);
+        for name in &resource.configured_modules {
+            let rows = self.rows_within(&UseKey::new(UseKind::Module, name.clone()));
+            parts.extend(rows.into_iter().filter(|(key, _)| {
+                owner.kind != UseKind::Route || key.route.as_ref() == Some(&owner.name)
+            }));
         }
-        found
+        parts
+    }
+
+    /// Returns a hook, an endpoint or a route's uses of the resource that have only failed on the
+    /// candidate, and never on the live version.
+    fn broken_part(&self, resource: &ChangedResource) -> Option<Row<'_>> {
+        let mut parts = self.parts_of(resource).into_iter();
+        parts.find(|(_, [live, candidate])| candidate.has_only_failed() && live.errors == 0)
+    }
+
+    /// Like [`Self::broken_part`], for a part that fails more often than on the live version.
+    fn degraded_part(&self, resource: &ChangedResource) -> Option<Row<'_>> {
+        let mut parts = self.parts_of(resource).into_iter();
+        parts.find(|(key, [live, candidate])| {
+            // Without live uses, a row that only repeats a part of the resource's own says nothing new.
+            let is_repeated = resource.key.kind == UseKind::Service && *key != &resource.key;
+            (live.uses > 0 || !is_repeated) && candidate.has_more_errors_than(live)
+        })
+    }
+
+    /// Names what has only failed in a resource whose proof is [`Proof::Failing`].
+    pub fn failing_part<'a>(&'a self, resource: &'a ChangedResource) -> &'a UseKey {
+        self.broken_part(resource)
+            .map_or(&resource.key, |(key, _)| key)
     }
 
     /// Returns a resource's uses on both versions, indexed by [`Version`].
     pub fn totals_of(&self, resource: &ChangedResource) -> [UseTotals; 2] {
-        let mut sums = [UseTotals::default(); 2];
-        for (key, totals) in self.rows_of(resource) {
-            // A service's last attempt is also counted for its endpoint.
-            if key.kind != UseKind::Endpoint || resource.key.kind == UseKind::Endpoint {
-                for (sum, part) in sums.iter_mut().zip(totals) {
-                    sum.add(part);
+        let rows = self.rows_of(resource);
+        [Version::Live, Version::Candidate].map(|version| {
+            let mut sum = UseTotals::default();
+            let mut responses = UseTotals::default();
+            for (key, totals) in rows.iter().filter(|(key, _)| key.route.is_none()) {
+                let totals = &totals[version as usize];
+                match key.kind {
+                    UseKind::Function => responses.add(totals),
+                    // A service's last attempt is also counted for its endpoint.
+                    UseKind::Endpoint if resource.key.kind == UseKind::Service => {}
+                    _ => sum.add(totals),
                 }
             }
-        }
-        sums
+            sum.add_responses(&responses);
+            sum
+        })
     }
 
     pub fn proof_of(&self, resource: &ChangedResource) -> Proof {
         let [live, candidate] = self.totals_of(resource);
-        let has_broken_part = self
-            .rows_of(resource)
-            .iter()
-            .any(|(_, [live, candidate])| candidate.has_only_failed() && live.errors == 0);
+        let has_broken_part = self.broken_part(resource).is_some();
         // A redirect is the normal response only of a resource that has no other.
         let has_succeeded =
             candidate.successes() > 0 || candidate.redirects > 0 && live.successes() == 0;
@@ -168,26 +251,46 @@ impl RolloutStats {
         let mut rows: Vec<_> = self
             .changes
             .iter()
-            .map(|resource| (self.proof_of(resource), resource))
-            .collect();
-        rows.sort_by_key(|(proof, _)| *proof);
-        rows.truncate(MAX_LISTED_RESOURCES);
-        let row = |(proof, resource): (Proof, &ChangedResource)| {
-            let totals = self.totals_of(resource);
-            json!({
-                "kind": resource.key.kind,
-                "name": resource.key.name,
-                "url": resource.key.part,
-                "state": match proof {
-                    Proof::Failing => "failing",
-                    Proof::LiveOnly | Proof::Unused => "not_tried",
-                    Proof::Succeeded => "succeeded",
-                    Proof::NotNeeded => "unused",
-                },
-                "live": totals[Version::Live as usize].to_json(),
-                "candidate": totals[Version::Candidate as usize].to_json(),
+            .map(|resource| {
+                let part = self
+                    .broken_part(resource)
+                    .or_else(|| self.degraded_part(resource));
+                (self.proof_of(resource), resource, part)
             })
-        };
-        rows.into_iter().map(row).collect()
+            .collect();
+        rows.sort_by_key(|(proof, _, part)| (*proof, part.is_none()));
+        rows.truncate(MAX_LISTED_RESOURCES);
+        let rows = rows.into_iter();
+        rows.map(|(proof, resource, part)| self.resource_to_json(resource, proof, part))
+            .collect()
+    }
+
+    fn resource_to_json(
+        &self,
+        resource: &ChangedResource,
+        proof: Proof,
+        failing_part: Option<Row<'_>>,
+    ) -> Json {
+        let [live, mut candidate] = self.totals_of(resource);
+        // The resource's own uses lack retried attempts, and the failures of its plugins.
+        if let Some((_, [_, part])) = failing_part {
+            candidate.errors = candidate.errors.max(part.errors);
+            candidate.uses = candidate.uses.max(candidate.errors);
+        }
+        json!({
+            "kind": resource.key.kind,
+            "name": resource.key.name,
+            "url": resource.key.part,
+            "state": match proof {
+                Proof::Failing => "failing",
+                Proof::LiveOnly | Proof::Unused => "not_tried",
+                Proof::Succeeded if failing_part.is_some() => "degraded",
+                Proof::Succeeded => "succeeded",
+                Proof::NotNeeded => "unused",
+            },
+            "failing_part": failing_part.map(|(key, _)| key.to_string()),
+            "live": live.to_json(),
+            "candidate": candidate.to_json(),
+        })
     }
 }

@@ -6,6 +6,7 @@
 use crate::metrics::Fault;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -19,6 +20,19 @@ pub trait UseRecorder: Send + Sync {
 
     /// Records that a cache has served the request.
     fn record_cache_hit(&self) {}
+
+    /// Returns `None` unless the rollout's candidate serves the request.
+    fn changed_modules(&self) -> Option<Arc<ChangedModules>> {
+        None
+    }
+}
+
+/// The modules whose code or settings differ between a rollout's candidate and the live version.
+pub struct ChangedModules {
+    /// The rollout's ID.
+    pub rollout: u64,
+    /// The names of the modules, within the rollout's namespace.
+    pub names: BTreeSet<Arc<str>>,
 }
 
 /// The kind of thing that a request can use.
@@ -31,7 +45,7 @@ pub enum UseKind {
     Service,
     /// One attempt to reach one of a service's URLs.
     Endpoint,
-    /// One run of a module's hook or background work.
+    /// One run of a module's hook or background work, or an attempt that the module has reported.
     Module,
     /// The response of a module's request handler.
     Function,
@@ -48,6 +62,9 @@ pub struct UseKey {
     pub name: Arc<str>,
     /// An endpoint's URL, or a module's hook.
     pub part: Option<Arc<str>>,
+    /// Narrows the key to the requests of one route.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<Arc<str>>,
 }
 
 /// How a use ended.
@@ -86,6 +103,7 @@ impl UseKey {
             kind,
             name: name.into(),
             part: None,
+            route: None,
         }
     }
 
@@ -108,6 +126,10 @@ impl fmt::Display for UseKey {
             (UseKind::Module, None) => write!(f, "module {name}"),
             (UseKind::Function, _) => write!(f, "module {name} (responses)"),
             (UseKind::Job, _) => write!(f, "job of module {name}"),
+        }?;
+        match &self.route {
+            Some(route) => write!(f, " on route {route}"),
+            None => Ok(()),
         }
     }
 }

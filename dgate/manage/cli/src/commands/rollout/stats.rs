@@ -77,6 +77,10 @@ pub(super) fn by_resource(stats: &RolloutFigures, is_in_progress: bool) -> Strin
             "not_tried" if is_in_progress => "not tried yet".to_owned(),
             state => state.replace('_', " "),
         };
+        let state = match &resource.failing_part {
+            Some(part) if *part != label => format!("{state}: {part}"),
+            _ => state,
+        };
         rows.row(vec![
             label,
             state,

@@ -27,7 +27,7 @@ pub(in crate::rollout) struct RowName(pub(super) String);
 impl From<&UseKey> for RowName {
     fn from(key: &UseKey) -> Self {
         let name = &key.name;
-        Self(match (key.kind, &key.part) {
+        let row = match (key.kind, &key.part) {
             (UseKind::Route, _) => format!("route {name}"),
             (UseKind::Endpoint, Some(url)) => format!("endpoint {url} of service {name}"),
             (UseKind::Service | UseKind::Endpoint, _) => format!("service {name}"),
@@ -35,7 +35,11 @@ impl From<&UseKey> for RowName {
             (UseKind::Module, None) => format!("module {name}"),
             (UseKind::Function, _) => format!("module {name} (responses)"),
             (UseKind::Job, _) => format!("job of module {name}"),
-        })
+        };
+        match &key.route {
+            Some(route) => Self(format!("{row} on route {route}")),
+            None => Self(row),
+        }
     }
 }
 

@@ -204,7 +204,7 @@ impl<'a> MissingProof<'a> {
     /// Lists the open resources that have one of these proofs.
     fn names(&self, proofs: &[Proof]) -> Option<String> {
         let matching = self.open.iter().filter(|(proof, _)| proofs.contains(proof));
-        let mut names: Vec<_> = matching.map(|(_, r)| r.key.to_string()).collect();
+        let mut names: Vec<_> = matching.map(|(_, r)| describe(self.stats, r)).collect();
         let more = names.len().saturating_sub(MAX_NAMES);
         names.truncate(MAX_NAMES);
         match (names.join(", "), more) {
@@ -212,6 +212,16 @@ impl<'a> MissingProof<'a> {
             (list, 0) => Some(list),
             (list, more) => Some(format!("{list} and {more} more")),
         }
+    }
+}
+
+/// Names a resource, and the part that has failed if that is something narrower.
+fn describe(stats: &RolloutStats, resource: &ChangedResource) -> String {
+    let whole = &resource.key;
+    match stats.failing_part(resource) {
+        part if part == whole => whole.to_string(),
+        part if part.kind == whole.kind && part.name == whole.name => part.to_string(),
+        part => format!("{whole} ({part})"),
     }
 }
 

@@ -16,7 +16,11 @@ pub(super) fn error_rows(stats: &RolloutStats, baseline: &Baseline) -> RolloutSt
         }
         let mut row = row_key(key);
         let mut live = with_baseline(live, candidate, baseline.get(&row));
-        if live.requests == 0 || is_idle(&live, candidate) {
+        let lacks_live_uses = live.requests == 0 || is_idle(&live, candidate);
+        if key.route.is_some() && (lacks_live_uses || is_covered(key, candidate, stats)) {
+            continue;
+        }
+        if lacks_live_uses {
             match counterpart(key, stats) {
                 Some(other) => live = other,
                 // No hook is expected to throw, so the threshold for a new route applies.
@@ -31,12 +35,31 @@ pub(super) fn error_rows(stats: &RolloutStats, baseline: &Baseline) -> RolloutSt
     rows
 }
 
+/// Whether other rows already show the errors of one route's uses: the route's own row, unless the
+/// errors are hidden from its clients, or the resource's row, if the resource has no other route.
+fn is_covered(key: &UseKey, candidate: &Counts, stats: &RolloutStats) -> bool {
+    let counts_of = |key: UseKey| stats.uses.get(&key).map(|[_, counts]| counts);
+    let route = key
+        .route
+        .clone()
+        .and_then(|name| counts_of(UseKey::new(UseKind::Route, name)));
+    let all_routes = counts_of(UseKey {
+        route: None,
+        ..key.clone()
+    });
+    route.is_some_and(|route| route.count(Fault::Error) >= candidate.count(Fault::Error))
+        || all_routes.is_some_and(|all| all.requests == candidate.requests)
+}
+
 /// Returns the rows whose rejections and redirects are compared. Those may be normal for a service,
 /// so only its own live version is a valid baseline.
 pub(super) fn rejection_rows(stats: &RolloutStats, baseline: &Baseline) -> RolloutStats {
     let mut rows = RolloutStats::default();
     for (key, [live, candidate]) in &stats.uses {
-        if key.kind != UseKind::Endpoint && candidate.count(Fault::ClientError) > 0 {
+        if key.kind != UseKind::Endpoint
+            && key.route.is_none()
+            && candidate.count(Fault::ClientError) > 0
+        {
             let row = row_key(key);
             let live = with_baseline(live, candidate, baseline.get(&row));
             add_row(&mut rows, row, live, candidate);
@@ -62,10 +85,9 @@ fn counterpart(key: &UseKey, stats: &RolloutStats) -> Option<Counts> {
     if !matches!(key.kind, UseKind::Service | UseKind::Endpoint) {
         return None;
     }
-    let others = stats
-        .uses
-        .iter()
-        .filter(|(other, [live, _])| other.kind == key.kind && live.requests >= MIN_SAMPLE);
+    let others = stats.uses.iter().filter(|(other, [live, _])| {
+        other.kind == key.kind && other.route.is_none() && live.requests >= MIN_SAMPLE
+    });
     let (_, [live, _]) = others.max_by(|(a, [a_live, _]), (b, [b_live, _])| {
         let by_service = (a.name == key.name).cmp(&(b.name == key.name));
         by_service.then(error_ratio(a_live).total_cmp(&error_ratio(b_live)))
