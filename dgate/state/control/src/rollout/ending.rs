@@ -100,13 +100,20 @@ fn may_supersede(entry: &Entry, keys: &BTreeSet<Key>, rollout: &Rollout) -> bool
         || rollout.keys().any(|key| keys.contains(&key))
 }
 
-/// Keeps only the kind and key of the resources that do not fit into [`MAX_TRIED_SIZE`].
+/// Keeps only the operation, kind and key of the resources that do not fit into [`MAX_TRIED_SIZE`].
 fn within_size_limit(mut changes: Vec<Json>) -> Vec<Json> {
     let mut remaining = MAX_TRIED_SIZE;
     for change in &mut changes {
         match remaining.checked_sub(change.to_string().len()) {
             Some(rest) => remaining = rest,
-            None => *change = json!({"kind": change["kind"], "key": change["key"]}),
+            None => {
+                let op = match (&change["before"], &change["after"]) {
+                    (Json::Null, _) => "create",
+                    (_, Json::Null) => "delete",
+                    _ => "update",
+                };
+                *change = json!({"op": op, "kind": change["kind"], "key": change["key"]});
+            }
         }
     }
     changes

@@ -35,7 +35,7 @@ interface Evidence {
   kind: string;
   name: string;
   url: string | null;
-  state: "succeeded" | "failing" | "not_tried" | "unused";
+  state: "succeeded" | "degraded" | "failing" | "not_tried" | "unused";
   live: Uses;
   candidate: Uses;
 }
@@ -85,6 +85,7 @@ export function comparisonPanel(title: string, namespace: string, { live, candid
 
 const EVIDENCE_TONES: Partial<Record<Evidence["state"], Tone>> = {
   succeeded: "good",
+  degraded: "bad",
   failing: "bad",
   not_tried: "warn",
 };

@@ -82,10 +82,9 @@ function progressPanel(rollout: Rollout): HTMLElement {
   return h("div", { class: "panel body stack" }, renderSteps(rollout), about);
 }
 
-/** Fetches both versions of a rollout's resources. Once the rollout ends, they are available only from its revision. */
+/** Fetches both versions of a rollout's resources. A revision has them in full, however large they are. */
 async function fetchChanges(rollout: Rollout, signal: AbortSignal): Promise<Change[]> {
-  const source = isActive(rollout) ? path("rollout", rollout.id, "changes") : path("revision", rollout.revision ?? 0);
-  if (!isActive(rollout) && !rollout.revision) return rollout.changes;
+  const source = rollout.revision ? path("revision", rollout.revision) : path("rollout", rollout.id, "changes");
   try {
     return (await get<Pick<Revision, "changes">>(source, {}, signal)).changes;
   } catch (error) {
