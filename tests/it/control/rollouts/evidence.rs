@@ -441,3 +441,126 @@ async fn leader_uses_the_evidence_of_other_nodes() {
         "{paused}"
     );
 }
+
+/// The first changed resource of a rollout, which has the most serious state.
+fn first_resource(rollout: &Value) -> &Value {
+    &rollout["figures"]["candidate"]["resources"][0]
+}
+
+impl Site {
+    /// Starts a rollout that serves only previews, and that the guard does not end.
+    async fn start_previews(&self, changes: Value) -> u64 {
+        self.start(json!({"changes": changes, "steps": ["0%"], "preview": preview(), "on_failure": "pause"})).await
+    }
+}
+
+#[tokio::test]
+async fn reported_failures_count_against_the_route_that_configures_the_module() {
+    let site = Site::new().await;
+    let source = "import { recordFailure, recordSuccess } from 'dgate/conditions';
+        export const configSchema = { type: 'object' };
+        export function requestModifier(ctx) {
+            if (ctx.config.works) recordSuccess('lost'); else recordFailure('lost', { summary: 'lost' });
+        }";
+    let bundle = |works: bool| {
+        let mut bundle = module_bundle(source, json!({}));
+        bundle["routes"][0]["plugins"][0] = plugin("module/app", json!({"works": works}));
+        bundle
+    };
+    site.apply(bundle(true)).await;
+    let id = site.start(json!({"changes": bundle(false)})).await;
+    let ended = site.send_traffic_until_decided(id).await;
+    assert!(
+        reason(&ended).starts_with("error_ratio: module app (recordFailure):"),
+        "{ended}"
+    );
+    assert_eq!(evidence(&ended), ["route all: failing"]);
+    assert_ne!(first_resource(&ended)["candidate"]["errors"], 0);
+}
+
+#[tokio::test]
+async fn each_handler_call_counts_once_and_more_errors_are_no_success() {
+    let site = Site::new().await;
+    let bundle = |code: &str| {
+        let source = format!("export function requestHandler(ctx) {{ {code} return 'ok'; }}");
+        module_bundle(&source, json!({}))
+    };
+    site.apply(bundle("")).await;
+    let code = "if (ctx.query.has('throw')) throw new Error('broken');
+        if (ctx.query.has('status')) return new Response('', { status: 500 });";
+    let id = site.start_previews(bundle(code)).await;
+    for path in ["/", "/?throw", "/", "/?status"].repeat(4) {
+        site.get(path, &[]).await;
+        site.get(path, &[PREVIEW]).await;
+    }
+    let ended = site.control(id, "abort").await;
+    let module = first_resource(&ended);
+    assert_eq!(
+        module["live"],
+        json!({"uses": 16, "successes": 16, "errors": 0})
+    );
+    assert_eq!(
+        module["candidate"],
+        json!({"uses": 16, "successes": 8, "errors": 8})
+    );
+    assert_eq!(module["state"], "degraded");
+}
+
+#[tokio::test]
+async fn busy_route_does_not_prove_a_service_that_fails_for_another_behind_an_error_handler() {
+    let site = Site::new().await;
+    let old = upstream_with_status(200);
+    let new = TestUpstream::with(|request| async move {
+        let status = if request.path() == "/pay" { 500 } else { 200 };
+        Response::builder().status(status).body("").unwrap()
+    });
+    let bundle = |url: String| {
+        let pages = json!({"upstream": true, "pages": {"5xx": {"body": "sorry", "status": 200}}});
+        json!({"services": [{"name": "api", "urls": [url]}],
+            "routes": [{"name": "all", "paths": ["/**"], "service": "api"},
+                {"name": "pay", "paths": ["/pay"], "service": "api", "plugins": [plugin("error-pages", pages)]}]})
+    };
+    site.apply(bundle(old.url())).await;
+    let id = site
+        .start_quick(bundle(new.url()), json!({"preview": preview()}))
+        .await;
+    assert_eq!(site.get("/pay", &[PREVIEW]).await.text(), "sorry");
+    let waiting = site
+        .request_until_waiting(id, "GET", &[], "a success of service api on route pay")
+        .await;
+    assert_eq!(waiting["status"], "running");
+    assert_eq!(evidence(&waiting), ["service api: failing"]);
+}
+
+#[tokio::test]
+async fn rollout_that_another_change_ends_keeps_its_statistics_and_its_candidate() {
+    let routes = |body: &str| {
+        let plugins = json!([plugin("mock", json!({"body": body})), "module/extra"]);
+        json!({"routes": [{"name": "all", "paths": ["/**"], "plugins": plugins}]})
+    };
+    let extra = |source: &str| json!({"modules": [{"name": "extra", "source": source}]});
+    // The last change makes the candidate's plugin entry invalid.
+    let needs_config = "export const configSchema = { type: 'object', required: ['key'] };
+        export function requestModifier() {}";
+    for (change, status) in [
+        (routes("other"), "rolled_back"),
+        (routes("next"), "completed"),
+        (extra(needs_config), "rolled_back"),
+    ] {
+        let site = Site::new().await;
+        site.apply(extra("export function requestModifier() {}"))
+            .await;
+        let id = site.start_previews(routes("next")).await;
+        site.send_previews(3).await;
+        let path = format!("rollout/{id}/changes");
+        let tried = site.read(&path).await;
+
+        site.apply(change).await;
+        site.wait_for_value(id, "/status", status).await;
+        let site = site.kill_and_restart();
+        let ended = site.rollout(id).await;
+        assert_eq!(ended["figures"]["candidate"]["requests"], 3, "{ended}");
+        assert_eq!(evidence(&ended), ["route all: succeeded"]);
+        assert_eq!(site.read(&path).await, tried);
+    }
+}
