@@ -58,6 +58,7 @@ impl Control {
         };
         check_module_sizes(planned, current, next)?;
         super::site::check_site_namespace(planned, current, next)?;
+        check_settings_references(writer, planned, current, next)?;
 
         let new_compiler = globals.map(|globals| writer.compiler.with_globals(globals));
         let compiler = new_compiler.as_ref().unwrap_or(&writer.compiler);
@@ -88,6 +89,32 @@ impl Control {
             new_compiler.map(Box::new),
         ))
     }
+}
+
+/// Rejects a change or a new rollout that deletes a resource to which the settings refer. The
+/// compiler itself finds the references of global plugins.
+fn check_settings_references(
+    writer: &Writer,
+    planned: &PlannedChange,
+    current: &State,
+    next: &State,
+) -> Result<(), Rejection> {
+    let rollout = planned
+        .new_rollout(current)
+        .and_then(|id| next.rollouts().get(&id));
+    for (key, setting) in &writer.compiler.settings_references {
+        let is_deleted = next.get(key).is_none()
+            || rollout.is_some_and(|rollout| rollout.deletes().any(|deleted| deleted == *key));
+        if is_deleted && current.get(key).is_some() {
+            let mut referrer = Key::globals();
+            referrer.name = (*setting).to_owned();
+            return Err(Rejection::Referenced {
+                key: key.clone(),
+                by: vec![referrer],
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Whether this is a restore whose errors are all in the backup, and disable no working route. A

@@ -832,6 +832,9 @@ impl Builder {
         compiler.has_application_layers = !self.layers.is_empty();
         compiler.is_behind_proxy =
             !config.proxy.trusted_proxies.is_empty() || !config.proxy.proxy_protocol.is_empty();
+        if let Some(acme) = config.proxy.acme() {
+            compiler.settings_references = acme.references();
+        }
         compiler.has_acme = config
             .proxy
             .acme()

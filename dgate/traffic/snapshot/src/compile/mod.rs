@@ -148,6 +148,8 @@ pub struct Compiler {
     /// Whether `proxy.tls.acme` was configured at startup without `on_demand`, which would support
     /// any pattern.
     pub has_acme: bool,
+    /// The resources that settings other than global plugins need, each with the setting's name.
+    pub settings_references: Vec<(Key, &'static str)>,
     /// The address of this node's Admin API, if it has no authentication.
     pub open_admin: Option<std::net::SocketAddr>,
     /// Whether the application has layers around the router, which may authenticate requests.
@@ -239,6 +241,7 @@ impl Compiler {
             is_only_node: false,
             is_behind_proxy: false,
             has_acme: false,
+            settings_references: Vec::new(),
             open_admin: None,
             has_application_layers: false,
         }

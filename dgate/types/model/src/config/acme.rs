@@ -128,13 +128,9 @@ impl OnDemandConfig {
     /// Returns the collection or module that decides which hostnames are allowed, if exactly one is
     /// set.
     pub fn source(&self) -> Option<Key> {
-        let key = |kind, path: &str| {
-            let (namespace, name) = path.split_once('/').unwrap_or(("default", path));
-            Key::new(kind, namespace, name)
-        };
         match (&self.collection, &self.module) {
-            (Some(path), None) => Some(key(Kind::Collection, path)),
-            (None, Some(path)) => Some(key(Kind::Module, path)),
+            (Some(path), None) => Some(key_at(Kind::Collection, path)),
+            (None, Some(path)) => Some(key_at(Kind::Module, path)),
             _ => None,
         }
     }
@@ -153,7 +149,27 @@ impl OnDemandConfig {
     }
 }
 
+/// Returns the key for `NAMESPACE/NAME`, or for `NAME` in the namespace `default`.
+fn key_at(kind: Kind, path: &str) -> Key {
+    let (namespace, name) = path.split_once('/').unwrap_or(("default", path));
+    Key::new(kind, namespace, name)
+}
+
 impl AcmeConfig {
+    /// Returns the resources that these settings refer to, each with the setting's name.
+    // Internal API, used by `dgate-program`.
+    #[doc(hidden)]
+    pub fn references(&self) -> Vec<(Key, &'static str)> {
+        let mut references = Vec::new();
+        if let Some(source) = self.on_demand.as_ref().and_then(OnDemandConfig::source) {
+            references.push((source, "proxy.tls.acme.on_demand"));
+        }
+        if let Some(DnsHook::Module { module }) = &self.dns_hook {
+            references.push((key_at(Kind::Module, module), "proxy.tls.acme.dns_hook"));
+        }
+        references
+    }
+
     /// Returns the ACME directory URL.
     pub fn url(&self) -> &str {
         let known = DIRECTORIES.iter().find(|(name, _)| *name == self.directory);
