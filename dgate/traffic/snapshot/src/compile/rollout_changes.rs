@@ -1,6 +1,6 @@
 //! Lists what a rollout must try before it commits, and warns about what it cannot try or undo.
 
-use super::{Artifacts, Snapshot};
+use super::{Artifacts, Snapshot, secrets};
 use dgate_core::Target;
 use dgate_core::internal::exchange::ChangedModules;
 use dgate_model::problem::Warning;
@@ -8,7 +8,7 @@ use dgate_model::resource::rollout::Rollout;
 use dgate_model::resource::{Key, Kind, Service, Spec};
 use dgate_model::rollout_stats::{ChangedResource, UseKey, UseKind};
 use serde_json::Value as Json;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 /// A deleted service or module is not listed, because its former users show whether it is missed.
@@ -25,12 +25,7 @@ pub(super) fn changed_resources(
         configured_modules: configured_modules(spec, live, &live_entries),
         ..resource(kind, &spec.key().name)
     };
-    for spec in rollout.candidate.0.iter() {
-        let key = spec.key();
-        // Only the owner has changed.
-        if live.state.get(&key).is_some_and(|old| old.spec == *spec) {
-            continue;
-        }
+    for (key, spec) in edited_specs(rollout, live, candidate) {
         match spec {
             Spec::Route(_) => changes.push(with_entries(UseKind::Route, spec)),
             Spec::Service(service) => {
@@ -129,6 +124,35 @@ fn configured_modules<'a>(
         }
     }
     names
+}
+
+/// The resources that a rollout edits, and those that refer to a secret that it edits.
+fn edited_specs<'a>(
+    rollout: &'a Rollout,
+    live: &Artifacts,
+    candidate: &'a Artifacts,
+) -> BTreeMap<Key, &'a Spec> {
+    let specs = rollout.candidate.0.iter().map(|spec| (spec.key(), spec));
+    // A resource that equals the live version has only a new owner.
+    let mut edited: BTreeMap<Key, &Spec> = specs
+        .filter(|(key, spec)| live.state.get(key).is_none_or(|old| old.spec != **spec))
+        .collect();
+    if edited.keys().all(|key| key.kind != Kind::Secret) {
+        return edited;
+    }
+    let namespace = rollout.settings.namespace.as_str();
+    for kind in [Kind::Service, Kind::Module, Kind::Route] {
+        for (key, stored) in candidate.state.of_kind_in_namespace(kind, namespace) {
+            let mut names = secrets::names_in_resource(stored);
+            names.extend(secrets::names_in_plugins(stored.spec.plugins()));
+            let is_edited =
+                |name: &str| edited.contains_key(&Key::new(Kind::Secret, namespace, name));
+            if names.into_iter().any(is_edited) {
+                edited.insert(key.clone(), &stored.spec);
+            }
+        }
+    }
+    edited
 }
 
 /// The URLs that the live version of a service does not use. A service's only URL is not listed,
