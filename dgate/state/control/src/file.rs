@@ -23,8 +23,10 @@ use dgate_model::config::Node;
 use dgate_model::resource::{
     Declaration, FileDigest, Key, Kind, Spec, State, StateKey, is_read_only, read_bundle,
 };
+use dgate_model::shipped;
 use dgate_snapshot::Globals;
 use serde_json::Value as Json;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -78,7 +80,10 @@ impl Control {
     /// Returns whether a file is valid against an empty state, apart from errors and outdated values
     /// that are already stored.
     pub fn compiles_alone(&self, bundle: &Node) -> bool {
-        let Ok(resources) = read_bundle(bundle) else {
+        let Ok(bundle) = expand_shipped_plugins(bundle) else {
+            return false;
+        };
+        let Ok(resources) = read_bundle(&bundle) else {
             return false;
         };
         let Ok(ledger) = Ledger::in_memory() else {
@@ -99,7 +104,8 @@ impl Control {
     }
 
     fn read_file(&self, bundle: &Node, state: &State) -> Result<FileContent, Rejection> {
-        let resources = read_bundle(bundle).map_err(Rejection::Invalid)?;
+        let bundle = expand_shipped_plugins(bundle)?;
+        let resources = read_bundle(&bundle).map_err(Rejection::Invalid)?;
         let is_empty = resources.is_empty();
         let mut items = Vec::with_capacity(resources.len());
         for (mut spec, pointer) in resources {
@@ -495,4 +501,18 @@ fn digest(state_key: &StateKey, kind: Kind, item: Option<&Node>) -> FileDigest {
             .as_ref()
             .map(digest),
     }
+}
+
+/// Returns the bundle with the modules and collections of its shipped plugins, which count as
+/// declared by the file.
+fn expand_shipped_plugins(bundle: &Node) -> Result<Cow<'_, Node>, Rejection> {
+    if !shipped::is_used_in(bundle) {
+        return Ok(Cow::Borrowed(bundle));
+    }
+    let mut expanded = bundle.clone();
+    let errors = shipped::expand_entries(&mut expanded);
+    if !errors.is_empty() {
+        return Err(Rejection::Invalid(errors));
+    }
+    Ok(Cow::Owned(expanded))
 }

@@ -77,6 +77,7 @@ mod rollout;
 #[cfg(feature = "js")]
 mod schedule;
 mod service_load;
+mod shipped;
 mod site;
 mod stream_ports;
 #[cfg(test)]
@@ -181,6 +182,15 @@ impl Control {
     }
 
     fn apply_entry_and_inspect(
+        &self,
+        entry: Entry,
+        globals: Option<Globals>,
+        inspect: &mut dyn FnMut(&Snapshot),
+    ) -> Result<Applied, Rejection> {
+        self.with_shipped_plugins(entry, |entry| self.apply_expanded(entry, globals, inspect))
+    }
+
+    fn apply_expanded(
         &self,
         mut entry: Entry,
         globals: Option<Globals>,

@@ -259,7 +259,7 @@ impl Findings {
 
 impl Options {
     /// Returns the owner whose resources are pruned if the changeset omits them.
-    pub(crate) fn pruning_owner(&self) -> Option<&str> {
+    pub fn pruning_owner(&self) -> Option<&str> {
         if matches!(self.part, Some(Part::Documents | Part::Changes)) {
             return None;
         }

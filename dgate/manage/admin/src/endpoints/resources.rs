@@ -222,7 +222,8 @@ async fn write(call: &Call<WriteQuery>, key: Key, spec: Spec, options: Options) 
     };
     let dry_run = call.query.dry_run;
     let applied = commit(&call.shared, change, Options { dry_run, ..options }).await?;
-    let created = !must_exist && applied.changes.iter().any(|c| c.op == "create");
+    let mut changes = applied.changes.iter();
+    let created = !must_exist && changes.any(|c| c.op == "create" && c.key == key);
     let status = if created {
         StatusCode::CREATED
     } else {

@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAX_ATTEMPTS: usize = 8;
 
 /// The resources to deploy, with the rollout options.
+#[derive(Clone)]
 pub struct Files {
     pub bundle: Bundle,
     /// The rollout settings. `namespace` is overridden for each rollout.
@@ -70,9 +71,10 @@ impl Control {
             if let Some(log) = self.ledger.log() {
                 log.catch_up()?;
             }
+            let expanded = self.expand_files(files)?;
             let mut attempt = Attempt {
                 control: self,
-                files,
+                files: &expanded,
                 outcome: &mut *outcome,
                 // The last attempt drops the precondition, so that concurrent writers cannot starve
                 // it.
@@ -87,6 +89,21 @@ impl Control {
                 result => return result,
             }
         }
+    }
+
+    /// Returns the files with the modules and collections of their shipped plugins.
+    fn expand_files(&self, files: &Files) -> Result<Files, Rejection> {
+        let options = Options {
+            prune: files.prune,
+            scope: files.scope.clone(),
+            ..Options::default()
+        };
+        let mut expanded = files.clone();
+        let resources = expanded.bundle.iter_mut();
+        let resources = resources.map(|(spec, pointer)| (spec, pointer.as_str()));
+        let additions = self.expand_shipped(resources, &options)?;
+        expanded.bundle.extend(additions);
+        Ok(expanded)
     }
 }
 

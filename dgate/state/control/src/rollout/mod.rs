@@ -13,7 +13,7 @@ use dgate_ledger::rollouts::Action;
 use dgate_ledger::{Entry, Op, RolloutCommand};
 use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::{Rollout, Settings, Status};
-use dgate_model::resource::{Key, State};
+use dgate_model::resource::{Bundle, Key, Kind, State};
 use dgate_model::rollout_stats::{Proof, RolloutStats};
 use dgate_snapshot::CandidateError;
 use std::collections::BTreeMap;
@@ -61,10 +61,15 @@ impl Control {
     /// Starts a rollout of a changeset. The new rollout is the last one in the resulting state.
     pub fn start_rollout(
         &self,
-        change: ChangeSet,
+        mut change: ChangeSet,
         settings: Settings,
         options: Options,
     ) -> Result<Applied, Rejection> {
+        let additions = self.expand_shipped(super::shipped::puts(&mut change), &options)?;
+        let (collections, modules): (Bundle, Bundle) = additions
+            .into_iter()
+            .partition(|(spec, _)| spec.key().kind == Kind::Collection);
+        change.ops.extend(ChangeSet::bundle(modules).ops);
         // `Replace` is the command for rollouts with deletions.
         let command = if change.ops.iter().any(|op| matches!(op, Op::Delete(_))) {
             RolloutCommand::Replace {
@@ -74,7 +79,38 @@ impl Control {
         } else {
             RolloutCommand::Start(settings)
         };
+        if collections.is_empty() {
+            return self.command(change, command, options);
+        }
+        // A candidate cannot contain collections, so those of shipped plugins are committed first.
+        let collections = ChangeSet {
+            author: change.author.clone(),
+            ..ChangeSet::bundle(collections)
+        };
+        let preview = self.check_rollout_after(&collections, &change, &command, &options)?;
+        if options.dry_run {
+            return Ok(preview);
+        }
+        self.apply(collections, &options)?;
         self.command(change, command, options)
+    }
+
+    /// Checks that a rollout can start once `first` is committed. Returns the dry run of its result.
+    fn check_rollout_after(
+        &self,
+        first: &ChangeSet,
+        change: &ChangeSet,
+        command: &RolloutCommand,
+        options: &Options,
+    ) -> Result<Applied, Rejection> {
+        let options = Options {
+            dry_run: true,
+            ..options.clone()
+        };
+        let prepared = self.apply(first.clone(), &options)?;
+        let start = Entry::with_command(command.clone().into(), change.clone(), options.clone());
+        self.ledger.plan_on(prepared.resulting_state(), start)?;
+        self.apply(change.clone(), &options)
     }
 
     /// Applies an action to a rollout. If the action ends the rollout, `figures` is stored with it.

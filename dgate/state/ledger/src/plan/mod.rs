@@ -381,7 +381,7 @@ impl Plan<'_> {
             let detail = format!("{key}: {detail}");
             self.errors.push(Diagnostic::new(at, Span::NONE, detail));
         }
-        check_resource_preconditions(self.current, &key, self.options)?;
+        self.options.check_preconditions(self.current, &key)?;
         self.input_pointers.insert(key.clone(), pointer);
         let exists = self.current.get(&key).is_some_and(|s| s.revision > 0);
         let is_edited = self.next.put(spec, self.now);
@@ -419,7 +419,7 @@ impl Plan<'_> {
         }
         // A permission error takes precedence over any other error.
         self.check_allowed(&key, None)?;
-        check_resource_preconditions(self.current, &key, self.options)?;
+        self.options.check_preconditions(self.current, &key)?;
         if !exists {
             return Err(Rejection::NotFound(key));
         }
@@ -459,15 +459,17 @@ impl Plan<'_> {
     }
 }
 
-fn check_resource_preconditions(
-    current: &State,
-    key: &Key,
-    options: &Options,
-) -> Result<(), Rejection> {
-    let found = current.get(key).map(|s| s.revision);
-    // At revision 0 nobody has written the resource yet, so it can still be created.
-    let found = found.filter(|revision| *revision > 0 || !options.if_none_match);
-    check_preconditions(key, found, options)
+impl Options {
+    /// Checks `if_match`, `if_exists` and `if_none_match` for a resource.
+    ///
+    /// # Errors
+    /// [`Rejection::Precondition`] if one of them does not hold.
+    pub fn check_preconditions(&self, current: &State, key: &Key) -> Result<(), Rejection> {
+        let found = current.get(key).map(|s| s.revision);
+        // At revision 0 nobody has written the resource yet, so it can still be created.
+        let found = found.filter(|revision| *revision > 0 || !self.if_none_match);
+        check_preconditions(key, found, self)
+    }
 }
 
 /// Checks the preconditions of a change. `found` is the revision of the resource, or the version of

@@ -77,7 +77,7 @@ impl Compilation<'_> {
         use dgate_core::internal::plugin::DeclaredCredential;
         use dgate_core::plugin::{Behavior, Fact, Login, PluginInstance, Setup};
         use dgate_model::resource::masks::{is_mask, marked_fields};
-        use dgate_model::resource::{Kind, Spec};
+        use dgate_model::resource::{Kind, ModuleUsage, Spec};
         use dgate_model::shipped;
 
         let modules = self.artifacts.modules.get(&owner.namespace)?;
@@ -153,6 +153,15 @@ impl Compilation<'_> {
                 setup.owns_cookies(&cookie);
             }
             token_header = plugin.token_header(&config);
+            let module_usage = ModuleUsage {
+                module: spec,
+                config: &config,
+                secret_fields: &secret_fields,
+                route_env: None,
+            };
+            for unmet in module_usage.unmet_requirements() {
+                setup.warn_outdated(&unmet.pointer, &unmet.detail);
+            }
         }
         if let Some(name) = token_header {
             setup.declare("", Behavior::ReservesHeader(name.to_owned()));

@@ -486,6 +486,7 @@ impl Compilation<'_> {
             {
                 let has_hooks = hooks.points() != HookSet::NONE;
                 let module = Key::new(Kind::Module, &*key.namespace, &**name);
+                self.check_shipped_requirements(key, spec, &module, &pointer);
                 if !has_hooks || modules.plugin_only_hook(name).is_some() {
                     let warning = modules.no_hook_warning(name, key);
                     let module = module.clone();
@@ -536,6 +537,32 @@ impl Compilation<'_> {
             }
         }
         (found.len() == spec.modules.len()).then_some(found)
+    }
+
+    /// Reports a shipped plugin in a route's `modules` that lacks its variables.
+    fn check_shipped_requirements(
+        &mut self,
+        key: &Key,
+        route: &resource::Route,
+        module_key: &Key,
+        pointer: &str,
+    ) {
+        let state = self.state;
+        let Some(Spec::Module(module)) = state.get(module_key).map(|stored| &stored.spec) else {
+            return;
+        };
+        let usage = resource::ModuleUsage {
+            module,
+            config: &serde_json::Value::Null,
+            secret_fields: &[],
+            route_env: route.module_env.get(&module.name),
+        };
+        for unmet in usage.unmet_requirements() {
+            self.report_outdated(Problem {
+                other: Some(module_key.clone()),
+                ..Problem::invalid(key, pointer, unmet.detail)
+            });
+        }
     }
 }
 

@@ -86,9 +86,14 @@ fn plugin_name<'t>(tree: &'t Node, pointer: &str) -> Option<&'t str> {
         .as_str()
 }
 
-/// Returns the schema for an entry whose module the same tree declares as a shipped plugin.
+/// Returns the schema for a `dgate/NAME` entry, or for an entry whose module the same tree declares
+/// as a shipped plugin.
 fn shipped_schema<'s>(tree: &Node, pointer: &str) -> Option<&'s Json> {
-    let name = plugin_name(tree, pointer)?.strip_prefix(PluginUse::MODULE_PREFIX)?;
+    let name = plugin_name(tree, pointer)?;
+    if let Some(plugin) = shipped::find(name) {
+        return Some(plugin.schema());
+    }
+    let name = name.strip_prefix(PluginUse::MODULE_PREFIX)?;
     let bundle = tree.get("resources").unwrap_or(tree);
     let Value::List(modules) = &bundle.get("modules")?.value else {
         return None;

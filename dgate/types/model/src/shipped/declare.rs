@@ -46,6 +46,13 @@ fn set_if_absent(root: &mut Node, path: &[&str], value: &Json) {
     }
 }
 
+/// Whether a bundle lists a shipped plugin, or declares its module.
+pub fn is_used_in(bundle: &Node) -> bool {
+    let mut modules = items(bundle, MODULES).iter();
+    modules.any(|module| text(module, "package").and_then(find).is_some())
+        || !shipped_entries(bundle).is_empty()
+}
+
 /// Replaces each `dgate/NAME` in the `plugins` lists of a bundle with `module/NAME`, and adds the
 /// modules and collections that the bundle does not declare itself.
 pub fn expand_entries(bundle: &mut Node) -> Vec<Diagnostic> {
@@ -57,9 +64,7 @@ pub fn expand_entries(bundle: &mut Node) -> Vec<Diagnostic> {
             None => push(bundle, MODULES, &entry.namespace, entry.plugin.module()),
             Some(module) if text(module, "package") == Some(&package) => {}
             Some(_) => {
-                let detail = format!(
-                    "`{package}` needs the module name `{name}`, which another module has: write `module/{name}` to use that module, or remove it"
-                );
+                let detail = entry.plugin.name_conflict_error(&entry.namespace);
                 errors.push(bundle.diagnose(&entry.pointer, detail));
             }
         }

@@ -14,7 +14,7 @@ pub mod copies;
 mod declare;
 
 pub(crate) use declare::add_declared_fields;
-pub use declare::expand_entries;
+pub use declare::{expand_entries, is_used_in};
 
 use crate::input::validate::nearest;
 use serde_json::{Value as Json, json};
@@ -28,7 +28,8 @@ pub struct ShippedPlugin {
     /// The name without [`PREFIX`], which is also the default name of its module.
     pub name: &'static str,
     pub source: &'static str,
-    /// The plugin's `plugin.json`, with the module's fields, its collections and its cookies.
+    /// The plugin's `plugin.json`, with the module's fields, its collections, its cookies and its
+    /// requirements.
     manifest: &'static str,
 }
 
@@ -133,6 +134,15 @@ impl ShippedPlugin {
         module
     }
 
+    /// The error for an entry in a namespace where another module has the plugin's name.
+    pub fn name_conflict_error(&self, namespace: &str) -> String {
+        let name = self.name;
+        let package = self.package();
+        format!(
+            "`{package}` needs the module name `{name}`, which another module has: write `module/{name}` to use that module, or replace its source with `dgate patch module {namespace}/{name} package={package}`"
+        )
+    }
+
     /// The collections that the plugin needs, without a namespace.
     pub fn collections(&self) -> Vec<Json> {
         match self.manifest()["collections"].take() {
@@ -157,14 +167,14 @@ impl ShippedPlugin {
     /// Tells the user how to enable the plugin.
     pub fn usage_hint(&self) -> String {
         format!(
-            "list the shipped plugin as `{}` in a configuration file or with `dgate put`, or run `dgate plugin add route NAME {}`",
+            "list the shipped plugin as `{}`, or run `dgate plugin add route NAME {}`",
             self.package(),
             self.name
         )
     }
 
     /// A test checks that each manifest is valid.
-    fn manifest(&self) -> Json {
+    pub(crate) fn manifest(&self) -> Json {
         serde_json::from_str(self.manifest).unwrap_or_else(|_| json!({}))
     }
 }

@@ -89,14 +89,13 @@ const PRIVATE_FIELDS: [&str; 3] = ["source", "key", "client_key"];
 pub type Files = BTreeMap<String, PathBuf>;
 
 /// Replaces file references with the files' contents. `dir` returns the base directory for a
-/// relative path at a given position. Also resolves packages and `dgate/NAME` entries.
+/// relative path at a given position. Also resolves packages.
 ///
 /// Error pointers are relative to the bundle. An unreadable file is replaced with an empty string
 /// to avoid follow-up errors.
 pub(super) fn inline(bundle: &mut Node, dir: &dyn Fn(Span) -> PathBuf) -> (Files, Vec<Diagnostic>) {
     let mut files = Files::new();
-    let mut errors = crate::shipped::expand_entries(bundle);
-    errors.extend(packages::inline(bundle, dir, &mut files));
+    let mut errors = packages::inline(bundle, dir, &mut files);
     let Value::Map(lists) = &mut bundle.value else {
         return (files, errors);
     };

@@ -35,7 +35,9 @@ impl Schemas for Registry {
         match self.get(plugin) {
             Some(entry) => marked_fields(entry.schema(), config),
             None if plugin.starts_with(PluginUse::MODULE_PREFIX) => all_fields(config, ""),
-            None => Vec::new(),
+            None => crate::shipped::find(plugin)
+                .map(|shipped| marked_fields(shipped.schema(), config))
+                .unwrap_or_default(),
         }
     }
 }
