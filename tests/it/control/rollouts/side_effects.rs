@@ -1,4 +1,4 @@
-//! Tests of what a candidate leaves behind, and of the warnings about it.
+//! Tests of what a candidate leaves behind.
 
 use super::*;
 
@@ -63,22 +63,68 @@ async fn commit_keeps_gauges_and_conditions() {
 }
 
 #[tokio::test]
-async fn warns_that_changed_module_shares_its_cache() {
-    for (library, is_warned) in [("export {};", false), ("import 'dgate/cache';", true)] {
+async fn cached_values_of_a_candidate_reach_the_live_version_only_with_the_commit() {
+    let source = "import * as cache from 'dgate/cache'; import { suffix } from './library';
+        export const configSchema = { type: 'object' };
+        export function requestHandler(ctx) {
+            if (!cache.getSync('value')) cache.setSync('value', `${ctx.config.text}${suffix} for ${ctx.query.get('by')}`);
+            return `${cache.getSync('value')}, call ${cache.incrementSync('calls')}`;
+        }";
+    let bundle = |text: &str, suffix: &str| {
+        json!({"modules": [{"name": "app", "source": source},
+                {"name": "library", "source": format!("export const suffix = '{suffix}';")}],
+            "routes": [{"name": "all", "paths": ["/**"], "plugins": [{"name": "module/app", "config": {"text": text}}]}]})
+    };
+    // The first candidate changes an import, and the second one the plugin's configuration.
+    for (changes, written, action, kept) in [
+        (bundle("a", "2"), "a2 for tester", "abort", "a1 for client"),
+        (
+            bundle("b", "1"),
+            "b1 for tester",
+            "promote",
+            "b1 for tester",
+        ),
+    ] {
         let site = Site::new().await;
-        site.apply(json!({"modules": [{"name": "library", "source": library}]}))
-            .await;
-        let mut changes = module_bundle("return 'next';");
-        changes["modules"][0]["source"] =
-            "import './library'; export const requestHandler = () => 1;".into();
-        let started = body_of(&site.post_rollout(json!({"changes": changes})).await, 201);
-        let warnings = started["warnings"].to_string();
+        site.apply(bundle("a", "1")).await;
+        let fields = json!({"changes": changes, "steps": ["0%"], "preview": preview()});
+        let id = site.start(fields).await;
+        let previewed = site.get("/?by=tester", &[PREVIEW]).await.text();
+        assert_eq!(previewed, format!("{written}, call 1"));
         assert_eq!(
-            warnings.contains("share `dgate/cache`"),
-            is_warned,
-            "{started}"
+            site.get("/?by=client", &[]).await.text(),
+            "a1 for client, call 2"
+        );
+        site.control(id, action).await;
+        assert_eq!(
+            site.get("/?by=later", &[]).await.text(),
+            format!("{kept}, call 3")
         );
     }
+}
+
+#[tokio::test]
+async fn unchanged_module_does_not_cache_the_response_of_a_changed_service_for_the_live_version() {
+    let site = Site::new().await;
+    let source = "export async function requestHandler(ctx) {
+        const cached = await caches.default.match(ctx.request.url);
+        if (cached) return cached;
+        const text = String((await ctx.next()).status);
+        await caches.default.put(ctx.request.url, new Response(text, { headers: { 'cache-control': 'max-age=3600' } }));
+        return text;
+    }";
+    let [old, new] = [200, 201].map(evidence::upstream_with_status);
+    let bundle = |url: String| {
+        json!({"modules": [{"name": "app", "source": source}], "services": [{"name": "api", "urls": [url]}],
+            "routes": [{"name": "all", "paths": ["/**"], "service": "api", "plugins": ["module/app"]}]})
+    };
+    site.apply(bundle(old.url())).await;
+    let fields = json!({"changes": bundle(new.url()), "steps": ["0%"], "preview": preview()});
+    site.start(fields).await;
+    for (headers, expected) in [(&[PREVIEW][..], "201"), (&[], "200"), (&[PREVIEW], "201")] {
+        assert_eq!(site.get("/", headers).await.text(), expected);
+    }
+    assert_eq!(new.requests().len(), 1);
 }
 
 #[tokio::test]

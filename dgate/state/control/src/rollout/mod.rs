@@ -169,7 +169,8 @@ impl Control {
     }
 
     /// Reverts the gauges and conditions that modules have reported for a candidate that was not
-    /// committed. Call this before reading them, because its last requests may end late.
+    /// committed, and settles its cache writes. Call this before reading the reports, because the
+    /// candidate's last requests may end late.
     pub fn settle_candidate_reports(&self) {
         #[cfg(feature = "js")]
         {
@@ -179,11 +180,13 @@ impl Control {
                 return;
             }
             let _entered = self.context().enter();
-            dgate_js::settle_candidate_reports(|id| match state.rollouts().get(&id)?.status {
+            let results = |id: u64| match state.rollouts().get(&id)?.status {
                 Status::Running | Status::Paused => None,
                 Status::Completed => Some(RolloutResult::Committed),
                 Status::RolledBack | Status::Aborted => Some(RolloutResult::Discarded),
-            });
+            };
+            self.snapshot.load().settle_caches(&results);
+            dgate_js::settle_candidate_reports(results);
         }
     }
 

@@ -1,11 +1,12 @@
 //! Native functions for `dgate/cache`, a size-limited in-memory cache. Each node has one cache per
 //! namespace or private module.
 
-use crate::engine::cache::{Cache, Key};
+use crate::engine::cache::{CacheView, Key};
 use crate::engine::json;
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::{Text, coerced};
 use crate::engine::vm::vm;
+use dgate_core::internal::exchange::Observers;
 use dgate_core::units;
 use rquickjs::function::{Func, Opt};
 use rquickjs::{Ctx, Exception, Object, Result, Value};
@@ -25,23 +26,26 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 }
 
 /// Returns the current module's cache. `api` names the calling API in error messages.
-pub(super) fn readable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
-    Ok(vm(ctx)?.call(ctx, api)?.module.cache.clone())
+pub(super) fn readable(ctx: &Ctx<'_>, api: &str) -> Result<CacheView> {
+    let call = vm(ctx)?.call(ctx, api)?;
+    let recorder = Observers::use_recorder(&call.exchange());
+    let candidate = recorder.and_then(|recorder| recorder.changed_modules());
+    Ok(call.module.cache.view(call.module.name.clone(), candidate))
 }
 
 /// Like [`readable`], but fails in a shadow request, which must not have side effects.
-pub(super) fn writable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
+pub(super) fn writable(ctx: &Ctx<'_>, api: &str) -> Result<CacheView> {
     let call = vm(ctx)?.call(ctx, api)?;
     let allowed = call.check_side_effect(&format!("changing {api}"));
     allowed.map_err(|message| Exception::throw_type(ctx, &message))?;
-    Ok(call.module.cache.clone())
+    readable(ctx, api)
 }
 
 fn get<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let ctx = call.ctx();
     let [key] = call.arguments()?;
     let key = Key::Value(coerced(ctx, &key)?.into());
-    match readable(ctx, API)?.0.get(&key) {
+    match readable(ctx, API)?.get(&key) {
         Some(value) => NativeReturn::new(ctx, json::parse(ctx, &vm(ctx)?.parser, &value)?),
         None => Ok(NativeReturn::UNDEFINED),
     }
@@ -77,7 +81,7 @@ fn increment<'js>(ctx: Ctx<'js>, Text(key): Text, by: f64, ttl: Opt<Value<'js>>)
 }
 
 fn delete(ctx: Ctx<'_>, Text(key): Text) -> Result<()> {
-    writable(&ctx, API)?.0.remove(&Key::Value(key.into()));
+    writable(&ctx, API)?.remove(&Key::Value(key.into()));
     Ok(())
 }
 

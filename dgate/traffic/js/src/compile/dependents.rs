@@ -1,8 +1,9 @@
 //! Follows the imports between a namespace's modules, so that a rollout knows which modules run the
-//! code that it changes.
+//! code that it changes, and settles their caches when the rollout ends.
 
 use super::Modules;
 use super::imports::{find_module, specifiers};
+use crate::engine::revertible::RolloutResult;
 use dgate_core::hook::HookSet;
 use std::collections::BTreeSet;
 
@@ -31,13 +32,11 @@ impl Modules {
         })
     }
 
-    /// Returns whether a module imports a built-in module, itself or through other modules.
-    pub fn imports_builtin(&self, name: &str, builtin: &str) -> bool {
-        let mut prepared = self.0.prepared.iter();
-        prepared.any(|(user, module)| {
-            specifiers(&module.transpiled).any(|specifier| specifier == builtin)
-                && self.with_importers(user).contains(name)
-        })
+    /// Merges or drops what the candidates of ended rollouts have written to the modules' caches.
+    pub fn settle_caches(&self, results: &dyn Fn(u64) -> Option<RolloutResult>) {
+        for module in self.0.prepared.keys().filter_map(|name| self.get(name)) {
+            module.0.meta.cache.settle(results);
+        }
     }
 
     /// The names of the modules that a module imports directly.

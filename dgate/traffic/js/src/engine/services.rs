@@ -1,7 +1,7 @@
 //! Services shared by all modules in a gateway: the `fetch` client, the caches, and the stores for
 //! `dgate/state` and `dgate/secrets`.
 
-use super::cache::{Cache, CacheOwner, Values};
+use super::cache::{Cache, CacheOwner, CacheStore};
 use super::host_environment::HostEnvironment;
 use super::memory_state::MemoryState;
 use super::store::{DocumentStore, MemorySecrets, SecretStore};
@@ -51,7 +51,7 @@ pub(crate) struct Services {
     /// Opens the TCP sockets of modules.
     pub(crate) dialer: Dialer,
     /// A cache is dropped with the last module that uses it.
-    caches: Mutex<HashMap<CacheOwner, Weak<Values>>>,
+    caches: Mutex<HashMap<CacheOwner, Weak<CacheStore>>>,
     pub(crate) state: Arc<dyn DocumentStore>,
     pub(crate) secrets: Arc<dyn SecretStore>,
     /// Whether `state` is a stand-in for the store of each request's gateway.

@@ -1,4 +1,4 @@
-//! Lists what a rollout must try before it commits, and warns about what it cannot try or undo.
+//! Lists what a rollout must try before it commits, and warns about what it cannot try.
 
 use super::{Artifacts, Snapshot, secrets};
 use dgate_core::Target;
@@ -187,7 +187,6 @@ struct ModuleUsers {
     /// The modules with a `schedule` that are or import it.
     jobs: Vec<String>,
     is_only_for_jobs: bool,
-    uses_cache: bool,
 }
 
 impl Artifacts {
@@ -213,7 +212,6 @@ impl Artifacts {
         };
         ModuleUsers {
             is_only_for_jobs: modules.is_empty() && !jobs.is_empty(),
-            uses_cache: all.imports_builtin(&key.name, "dgate/cache"),
             modules,
             jobs,
         }
@@ -226,40 +224,34 @@ impl Artifacts {
 }
 
 impl Snapshot {
+    /// Merges or drops what the candidates of ended rollouts have written to module caches.
+    #[cfg(feature = "js")]
+    pub fn settle_caches(&self, results: &dyn Fn(u64) -> Option<dgate_js::RolloutResult>) {
+        for modules in self.artifacts.modules.values() {
+            modules.compiled.settle_caches(results);
+        }
+    }
+
     /// Returns the warnings for the start of a rollout.
     pub fn rollout_warnings(&self, id: u64) -> Vec<Warning> {
         let Some(split) = self.splits().find(|split| split.rollout.id == id) else {
             return Vec::new();
         };
+        if split.rollout.settings.accepts_untried() {
+            return Vec::new();
+        }
         let mut warnings = Vec::new();
-        for spec in split.rollout.candidate.0.iter() {
-            let key = spec.key();
-            if key.kind != Kind::Module {
-                continue;
-            }
-            let users = self.artifacts_of(Some(id)).module_users(&key);
-            let mut details = Vec::new();
-            // The user cannot change a shipped plugin's keys.
-            let is_shipped = matches!(spec, Spec::Module(module) if module.is_shipped());
-            if users.uses_cache && !is_shipped {
-                details.push(
-                    "both versions share `dgate/cache`, so the live version reads what the candidate writes, even \
-                     after an abort: if the shape of a value changes, use a new key such as `rates:v2`"
-                        .to_owned(),
-                );
-            }
-            if !split.rollout.settings.accepts_untried() {
-                details.extend(users.jobs.iter().map(|name| {
-                    format!(
+        let keys = split.rollout.candidate.0.iter().map(Spec::key);
+        for key in keys.filter(|key| key.kind == Kind::Module) {
+            for name in self.artifacts_of(Some(id)).module_users(&key).jobs {
+                warnings.push(Warning {
+                    key: key.clone(),
+                    detail: format!(
                         "only the live version runs the job of module `{name}`, so the rollout pauses before its \
                          commit: resume it then, or start it with `--on-untried accept`"
-                    )
-                }));
+                    ),
+                });
             }
-            warnings.extend(details.into_iter().map(|detail| {
-                let key = key.clone();
-                Warning { key, detail }
-            }));
         }
         warnings
     }

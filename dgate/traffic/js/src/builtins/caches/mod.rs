@@ -34,7 +34,7 @@ fn hashed_key(text: &str) -> Key {
 }
 
 fn get(ctx: Ctx<'_>, Text(name): Text) -> Result<Option<TypedArray<'_, u8>>> {
-    let entry = readable(&ctx, "caches")?.0.get(&hashed_key(&name));
+    let entry = readable(&ctx, "caches")?.get(&hashed_key(&name));
     entry
         .map(|bytes| raw::bytes_array(&ctx, &bytes))
         .transpose()
@@ -49,5 +49,5 @@ fn set<'js>(ctx: Ctx<'js>, Text(name): Text, bytes: Value<'js>, seconds: u32) ->
 }
 
 fn remove(ctx: Ctx<'_>, Text(name): Text) -> Result<bool> {
-    Ok(writable(&ctx, "caches")?.0.remove(&hashed_key(&name)))
+    Ok(writable(&ctx, "caches")?.remove(&hashed_key(&name)))
 }
