@@ -115,7 +115,6 @@ fn json_error_has_code_of_failure() {
         ("put service s urls=x", 78, "invalid"),
         ("apply -f missing.yaml", 1, "failed"),
         ("apply -f a.yaml --owner a --prune", 2, "usage"),
-        ("apply -f a.yaml --owner a --rollout", 2, "usage"),
         ("apply -f a.yaml --take", 2, "usage"),
         ("apply -f a.yaml --wait 60", 2, "usage"),
         ("check", 2, "usage"),

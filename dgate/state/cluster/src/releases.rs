@@ -64,6 +64,12 @@ impl OtherBuilds {
                 );
                 return Err(Rejection::of_kind(DiagnosticKind::OlderNode, reason));
             }
+            if entry.is_unsupported_rollout_on(&member.commands, state) {
+                let reason = format!(
+                    "{OLDER_NODE} {id} cannot roll out secrets or the files of an owner: upgrade that node first, or apply without a rollout"
+                );
+                return Err(Rejection::of_kind(DiagnosticKind::OlderNode, reason));
+            }
             let new_specs = entry.change.ops.iter().filter_map(|op| match op {
                 Op::Put(spec, _) | Op::Restore(spec) => Some(&**spec),
                 Op::Write(_) | Op::Delete(_) => None,

@@ -6,7 +6,7 @@
 //! release and settings.
 //!
 //! Only explicit operations on a secret need checking: `prune` and owners keep undeclared secrets,
-//! rollouts contain no secrets, and only admins can delete namespaces.
+//! a rollout is checked when it starts, and only admins can delete namespaces.
 
 use super::{Control, Op, Options, Rejection};
 use dgate_ledger::{Entry, secrets};
@@ -48,7 +48,7 @@ impl Control {
     }
 
     /// Returns the secrets that global plugins reference, including nonexistent ones.
-    fn global_secrets(&self) -> BTreeSet<Key> {
+    pub(super) fn global_secrets(&self) -> BTreeSet<Key> {
         let writer = self.writer.lock();
         let mut keys = BTreeSet::new();
         for plugin in &writer.compiler.globals().plugins {

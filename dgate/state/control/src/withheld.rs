@@ -11,7 +11,7 @@ use super::{Control, LedgerError};
 use crate::imports::references_among;
 use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::{Rollout, Status, supports_rollout};
-use dgate_model::resource::{HandlerOrder, Key, State};
+use dgate_model::resource::{HandlerOrder, Key, Kind, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -51,7 +51,10 @@ impl Control {
                 edits.insert(&item.key, Some(item));
             };
         }
-        edits.retain(|key, _| supports_rollout(key.kind) && !current.has_named_owner(key));
+        edits.retain(|key, _| {
+            (supports_rollout(key.kind) || key.kind == Kind::Secret)
+                && !current.has_named_owner(key)
+        });
 
         let mut withheld = WithheldEdits::default();
         for rollout in self.rollouts_with_edits(current, &edits)? {

@@ -210,6 +210,8 @@ pub enum Part {
     Documents,
     /// New and changed resources. Each [`Op::Delete`] names one that the owner no longer declares.
     Changes,
+    /// The resources of one rollout.
+    Rollout,
 }
 
 /// Planning inputs that the proposing node must compute, because only it sees passwords before they
@@ -229,6 +231,9 @@ pub struct Findings {
     pub older_revocations: BTreeSet<String>,
     /// With `unchanged_since`, the resources that have not existed since that revision.
     pub missing: BTreeSet<String>,
+    /// With `owner`, the resources that a rollout writes or deletes when it completes.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub postponed: BTreeSet<String>,
     /// The ownership to assign to restored resources.
     pub holders: BTreeMap<String, Ownership>,
     /// With `identity`, whether any document or the first revision has an author other than the
@@ -250,6 +255,7 @@ impl Findings {
             && self.declarations.is_empty()
             && self.older_revocations.is_empty()
             && self.missing.is_empty()
+            && self.postponed.is_empty()
             && self.holders.is_empty()
             && self.not_imported.is_empty()
             && self.checked_consumers.is_empty()
@@ -260,7 +266,10 @@ impl Findings {
 impl Options {
     /// Returns the owner whose resources are pruned if the changeset omits them.
     pub fn pruning_owner(&self) -> Option<&str> {
-        if matches!(self.part, Some(Part::Documents | Part::Changes)) {
+        if matches!(
+            self.part,
+            Some(Part::Documents | Part::Changes | Part::Rollout)
+        ) {
             return None;
         }
         self.owner.as_deref()

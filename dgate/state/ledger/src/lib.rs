@@ -94,7 +94,7 @@ pub use newer_documents::{NewerByCollection, NewerChanges, OnNewer, RestoreRules
 pub use newer_resources::ComparedResources;
 pub use plan::{PlannedChange, is_in_use, is_reference};
 pub use record::Codec;
-pub use referrers::{references, references_with, secrets};
+pub use referrers::{references, references_with, secrets, secrets_used_by, secrets_used_in};
 pub use rejection::Rejection;
 pub use revisions::{Changed, Revision, RevisionPage};
 

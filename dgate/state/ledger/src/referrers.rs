@@ -183,6 +183,26 @@ pub fn references_with(spec: &Spec, is_imported: impl Fn(&Key) -> bool) -> BTree
     dependencies
 }
 
+/// Returns the secrets that a resource references, or may read through `dgate/secrets`.
+pub fn secrets_used_by(spec: &Spec) -> BTreeSet<Key> {
+    let mut keys = references_with(spec, |_| false);
+    keys.retain(|key| key.kind == Kind::Secret);
+    if let Spec::Module(module) = spec {
+        let names = module.permissions.secrets.iter().flatten();
+        keys.extend(names.map(|name| Key::new(Kind::Secret, &*module.namespace, &**name)));
+    }
+    keys
+}
+
+/// Returns the secrets that the resources of a namespace [use](secrets_used_by).
+pub fn secrets_used_in(state: &State, namespace: &str) -> BTreeSet<Key> {
+    referring_kinds(Kind::Secret)
+        .iter()
+        .flat_map(|kind| state.of_kind_in_namespace(*kind, namespace))
+        .flat_map(|(_, stored)| secrets_used_by(&stored.spec))
+        .collect()
+}
+
 /// Returns the name in each `${secret:NAME}` reference.
 pub fn secrets(text: &str) -> impl Iterator<Item = &str> {
     let names = text.split("${secret:").skip(1);

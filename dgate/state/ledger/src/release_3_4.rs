@@ -58,6 +58,23 @@ impl Entry {
         })
     }
 
+    /// Returns whether the entry belongs to a rollout with an owner or a changed secret, and a member
+    /// with these tags supports neither.
+    pub fn is_unsupported_rollout_on(&self, member_kinds: &str, state: &State) -> bool {
+        if !matches!(self.command, Command::Rollout(_))
+            || member_kinds.contains(KNOWS_HANDLER_ORDER)
+        {
+            return false;
+        }
+        let changes_secret = |op: &Op| {
+            let Op::Put(spec, _) = op else { return false };
+            let key = spec.key();
+            let stored = state.get(&key).and_then(|stored| stored.spec.sensitive());
+            key.kind == Kind::Secret && spec.sensitive().is_some_and(|new| Some(new) != stored)
+        };
+        self.options.owner.is_some() || self.change.ops.iter().any(changes_secret)
+    }
+
     /// Returns the cutoff of an entry without [`Self::sweep_until`], as a Unix timestamp in
     /// milliseconds.
     pub(super) fn implicit_sweep_cutoff(&self) -> Option<u64> {

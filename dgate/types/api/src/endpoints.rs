@@ -104,7 +104,7 @@ endpoints! {
     /// Start a rollout (canary release)
     START_ROLLOUT = POST "/api/v1/rollout", WriteQuery;
     /// Roll out the differences from the live version, replacing older rollouts
-    APPLY_WITH_ROLLOUTS = POST "/api/v1/rollout/apply", PruneQuery;
+    APPLY_WITH_ROLLOUTS = POST "/api/v1/rollout/apply", RolloutApplyQuery;
     /// List rollouts, newest first
     LIST_ROLLOUTS = GET "/api/v1/rollout", RolloutsQuery;
     /// Read a rollout with its statistics

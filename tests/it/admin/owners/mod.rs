@@ -432,7 +432,7 @@ async fn keeps_removed_data_with_warning() {
 }
 
 #[tokio::test]
-async fn rollout_takes_no_owner_but_survives_change_of_owner() {
+async fn rollout_without_owner_survives_change_of_owner() {
     let gateway = Gateway::new();
     let route = |tag: &str| json!({"namespace": "shop", "name": "r", "paths": ["/"], "service": "cart", "tags": [tag]});
     let files = with_resource(
@@ -442,16 +442,6 @@ async fn rollout_takes_no_owner_but_survives_change_of_owner() {
     );
     gateway.apply("", &files).await;
     let rollout = json!({"namespace": "shop", "changes": {"routes": [route("new")]}});
-
-    // A rollout rejects the `owner` parameter.
-    gateway
-        .expect_status(
-            "POST",
-            "rollout/apply?owner=web",
-            Some(rollout.clone()),
-            400,
-        )
-        .await;
 
     // An owner claims the route during the rollout, and keeps it after the promotion.
     gateway

@@ -151,7 +151,7 @@ async fn rejects_invalid_input() {
             changes_with(json!({"modules": [{"name": "m", "source": "export const = 1"}]})),
             "/changes/modules/0/source",
         ),
-        // A rollout cannot change secrets, consumers, a second namespace or documents.
+        // A rollout cannot change unused secrets, consumers, a second namespace or documents.
         (
             changes_with(json!({"secrets": [{"name": "s", "data": "x"}]})),
             "/changes/secrets",

@@ -181,7 +181,7 @@ async fn respond(applied: Applied, warnings: Vec<ChangeWarning>) -> ApiResult {
 }
 
 /// Rejects incompatible combinations of query parameters.
-fn validate_query(query: &ApplyQuery) -> Result<(), String> {
+pub(super) fn validate_query(query: &ApplyQuery) -> Result<(), String> {
     let has_owner = query.owner.is_some();
     let error = if query.reload && !query.dry_run {
         "reload only shows the changes of a reload: add dry_run=true"

@@ -12,8 +12,8 @@ use crate::problem::ApiError;
 use axum::Json;
 use axum::response::IntoResponse;
 use dgate_api::messages::{
-    Applied, Change, ChangeWarning, PruneQuery, RolledOut, RolloutChanges, RolloutsQuery,
-    StepQuery, WriteQuery, page_size,
+    Applied, ApplyQuery, Change, ChangeWarning, RolledOut, RolloutApplyQuery, RolloutChanges,
+    RolloutsQuery, StepQuery, WriteQuery, page_size,
 };
 use dgate_control::pipeline::{Files, Outcome};
 use dgate_control::{ChangeSet, Control, Op, Options, Rejection, RolloutStatsMap};
@@ -89,13 +89,22 @@ async fn deletion_ops(call: &Call<WriteQuery>, mut keys: Vec<Key>) -> ApiResult<
 }
 
 /// Applies a bundle, starting, continuing or aborting rollouts as its changes require.
-pub(super) async fn apply(call: Call<PruneQuery>) -> ApiResult {
+pub(super) async fn apply(call: Call<RolloutApplyQuery>) -> ApiResult {
+    let query = ApplyQuery {
+        prune: call.query.prune,
+        owner: call.query.owner.clone(),
+        take: call.query.take,
+        ..ApplyQuery::default()
+    };
+    super::apply::validate_query(&query).map_err(ApiError::malformed)?;
     let (settings, bundle) = parse_rollout_body(call.body_tree()?).map_err(ApiError::invalid)?;
     let bundle = authorize_bundle(&call, bundle).await?;
     let files = Files {
         bundle,
         settings,
-        prune: call.query.prune,
+        prune: query.prune,
+        owner: query.owner,
+        take: query.take,
         scope: caller().scope(),
         author: author(),
     };

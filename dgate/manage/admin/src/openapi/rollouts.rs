@@ -28,7 +28,7 @@ pub(super) fn add_schemas(all: &mut Definitions, mut response: Value) {
 
     request["properties"]["changes"] = reference("Bundle");
     request["properties"]["delete"] = json!({
-        "description": "Routes, services and modules to delete in the candidate. `/rollout/apply` takes `prune` instead.",
+        "description": "Routes, services and modules to delete in the candidate. `/rollout/apply` takes `owner` or `prune` instead.",
         "type": "array",
         "items": all.hoist("Deletion", &schema_of::<Deletion>()),
     });

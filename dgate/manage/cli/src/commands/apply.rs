@@ -24,7 +24,7 @@ use super::wait::Wait;
 use super::write_response::warn;
 use super::{Client, WriteOptions};
 use dgate_api::endpoints::APPLY;
-use dgate_api::messages::{Applied, ApplyQuery, NewerData};
+use dgate_api::messages::{Applied, ApplyQuery, NewerData, RolloutApplyQuery};
 use dgate_model::config::Duration;
 
 const OPERATION: &str = "apply";
@@ -250,8 +250,8 @@ pub struct Apply {
     /// apply the change
     #[arg(long, value_name = "DURATION")]
     wait: Option<Duration>,
-    /// Roll out route, service and module changes gradually, replacing older rollouts; apply other
-    /// changes immediately
+    /// Roll out changes to routes, services, modules and their secrets gradually, replacing older
+    /// rollouts; apply other changes immediately
     #[arg(long, conflicts_with_all = ["dry_run", "bypass_document_validation", "expect"])]
     rollout: bool,
     #[command(flatten)]
@@ -264,7 +264,9 @@ pub struct Apply {
 
 impl Apply {
     pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
-        self.check_options()?;
+        if !self.rollout {
+            self.settings.require_none(OPERATION)?;
+        }
         let client = &self.client;
         let WriteOptions { dry_run, message } = &self.options;
         // Wait before reading the files, because resolving imports may query the gateway's stored
@@ -285,8 +287,12 @@ impl Apply {
         }
         if self.rollout {
             let message = message.as_deref();
-            let prune = self.input.prune;
-            return rollout::roll_out(client, &merged, &self.settings, message, prune, wait);
+            let query = RolloutApplyQuery {
+                prune: self.input.prune,
+                owner: self.input.owner.clone(),
+                take: self.input.take,
+            };
+            return rollout::roll_out(client, &merged, &self.settings, message, &query, wait);
         }
         let query = ApplyQuery {
             dry_run: *dry_run,
@@ -295,18 +301,6 @@ impl Apply {
             ..self.input.query(&merged)
         };
         send_and_report(client, OPERATION, merged, &query, wait)
-    }
-
-    fn check_options(&self) -> Result<(), Failure> {
-        if self.rollout && self.input.owner.is_some() {
-            let cause = "--owner cannot be combined with --rollout";
-            let hint = "roll out without --owner, and run `dgate apply --owner` after the rollout has completed";
-            return Err(Failure::usage(OPERATION, cause, hint));
-        }
-        if !self.rollout {
-            self.settings.require_none(OPERATION)?;
-        }
-        Ok(())
     }
 }
 

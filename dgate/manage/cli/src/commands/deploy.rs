@@ -8,7 +8,7 @@ use super::{Client, WriteOptions, apply, rollout};
 use crate::wrangler::{Deployment, Pattern, SecretFiles, Target, Worker};
 use crate::{Program, bundler};
 use clap::ValueHint;
-use dgate_api::messages::ApplyQuery;
+use dgate_api::messages::{ApplyQuery, RolloutApplyQuery};
 use dgate_model::config::{Duration, Problem};
 use dgate_model::resource::Key;
 use std::path::PathBuf;
@@ -86,7 +86,7 @@ impl Deploy {
                 &merged,
                 &self.settings,
                 message.as_deref(),
-                false,
+                &RolloutApplyQuery::default(),
                 wait,
             );
         }

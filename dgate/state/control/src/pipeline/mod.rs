@@ -5,14 +5,18 @@
 //! first, because a candidate may depend on them. Then one rollout starts per namespace with
 //! remaining changes. All rollouts are validated before the first write. This node makes the
 //! decisions, and the entries contain only the results.
+//!
+//! With an owner, the direct change is an ordinary `apply --owner` that skips the resources of the
+//! rollouts, which the owner gets or deletes when each rollout completes.
 
 mod outcome;
+mod secrets;
 
 pub use outcome::Outcome;
 
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
 use dgate_ledger::rollouts::Action;
-use dgate_ledger::{Command, Entry, RolloutCommand, Scope};
+use dgate_ledger::{Command, Entry, Part, RolloutCommand, Scope};
 use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::{Rollout, Settings, supports_rollout};
 use dgate_model::resource::{Bundle, Key, Kind, Spec, State};
@@ -29,22 +33,29 @@ pub struct Files {
     /// The rollout settings. `namespace` is overridden for each rollout.
     pub settings: Settings,
     pub prune: bool,
+    /// See [`Options::owner`].
+    pub owner: Option<String>,
+    /// See [`Options::take`].
+    pub take: bool,
     pub author: String,
     /// The author's permissions, or `None` if they are unrestricted.
     pub scope: Option<Scope>,
 }
 
-/// The changes to routes, services and modules in one namespace.
+/// The changes to routes, services, modules and their secrets in one namespace.
 #[derive(Default)]
 struct NamespaceChanges {
     puts: Bundle,
     deletes: BTreeSet<Key>,
+    /// The collections that the owner no longer declares, and that the live version may still use.
+    dropped_collections: BTreeSet<Key>,
 }
 
 /// A rollout that is about to start.
 struct PlannedRollout<'a> {
     namespace: String,
     ops: Vec<Op>,
+    dropped_collections: BTreeSet<Key>,
     command: RolloutCommand,
     /// The active rollout to replace.
     older: Option<&'a Rollout>,
@@ -57,6 +68,8 @@ struct Attempt<'a> {
     outcome: &'a mut Outcome,
     /// Whether the attempt fails if another writer commits a revision concurrently.
     checks_revision: bool,
+    /// The resources that the rollouts write or delete.
+    postponed: BTreeSet<Key>,
 }
 
 impl Control {
@@ -79,6 +92,7 @@ impl Control {
                 // The last attempt drops the precondition, so that concurrent writers cannot starve
                 // it.
                 checks_revision: attempts < MAX_ATTEMPTS,
+                postponed: BTreeSet::new(),
             };
             match attempt.run() {
                 Err(
@@ -95,6 +109,8 @@ impl Control {
     fn expand_files(&self, files: &Files) -> Result<Files, Rejection> {
         let options = Options {
             prune: files.prune,
+            owner: files.owner.clone(),
+            take: files.take,
             scope: files.scope.clone(),
             ..Options::default()
         };
@@ -131,6 +147,8 @@ impl Attempt<'_> {
         let options = Options {
             dry_run: true,
             prune: files.prune,
+            owner: files.owner.clone(),
+            take: files.take,
             scope: files.scope.clone(),
             ..Options::default()
         };
@@ -142,6 +160,8 @@ impl Attempt<'_> {
         self.outcome.applied.openings.clone_from(&dry_run.openings);
 
         let (direct, edits) = self.partition_changes(&dry_run)?;
+        self.postponed = edits.values().flat_map(NamespaceChanges::keys).collect();
+        let has_direct_changes = !direct.is_empty() || files.owner.is_some();
         let mut running: BTreeMap<_, _> = current
             .active_rollouts()
             .map(|rollout| (&rollout.settings.namespace, &**rollout))
@@ -150,7 +170,11 @@ impl Attempt<'_> {
         let mut matching_rollouts = Vec::new();
         for (namespace, edit) in edits {
             match running.remove(&namespace) {
-                Some(matching_rollout) if edit.is_candidate_of(matching_rollout) => {
+                Some(other) if self.is_of_another_owner(other) => {
+                    let id = other.id;
+                    return Err(Rejection::RolloutInProgress { namespace, id });
+                }
+                Some(matching_rollout) if edit.is_candidate_of(matching_rollout, files) => {
                     matching_rollouts.push(matching_rollout)
                 }
                 older => planned_rollouts.push(self.plan_rollout(namespace, edit, older)),
@@ -158,7 +182,7 @@ impl Attempt<'_> {
         }
         self.check(current, &direct, &planned_rollouts)?;
 
-        if !direct.is_empty() {
+        if has_direct_changes {
             self.commit(direct, false)?;
         }
         for matching_rollout in matching_rollouts {
@@ -183,12 +207,14 @@ impl Attempt<'_> {
             return Ok(());
         }
         let ledger = &self.control.ledger;
-        let entry = |ops: &[Op], command: Option<RolloutCommand>| {
-            new_entry(command, self.change(ops.to_vec()), Options::default())
+        let unconditional = |mut entry: Entry| {
+            entry.options.expected_revision = None;
+            entry
         };
-        let after_direct = ledger.plan_on(current, entry(direct, None))?;
+        let direct = unconditional(self.direct_entry(direct.to_vec(), false));
+        let after_direct = ledger.plan_on(current, direct)?;
         for start in planned_rollouts {
-            let entry = entry(&start.ops, Some(start.command.clone()));
+            let entry = unconditional(self.start_entry(start));
             if let Some(log) = ledger.log() {
                 log.accepts(&entry)?;
             }
@@ -204,13 +230,15 @@ impl Attempt<'_> {
         dry_run: &Applied,
     ) -> Result<(Vec<Op>, BTreeMap<String, NamespaceChanges>), Rejection> {
         let current = &dry_run.state;
+        let next = dry_run.resulting_state();
         let stream_services = services_for_streams(&self.files.bundle);
         let can_roll_out = |key: &Key| {
             let serves_streams = current.serves_streams(key) || stream_services.contains(key);
-            // A new namespace has no live version.
-            let is_live = current.get(&Key::namespace(&key.namespace)).is_some();
-            supports_rollout(key.kind) && is_live && !serves_streams
+            supports_rollout(key.kind)
+                && has_two_versions(dry_run, &key.namespace)
+                && !serves_streams
         };
+        let secrets = secrets::for_candidates(self.control, dry_run, &can_roll_out)?;
         let changed: BTreeSet<_> = dry_run.changes.iter().map(|change| &change.key).collect();
         let mut direct = Vec::new();
         let mut edits = BTreeMap::<_, NamespaceChanges>::new();
@@ -219,15 +247,14 @@ impl Attempt<'_> {
             // A new declaration must be recorded even if it changes no value. The dry run does not
             // show that for documents.
             let records = |state: &State| state.get(&key)?.declarations.clone();
-            let is_redeclared = key.kind == Kind::Document
-                || records(current) != records(dry_run.resulting_state());
+            let is_redeclared = key.kind == Kind::Document || records(current) != records(next);
             if !changed.contains(&key) && !is_redeclared {
                 continue;
             }
             let filled = self.control.without_masks(spec, pointer, current)?;
             let mut spec = filled.unwrap_or_else(|| spec.clone());
             reject_namespace_plugin_change(current, &spec, pointer)?;
-            if can_roll_out(&key) {
+            if (can_roll_out(&key) && is_edited(dry_run, &key)) || secrets.contains(&key) {
                 if let Some(stored) = current.get(&key) {
                     spec.retain_omitted_sensitive(&stored.spec);
                 }
@@ -237,6 +264,10 @@ impl Attempt<'_> {
             } else {
                 direct.push(Op::Put(Box::new(spec), pointer.clone()));
             }
+        }
+        // An owner that no longer declares the namespace `default` resets it.
+        if let Some(default) = next.get(&Key::namespace("default")) {
+            reject_namespace_plugin_change(current, &default.spec, "/changes")?;
         }
         let deleted = dry_run
             .changes
@@ -250,11 +281,16 @@ impl Attempt<'_> {
             edit.deletes.insert(key);
         }
         for key in immediate_deletes {
-            if key.kind == Kind::Collection && edits.contains_key(&key.namespace) {
-                let detail = "not pruned yet, because the live version may use it: apply the files again after the rollout";
-                self.warn(key, detail.to_owned());
-            } else {
-                direct.push(Op::Delete(key));
+            let edit = edits.get_mut(&key.namespace);
+            match edit.filter(|_| key.kind == Kind::Collection) {
+                Some(edit) if self.files.owner.is_some() => {
+                    edit.dropped_collections.insert(key);
+                }
+                Some(_) => {
+                    let detail = "not pruned yet, because the live version may use it: apply the files again after the rollout";
+                    self.warn(key, detail.to_owned());
+                }
+                None => direct.push(Op::Delete(key)),
             }
         }
         Ok((direct, edits))
@@ -282,6 +318,7 @@ impl Attempt<'_> {
         PlannedRollout {
             namespace,
             ops,
+            dropped_collections: edit.dropped_collections,
             command,
             older,
         }
@@ -290,9 +327,10 @@ impl Attempt<'_> {
     /// Starts a rollout, replacing any older one. Changes that affect no route are committed
     /// directly instead.
     fn start(&mut self, start: PlannedRollout<'_>) -> Result<(), Rejection> {
+        let entry = self.start_entry(&start);
         let namespace = start.namespace;
         let older = start.older;
-        match self.submit(start.ops, Some(start.command), false) {
+        match self.control.apply_entry(entry, None) {
             Ok(Applied { state, .. }) => {
                 let rollouts = state.rollouts();
                 let replaced = older.and_then(|older| rollouts.get(&older.id));
@@ -307,6 +345,7 @@ impl Attempt<'_> {
                 if let Some(older) = older {
                     self.abort(older)?;
                 }
+                self.postponed.retain(|key| key.namespace != namespace);
                 let mut namespace_bundle = self.files.bundle.clone();
                 namespace_bundle.retain(|(spec, _)| spec.key().namespace == namespace);
                 self.commit(ChangeSet::bundle(namespace_bundle).ops, self.files.prune)
@@ -340,7 +379,11 @@ impl Attempt<'_> {
         }
     }
 
-    /// Aborts a rollout if the files declare its resources.
+    fn is_of_another_owner(&self, rollout: &Rollout) -> bool {
+        self.files.owner.is_some() && rollout.owner.is_some() && rollout.owner != self.files.owner
+    }
+
+    /// Aborts a rollout if the files declare its resources, or if their owner has started it.
     fn abort(&mut self, older: &Rollout) -> Result<(), Rejection> {
         let files = self.files;
         let declared_keys: BTreeSet<_> = files.bundle.iter().map(|(spec, _)| spec.key()).collect();
@@ -351,9 +394,14 @@ impl Attempt<'_> {
         {
             return Ok(());
         }
-        if older
-            .first_affected_key(&declared_keys, files.prune)
-            .is_none()
+        if self.is_of_another_owner(older) {
+            return Ok(());
+        }
+        let is_own = files.owner.is_some() && older.owner == files.owner;
+        if !is_own
+            && older
+                .first_affected_key(&declared_keys, files.prune)
+                .is_none()
         {
             if declared_keys.iter().any(|key| key.namespace == *namespace) {
                 let detail = format!(
@@ -382,20 +430,39 @@ impl Attempt<'_> {
 
     /// Commits changes directly, without a rollout.
     fn commit(&mut self, ops: Vec<Op>, prune: bool) -> Result<(), Rejection> {
-        let applied = self.submit(ops, None, prune)?;
+        let applied = self
+            .control
+            .apply_entry(self.direct_entry(ops, prune), None)?;
         self.outcome.applied.revision = applied.revision;
         self.outcome.applied.changes.extend(applied.changes);
         Ok(())
     }
 
-    fn submit(
-        &self,
-        ops: Vec<Op>,
-        command: Option<RolloutCommand>,
-        prune: bool,
-    ) -> Result<Applied, Rejection> {
-        let entry = new_entry(command, self.change(ops), self.options(prune));
-        self.control.apply_entry(entry, None)
+    /// Creates the entry for direct changes. An owner declares everything except the postponed
+    /// resources instead of `ops`, because the planner must find what the owner has dropped.
+    fn direct_entry(&self, ops: Vec<Op>, prune: bool) -> Entry {
+        if self.files.owner.is_none() {
+            return new_entry(None, self.change(ops), self.options(prune));
+        }
+        let mut bundle = self.files.bundle.clone();
+        bundle.retain(|(spec, _)| !self.postponed.contains(&spec.key()));
+        let change = self.change(ChangeSet::bundle(bundle).ops);
+        new_entry(None, change, self.options_with_owner(&self.postponed))
+    }
+
+    fn start_entry(&self, start: &PlannedRollout<'_>) -> Entry {
+        let mut options = self.options_with_owner(&start.dropped_collections);
+        options.part = self.files.owner.as_ref().map(|_| Part::Rollout);
+        let change = self.change(start.ops.clone());
+        new_entry(Some(start.command.clone()), change, options)
+    }
+
+    fn options_with_owner(&self, postponed: &BTreeSet<Key>) -> Options {
+        let mut options = self.options(false);
+        options.owner.clone_from(&self.files.owner);
+        options.take = self.files.take;
+        options.findings.postponed = postponed.iter().map(Key::to_string).collect();
+        options
     }
 
     fn change(&self, ops: Vec<Op>) -> ChangeSet {
@@ -436,12 +503,41 @@ fn new_entry(command: Option<RolloutCommand>, change: ChangeSet, options: Option
 }
 
 impl NamespaceChanges {
-    fn is_candidate_of(&self, rollout: &Rollout) -> bool {
+    fn keys(&self) -> impl Iterator<Item = Key> {
+        let deleted = self.deletes.iter().chain(&self.dropped_collections);
+        let written = self.puts.iter().map(|(spec, _)| spec.key());
+        written.chain(deleted.cloned())
+    }
+
+    fn is_candidate_of(&self, rollout: &Rollout, files: &Files) -> bool {
+        let collections = self.dropped_collections.iter().map(|key| &key.name);
+        if files.owner.is_some()
+            && (rollout.owner != files.owner || !collections.eq(&rollout.dropped_collections))
+        {
+            return false;
+        }
         let in_files = self.puts.iter().map(|(spec, _)| (spec.key(), spec));
         let in_rollout = rollout.candidate.0.iter().map(|spec| (spec.key(), spec));
         in_files.collect::<BTreeMap<_, _>>() == in_rollout.collect::<BTreeMap<_, _>>()
             && self.deletes == rollout.deletes().collect::<BTreeSet<_>>()
     }
+}
+
+/// Whether a namespace exists before and after a dry run. Otherwise it has no version to compare
+/// with.
+fn has_two_versions(dry_run: &Applied, namespace: &str) -> bool {
+    let key = Key::namespace(namespace);
+    dry_run.state.get(&key).is_some() && dry_run.resulting_state().get(&key).is_some()
+}
+
+/// Whether a dry run changes more of a resource than its owner.
+fn is_edited(dry_run: &Applied, key: &Key) -> bool {
+    let before = dry_run.state.get(key).map(|stored| &stored.spec);
+    before
+        != dry_run
+            .resulting_state()
+            .get(key)
+            .map(|stored| &stored.spec)
 }
 
 /// Rejects plugin changes on a namespace that has routes, because they would affect all traffic

@@ -162,9 +162,12 @@ impl Plan<'_> {
             .current
             .all()
             .filter(|(_, stored)| stored.owner() == Some(name));
+        let postponed = &self.options.findings.postponed;
         let (declared, missing): (Vec<_>, Vec<_>) = owned_resources
             .map(|(key, _)| key.clone())
-            .partition(|key| self.input_pointers.contains_key(key));
+            .partition(|key| {
+                self.input_pointers.contains_key(key) || postponed.contains(&key.to_string())
+            });
         if !declared.is_empty() || self.options.take {
             return Ok(missing);
         }

@@ -5,6 +5,7 @@
 //! each step and each resume. Automatic decisions carry their round number, so that outdated
 //! decisions are rejected.
 
+mod completion;
 mod records;
 mod supersede;
 
@@ -13,13 +14,15 @@ pub use super::command::{Action, RolloutEnding};
 use super::command::{Command, RolloutCommand};
 use super::notifications;
 use super::plan::{self, Deletions, DocumentOp, HasDocuments};
-use super::{Change, Entry, Op, PlannedChange, Rejection, to_bytes};
+use super::referrers::secrets_used_in;
+use super::{Change, Entry, PlannedChange, Rejection, to_bytes};
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::resource::rollout::{
     OnFailure, Rollout, Settings, Specs, Status, supports_rollout,
 };
-use dgate_model::resource::{Key, State};
+use dgate_model::resource::{Key, Kind, State};
 use serde_json::Value as Json;
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 /// Maximum size in bytes of a rollout with its resources, which are stored as one record.
@@ -92,13 +95,7 @@ fn plan_command(
         } => {
             let mut rollout = apply_action(current, &entry, id, action)?;
             if rollout.status == Status::Completed {
-                let specs = rollout.candidate.0.iter().cloned();
-                entry.change.ops = specs.map(|spec| Op::Restore(Box::new(spec))).collect();
-                entry.change.ops.extend(rollout.deletes().map(Op::Delete));
-                entry.change.author.clone_from(&rollout.author);
-                if entry.change.message.is_empty() {
-                    entry.change.message.clone_from(&rollout.settings.message);
-                }
+                completion::add_candidate(&mut entry, &rollout, current, has_documents)?;
                 rollout.revision = Some(current.revision() + 1);
             }
             if !rollout.is_active() {
@@ -137,12 +134,21 @@ fn start(
     };
     let now = entry.at;
     let author = entry.change.author.clone();
+    let owner = entry.options.owner.clone();
+    let postponed = &entry.options.findings.postponed;
+    let dropped_collections = current
+        .of_kind_in_namespace(Kind::Collection, &namespace)
+        .filter(|(key, _)| postponed.contains(&key.to_string()))
+        .map(|(key, _)| key.name.clone())
+        .collect();
     let mut planned = plan::plan(current, entry, deletions, has_documents)?;
     let errors = unsupported_changes(current, &planned, &namespace);
     if !errors.is_empty() {
         return Err(Rejection::Invalid(errors));
     }
     let candidate = planned.next_state.take();
+    // Manual changes stay in effect until the rollout completes.
+    planned.drift.reverted.clear();
     let changes = std::mem::take(&mut planned.changes);
     let spec = |change: &Change| Some(candidate.as_ref()?.get(&change.key)?.spec.clone());
     let rollout = Rollout {
@@ -155,6 +161,8 @@ fn start(
         created_at: now,
         updated_at: now,
         author,
+        owner,
+        dropped_collections,
         base_revision: current.revision(),
         revision: None,
         reason: None,
@@ -197,15 +205,20 @@ fn unsupported_changes(
     namespace: &str,
 ) -> Vec<Diagnostic> {
     let next = planned.next_state.as_ref().unwrap_or(current);
-    let resources = planned.changes.iter().filter_map(|Change { key, .. }| {
+    let used_secrets = LazyCell::new(|| secrets_used_in(next, namespace));
+    let resources = planned.changes.iter().filter_map(|Change { op, key }| {
         let pointer = planned
             .input_pointers
             .get(key)
             .map_or("/changes", String::as_str);
         let detail = if current.serves_streams(key) || next.serves_streams(key) {
             format!("{key}: a service used by streams cannot have two versions at once: apply it before the rollout")
-        } else {
+        } else if key.kind != Kind::Secret || *op == "delete" || planned.entry.has_3_5_replicas {
             why_unsupported(key, namespace)?
+        } else if *op == "create" && !used_secrets.contains(key) {
+            format!("{key}: no resource of the rollout's namespace uses it: apply it before the rollout")
+        } else {
+            why_in_other_namespace(key, namespace)?
         };
         Some(Diagnostic::new(pointer, Span::NONE, detail))
     });
@@ -229,6 +242,10 @@ fn why_unsupported(key: &Key, namespace: &str) -> Option<String> {
             "{key}: a {kind} cannot have two versions at once: apply it before the rollout"
         ));
     }
+    why_in_other_namespace(key, namespace)
+}
+
+fn why_in_other_namespace(key: &Key, namespace: &str) -> Option<String> {
     (key.namespace != namespace).then(|| {
         format!("{key}: the rollout is for namespace `{namespace}`: start one for each namespace")
     })

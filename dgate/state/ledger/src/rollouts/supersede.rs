@@ -21,11 +21,15 @@ pub(super) fn plan(
     for rollout in current.active_rollouts() {
         let rollout_keys: BTreeSet<Key> = rollout.keys().collect();
         let namespace = Key::namespace(&rollout.settings.namespace);
-        // A change of ownership alone does not affect the rollout.
         let is_edited =
             |key: &Key| current.get(key).map(|s| &s.spec) != next.get(key).map(|s| &s.spec);
+        // A change of ownership alone matters only if the rollout would take the resource back.
+        let is_taken = |key: &Key| {
+            let new_owner = next.get(key).and_then(|stored| stored.owner());
+            rollout.owner.is_some() && new_owner.is_some() && new_owner != rollout.owner.as_deref()
+        };
         let supersedes = |c: &&Change| {
-            (rollout_keys.contains(&c.key) && is_edited(&c.key))
+            (rollout_keys.contains(&c.key) && (is_edited(&c.key) || is_taken(&c.key)))
                 || (c.op == "delete" && c.key == namespace)
         };
         let Some(Change { op, key }) = planned.changes.iter().find(supersedes) else {

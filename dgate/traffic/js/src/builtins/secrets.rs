@@ -5,6 +5,7 @@ use crate::engine::operation::Outcome;
 use crate::engine::store::StoreError;
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
+use dgate_core::internal::ExchangeInternals;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Promise, Result};
 
@@ -17,6 +18,7 @@ fn get(ctx: Ctx<'_>, Text(name): Text) -> Result<Promise<'_>> {
     let call = vm.call(&ctx, "dgate/secrets")?;
     let module = call.module.clone();
     let secrets = call.gateway.secrets(&module);
+    let rollout = call.exchange().candidate_id();
     let work = async move {
         let allowed = module.permissions.secrets.as_deref().unwrap_or_default();
         if !allowed.contains(&name) {
@@ -26,7 +28,11 @@ fn get(ctx: Ctx<'_>, Text(name): Text) -> Result<Promise<'_>> {
             );
             return StoreError::new("forbidden", message).into();
         }
-        match secrets.get(&module.namespace, &name).await {
+        let value = match rollout {
+            Some(id) => secrets.get_in_candidate(id, &module.namespace, &name).await,
+            None => secrets.get(&module.namespace, &name).await,
+        };
+        match value {
             Ok(Some(value)) => {
                 module
                     .read_secrets

@@ -238,6 +238,18 @@ pub struct QuotaUsage {
 pub trait SecretStore: Send + Sync + 'static {
     /// The value of a secret.
     async fn get(&self, namespace: &str, name: &str) -> Result<Option<String>, StoreError>;
+
+    /// The value of a secret for a request that the candidate of a rollout serves.
+    // Internal API, implemented by `dgate-control`.
+    #[doc(hidden)]
+    async fn get_in_candidate(
+        &self,
+        _rollout: u64,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<String>, StoreError> {
+        self.get(namespace, name).await
+    }
 }
 
 /// Stores secrets in memory.

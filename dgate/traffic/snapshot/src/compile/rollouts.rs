@@ -217,7 +217,7 @@ impl Artifacts {
         all
     }
 
-    /// The modules of a namespace that are not among `changed`, each followed by its secrets.
+    /// The modules of a namespace and their secrets, except for those in `changed`.
     fn other_modules(&self, namespace: &str, changed: &HashSet<Key>) -> Vec<Arc<Stored>> {
         let mut found = Vec::new();
         let modules = self.state.of_kind_in_namespace(Kind::Module, namespace);
@@ -225,7 +225,9 @@ impl Artifacts {
             found.push(module.clone());
             for name in secrets::names_in_resource(module) {
                 let key = Key::new(Kind::Secret, namespace, name);
-                found.extend(self.state.get(&key).cloned());
+                if !changed.contains(&key) {
+                    found.extend(self.state.get(&key).cloned());
+                }
             }
         }
         found

@@ -212,10 +212,17 @@ pub struct BackupQuery {
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct PruneQuery {
+pub struct RolloutApplyQuery {
     /// Also delete resources that are missing from the bundle, in the namespaces that it uses.
     #[serde(default, deserialize_with = "flag")]
     pub prune: bool,
+    /// The bundle's owner. Any of this owner's resources that are missing from the bundle are
+    /// deleted when their rollout completes.
+    pub owner: Option<String>,
+    /// With `owner`, take over resources from other owners, and accept a bundle that contains none
+    /// of this owner's current resources.
+    #[serde(default, deserialize_with = "flag")]
+    pub take: bool,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]

@@ -17,7 +17,7 @@ use crate::commands::wait::Wait;
 use crate::commands::write_response::warn;
 use crate::commands::{Client, changes, progress};
 use dgate_api::endpoints::APPLY_WITH_ROLLOUTS;
-use dgate_api::messages::{PruneQuery, RolledOut, Rollout};
+use dgate_api::messages::{RolledOut, Rollout, RolloutApplyQuery};
 
 const OPERATION: &str = "apply";
 
@@ -33,13 +33,13 @@ pub(in crate::commands) fn roll_out(
     merged: &MergedBundle,
     settings: &Settings,
     message: Option<&str>,
-    prune: bool,
+    query: &RolloutApplyQuery,
     wait: Option<Wait>,
 ) -> Result<ExitCode, Failure> {
     let api = client.connection.open()?;
     let output = &client.output;
     let body = start::body(OPERATION, merged, settings.to_json(message)?)?;
-    let response = send(&api, merged, &body, prune)?;
+    let response = send(&api, merged, &body, query)?;
     for rollout in &response.rollouts {
         if !response.started.contains(&rollout.id) {
             warn_of_ignored_settings(rollout, &body);
@@ -57,12 +57,14 @@ pub(in crate::commands) fn roll_out(
     }
 }
 
-fn send(api: &Api, merged: &MergedBundle, body: &Value, prune: bool) -> Result<Response, Failure> {
+fn send(
+    api: &Api,
+    merged: &MergedBundle,
+    body: &Value,
+    query: &RolloutApplyQuery,
+) -> Result<Response, Failure> {
     let response = progress::during(OPERATION, &merged.progress_text(api.base_url()), || {
-        api.call(
-            &APPLY_WITH_ROLLOUTS.line_with_query(&PruneQuery { prune }),
-            Some(body),
-        )
+        api.call(&APPLY_WITH_ROLLOUTS.line_with_query(query), Some(body))
     })?;
     match response.json() {
         Ok(response) => {

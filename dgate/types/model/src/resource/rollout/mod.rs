@@ -47,6 +47,13 @@ pub struct Rollout {
     #[serde(with = "time::serde::rfc3339")]
     pub updated_at: OffsetDateTime,
     pub author: String,
+    /// The deployment pipeline that gets the candidate's resources when the rollout completes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// The names of the empty collections that the owner no longer declares. Both versions share
+    /// them until the rollout completes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dropped_collections: Vec<String>,
     /// The revision that the change is based on.
     pub base_revision: u64,
     /// The revision that committed the change.
@@ -98,8 +105,8 @@ pub enum Status {
 #[derive(Clone, Debug, Default)]
 pub struct Specs(pub Arc<[Spec]>);
 
-/// Returns whether a rollout can change resources of this kind. The candidate and the live version
-/// share all other kinds.
+/// Returns whether a rollout can create, change and delete resources of this kind. It can also write
+/// secrets. The candidate and the live version share all other kinds.
 pub fn supports_rollout(kind: Kind) -> bool {
     matches!(kind, Kind::Route | Kind::Service | Kind::Module)
 }
