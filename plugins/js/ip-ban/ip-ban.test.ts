@@ -1,16 +1,25 @@
-import { expect, gateway, test, upstream } from "dgate/test";
+import { expect, type GatewayOptions, gateway, test, upstream } from "dgate/test";
+
+const BANS = "ip-ban-list";
 
 /** Two failures cause a ban. The upstream responds with the status in the path. */
-function setUp(settings = {}, plugins: string[] = []) {
-  const gw = gateway({
+function start(settings = {}, { plugins = [], ...options }: GatewayOptions = {}) {
+  return gateway({
     plugins: [{ name: "module/ip-ban", config: { max_failures: 2, ...settings } }, ...plugins],
     service: upstream((request) => new Response(null, { status: Number(request.url.slice(-3)) })),
+    collections: [BANS],
     limits: { cpu: "10s" },
+    ...options,
   });
+}
+
+const setUp = (settings = {}, plugins: string[] = []) => sender(start(settings, { plugins }));
+
+function sender(gw: ReturnType<typeof gateway>, init: RequestInit = { headers: { apikey: "wrong" } }) {
   return async (ip: string, ...statuses: number[]) => {
     const received = [];
     for (const status of statuses) {
-      const response = await gw.fetch(`/${status}`, { client: { ip } });
+      const response = await gw.fetch(`/${status}`, { ...init, client: { ip } });
       await response.text();
       await gw.settled();
       received.push(response.status);
@@ -27,6 +36,38 @@ test("bans only the address that an authentication plugin rejects repeatedly", a
 
 test("counts the upstream's 401s, and other responses neither count nor reset", async () => {
   expect(await setUp()("192.0.2.1", 401, 404, 200, 401, 200)).toEqual([401, 404, 200, 401, 429]);
+});
+
+test.each([
+  ["GET", 401, 200],
+  ["HEAD", 401, 200],
+  ["OPTIONS", 401, 200],
+  ["POST", 401, 429],
+  ["GET", 404, 429],
+])("without a credential, %s with %d is followed by %d", async (method, status, expected) => {
+  const send = sender(start({ statuses: [401, 404] }), { method });
+  expect(await send("192.0.2.1", status, status, 200)).toEqual([status, status, expected]);
+});
+
+test("a ban is a document, which an operator can delete or write", async () => {
+  const gw = start({ group: "shop" });
+  const send = sender(gw);
+  const bans = gw.collection(BANS);
+  await send("2001:db8::1", 401, 401);
+  expect((await bans.list()).items.map(({ id }) => id)).toEqual(["2001:db8::@shop"]);
+  await bans.delete("2001:db8::@shop");
+  await bans.put("192.0.2.1@shop", { reason: "abuse" });
+  expect([await send("2001:db8::1", 200), await send("192.0.2.1", 200)]).toEqual([[200], [429]]);
+});
+
+test("a ban that cannot be stored still applies", async () => {
+  const send = sender(start({}, { collections: [] }));
+  expect(await send("192.0.2.1", 401, 401, 200)).toEqual([401, 401, 429]);
+});
+
+test("durations can exceed a lifetime", async () => {
+  const send = setUp({ ban_seconds: 9_999_999_999, window_seconds: 9_999_999_999 });
+  expect(await send("192.0.2.1", 401, 401, 200)).toEqual([401, 401, 429]);
 });
 
 test("bans an IPv6 client with its /64 network", async () => {
@@ -58,7 +99,7 @@ test.each<[string, Record<string, string>, number]>([
   ['Basic realm="git"', { authorization: "Basic YTpi" }, 429],
   ['Basic realm="git"', { cookie: "a=b; apikey=wrong" }, 429],
   ['Bearer realm="https://registry.test/token"', {}, 401],
-  ["Bearer", { "x-token": "wrong" }, 429],
+  ["Bearer", {}, 429],
   ["NTLM TlRMTVNTUAACAAAA", { authorization: "NTLM TlRMTVNTUAAB" }, 401],
   ["NTLM", { authorization: "NTLM TlRMTVNTUAAD" }, 429],
   ['Digest nonce="2", stale=true', { authorization: 'Digest nonce="1"' }, 401],
@@ -68,7 +109,7 @@ test.each<[string, Record<string, string>, number]>([
     service: upstream(() => new Response(null, { status: 401, headers: { "www-authenticate": challenge } })),
     limits: { cpu: "10s" },
   });
-  const send = () => gw.fetch("/", { headers, client: { ip: "192.0.2.1" } });
+  const send = () => gw.fetch("/", { method: "POST", headers, client: { ip: "192.0.2.1" } });
   await (await send()).text();
   await gw.settled();
   expect((await send()).status).toBe(status);

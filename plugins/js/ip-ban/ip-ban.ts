@@ -5,12 +5,9 @@
 //     - key-auth
 import { type Completion, type Context, type GatewayError, HttpError } from "dgate";
 import * as cache from "dgate/cache";
-
-const OCTET = "(25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])";
-const GROUP = "[0-9a-fA-F]{1,4}";
-const GROUPS = `(${GROUP}(:${GROUP}){0,6})?`;
-const IPV4_RANGE = `${OCTET}(\\.${OCTET}){3}(/(3[0-2]|[12]?[0-9]))?`;
-const IPV6_RANGE = `(${GROUP}(:${GROUP}){7}|${GROUPS}::${GROUPS})(/(12[0-8]|1[01][0-9]|[1-9]?[0-9]))?`;
+import { raise } from "dgate/conditions";
+import { collection, type StateError } from "dgate/state";
+import { NetworkSet, toNetwork } from "dgate/values";
 
 export const position = "before-auth";
 
@@ -29,11 +26,7 @@ export const configSchema = {
     },
     exempt: {
       type: "array",
-      items: {
-        type: "string",
-        pattern: `^(${IPV4_RANGE}|${IPV6_RANGE})$`,
-        "x-expect": "an IP address or a CIDR range",
-      },
+      items: { type: "string", format: "dgate-network" },
       default: [],
       description: "IP addresses and CIDR ranges that are never banned, such as 10.0.0.0/8.",
     },
@@ -58,17 +51,42 @@ interface Config {
   group: string;
 }
 
-// Counts and bans are stored in `dgate/cache`, which is bounded and shared by all workers. A ban has its own key, so that a concurrent count cannot overwrite it.
+interface Ban {
+  /** When the ban ends, as an ISO date. An operator's own ban may lack it. */
+  until?: string;
+}
 
-export function requestModifier(ctx: Context<Config>) {
-  const client = clientKey(ctx);
-  const bannedUntil = client && cache.getSync<number>(`ban:${client}`);
-  if (!bannedUntil) return;
-  const seconds = Math.max(1, Math.ceil((bannedUntil - Date.now()) / 1000));
+/** The longest `ttl` of a document or a cached value, which is about 100 years. */
+const MAX_SECONDS = 36_500 * 86_400;
+const MAX_STORED_BANS = 10_000;
+
+/** The documents that ban clients on all nodes. `dgate/cache` has a node's counts, and the bans that are not stored. */
+const bans = collection<Ban | null>("ip-ban-list");
+/** Permissions do not change during an engine's life. */
+let mayUseCollection = true;
+
+export async function requestModifier(ctx: Context<Config>) {
+  const client = clientId(ctx);
+  const ban = client && (await findBan(client));
+  if (!ban) return;
+  const remainingMs = Date.parse(ban.until ?? "") - Date.now();
+  const seconds = remainingMs > 0 ? Math.ceil(remainingMs / 1000) : 1;
   throw new HttpError(429, {
     detail: "This IP address is temporarily banned.",
-    headers: { "retry-after": `${seconds}` },
+    headers: ban.until ? { "retry-after": `${seconds}` } : {},
   });
+}
+
+async function findBan(client: string): Promise<Ban | undefined> {
+  const unstored = cache.getSync<Ban>(`ban:${client}`);
+  if (unstored || !mayUseCollection) return unstored;
+  try {
+    const document = await bans.get(client);
+    return document ? (document.data ?? {}) : undefined;
+  } catch (error) {
+    // `startBan` reports a collection that cannot be used.
+    if ((error as StateError).code === "forbidden") mayUseCollection = false;
+  }
 }
 
 // `requestComplete` sees every outcome but no response headers, so these hooks save the challenge.
@@ -79,33 +97,71 @@ function saveChallenge(ctx: Context<Config>, outcome: Response | GatewayError): 
   if (outcome.status === 401) ctx.state.authChallenge = outcome.headers.get("www-authenticate") ?? "";
 }
 
-export function requestComplete(ctx: Context<Config>, result: Completion) {
+export async function requestComplete(ctx: Context<Config>, result: Completion) {
   const { config } = ctx;
   // An error handler may have changed the status, for example to redirect to a login page.
   const wasUnauthorized = result.error === "unauthorized" || ctx.state.authChallenge !== undefined;
   const statuses = wasUnauthorized ? [401, result.status] : [result.status];
   if (!statuses.some((status) => config.statuses.includes(status))) return;
-  if (wasUnauthorized && isHandshake(ctx)) return;
-  const client = clientKey(ctx);
-  if (!client || cache.getSync(`ban:${client}`)) return;
+  if (wasUnauthorized && isOrdinaryRejection(ctx)) return;
+  const client = clientId(ctx);
+  if (!client || (await findBan(client))) return;
 
   const key = `failures:${client}`;
-  const count = cache.incrementSync(key, { ttl: `${config.window_seconds}s` });
+  const count = cache.incrementSync(key, { ttl: `${Math.min(config.window_seconds, MAX_SECONDS)}s` });
   if (count < config.max_failures) return;
-  cache.setSync(`ban:${client}`, Date.now() + config.ban_seconds * 1000, { ttl: `${config.ban_seconds}s` });
   cache.deleteSync(key);
   console.warn(`banned ${ctx.client.ip} for ${config.ban_seconds} s after ${count} failures`);
+  await startBan(client, Math.min(config.ban_seconds, MAX_SECONDS));
 }
 
+/** The ban applies on this node immediately, and stays in its memory if it cannot be stored. */
+async function startBan(client: string, seconds: number): Promise<void> {
+  const ban = { until: new Date(Date.now() + seconds * 1000).toISOString() };
+  const ttl = `${seconds}s` as const;
+  cache.setSync(`ban:${client}`, ban, { ttl });
+  try {
+    if ((await countNewBan()) > MAX_STORED_BANS) return reportUnstored(`${MAX_STORED_BANS} bans are already stored`);
+    await bans.put(client, ban, { ttl });
+    // From now on, deleting the document lifts the ban.
+    cache.deleteSync(`ban:${client}`);
+  } catch (error) {
+    const { code, message } = error as StateError;
+    const remedy = `run \`dgate put collection ${bans.name}\`, and list the collection in the module's \`permissions.state\``;
+    reportUnstored(code === "forbidden" || code === "not_found" ? `${message}: ${remedy}` : message);
+  }
+}
+
+/** Returns the number of stored bans, including a new one. Each node recounts the documents at most once a minute. */
+async function countNewBan(): Promise<number> {
+  const add = (by: number) => cache.incrementSync("stored-bans", { by, ttl: "1m" });
+  let total = add(1);
+  if (total > 1) return total;
+  let cursor: string | null = null;
+  do {
+    const page = await bans.list({ limit: 1000, cursor });
+    total = add(page.items.length);
+    cursor = page.next;
+  } while (cursor && total <= MAX_STORED_BANS);
+  return total;
+}
+
+function reportUnstored(detail: string): void {
+  raise("ip_ban_not_stored", { summary: "new bans apply only on this node, and end when it restarts", detail });
+}
+
+/** These requests have no body, so without a credential they guess nothing. */
+const SAFE_METHODS = ["GET", "HEAD", "OPTIONS"];
 /** Browsers, Git and Docker wait for one of these challenges before they send their credentials. */
 const FIRST_CHALLENGE = /(^|,)\s*(Basic|Digest|Negotiate|NTLM|Bearer realm="https?)\b/i;
 /** NTLM's second message, or a correct Digest password with an expired nonce. */
 const NEXT_CHALLENGE = /\b(NTLM|Negotiate) TlRMTVNTUAAC|\bDigest .*\bstale="?true/i;
 
-/** Whether a 401 is a step that valid users also go through. */
-function isHandshake(ctx: Context<Config>): boolean {
+/** Whether valid users also get this 401, because they are logged out or in the middle of a handshake. */
+function isOrdinaryRejection(ctx: Context<Config>): boolean {
   const challenge = ctx.state.authChallenge as string | undefined;
   if (hasCredential(ctx)) return NEXT_CHALLENGE.test(challenge ?? "");
+  if (SAFE_METHODS.includes(ctx.request.method)) return true;
   // The challenge is unknown if a later module has handled the error.
   return challenge === undefined || FIRST_CHALLENGE.test(challenge);
 }
@@ -117,32 +173,16 @@ function hasCredential({ request: { headers }, query, config }: Context<Config>)
 }
 
 /** The parsed `exempt` setting of each plugin entry. */
-const exemptRanges = new WeakMap<object, string[]>();
+const exemptNetworks = new WeakMap<Config, NetworkSet>();
 
-/** Identifies the client in the cache. Undefined if the client cannot be banned. */
-function clientKey({ client: { ip }, config }: Context<Config>): string | undefined {
-  if (!ip) return undefined;
+/** The ID of the client's ban, such as `192.0.2.1` or `2001:db8::@shop`. Undefined if it cannot be banned. */
+function clientId({ client: { ip }, config }: Context<Config>): string | undefined {
   if (config.exempt.length > 0) {
-    const ranges = exemptRanges.get(config) ?? config.exempt.map(bitPrefix);
-    exemptRanges.set(config, ranges);
-    const address = bitPrefix(ip);
-    if (ranges.some((range) => address.startsWith(range))) return undefined;
+    const exempt = exemptNetworks.get(config) ?? new NetworkSet(config.exempt);
+    exemptNetworks.set(config, exempt);
+    if (exempt.has(ip)) return undefined;
   }
   // One IPv6 client can use a whole /64 network.
-  return `${config.group}:${ip.includes(".") ? ip : ipv6Groups(ip).slice(0, 4).join(":")}`;
-}
-
-/** The IP version and the significant bits of an address or range: `v4:00001010` for 10.0.0.0/8. */
-function bitPrefix(range: string): string {
-  const [ip, length = "128"] = range.split("/");
-  const isV4 = ip.includes(".");
-  const parts = isV4 ? ip.split(".").map(Number) : ipv6Groups(ip).map((group) => parseInt(group, 16));
-  const bits = parts.map((part) => part.toString(2).padStart(isV4 ? 8 : 16, "0")).join("");
-  return `${isV4 ? "v4" : "v6"}:${bits.slice(0, Number(length))}`;
-}
-
-function ipv6Groups(ip: string): string[] {
-  const [head, tail = []] = ip.split("::").map((part) => part.split(":").filter(Boolean));
-  const zeros = Array.from({ length: 8 - head.length - tail.length }, () => "0");
-  return [...head, ...zeros, ...tail];
+  const address = toNetwork(ip, { ipv6: 64 })?.split("/")[0];
+  return address && (config.group === "default" ? address : `${address}@${config.group}`);
 }
