@@ -87,3 +87,17 @@ test("a client that disconnects ends the upstream's response", async (t) => {
   await once(served, "close");
   assert.equal(served.writableEnded, false);
 });
+
+test("clients that disconnect while they wait give their turns back", async (t) => {
+  const { gateway } = await start(t, []);
+  const app = await listen((_, response) => response.end("a"));
+  t.after(app.close);
+  await publish(gateway, app.url, [limit({ limit: 1 })]);
+  // Each byte takes a second, so without refunds the last request would exceed `limits.wall`.
+  for (let count = 0; count < 60; count++) {
+    const client = get(gateway.proxy);
+    await once(client, "response");
+    client.destroy();
+  }
+  assert.equal(await (await fetch(gateway.proxy)).text(), "a");
+});

@@ -98,6 +98,15 @@ test("limit_from overrides the limit, unless the value is invalid", async () => 
   expect(await duration({ limit: "20KB", limit_from: "speed" }, ["192.0.2.1"], withSpeed("fast"))).toBeGreaterThan(190);
 });
 
+test("an invalid limit of a consumer is reported", async () => {
+  const { gw } = setUp(
+    { limit: "1GiB", limit_from: "speed" },
+    { consumer: { name: "ann", metadata: { speed: "fast" } } },
+  );
+  await (await gw.fetch("/")).text();
+  expect(gw.logs[0].message).toContain('`speed` in the metadata of "ann"');
+});
+
 test("limit_from counts by consumer", async () => {
   const addresses = ["192.0.2.1", "192.0.2.2"];
   const options = { consumer: { name: "ann" } };

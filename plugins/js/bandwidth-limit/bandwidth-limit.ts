@@ -4,7 +4,9 @@
 //     - { name: module/bandwidth-limit, config: { limit: 1MiB, burst: 5MiB } }
 import { type ConfigSchema, type HandlerContext, now, type ResponseContext, sleep } from "dgate";
 import * as cache from "dgate/cache";
+import { raise } from "dgate/conditions";
 import { createHash } from "dgate/crypto";
+import { parseSize, toNetwork } from "dgate/values";
 
 const size = { type: ["integer", "string"], format: "dgate-size" };
 
@@ -56,6 +58,8 @@ interface Config {
 /** Small slices keep the speed even, and let concurrent downloads take turns. */
 const SLICES_PER_SECOND = 20;
 const MAX_SLICE_BYTES = 65_536;
+/** A bucket that expires during a download allows one extra burst. */
+const BUCKET_TTL = "1h";
 
 // The gateway assumes that a module's stream is a changed body, so it replaces copied validators and requests a copied
 // range again in full. These bytes are unchanged. The handler therefore marks the headers, which makes them its own,
@@ -94,10 +98,8 @@ export async function requestHandler(ctx: HandlerContext<Config>) {
   // Without a length, the body may have been decoded, and the gateway's assumption is then correct.
   if (declaredLength === null) return new Response(pace(response.body, allowance), response);
   const length = Number(declaredLength);
-  if (length <= allowance.sliceBytes) {
-    await allowance.take(length);
-    return response;
-  }
+  // A body that must wait is always a stream, which learns when its client has left.
+  if (length === 0 || allowance.tryTake(length)) return response;
 
   const limited = new Response(pace(response.body, allowance).pipeThrough(new FixedLengthStream(length)), response);
   editHeaders(limited.headers, "mark");
@@ -128,12 +130,15 @@ function pace(body: ReadableStream<Uint8Array>, allowance: Allowance): ReadableS
           if (!value) return controller.close();
           unsent = value;
         }
-        const slice = unsent.subarray(0, allowance.sliceBytes);
+        const slice = unsent.subarray(0, allowance.nextSliceBytes());
         unsent = unsent.subarray(slice.length);
         await allowance.take(slice.length);
         controller.enqueue(slice);
       },
-      cancel: (reason) => reader.cancel(reason),
+      cancel(reason) {
+        allowance.refund();
+        return reader.cancel(reason);
+      },
     },
     { highWaterMark: 0 },
   );
@@ -141,19 +146,21 @@ function pace(body: ReadableStream<Uint8Array>, allowance: Allowance): ReadableS
 
 /** A token bucket, kept as the time in microseconds until which its bytes are spent. */
 class Allowance {
-  readonly sliceBytes: number;
+  readonly #sliceBytes: number;
   readonly #microsPerByte: number;
   readonly #burstMicros: number;
   /** The bucket's key in `dgate/cache`, which all workers share. Undefined if the request has its own bucket. */
   readonly #key?: string;
   #spentUntil = 0;
+  /** The cost of the bytes that are reserved, but not sent yet. */
+  #reservedMicros = 0;
 
   constructor(ctx: HandlerContext<Config>) {
     const { config } = ctx;
-    const limit = consumerLimit(ctx) ?? bytes(config.limit);
-    this.sliceBytes = Math.min(Math.ceil(limit / SLICES_PER_SECOND), MAX_SLICE_BYTES);
+    const limit = consumerLimit(ctx) ?? parseSize(config.limit);
+    this.#sliceBytes = Math.min(Math.ceil(limit / SLICES_PER_SECOND), MAX_SLICE_BYTES);
     this.#microsPerByte = 1e6 / limit;
-    this.#burstMicros = bytes(config.burst ?? limit) * this.#microsPerByte;
+    this.#burstMicros = parseSize(config.burst ?? limit) * this.#microsPerByte;
     const by = config.by ?? (config.limit_from ? "consumer" : "client_ip");
     if (by === "request") return;
     const scope = config.zone === undefined ? ["route", ctx.route.name] : ["zone", config.zone];
@@ -161,44 +168,85 @@ class Allowance {
     this.#key = `bandwidth-limit:${createHash("sha256").update(parts).digest("base64")}`;
   }
 
-  /** Reserves the time for these bytes, and waits until they may be sent. */
+  /** Slices shrink while many downloads wait, so that a turn comes within seconds even among thousands. */
+  nextSliceBytes(): number {
+    const spentUntil = this.#key ? (cache.getSync<number>(this.#key) ?? 0) : this.#spentUntil;
+    const queueSeconds = (spentUntil - this.#burstMicros - now() * 1000) / 1e6;
+    return Math.ceil(this.#sliceBytes / Math.max(queueSeconds, 1) ** 2);
+  }
+
+  /** Waits until these bytes may be sent. */
   async take(length: number): Promise<void> {
-    const start = now() * 1000;
-    const cost = Math.ceil(length * this.#microsPerByte);
-    // A key that expires during a download allows one extra burst.
-    const ttl = "1h";
-    this.#spentUntil = this.#key ? cache.incrementSync(this.#key, { by: cost, ttl }) : this.#spentUntil + cost;
-    if (this.#spentUntil < start + cost) {
-      // The bucket is full. This write can undo a concurrent download's reservation, which is only one slice.
-      this.#spentUntil = Math.ceil(start + cost);
-      if (this.#key) cache.setSync(this.#key, this.#spentUntil, { ttl });
-    }
-    const waitMs = (this.#spentUntil - this.#burstMicros - start) / 1000;
+    const waitMs = this.#reserve(length);
     if (waitMs >= 1) await sleep(waitMs);
+    this.#reservedMicros = 0;
+  }
+
+  /** Takes a small number of bytes, if they may be sent now. */
+  tryTake(length: number): boolean {
+    if (length > this.#sliceBytes) return false;
+    if (this.#reserve(length) < 1) return true;
+    this.refund();
+    return false;
+  }
+
+  /** Returns the reserved bytes to the bucket, because they will not be sent. */
+  refund(): void {
+    if (this.#reservedMicros > 0) this.#spend(-this.#reservedMicros);
+    this.#reservedMicros = 0;
+  }
+
+  /** Reserves the time for these bytes, and returns the milliseconds until they may be sent. */
+  #reserve(length: number): number {
+    const start = now() * 1000;
+    this.#reservedMicros = Math.ceil(length * this.#microsPerByte);
+    this.#spend(this.#reservedMicros);
+    if (this.#spentUntil < start + this.#reservedMicros) {
+      // The bucket is full. This write can undo a concurrent download's reservation, which is only one slice.
+      this.#spentUntil = Math.ceil(start + this.#reservedMicros);
+      if (this.#key) cache.setSync(this.#key, this.#spentUntil, { ttl: BUCKET_TTL });
+    }
+    return (this.#spentUntil - this.#burstMicros - start) / 1000;
+  }
+
+  #spend(micros: number): void {
+    if (this.#key) this.#spentUntil = cache.incrementSync(this.#key, { by: micros, ttl: BUCKET_TTL });
+    else this.#spentUntil += micros;
   }
 }
 
 function clientKey(by: string, { consumer, client: { ip }, route }: HandlerContext<Config>): string[] {
   if (by === "route") return [route.name];
   if (by === "consumer" && consumer) return ["consumer", consumer.name];
-  if (!ip?.includes(":")) return [ip ?? "unknown"];
   // One IPv6 client can use a whole /64 network.
-  const [head, tail = []] = ip.split("::").map((part) => part.split(":").filter(Boolean));
-  const zeros = Array.from({ length: 8 - head.length - tail.length }, () => "0");
-  return [...head, ...zeros, ...tail].slice(0, 4);
+  return [toNetwork(ip, { ipv6: 64 }) ?? "unknown"];
 }
+
+let nextWarning = 0;
 
 /** The consumer's own limit, if its metadata has a valid one. */
 function consumerLimit({ config, consumer }: HandlerContext<Config>): number | undefined {
-  if (!config.limit_from) return undefined;
-  const value = (consumer?.metadata as Record<string, unknown> | null | undefined)?.[config.limit_from];
-  if (typeof value !== "number" && typeof value !== "string") return undefined;
-  return bytes(value) >= 1 ? bytes(value) : undefined;
+  if (!config.limit_from || !consumer) return undefined;
+  const value = (consumer.metadata as Record<string, unknown> | null | undefined)?.[config.limit_from];
+  if (value === undefined || value === null) return undefined;
+  const limit = sizeOrZero(value);
+  if (limit > 0) return limit;
+
+  const summary = "a consumer's own bandwidth limit is invalid, so the default limit applies";
+  const detail = `set \`${config.limit_from}\` in the metadata of ${JSON.stringify(consumer.name)} to a size above 0, such as 10MiB`;
+  raise("bandwidth_limit_invalid", { summary, detail });
+  if (performance.now() >= nextWarning) {
+    nextWarning = performance.now() + 60_000;
+    console.warn(`${summary}: ${detail}`);
+  }
+  return undefined;
 }
 
-/** Parses a size such as `64KiB` or `1.5MB`. Returns NaN for other strings. */
-function bytes(size: number | string): number {
-  if (typeof size === "number") return size;
-  const [, amount, prefix, binary] = /^([\d.]+)(?:([kmgt])(i?)b|b)?$/.exec(size.toLowerCase()) ?? [];
-  return Number(amount) * (binary ? 1024 : 1000) ** (prefix ? "kmgt".indexOf(prefix) + 1 : 0);
+function sizeOrZero(value: unknown): number {
+  if (typeof value !== "number" && typeof value !== "string") return 0;
+  try {
+    return parseSize(typeof value === "number" ? Math.floor(value) : value);
+  } catch {
+    return 0;
+  }
 }
