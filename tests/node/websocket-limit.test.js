@@ -43,6 +43,10 @@ test("ws keeps its subprotocol and close codes, and both sides learn of an excee
   normal.client.close(4001);
   assert.deepEqual(await closeCodes(normal.client, normal.upstream), [4001, 4001]);
 
+  const failed = await connect();
+  failed.upstream.close(1014);
+  assert.deepEqual(await closeCodes(failed.client, failed.upstream), [1014, 1014]);
+
   const fragmented = await connect();
   fragmented.client.send(Buffer.alloc(1024));
   fragmented.client.send(Buffer.alloc(1000), { fin: false });

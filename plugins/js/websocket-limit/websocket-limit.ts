@@ -4,6 +4,7 @@
 //     - { name: module/websocket-limit, config: { max_message_bytes: 64KiB, limit: 20, window: 1s } }
 import { type ConfigSchema, HttpError, type ResponseContext } from "dgate";
 import { count } from "dgate/metrics";
+import { parseDuration, parseSize } from "dgate/values";
 
 const size = {
   type: ["integer", "string"],
@@ -61,47 +62,42 @@ export function responseModifier({ config, response }: ResponseContext<Config>) 
   const upstream = response.webSocket;
   if (!upstream) throw new HttpError(502, { reason: "cannot limit the messages of this upgraded connection" });
   const [returned, client] = Object.values(new WebSocketPair());
-  upstream.accept();
-  client.accept();
+  upstream.accept({ maxMessageBytes: parseSize(config.max_upstream_message_bytes ?? Number.MAX_SAFE_INTEGER) });
+  client.accept({ maxMessageBytes: parseSize(config.max_message_bytes) });
 
-  relay("client", client, upstream, bytes(config.max_message_bytes), rateLimiter(config));
-  relay("upstream", upstream, client, bytes(config.max_upstream_message_bytes ?? Infinity), () => true);
+  relay("client", client, upstream, rateLimiter(config));
+  relay("upstream", upstream, client, () => true);
   return new Response(null, { status: 101, webSocket: returned, headers: response.headers });
 }
 
 /** Forwards the messages and the close of one direction. */
-function relay(from: string, sender: WebSocket, receiver: WebSocket, maxBytes: number, isWithinRate: () => boolean) {
-  function reject(limit: "size" | "rate", code: number, reason: string) {
+function relay(from: string, sender: WebSocket, receiver: WebSocket, isWithinRate: () => boolean) {
+  function reportLimit(limit: "size" | "rate") {
     count("websocket_limit_closes", 1, { from, limit });
-    sender.close(code, reason);
     receiver.close(GOING_AWAY, `the ${from} exceeded the ${limit} limit`);
   }
   sender.addEventListener("message", ({ data }) => {
     // Messages that were already on their way still arrive after a close.
     if (receiver.readyState !== WebSocket.OPEN) return;
-    if (isLargerThan(data, maxBytes)) reject("size", TOO_BIG, `a message can have at most ${maxBytes} bytes`);
-    else if (!isWithinRate()) reject("rate", POLICY_VIOLATION, "too many messages");
-    else receiver.send(data);
+    if (isWithinRate()) return receiver.send(data);
+    sender.close(POLICY_VIOLATION, "too many messages");
+    reportLimit("rate");
   });
-  sender.addEventListener("close", ({ code, reason }) => {
+  sender.addEventListener("close", ({ code, reason, wasClean }) => {
+    // The close is not clean if the gateway, and not the sender, has chosen the code.
+    if (code === TOO_BIG && !wasClean) reportLimit("size");
     // These two codes only describe what happened, and cannot be sent.
-    if (code === NO_CODE) receiver.close();
+    else if (code === NO_CODE) receiver.close();
     else if (code === CONNECTION_LOST) receiver.close(GOING_AWAY, `the connection to the ${from} was lost`);
     else receiver.close(code, reason);
   });
-}
-
-function isLargerThan(data: string | ArrayBuffer, maxBytes: number): boolean {
-  if (typeof data !== "string") return data.byteLength > maxBytes;
-  // One UTF-16 code unit takes at most three bytes in UTF-8, so most messages need no encoding.
-  return data.length * 3 > maxBytes && new TextEncoder().encode(data).length > maxBytes;
 }
 
 /** Returns a token bucket for one connection. Each call takes a message from it, if it has one. */
 function rateLimiter({ limit, window = "1m", burst }: Config): () => boolean {
   if (limit === undefined) return () => true;
   const capacity = burst ?? limit;
-  const messagesPerMs = limit / milliseconds(window);
+  const messagesPerMs = limit / parseDuration(window);
   let available = capacity;
   let refilledAt = performance.now();
   return () => {
@@ -110,20 +106,4 @@ function rateLimiter({ limit, window = "1m", burst }: Config): () => boolean {
     refilledAt = time;
     return available >= 0;
   };
-}
-
-const UNIT_MS: Record<string, number> = { s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 };
-
-function milliseconds(duration: string): number {
-  return [...duration.matchAll(/(\d+)(\w)/g)].reduce(
-    (sum, [, amount, unit]) => sum + Number(amount) * UNIT_MS[unit],
-    0,
-  );
-}
-
-/** Parses a size such as `64KiB` or `1.5MB`. */
-function bytes(size: number | string): number {
-  if (typeof size === "number") return size;
-  const [, amount, prefix, binary] = /^([\d.]+)(?:([kmgt])(i?)b|b)?$/.exec(size.toLowerCase()) ?? [];
-  return Math.round(Number(amount) * (binary ? 1024 : 1000) ** (prefix ? "kmgt".indexOf(prefix) + 1 : 0));
 }
