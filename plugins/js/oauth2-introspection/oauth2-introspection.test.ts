@@ -22,6 +22,19 @@ test("identifies the consumer with one call for concurrent and later requests", 
   expect(service.requests[3].headers.has("authorization")).toBe(false);
 });
 
+test.each<[object, string]>([
+  [{ sub: "1", username: "ann", token_type: "JWT" }, "1"],
+  [{ sub: 0 }, "0"],
+  [{ username: "ann" }, "ann"],
+  [{ sub: "", user_name: "ann" }, "ann"],
+  [{ username: "developer", aut: "APPLICATION" }, "shop"],
+  [{}, "shop"],
+])("the consumer of %j is %s", async (claims, name) => {
+  const { service, send } = setUp(() => Response.json({ active: true, aud: "orders", client_id: "shop", ...claims }));
+  await send();
+  expect(service.requests[0].headers.get("x-consumer-username")).toBe(name);
+});
+
 test("challenges a request without a bearer token", async () => {
   const { provider, send } = setUp(() => Response.json(active));
   expect((await send("Basic abc")).headers.get("www-authenticate")).toBe("Bearer");
@@ -36,6 +49,7 @@ test.each<object>([
   { nbf: 9e9 },
   { sub: "" },
   { token_use: "refresh_token" },
+  { token_type: "Refresh" },
   { typ: "ID" },
   { cnf: { jkt: "key" } },
 ])("rejects a token with %j", async (claims) => {
@@ -47,6 +61,9 @@ test.each<[object, number]>([
   [{ aud: undefined, token_type: "Bearer" }, 200],
   [{ aud: [], token_type: "Bearer" }, 200],
   [{ aud: undefined }, 401],
+  [{ aud: undefined, typ: "JWT" }, 401],
+  [{ aud: undefined, sub: undefined, client_id: "shop", username: "ann", exp: 9e9 }, 200],
+  [{ aud: undefined, sub: undefined, client_id: "shop", iat: 1, exp: 9e9 }, 401],
   [{ aud: "billing", token_type: "Bearer" }, 401],
 ])("with allow_missing_audience, %j gets %d", async (claims, status) => {
   const settings = { audience: undefined, allow_missing_audience: true };

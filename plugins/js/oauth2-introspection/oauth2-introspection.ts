@@ -55,6 +55,11 @@ interface Config {
 interface Claims {
   active: boolean;
   sub?: string;
+  username?: string;
+  user_name?: string;
+  user_id?: string;
+  /** WSO2 reports `APPLICATION` for a token without a user. */
+  aut?: string;
   client_id?: string;
   aud?: string | string[];
   scope?: string | string[];
@@ -65,6 +70,9 @@ interface Claims {
   typ?: string;
   cnf?: object;
 }
+
+/** The longest `ttl` of a cached value. */
+const MAX_CACHE_SECONDS = 36_500 * 86_400;
 
 /** Calls in progress by cache key, so that concurrent requests with the same token share one. */
 const pending = new Map<string, Promise<Claims>>();
@@ -84,16 +92,31 @@ export async function authenticate(ctx: Context<Config>) {
   // Cached claims are checked too, because each route can have its own audience and scopes.
   const problem = tokenProblem(claims, config) ?? audienceProblem(claims, config);
   if (problem) throw challenge(401, problem, "invalid_token");
-  const name = claims.sub || claims.client_id;
-  if (!name) throw challenge(401, "the token has neither `sub` nor `client_id`", "invalid_token");
+  const name = consumerName(claims);
+  if (!name) throw challenge(401, "the token has no `sub`, `username` or `client_id`", "invalid_token");
   const scopes = [claims.scope].flat().join(" ").split(" ").filter(Boolean);
   const missing = config.scopes.filter((scope) => !scopes.includes(scope));
   if (missing.length > 0) throw challenge(403, `the token lacks the scope ${missing.join(", ")}`, "insufficient_scope");
 
-  return { name: String(name), groups: scopes, metadata: { ...claims } };
+  return { name, groups: scopes, metadata: { ...claims } };
 }
 
-const ACCESS_TOKEN_TYPE = /^(bearer|access|access_token)$/i;
+/** Only a token without a user identifies its application, or all its users would be one consumer. */
+function consumerName(claims: Claims): string | undefined {
+  // In an application's own token, WSO2's `username` is the developer who has registered it.
+  const users = claims.aut === "APPLICATION" ? [] : [claims.username, claims.user_name, claims.user_id];
+  const name: unknown = [claims.sub, ...users, claims.client_id].find((value) => (value ?? "") !== "");
+  return typeof name === "string" || typeof name === "number" ? String(name) : undefined;
+}
+
+const ACCESS_TOKEN_TYPE = /^(bearer|access|(urn:ietf:params:oauth:token-type:)?access_token|at\+jwt)$/i;
+/** All that Django OAuth Toolkit reports. It knows only access tokens, so it names no type. */
+const DJANGO_CLAIMS = ["active", "aud", "client_id", "exp", "scope", "username"];
+
+function isAccessTokenType(type: string): boolean {
+  // WSO2 reports the format of an access token, and `Refresh` for a refresh token.
+  return ACCESS_TOKEN_TYPE.test(type) || /^jwt$/i.test(type);
+}
 
 function tokenProblem(claims: Claims, { leeway_seconds: leeway }: Config): string | undefined {
   const now = Date.now() / 1000;
@@ -103,7 +126,7 @@ function tokenProblem(claims: Claims, { leeway_seconds: leeway }: Config): strin
   if (!(now - leeway < (claims.exp ?? Infinity))) return "the token has expired";
   if (claims.cnf) return "the token is bound to a key, and needs a proof of possession";
   // Providers also report refresh and ID tokens as active.
-  const hasOtherType = [claims.token_type, claims.token_use].some((type) => type && !ACCESS_TOKEN_TYPE.test(type));
+  const hasOtherType = [claims.token_type, claims.token_use].some((type) => type && !isAccessTokenType(type));
   if (hasOtherType || /^(id|refresh|offline)$/i.test(claims.typ ?? "")) return "the token is not an access token";
 }
 
@@ -113,8 +136,8 @@ function audienceProblem(claims: Claims, config: Config): string | undefined {
   if (audiences.length > 0) return `the token is for ${audiences.join(", ")}, which does not match \`audience\``;
   if (!config.allow_missing_audience) return "the token has no `aud`: set `allow_missing_audience` to accept it";
   // Some providers describe a refresh token with neither an audience nor a type.
-  const types = [claims.token_type, claims.token_use, claims.typ];
-  if (types.some((type) => ACCESS_TOKEN_TYPE.test(type ?? ""))) return undefined;
+  if (claims.token_type || claims.token_use || ACCESS_TOKEN_TYPE.test(claims.typ ?? "")) return undefined;
+  if (claims.exp && Object.keys(claims).every((claim) => DJANGO_CLAIMS.includes(claim))) return undefined;
   return "the token has neither `aud` nor `token_type`, so it may be a refresh token";
 }
 
@@ -151,7 +174,9 @@ async function introspect(token: string, key: string, config: Config): Promise<C
   if (typeof body?.active !== "boolean") throw new Error("the provider's response has no boolean `active`");
 
   // Inactive tokens are not cached, so that random tokens cannot fill the cache.
-  const seconds = Math.floor(Math.min(config.cache_seconds, (body.exp ?? Infinity) - Date.now() / 1000));
+  const seconds = Math.floor(
+    Math.min(config.cache_seconds, MAX_CACHE_SECONDS, (body.exp ?? Infinity) - Date.now() / 1000),
+  );
   if (body.active && seconds > 0) cache.setSync(key, body, { ttl: `${seconds}s` });
   return body;
 }
