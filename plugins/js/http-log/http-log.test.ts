@@ -58,6 +58,34 @@ test("retries the same batch after an outage", async () => {
   expect([counted("sent"), counted("failed")]).toEqual([1, 0]);
 });
 
+test(
+  "waits for Retry-After before it retries",
+  async () => {
+    const times: number[] = [];
+    const { send, bodies, counted } = setUp({}, () => {
+      times.push(performance.now());
+      return new Response(null, times.length > 1 ? {} : { status: 429, headers: { "retry-after": "2" } });
+    });
+    await send();
+    await bodies();
+    expect(times[1] - times[0]).toBeGreaterThan(1900);
+    expect(counted("sent")).toBe(1);
+  },
+  { timeout: "20s" },
+);
+
+test.each(["120", "Fri, 01 Jan 2100 00:00:00 GMT"])("sends no batch before %s", async (time) => {
+  const { gw, send, bodies, counted } = setUp(
+    {},
+    () => new Response(null, { status: 503, headers: { "retry-after": time } }),
+  );
+  await send();
+  await gw.settled();
+  await send();
+  expect(await bodies()).toHaveLength(1);
+  expect(counted("failed")).toBe(2);
+});
+
 test.each([302, 401])("reports a %i without retrying", async (status) => {
   const { gw, send, bodies, counted } = setUp({}, () => new Response(null, { status, headers: { location: url } }));
   await send();

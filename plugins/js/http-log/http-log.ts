@@ -64,8 +64,10 @@ const MAX_BATCH_LENGTH = 256 * 1024;
 // `flush_ms` and all attempts must fit into the module's `wall` limit, which is 30 s by default.
 const ATTEMPT_TIMEOUT_MS = 5000;
 const RETRY_DELAY_MS = 500;
-/** A hook that exceeds a limit cannot clean up, so its delivery expires after this time. */
-const MAX_DELIVERY_MS = 20_000;
+/** A delivery ends within this time. It then also expires, because a hook that exceeds a limit cannot clean up. */
+const MAX_DELIVERY_MS = 24_000;
+/** A mistaken `Retry-After` must not stop the log for longer. */
+const MAX_PAUSE_MS = 300_000;
 const WARNING_INTERVAL_MS = 10_000;
 
 interface Batch {
@@ -79,6 +81,8 @@ interface Queue {
   filling?: Batch;
   pending: Set<Batch>;
   nextWarning: number;
+  /** The collector has asked with `Retry-After` to get no batch before this time. */
+  pausedUntil: number;
 }
 
 /** Each worker has one queue for each plugin entry. */
@@ -87,7 +91,7 @@ const queues = new WeakMap<Config, Queue>();
 export async function requestComplete(ctx: Context<Config>, result: Completion) {
   const { config } = ctx;
   const record = JSON.stringify(toRecord(ctx, result));
-  const queue: Queue = queues.get(config) ?? { pending: new Set(), nextWarning: 0 };
+  const queue: Queue = queues.get(config) ?? { pending: new Set(), nextWarning: 0, pausedUntil: 0 };
   queues.set(config, queue);
 
   const now = performance.now();
@@ -139,7 +143,7 @@ async function flush(config: Config, queue: Queue, batch: Batch) {
   }
   batch.deadline = now + MAX_DELIVERY_MS;
   queue.pending.add(batch);
-  const failure = await deliver(config, records);
+  const failure = await deliver(config, queue, records, batch.deadline);
   queue.pending.delete(batch);
   if (failure) return reportLoss(config, queue, records.length, "failed", failure);
   count("http_log_records", records.length, { result: "sent" });
@@ -147,7 +151,7 @@ async function flush(config: Config, queue: Queue, batch: Batch) {
 }
 
 /** Returns the reason if the collector did not accept the records. */
-async function deliver(config: Config, records: string[]): Promise<string | undefined> {
+async function deliver(config: Config, queue: Queue, records: string[], deadline: number): Promise<string | undefined> {
   const isArray = config.format === "json";
   const body = isArray ? `[${records.join(",")}]` : `${records.join("\n")}\n`;
   const headers = new Headers({ "content-type": isArray ? "application/json" : "application/x-ndjson" });
@@ -156,6 +160,12 @@ async function deliver(config: Config, records: string[]): Promise<string | unde
   let failure: string | undefined;
   for (let attempt = 0; attempt <= config.retries; attempt++) {
     if (attempt > 0) await sleep(RETRY_DELAY_MS * (attempt + Math.random()));
+    while (performance.now() < queue.pausedUntil) {
+      if (queue.pausedUntil + ATTEMPT_TIMEOUT_MS > deadline)
+        return "the collector's `Retry-After` is too long to wait for";
+      await sleep(queue.pausedUntil - performance.now());
+    }
+    if (performance.now() + ATTEMPT_TIMEOUT_MS > deadline) return failure ?? "the batch has waited too long";
     try {
       const signal = AbortSignal.timeout(ATTEMPT_TIMEOUT_MS);
       // Following a redirect could turn the POST into a GET, which would lose the records.
@@ -164,11 +174,19 @@ async function deliver(config: Config, records: string[]): Promise<string | unde
       if (response.ok) return undefined;
       failure = `the collector responded with ${response.status}`;
       if (response.status < 500 && response.status !== 408 && response.status !== 429) break;
+      const pauseMs = Math.min(retryAfterMs(response.headers), MAX_PAUSE_MS);
+      queue.pausedUntil = Math.max(queue.pausedUntil, performance.now() + pauseMs);
     } catch (error) {
       failure = String(error);
     }
   }
   return failure;
+}
+
+/** The header contains seconds or a date. */
+function retryAfterMs(headers: Headers): number {
+  const header = headers.get("retry-after") ?? "";
+  return /^\d+$/.test(header) ? Number(header) * 1000 : Date.parse(header) - Date.now() || 0;
 }
 
 function reportLoss(config: Config, queue: Queue, records: number, result: "dropped" | "failed", reason: string) {

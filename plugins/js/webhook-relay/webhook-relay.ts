@@ -355,7 +355,8 @@ interface Limits {
   deadLetters: number;
 }
 
-async function deliverDueEvents(_: ScheduledController, env: Env, ctx: Context): Promise<void> {
+/** Returns "idle" if no event was due, which keeps the run out of the log. */
+async function deliverDueEvents(_: ScheduledController, env: Env, ctx: Context): Promise<"idle" | undefined> {
   const limits = {
     attempts: integerSetting(env, "MAX_ATTEMPTS", 36),
     deadLetters: integerSetting(env, "MAX_DEAD_LETTERS", 10_000),
@@ -368,9 +369,11 @@ async function deliverDueEvents(_: ScheduledController, env: Env, ctx: Context):
   const failingServices = new Set<string>();
   const allServices = allSenders(env).map(({ service }) => service);
   let cursor: string | null = null;
+  let isIdle = true;
   for (let batch = 0; batch < MAX_BATCHES && now() < deadline; batch++) {
     const page = await queue.list({ limit: CONCURRENCY, cursor });
     const due = page.items.filter(isDue);
+    if (due.length > 0) isIdle = false;
     const ready = due.filter(({ data }) => !failingServices.has(serviceOf(data, env)));
     const outcomes = await allFinished(ready.map(({ id }) => attempt(id, limits, env, ctx)));
     await adjustBacklog(-outcomes.filter((outcome) => outcome === "delivered" || outcome === "dead").length);
@@ -388,6 +391,7 @@ async function deliverDueEvents(_: ScheduledController, env: Env, ctx: Context):
   await recountBacklog(waiting);
   reportStuckEvents(waiting);
   await reportDeadLetters();
+  return isIdle ? "idle" : undefined;
 }
 
 function serviceOf(event: StoredEvent, env: Env): string {
