@@ -64,6 +64,7 @@ mod open_admin;
 mod outdated;
 mod overlap;
 mod ownership_transfer;
+mod paired_secrets;
 #[cfg(feature = "seal")]
 pub(crate) mod passwords;
 mod pending_reply;

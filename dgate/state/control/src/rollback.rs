@@ -4,6 +4,7 @@
 //! changeset fail on every node if a concurrent write conflicts, in which case the operations are
 //! recomputed.
 
+use super::paired_secrets::{self, PairedSecret, Restored};
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
 use dgate_ledger::Ownership;
 use dgate_model::problem::Warning;
@@ -35,13 +36,11 @@ impl Target {
     }
 }
 
-/// The spec and owner to restore for each resource. `None` deletes the resource.
-type Restored = BTreeMap<Key, Option<(Spec, Ownership)>>;
-
 impl Control {
     /// Rolls the configuration back to revision `to` by committing a new revision, unless nothing
-    /// would change. Secrets and documents are unaffected. So are consumers, except for the changes
-    /// that files have made to fields other than `credentials` and `disabled`.
+    /// would change. Documents are unaffected. So are secrets, unless they were changed together with
+    /// their destination, and consumers, except for the changes that files have made to fields other
+    /// than `credentials` and `disabled`.
     ///
     /// Compilation takes time in proportion to the changes. Do not call this on a worker thread.
     ///
@@ -63,8 +62,8 @@ impl Control {
         self.revert(Target::To(to), author, message, options)
     }
 
-    /// Reverts the changes of revision `id`. Secrets and documents are unaffected, and individually
-    /// revoked credentials are not restored. Blocks.
+    /// Reverts the changes of revision `id`. Secrets and documents are treated as in
+    /// [`Self::rollback`], and individually revoked credentials are not restored. Blocks.
     pub fn undo(
         &self,
         id: u64,
@@ -108,9 +107,19 @@ impl Control {
                 }
             };
             options.predates_listed_order = target.predates_listed_order(&current);
+            let reverted = match target {
+                Target::To(to) => self.ledger().revisions_after(to, usize::MAX)?,
+                Target::Undo(id) => Vec::from_iter(self.ledger().revision(id)?),
+            };
+            let secrets = paired_secrets::find(self.ledger(), &current, &reverted, &restored)?;
+            restored.retain(|key, _| !secrets.contains_key(key));
             let warnings = remove_sensitive(&mut restored, &revoked, &current);
+            let mut ops = self.restoring_ops(&current, restored, &mut options);
+            for (key, secret) in &secrets {
+                ops.push(self.restore_secret(&current, key, secret, &mut options));
+            }
             let change = ChangeSet {
-                ops: self.restoring_ops(&current, restored, &mut options),
+                ops,
                 author: author.to_owned(),
                 message: message.to_owned(),
             };
@@ -128,6 +137,13 @@ impl Control {
                     if matches!(target, Target::Undo(_)) {
                         applied.warnings.extend(warnings);
                     }
+                    applied.warnings.extend(secrets.into_iter().map(|(key, secret)| Warning {
+                        key,
+                        detail: format!(
+                            "its earlier value is restored, because revision {} changed it together with the resources that send it: replace that value if it has leaked",
+                            secret.revision
+                        ),
+                    }));
                     let rollouts = remaining_rollouts(applied.resulting_state(), &options);
                     applied.warnings.extend(rollouts);
                     return Ok(applied);
@@ -232,6 +248,23 @@ impl Control {
         Ok((restored, history.revoked))
     }
 
+    /// Returns the operation that restores a secret's value. The owner's record of the newer value
+    /// is replaced too, or applying the newer files again would not write it.
+    fn restore_secret(
+        &self,
+        current: &State,
+        key: &Key,
+        secret: &PairedSecret,
+        options: &mut Options,
+    ) -> Op {
+        self.restore_owner(options, current, key, secret.ownership.clone());
+        if let Ownership::Pipeline(_) = secret.ownership {
+            let holders = &mut options.findings.holders;
+            holders.insert(key.to_string(), secret.ownership.clone());
+        }
+        Op::Restore(Box::new(secret.spec.clone()))
+    }
+
     /// Returns the operations that restore resources, and records their owners in `options`.
     fn restoring_ops(&self, current: &State, restored: Restored, options: &mut Options) -> Vec<Op> {
         let mut puts = Vec::new();
@@ -278,7 +311,7 @@ fn remaining_rollouts(state: &State, options: &Options) -> Vec<Warning> {
     warnings
 }
 
-/// Removes old secret values and revoked credentials, which are never restored. Returns a warning
+/// Removes old secret values and revoked credentials, which may have leaked. Returns a warning
 /// for each affected resource.
 fn remove_sensitive(
     restored: &mut Restored,

@@ -210,6 +210,7 @@ pub(super) fn plan(
             },
             Op::Restore(mut spec) => {
                 plan.leave_out_revoked(&mut spec)?;
+                plan.declare_restored_secret(&spec);
                 let ownership = options.findings.holders.get(&spec.key().to_string());
                 plan.put_resource(*spec, String::new(), ownership.cloned())?;
             }

@@ -89,6 +89,23 @@ impl Plan<'_> {
         }))
     }
 
+    /// Records a secret's restored value as its last declaration, so that files with the newer value
+    /// write that value again.
+    pub(super) fn declare_restored_secret(&mut self, spec: &Spec) {
+        let (Spec::Secret(_), Some((_, data))) = (spec, spec.sensitive()) else {
+            return;
+        };
+        let key = spec.key();
+        let stored = self.current.get(&key).filter(|_| self.tracks_declarations);
+        if let Some(stored) = stored
+            && stored.spec.sensitive() != spec.sensitive()
+        {
+            let mut records = stored.declarations.as_deref().cloned().unwrap_or_default();
+            records.value = Some(self.current.declaration(&data, None));
+            self.next.set_declarations(&key, records.into_stored());
+        }
+    }
+
     /// Sets a resource's ownership. Returns whether the owner's name changed.
     pub(super) fn set_ownership(&mut self, key: &Key, ownership: Ownership) -> bool {
         if self
