@@ -89,6 +89,24 @@ async fn orders_with_only_https_port_reachable() {
 }
 
 #[tokio::test]
+async fn modules_that_the_settings_refer_to_cannot_be_deleted() {
+    let mut fixture = with_module("true").await;
+    fixture.acme_config()["dns_hook"] = json!({"module": "dns"});
+    let dns = json!({"name": "dns", "source": "export function present() {} export function cleanup() {}"});
+    fixture.config["resources"]["modules"] = json!([ask_module("true"), dns]);
+    fixture.start();
+    for (module, setting) in [("ask", "on_demand"), ("dns", "dns_hook")] {
+        let path = format!("module/default/{module}");
+        let reply = fixture.process().call_api("DELETE", &path, None).await;
+        assert_eq!(reply.status, 409, "{}", reply.text());
+        assert_eq!(
+            reply.json()["referrers"][0]["key"],
+            format!("proxy.tls.acme.{setting}")
+        );
+    }
+}
+
+#[tokio::test]
 async fn asks_module_once_per_uncovered_name() {
     let mut fixture = with_module("name.startsWith('yes')").await;
     let listed = json!({"name": "listed", "patterns": ["listed.test"]});
