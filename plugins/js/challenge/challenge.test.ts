@@ -69,9 +69,7 @@ test.each([
   [5400, 403],
 ])("with a ttl of 1h30m, a pass from %d s ago gives %d", async (age, expected) => {
   const issued = Math.floor(Date.now() / 1000) - age - 1;
-  const signature = createHmac("sha256", SECRET)
-    .update(`challenge ${issued} v4:110000000000000000000010`)
-    .digest("hex");
+  const signature = createHmac("sha256", SECRET).update(`challenge ${issued} 192.0.2.0/24`).digest("hex");
   const pass = solve(`${issued}-${signature.slice(0, 24)}-`);
   expect(await setUp({ ttl: "1h30m" }).status("/", cookie(pass))).toBe(expected);
 });
@@ -93,6 +91,52 @@ test("exempt paths pass, unless an upstream could read them as another path", as
   const others = ["/apis", "/a/index.xml", "/?/api/", "/aab", "/api/..%2Fa", "/api/..;/a", "/a;.xml", "/robots-txt"];
   for (const path of others) expect(await status(path)).toBeGreaterThanOrEqual(400);
   expect(await setUp({ exempt_feeds: false }).status("/feed")).toBe(403);
+});
+
+test("long lists of exempt paths and long request paths work", async () => {
+  const lists = Array.from({ length: 300 }, (_, i) => [`/project-${i}/**`, `/**/releases-${i}/**/*.zip`]);
+  const { status } = setUp({ exempt_paths: [...lists.flat(), "/users/{id}/avatar", "/(é)%20*", "/100%"] });
+  const exempt = ["/project-299/a", "/a/releases-299/b/c.zip", "/users/7/avatar", "/(é)%20"];
+  for (const path of exempt) expect([path, await status(path)]).toEqual([path, 200]);
+  expect(await status("/releases-1/a".repeat(500))).toBe(403);
+});
+
+test.each([{ exempt: ["10.0.0.0/33"] }, { exempt_paths: ["/{a}/**/b"] }, { exempt_paths: ["/{a:b+}"] }])(
+  "%j is invalid",
+  async (settings) => {
+    await expect(setUp(settings).status("/")).rejects.toThrow(/exempt/);
+  },
+);
+
+test("web app manifests need no pass", async () => {
+  const { status } = setUp();
+  const asManifest = { "sec-fetch-dest": "manifest" };
+  expect([await status("/manifest.json"), await status("/site.webmanifest")]).toEqual([200, 200]);
+  expect([await status("/-/manifest.json", asManifest), await status("/-/manifest.json")]).toEqual([200, 403]);
+  expect(await status("/manifest/page", asManifest)).toBe(403);
+});
+
+test.each([
+  ["POST", { "sec-fetch-site": "same-origin" }, "reload"],
+  ["POST", { origin: "http://shop.test" }, "reload"],
+  ["POST", { "sec-fetch-site": "cross-site" }, "never"],
+  ["POST", { "sec-fetch-site": "same-site" }, "never"],
+  ["POST", { origin: "null", referer: "http://shop.test/" }, "never"],
+  ["POST", {}, "never"],
+  ["GET", { "sec-fetch-site": "none" }, "navigate"],
+  ["GET", { referer: "http://shop.test/a" }, "navigate"],
+  ["GET", { "sec-fetch-site": "cross-site" }, "navigate-cross-site"],
+  ["GET", { referer: "http://other.test/" }, "navigate-cross-site"],
+])("%s with %j is repeated by: %s", async (method, headers, expected) => {
+  const page = await setUp().gw.fetch("http://shop.test/", { method, headers: { ...PAGE, ...headers } });
+  expect(await page.text()).toContain(`data-repeat="${expected}"`);
+});
+
+test("a new solution replaces the weakest pass for the client's network", async () => {
+  const { gw, puzzle } = setUp({ difficulty: 24 });
+  const weakest = solve(await puzzle(), /^1/);
+  const headers = { ...PAGE, ...cookie(solve(await puzzle("192.0.3.1"), /^f/), solve(await puzzle()), weakest) };
+  expect(await (await gw.fetch("/", { headers })).text()).toContain(`data-weakest="${weakest}"`);
 });
 
 test("exempt addresses, user agents and groups pass, but not the anonymous consumer", async () => {

@@ -8,12 +8,7 @@
 import { type ConfigSchema, type HandlerContext, HttpError, now } from "dgate";
 import { createHash, createHmac, timingSafeEqual } from "dgate/crypto";
 import { count } from "dgate/metrics";
-
-const OCTET = "(25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])";
-const GROUP = "[0-9a-fA-F]{1,4}";
-const GROUPS = `(${GROUP}(:${GROUP}){0,6})?`;
-const IPV4_RANGE = `${OCTET}(\\.${OCTET}){3}(/(3[0-2]|[12]?[0-9]))?`;
-const IPV6_RANGE = `(${GROUP}(:${GROUP}){7}|${GROUPS}::${GROUPS})(/(12[0-8]|1[01][0-9]|[1-9]?[0-9]))?`;
+import { NetworkSet, PathSet, parseDuration, toNetwork } from "dgate/values";
 
 const names = { type: "array", items: { type: "string", minLength: 1 }, default: [] };
 
@@ -44,20 +39,20 @@ export const configSchema = {
     },
     exempt: {
       type: "array",
-      items: {
-        type: "string",
-        pattern: `^(${IPV4_RANGE}|${IPV6_RANGE})$`,
-        "x-expect": "an IP address or a CIDR range",
-      },
+      items: { type: "string", format: "dgate-network" },
       default: [],
       description: "IP addresses and CIDR ranges that are never challenged, such as 10.0.0.0/8.",
     },
     exempt_paths: {
       type: "array",
+      // With these limits, and without regular expressions, the list fits into the module's `limits`.
+      maxItems: 2000,
       items: {
         type: "string",
-        pattern: "^/[^\\s?#{}]*$",
-        "x-expect": "a path such as `/api/**`, without parameters or a query",
+        maxLength: 256,
+        pattern: "^/([^\\s?#{}]|\\{[^\\s:{}]*\\})*$",
+        "x-expect": "a path such as `/api/**`, without a query or a regular expression",
+        anyOf: [{ format: "dgate-path" }, { pattern: "^[^{]*$" }],
       },
       default: [],
       description: "Paths that are never challenged. `*` matches within a segment, and `**` across segments.",
@@ -106,16 +101,20 @@ const COOKIE = "dgate_challenge";
 /** A browser that alternates between networks, such as IPv4 and IPv6, keeps a pass for each. */
 const MAX_PASSES = 4;
 const PASS_SYNTAX = /^(\d{1,11})-([0-9a-f]{24})-\d{1,12}$/;
-const PUBLIC_PATHS = ["/robots.txt", "/favicon.ico", "/.well-known/**"];
-const FEED_PATHS = ["/feed", "/feed/", "/rss", "/rss/", "/*.atom", "/*.rss", "/*.xml"];
-/** An upstream might resolve `/api/..%2Fprivate` or `/private;.xml` to a path that is not exempt. */
-const AMBIGUOUS_PATH = /(\.|%2e){2}|[;\\]|%(2f|5c|25|3b|3f|23|00)/i;
+/** The longest lifetime that browsers allow. All routes of a host share the cookie, so each enforces its own `ttl`. */
+const COOKIE_SECONDS = 400 * 86_400;
+const PUBLIC_PATHS = ["/robots.txt", "/favicon.ico", "/.well-known/**", "/manifest.json", "/{name}.webmanifest"];
+const FEED_PATHS = ["/feed", "/feed/", "/rss", "/rss/", "/{name}.atom", "/{name}.rss", "/{name}.xml"];
+/** Browsers request a web app manifest without cookies. */
+const MANIFEST_PATHS = new PathSet(["~manifest[^/]*$"]);
+/** Few large regular expressions compile faster than many small ones, but their size is limited. */
+const GLOBS_PER_REGEX = 20;
 
 /** The parsed settings of a plugin entry. */
 interface Rules {
   ttlSeconds: number;
-  paths: RegExp;
-  ranges: string[];
+  paths: PathSet;
+  networks: NetworkSet;
   userAgents: string[];
 }
 
@@ -131,81 +130,113 @@ export function requestHandler(ctx: HandlerContext<Config>) {
   const isPage = request.headers.get("accept")?.includes("text/html");
   ctx.log.challenge = isPage ? "page" : "rejected";
   count("challenges", 1, { result: isPage ? "page" : "rejected" });
-  if (isPage) return challengePage(ctx, rules);
+  if (isPage) return challengePage(ctx);
   throw new HttpError(403, {
     detail: "Open this site in a browser, to pass its check against crawlers.",
     headers: { "cache-control": "no-store" },
   });
 }
 
-const UNIT_SECONDS: Record<string, number> = { m: 60, h: 3600, d: 86_400 };
-
 function parseRules(config: Config): Rules {
-  const paths = [...PUBLIC_PATHS, ...(config.exempt_feeds ? FEED_PATHS : []), ...config.exempt_paths];
-  const parts = [...config.ttl.matchAll(/(\d+)(\w)/g)];
+  const paths = [...PUBLIC_PATHS, ...(config.exempt_feeds ? FEED_PATHS : []), ...routePatterns(config.exempt_paths)];
   return {
-    ttlSeconds: parts.reduce((sum, [, amount, unit]) => sum + Number(amount) * UNIT_SECONDS[unit], 0),
-    paths: new RegExp(`^(${paths.map(pathExpression).join("|")})$`),
-    ranges: config.exempt.map(bitPrefix),
+    ttlSeconds: parseDuration(config.ttl) / 1000,
+    paths: new PathSet(paths),
+    networks: new NetworkSet(config.exempt),
     userAgents: config.exempt_user_agents.map((name) => name.toLowerCase()),
   };
 }
 
-/** As in a route, `/api/**` also matches `/api`. */
-function pathExpression(pattern: string): string {
-  return pattern.replace(/\/\*\*(?=\/|$)|\*+|[^\w/]/gu, (token) => {
-    if (token === "/**") return "(/.*)?";
+/** Unlike a route, `exempt_paths` allows wildcards anywhere. Such globs become `~regex` patterns. */
+function routePatterns(paths: string[]): string[] {
+  const patterns: string[] = [];
+  const globs: string[] = [];
+  for (const path of paths) (isRoutePattern(path) ? patterns : globs).push(path);
+  while (globs.length > 0) patterns.push(`~^(?:${globs.splice(0, GLOBS_PER_REGEX).map(globRegex).join("|")})$`);
+  return patterns;
+}
+
+function isRoutePattern(path: string): boolean {
+  try {
+    new PathSet([path]);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+function globRegex(glob: string): string {
+  return glob.replace(/\/\*\*(?=\/|$)|\*+|[$()+.[\\\]^|]/g, (token) => {
+    if (token === "/**") return "(?:/.*)?";
     if (token.startsWith("*")) return token === "*" ? "[^/]*" : ".*";
-    return token > "~" ? encodeURI(token) : `\\${token}`;
+    return `\\${token}`;
   });
 }
 
-function isExempt(ctx: HandlerContext<Config>, rules: Rules): boolean {
-  // The client controls `Host`, so `ctx.url` can be invalid.
-  const path = /\/\/[^/]*([^?]*)/.exec(ctx.request.url)?.[1] ?? "";
-  if (rules.paths.test(path) && !AMBIGUOUS_PATH.test(path)) return true;
-  if (ctx.consumer?.groups.some((group) => ctx.config.exempt_groups.includes(group))) return true;
-  const userAgent = ctx.request.headers.get("user-agent")?.toLowerCase() ?? "";
-  if (rules.userAgents.some((name) => userAgent.includes(name))) return true;
-  const address = ctx.client.ip ? bitPrefix(ctx.client.ip) : "";
-  return rules.ranges.some((range) => address.startsWith(range));
+function isExempt({ client, config, consumer, request }: HandlerContext<Config>, rules: Rules): boolean {
+  if (rules.paths.match(request.url) === "yes" || rules.networks.has(client.ip)) return true;
+  if (request.headers.get("sec-fetch-dest") === "manifest" && MANIFEST_PATHS.match(request.url) === "yes") return true;
+  if (consumer?.groups.some((group) => config.exempt_groups.includes(group))) return true;
+  const userAgent = request.headers.get("user-agent")?.toLowerCase() ?? "";
+  return rules.userAgents.some((name) => userAgent.includes(name));
 }
 
 function hasValidPass(ctx: HandlerContext<Config>, rules: Rules): boolean {
-  const cookie = (ctx.request.headers.get("cookie") ?? "").split(/; */).find((pair) => pair.startsWith(`${COOKIE}=`));
-  const passes = cookie?.slice(COOKIE.length + 1).split(".", MAX_PASSES) ?? [];
-  return passes.some((pass) => {
-    const [, issued, signature] = PASS_SYNTAX.exec(pass) ?? [];
-    if (!issued || now() / 1000 >= Number(issued) + rules.ttlSeconds) return false;
-    const firstBits = parseInt(createHash("sha256").update(pass).digest("hex").slice(0, 8), 16);
-    if (Math.clz32(firstBits) < ctx.config.difficulty) return false;
-    const encoder = new TextEncoder();
-    return timingSafeEqual(encoder.encode(signature), encoder.encode(sign(ctx, issued)));
+  return passes(ctx).some((pass) => {
+    const isCurrent = now() / 1000 < parseInt(pass, 10) + rules.ttlSeconds;
+    return isCurrent && zeroBits(pass) >= ctx.config.difficulty && isSigned(ctx, pass);
   });
 }
 
+function passes({ request }: HandlerContext<Config>): string[] {
+  const cookie = (request.headers.get("cookie") ?? "").split(/; */).find((pair) => pair.startsWith(`${COOKIE}=`));
+  return cookie?.slice(COOKIE.length + 1).split(".", MAX_PASSES) ?? [];
+}
+
+function zeroBits(pass: string): number {
+  return Math.clz32(parseInt(createHash("sha256").update(pass).digest("hex").slice(0, 8), 16));
+}
+
+function isSigned(ctx: HandlerContext<Config>, pass: string): boolean {
+  const [, issued, signature] = PASS_SYNTAX.exec(pass) ?? [];
+  if (!issued) return false;
+  const encoder = new TextEncoder();
+  return timingSafeEqual(encoder.encode(signature), encoder.encode(sign(ctx, issued)));
+}
+
 /** Binds a puzzle to the client's /24 or /64 network, so that a botnet cannot share one solution. */
-function sign({ client: { ip }, config }: HandlerContext<Config>, issued: string): string {
-  const network = ip ? bitPrefix(`${ip}/${ip.includes(".") ? 24 : 64}`) : "unknown";
+function sign({ client, config }: HandlerContext<Config>, issued: string): string {
+  const network = toNetwork(client.ip, { ipv4: 24, ipv6: 64 }) ?? "unknown";
   return createHmac("sha256", config.secret).update(`challenge ${issued} ${network}`).digest("hex").slice(0, 24);
 }
 
-/** The IP version and the significant bits of an address or range: `v4:00001010` for 10.0.0.0/8. */
-function bitPrefix(range: string): string {
-  const [ip, length = "128"] = range.split("/");
-  const isV4 = ip.includes(".");
-  const parts = isV4 ? ip.split(".").map(Number) : ipv6Groups(ip).map((group) => parseInt(group, 16));
-  const bits = parts.map((part) => part.toString(2).padStart(isV4 ? 8 : 16, "0")).join("");
-  return `${isV4 ? "v4" : "v6"}:${bits.slice(0, Number(length))}`;
+/**
+ * The pass that the next solution replaces in a full cookie. Otherwise, a route with a short `ttl` would displace the
+ * passes for other networks, secrets and difficulties.
+ */
+function weakestPass(ctx: HandlerContext<Config>): string {
+  const signed = passes(ctx).filter((pass) => isSigned(ctx, pass));
+  return signed.sort((a, b) => zeroBits(a) - zeroBits(b))[0] ?? "";
 }
 
-function ipv6Groups(ip: string): string[] {
-  const [head, tail = []] = ip.split("::").map((part) => part.split(":").filter(Boolean));
-  const zeros = Array.from({ length: 8 - head.length - tail.length }, () => "0");
-  return [...head, ...zeros, ...tail];
+/** How the page repeats the request after it has saved a pass. */
+type Repeat = "navigate" | "navigate-cross-site" | "reload" | "never";
+
+/**
+ * A request from the page is same-origin and has all cookies. If another site has caused the first request, repeating
+ * it that way would defeat the application's CSRF protection.
+ */
+function howToRepeat({ headers, method, url }: Request): Repeat {
+  const site = headers.get("sec-fetch-site");
+  // Browsers send `Sec-Fetch-Site` only over HTTPS. A missing `Origin` or `Referer` proves nothing.
+  const source = headers.get(method === "GET" ? "referer" : "origin") ?? "";
+  const isOwnHost = URL.canParse(source) && URL.canParse(url) && new URL(source).host === new URL(url).host;
+  const isSameOrigin = site ? site === "same-origin" : isOwnHost;
+  if (method !== "GET") return isSameOrigin ? "reload" : "never";
+  return isSameOrigin || site === "same-site" || site === "none" ? "navigate" : "navigate-cross-site";
 }
 
-function challengePage(ctx: HandlerContext<Config>, rules: Rules): Response {
+function challengePage(ctx: HandlerContext<Config>): Response {
   const { title, message, language, difficulty } = ctx.config;
   const issued = String(Math.floor(now() / 1000));
   const html = `<!doctype html>
@@ -214,7 +245,8 @@ function challengePage(ctx: HandlerContext<Config>, rules: Rules): Response {
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <title>${escapeHtml(title)}</title>
 <style>${STYLE}</style>
-<main data-puzzle="${issued}-${sign(ctx, issued)}-" data-difficulty="${difficulty}" data-ttl="${rules.ttlSeconds}">
+<main data-puzzle="${issued}-${sign(ctx, issued)}-" data-difficulty="${difficulty}"
+ data-repeat="${howToRepeat(ctx.request)}" data-weakest="${weakestPass(ctx)}">
 <h1>${escapeHtml(title)}</h1>
 <p>${escapeHtml(message)}</p>
 <progress hidden></progress>
@@ -236,9 +268,12 @@ const STYLE = `
 main { max-width: 32rem; margin: 20vh auto; padding: 1rem; text-align: center }
 `;
 
+/** Runs in a sandboxed frame, whose name is the URL. The frame has no origin, so its navigation is cross-site. */
+const FRAME_SCRIPT = "top.location.replace(name)";
+
 /** Runs in the browser. It has its own SHA-256 (FIPS 180-4), because `crypto.subtle` is slow and needs HTTPS. */
 const SCRIPT = `
-const { puzzle, difficulty, ttl } = document.querySelector("main").dataset;
+const { puzzle, difficulty, repeat, weakest } = document.querySelector("main").dataset;
 const progress = document.querySelector("progress");
 
 const primes = [];
@@ -267,24 +302,46 @@ function hash(text) {
   return (a + H[0]) | 0;
 }
 
-function fail(message) {
+function stop(message) {
   progress.hidden = true;
   document.querySelector("[role=alert]").textContent = message;
 }
 
 function save(pass) {
   const passes = () => (/(?:^|; )${COOKIE}=([^;]*)/.exec(document.cookie) || ["", ""])[1].split(".").filter(Boolean);
-  const value = [pass, ...passes()].slice(0, ${MAX_PASSES}).join(".");
-  const secure = location.protocol === "https:" ? "; Secure" : "";
-  document.cookie = "${COOKIE}=" + value + "; Path=/; SameSite=Lax; Max-Age=" + ttl + secure;
-  if (!passes().includes(pass)) return fail("Allow cookies for this site, and reload the page.");
+  const kept = passes().filter((other, _, all) => all.length < ${MAX_PASSES} || other !== weakest);
+  const value = [pass, ...kept].slice(0, ${MAX_PASSES}).join(".");
+  // A form from another site, such as a login provider, needs the pass. Browsers accept SameSite=None only with Secure.
+  const scope = location.protocol === "https:" ? "; SameSite=None; Secure" : "";
+  document.cookie = "${COOKIE}=" + value + "; Path=/; Max-Age=${COOKIE_SECONDS}" + scope;
+  if (!passes().includes(pass)) return stop("Allow cookies for this site, and reload the page.");
   // Counts the attempts of this tab, to end a loop of reloads.
   const recent = JSON.parse(sessionStorage.getItem("${COOKIE}") || "[]").filter((time) => Date.now() - time < 60000);
   if (recent.length >= ${MAX_PASSES}) {
-    return fail("The site does not accept the result. Your IP address may be changing, or a proxy removes cookies.");
+    return stop("The site does not accept the result. Your IP address may be changing, or a proxy removes cookies.");
   }
   sessionStorage.setItem("${COOKIE}", JSON.stringify([...recent, Date.now()]));
-  location.reload();
+  repeatRequest();
+}
+
+function repeatRequest() {
+  if (repeat === "never") return stop("The check is complete. Go back, and submit the form again.");
+  // This page stays open if the response is a download.
+  progress.hidden = true;
+  setTimeout(stop, 2000, "The check is complete. If no page or download opens, reload this page.");
+  if (repeat === "reload") return location.reload();
+  // A sandboxed frame can navigate only the top window.
+  if (repeat === "navigate-cross-site" && window !== top) return;
+
+  // A reload would not jump to the fragment, and a navigation within the same URL would only jump.
+  const url = location.href;
+  const [base] = url.split("#");
+  if (base !== url) history.replaceState(null, "", base + (base.includes("?") ? "&" : "?") + location.hash);
+  if (repeat === "navigate") return location.replace(url);
+  const frame = Object.assign(document.createElement("iframe"), { hidden: true, name: url });
+  frame.setAttribute("sandbox", "allow-scripts allow-top-navigation allow-downloads");
+  frame.srcdoc = "<script>${FRAME_SCRIPT}<\\/script>";
+  document.body.append(frame);
 }
 
 // Browsers slow down the timers of background tabs, but not their messages.
@@ -305,5 +362,9 @@ const sourceHash = (source: string) => `'sha256-${createHash("sha256").update(so
 const PAGE_HEADERS = {
   "content-type": "text/html; charset=utf-8",
   "cache-control": "no-store",
-  "content-security-policy": `default-src 'none'; script-src ${sourceHash(SCRIPT)}; style-src ${sourceHash(STYLE)}`,
+  "content-security-policy": [
+    "default-src 'none'",
+    `script-src ${sourceHash(SCRIPT)} ${sourceHash(FRAME_SCRIPT)}`,
+    `style-src ${sourceHash(STYLE)}`,
+  ].join("; "),
 };

@@ -8,6 +8,11 @@ const decision = (id: number, value: string, duration = "3h59m58.5s") => ({ id, 
 function setUp(decisions: object[], settings = {}) {
   let respond = () => Response.json({ new: decisions, deleted: null });
   const api = mockFetch(`${URL}/v1/decisions/stream?*`, () => respond());
+  // The endpoint without a stream, which the plugin asks after the stream has returned a list.
+  const database = { isDown: false };
+  mockFetch(`${URL}/v1/decisions?scopes=*`, async () =>
+    database.isDown ? new Response(null, { status: 500 }) : Response.json((await respond().json()).new),
+  );
   const gw = gateway({
     plugins: [{ name: "module/crowdsec", config: { url: `${URL}/`, api_key: "key", refresh: "1s", ...settings } }],
     collections: ["crowdsec-decisions"],
@@ -25,7 +30,7 @@ function setUp(decisions: object[], settings = {}) {
     await status("127.0.0.1");
     await gw.settled();
   }
-  return { api, gw, status, update };
+  return { api, database, gw, status, update };
 }
 
 const slow = { timeout: "60s" } as const;
@@ -34,6 +39,8 @@ test.each([
   ["192.0.2.1", "192.0.2.1", "192.0.2.2"],
   ["172.16.0.0/13", "172.23.255.255", "172.24.0.0"],
   ["10.1.2.3/8", "10.200.0.1", "11.0.0.0"],
+  ["::ffff:192.0.2.1", "192.0.2.1", "192.0.2.2"],
+  ["::ffff:10.0.0.0/104", "10.200.0.1", "11.0.0.0"],
   ["0.0.0.0/0", "192.0.2.1", "2001:db8::1"],
   ["::/0", "2001:db8::1", "192.0.2.1"],
   ["2001:DB8::/33", "2001:db8:7fff::1", "2001:db8:8000::1"],
@@ -80,6 +87,38 @@ test.each<[string, () => Response]>([
     await update(() => Response.json({ new: [decision(3, "192.0.2.3", "1000000h0m0s")], deleted: null }));
     expect([await status("192.0.2.1"), await status("192.0.2.3")]).toEqual([200, 403]);
     expect(api.requests[2].url).toContain("startup=true");
+  },
+  slow,
+);
+
+test(
+  "a list that a database failure has cut short lifts no ban",
+  async () => {
+    const { database, status, update } = setUp([decision(1, "192.0.2.1"), decision(2, "192.0.2.2")]);
+    await update();
+    await update(() => new Response(null, { status: 403 }));
+    database.isDown = true;
+    await update(() => Response.json({ new: [decision(1, "192.0.2.1")], deleted: [] }));
+    expect(await status("192.0.2.2")).toBe(403);
+    await update(() => Response.json({ new: [decision(1, "192.0.2.1")], deleted: [decision(2, "192.0.2.2", "-1s")] }));
+    expect([await status("192.0.2.1"), await status("192.0.2.2")]).toEqual([403, 200]);
+  },
+  slow,
+);
+
+test(
+  "deleting a blocklist's refreshed decision lifts its ban, but no ban from another source",
+  async () => {
+    const listed = (id: number, value: string, origin: string) => ({ ...decision(id, value), origin });
+    const { status, update } = setUp([
+      listed(1, "192.0.2.1", "CAPI"),
+      listed(2, "192.0.2.2", "lists"),
+      listed(3, "192.0.2.3", "cscli"),
+    ]);
+    await update();
+    const deleted = [listed(4, "192.0.2.1", "CAPI"), listed(5, "192.0.2.2", "lists"), listed(6, "192.0.2.3", "CAPI")];
+    await update(() => Response.json({ new: null, deleted }));
+    expect([await status("192.0.2.1"), await status("192.0.2.2"), await status("192.0.2.3")]).toEqual([200, 200, 403]);
   },
   slow,
 );

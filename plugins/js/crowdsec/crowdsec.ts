@@ -8,13 +8,7 @@
 import { type ConfigSchema, HttpError, now, type RequestContext, sleep } from "dgate";
 import { clear, raise } from "dgate/conditions";
 import { collection, type Document, type StateError } from "dgate/state";
-
-const OCTET = "(25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])";
-const GROUP = "[0-9a-fA-F]{1,4}";
-const GROUPS = `(${GROUP}(:${GROUP}){0,6})?`;
-const IPV4_RANGE = `${OCTET}(\\.${OCTET}){3}(/(3[0-2]|[12]?[0-9]))?`;
-const IPV6_RANGE = `(${GROUP}(:${GROUP}){7}|${GROUPS}::${GROUPS})(/(12[0-8]|1[01][0-9]|[1-9]?[0-9]))?`;
-const RANGE = `^(${IPV4_RANGE}|${IPV6_RANGE})$`;
+import { NetworkSet, parseDuration, toNetwork } from "dgate/values";
 
 export const position = "before-auth";
 
@@ -52,7 +46,7 @@ export const configSchema = {
     },
     exempt: {
       type: "array",
-      items: { type: "string", pattern: RANGE, "x-expect": "an IP address or a CIDR range" },
+      items: { type: "string", format: "dgate-network" },
       default: [],
       description: "IP addresses and CIDR ranges that are never rejected, such as 10.0.0.0/8.",
     },
@@ -93,12 +87,15 @@ type Shard = Record<string, Record<string, Decision>>;
 interface Decision {
   expires_at: number;
   scenario: string;
+  /** The blocklist that contains the decision, if any. */
+  blocklist?: string;
 }
 
 /** A decision as the Local API sends it. */
 interface ApiDecision {
   id: number;
   value: string;
+  origin: string;
   duration: string;
   scenario: string;
 }
@@ -107,7 +104,7 @@ interface ApiDecision {
 interface Entry {
   baseUrl: string;
   refreshMs: number;
-  exempt: Network[];
+  exempt: NetworkSet;
   /** The shards that have been read since `changedAt`. */
   shards: Map<number, Shard>;
   changedAt?: number;
@@ -132,13 +129,13 @@ const entries = new WeakMap<Config, Entry>();
 export async function requestModifier(ctx: RequestContext<Config>) {
   const entry = entryFor(ctx.config);
   const status = await currentStatus(ctx, entry);
-  const client = parseNetwork(ctx.client.ip ?? "");
-  if (client && entry.exempt.some((range) => contains(range, client))) return;
+  if (entry.exempt.has(ctx.client.ip)) return;
   if (!status?.updated_at) {
     if (ctx.config.fail_open) return;
     throw new HttpError(503, { reason: "CrowdSec's decisions are not loaded yet", headers: { "retry-after": "5" } });
   }
 
+  const client = storedNetwork(ctx.client.ip);
   const decision = client && (await findDecision(entry, status, client));
   if (!decision) return;
   ctx.log.crowdsec_scenario = decision.scenario;
@@ -148,8 +145,8 @@ export async function requestModifier(ctx: RequestContext<Config>) {
 function entryFor(config: Config): Entry {
   const entry = entries.get(config) ?? {
     baseUrl: config.url.replace(/\/+$/, ""),
-    refreshMs: milliseconds(config.refresh),
-    exempt: config.exempt.flatMap((range) => parseNetwork(range) ?? []),
+    refreshMs: parseDuration(config.refresh),
+    exempt: new NetworkSet(config.exempt),
     shards: new Map(),
     nextAttempt: 0,
   };
@@ -240,34 +237,66 @@ interface Change extends Decision {
 }
 
 async function download(config: Config, baseUrl: string, isComplete: boolean) {
+  const changes = await downloadStream(config, baseUrl, isComplete);
+  if (changes) return changes;
+  // This endpoint is more expensive for CrowdSec than the stream, but reports a failure.
+  const all = await getJson<ApiDecision[] | null>(config, `${baseUrl}/v1/decisions?scopes=ip,range`);
+  return { added: toChanges(all), deleted: [] };
+}
+
+/** Returns nothing if a complete download may lack decisions, because storing it would lift their bans. */
+async function downloadStream(config: Config, baseUrl: string, isComplete: boolean) {
   // Without `dedup=false`, only an address's longest decision is listed, and deleting it would lift the others.
-  const response = await fetch(`${baseUrl}/v1/decisions/stream?startup=${isComplete}&dedup=false`, {
+  const url = `${baseUrl}/v1/decisions/stream?startup=${isComplete}&dedup=false`;
+  const body = await getJson<{ new?: ApiDecision[] | null; deleted?: ApiDecision[] | null } | null>(config, url);
+  // Another server's JSON must not count as an empty list.
+  if (body?.new === undefined) throw new Error("the response is not a list of decisions; check `url`");
+  // If its database fails, the Local API ends `new` early, and leaves `deleted` empty. The status is still 200.
+  if (isComplete && !body.deleted?.length) return undefined;
+  return { added: toChanges(body.new), deleted: isComplete ? [] : toChanges(body.deleted) };
+}
+
+async function getJson<T>(config: Config, url: string): Promise<T> {
+  const response = await fetch(url, {
     headers: { "x-api-key": config.api_key, "user-agent": "crowdsec-dgate-bouncer/v1" },
     redirect: "manual",
     signal: AbortSignal.timeout(DOWNLOAD_TIMEOUT_MS),
   });
   if (!response.ok) {
-    throw new Error(
-      `the response has status ${response.status}; check \`${response.status === 403 ? "api_key" : "url"}\``,
-    );
+    const suspect = response.status === 403 ? "`api_key`" : "`url` and CrowdSec's log";
+    throw new Error(`the response has status ${response.status}; check ${suspect}`);
   }
   const text = await response.text();
   if (text.length > MAX_DOWNLOAD_BYTES) throw new Error("the decisions exceed 64 MiB; subscribe to fewer blocklists");
-  const body = JSON.parse(text) as { new?: ApiDecision[] | null; deleted?: ApiDecision[] | null } | null;
-  // Another server's JSON must not count as an empty list, which would lift all bans.
-  if (body?.new === undefined) throw new Error("the response is not a list of decisions; check `url`");
-  return { added: toChanges(body.new), deleted: isComplete ? [] : toChanges(body.deleted) };
+  return JSON.parse(text);
 }
 
 function toChanges(decisions?: ApiDecision[] | null): Change[] {
   const receivedAt = now();
   const changes: Change[] = [];
-  for (const { id, value, duration, scenario } of decisions ?? []) {
-    const network = parseNetwork(value);
-    if (network) changes.push({ id, network, scenario, expires_at: receivedAt + milliseconds(duration) });
-    else console.warn(`ignored decision ${id}, because ${JSON.stringify(value)} is not an IP address or range`);
+  for (const decision of decisions ?? []) {
+    const { id, value, duration, scenario } = decision;
+    const network = storedNetwork(value);
+    if (!network) {
+      console.warn(`ignored decision ${id}, because ${JSON.stringify(value)} is not an IP address or range`);
+      continue;
+    }
+    const expires_at = receivedAt + remainingMs(duration);
+    changes.push({ id, network, scenario, expires_at, blocklist: blocklistName(decision) });
   }
   return changes;
+}
+
+/** The community blocklist has several scenarios. For the other blocklists, the scenario is the list's name. */
+function blocklistName({ origin, scenario }: ApiDecision): string | undefined {
+  if (origin === "lists") return `lists:${scenario}`;
+  return origin === "CAPI" ? origin : undefined;
+}
+
+/** CrowdSec's durations can be negative, or longer than the gateway's longest. */
+function remainingMs(duration: string): number {
+  if (duration.startsWith("-")) return 0;
+  return /^\d{6,}h/.test(duration) ? MAX_TTL_SECONDS * 1000 : Math.round(parseDuration(duration));
 }
 
 /** Applies changes to the shards, and returns whether any shard has changed. */
@@ -311,19 +340,27 @@ const EXPIRY_TOLERANCE_MS = 60_000;
 
 function applyChanges(old: Shard, added: Change[], deleted: Change[], isComplete: boolean): Shard {
   const shard: Shard = isComplete ? {} : structuredClone(old);
-  for (const { id, network, scenario, expires_at } of added) {
+  if (!isComplete) for (const change of added) removeDecision(shard, change);
+  for (const { id, network, scenario, expires_at, blocklist } of added) {
     const key = networkKey(network);
     const known = old[key]?.[id];
     const isSame = known?.scenario === scenario && Math.abs(known.expires_at - expires_at) < EXPIRY_TOLERANCE_MS;
     shard[key] ??= {};
-    shard[key][id] = isSame ? known : { expires_at, scenario };
+    shard[key][id] = { expires_at: isSame ? known.expires_at : expires_at, scenario, blocklist };
   }
-  for (const { id, network } of deleted) {
-    const key = networkKey(network);
-    delete shard[key]?.[id];
-    if (Object.keys(shard[key] ?? {}).length === 0) delete shard[key];
-  }
+  for (const change of deleted) removeDecision(shard, change);
   return shard;
+}
+
+/** Also removes the decision's predecessors: when CrowdSec refreshes a blocklist, it erases them without reporting it. */
+function removeDecision(shard: Shard, { id, network, blocklist }: Change): void {
+  const key = networkKey(network);
+  const decisions = shard[key] ?? {};
+  delete decisions[id];
+  for (const [otherId, other] of Object.entries(decisions)) {
+    if (blocklist && other.blocklist === blocklist && Number(otherId) < id) delete decisions[otherId];
+  }
+  if (Object.keys(decisions).length === 0) delete shard[key];
 }
 
 function shardNumber(key: string): number {
@@ -340,21 +377,20 @@ interface Network {
 
 const IPV4_PREFIX = "00000000000000000000ffff";
 const IPV4_PREFIX_LENGTH = 96;
-const RANGE_SYNTAX = new RegExp(RANGE);
 
 const isIpv4 = ({ hex }: Network) => hex.startsWith(IPV4_PREFIX);
 
-function parseNetwork(text: string): Network | undefined {
-  if (!RANGE_SYNTAX.test(text)) return undefined;
-  const [ip, length] = text.split("/");
-  if (ip.includes(".")) {
+/** Converts an address or range to the form from which the keys in a shard are made. */
+function storedNetwork(text: string | null | undefined): Network | undefined {
+  const [ip, length] = toNetwork(text)?.split("/") ?? [];
+  if (!ip) return undefined;
+  if (!ip.includes(":")) {
     const address = ip.split(".").reduce((sum, octet) => sum * 256 + Number(octet), 0);
-    const hex = IPV4_PREFIX + address.toString(16).padStart(8, "0");
-    return { hex, length: IPV4_PREFIX_LENGTH + Number(length ?? 32) };
+    return { hex: IPV4_PREFIX + address.toString(16).padStart(8, "0"), length: IPV4_PREFIX_LENGTH + Number(length) };
   }
   const digits = (part: string) => part.replace(/(\w+):?/g, (_, group) => group.padStart(4, "0"));
-  const [head, tail = ""] = ip.toLowerCase().split("::").map(digits);
-  return { hex: head.padEnd(32 - tail.length, "0") + tail, length: Number(length ?? 128) };
+  const [head, tail = ""] = ip.split("::").map(digits);
+  return { hex: head.padEnd(32 - tail.length, "0") + tail, length: Number(length) };
 }
 
 /** The significant digits and the length: `20010db8/32` for 2001:db8::/32, and `ipv4:0a/104` for 10.0.0.0/8. */
@@ -363,19 +399,4 @@ function networkKey({ hex, length }: Network): string {
   const unusedBits = 4 - (length % 4);
   const lastDigit = unusedBits === 4 ? "" : ((parseInt(hex[wholeDigits], 16) >> unusedBits) << unusedBits).toString(16);
   return `${hex.slice(0, wholeDigits).replace(IPV4_PREFIX, "ipv4:")}${lastDigit}/${length}`;
-}
-
-function contains(range: Network, client: Network): boolean {
-  return isIpv4(range) === isIpv4(client) && networkKey(range) === networkKey({ ...client, length: range.length });
-}
-
-const UNIT_MS: Record<string, number> = { h: 3_600_000, m: 60_000, s: 1000, ms: 1 };
-
-/** Parses a duration such as `3h59m58.5s`. Units below a millisecond, and negative durations, count as 0. */
-function milliseconds(duration: string): number {
-  if (duration.startsWith("-")) return 0;
-  let total = 0;
-  for (const [, amount, unit] of duration.matchAll(/([\d.]+)([^\d.]+)/g))
-    total += Number(amount) * (UNIT_MS[unit] ?? 0);
-  return Math.round(total);
 }

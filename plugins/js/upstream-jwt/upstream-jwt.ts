@@ -7,6 +7,7 @@
 // Each day's key is derived from the secret, so all nodes agree on it, and no private key is stored.
 import { type ConfigSchema, type Consumer, type HandlerContext, HttpError, type RequestContext } from "dgate";
 import { createHash, createHmac } from "dgate/crypto";
+import { parseDuration } from "dgate/values";
 
 const secret = { type: "string", minLength: 32, writeOnly: true };
 
@@ -80,7 +81,6 @@ interface DailyState {
 }
 
 const DAY_MS = 86_400_000;
-const UNIT_SECONDS: Record<string, number> = { s: 1, m: 60, h: 3600 };
 const MAX_CACHED_TOKENS = 1000;
 /** `iat` is set back, because libraries such as PyJWT reject a token from the future, and clocks differ. */
 const BACKDATE_SECONDS = 30;
@@ -112,7 +112,7 @@ export async function requestHandler(ctx: HandlerContext<Config>) {
 }
 
 function claimsOf({ config, service, route }: HandlerContext<Config>, consumer: Consumer): object {
-  const ttl = parseInt(config.ttl, 10) * UNIT_SECONDS[config.ttl.slice(-1)];
+  const ttl = parseDuration(config.ttl) / 1000;
   // The times advance in steps, so that a consumer's token can be reused for a fifth of its lifetime.
   const step = Math.floor(ttl / 5);
   const issuedAt = Math.floor(Date.now() / 1000 / step) * step;
