@@ -97,6 +97,7 @@ async fn reads_nothing_about_other_kinds() {
         let dir = client(&teams.0).env("DGATE_ADMIN_KEY", &key(who));
         let report = assert_succeeds(&dir, &["status"]);
         assert_eq!(report.contains(" routes, "), has_counts, "{report}");
+        assert_eq!(report.contains("traffic:"), has_counts, "{report}");
     }
 }
 

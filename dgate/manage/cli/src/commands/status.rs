@@ -102,35 +102,31 @@ fn format_notices(status: &GatewayStatus) -> String {
     text
 }
 
-/// Formats the revision with its resource counts, unless the caller may read none of those kinds.
-fn format_revision(status: &GatewayStatus) -> String {
-    let grants = &status.caller.grants;
-    if !grants.is_empty() && grants.iter().all(|grant| grant.role == "data") {
-        return status.revision.to_string();
-    }
+fn format_overview(status: &GatewayStatus) -> String {
     let counts = status.resources;
+    let traffic = &status.traffic;
     let resources = [
         pluralize(counts.routes as u64, "route"),
         pluralize(counts.services as u64, "service"),
         pluralize(counts.modules as u64, "module"),
     ];
-    format!("{} ({})", status.revision, resources.join(", "))
-}
-
-fn format_overview(status: &GatewayStatus) -> String {
-    let traffic = &status.traffic;
+    let mut revision = status.revision.to_string();
+    let mut requests = String::new();
+    // The role `data` gets zeros for what it cannot read.
+    let grants = &status.caller.grants;
+    if grants.is_empty() || grants.iter().any(|grant| grant.role != "data") {
+        revision += &format!(" ({})", resources.join(", "));
+        requests = format_requests(traffic, status.requests_in_flight.unwrap_or(0));
+    }
     let cluster = status.cluster.as_ref().map(format_cluster);
     let backup = status.backups.as_ref().map(newest_backup);
     let overview = [
         ("version:", status.version.clone()),
         ("started:", time(&status.started_at)),
-        ("revision:", format_revision(status)),
+        ("revision:", revision),
         ("cluster:", cluster.unwrap_or_default()),
         ("backup:", backup.unwrap_or_default()),
-        (
-            "traffic:",
-            format_requests(traffic, status.requests_in_flight.unwrap_or(0)),
-        ),
+        ("traffic:", requests),
         ("errors:", format_errors(traffic).unwrap_or_default()),
         ("latency:", format_latency(traffic).unwrap_or_default()),
     ];
