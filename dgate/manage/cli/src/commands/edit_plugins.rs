@@ -16,9 +16,9 @@ use super::rollout::RolloutFlag;
 use super::table::{array_items, optional};
 use super::target::Target;
 use super::write_response::{metadata, query, show_dry_run, warn};
-use super::{Client, WriteOptions, fields, next_steps, plugins, shipped};
-use dgate_api::endpoints::{APPLY, PATCH_RESOURCE, PLACE_PLUGIN};
-use dgate_api::messages::{ApplyQuery, PlacementQuery, PluginPlacement};
+use super::{Client, WriteOptions, fields, next_steps, plugins};
+use dgate_api::endpoints::{GET_RESOURCE, PATCH_RESOURCE, PLACE_PLUGIN};
+use dgate_api::messages::{PlacementQuery, PluginPlacement};
 use dgate_model::config::{Diagnostic, PluginUse};
 use dgate_model::resource::{Kind, masks};
 use dgate_model::shipped::PREFIX;
@@ -115,9 +115,7 @@ impl Add {
         let operation = format!("add plugin {name} to {target}");
         let api = self.writer.client.connection.open()?;
         let plugin = plugins::find(&api, &target.namespace(), name, &operation)?.message;
-        let new_resources =
-            shipped::missing_resources(&api, &plugin, &target.namespace(), &operation)?;
-        let name = &shipped::entry_name(&plugin);
+        let name = &plugins::stored_name(&plugin);
         let schema = plugin.schema;
         let mut explanation = None;
         let mut config = json!({});
@@ -163,17 +161,14 @@ impl Add {
                 }
             };
             list.insert(at, new.clone());
+            // For `dgate/NAME`, the gateway creates the module.
+            list[at]["name"] = plugin.name.as_str().into();
             Ok(())
         };
         let success_message = format!("added plugin {name} to {target}");
-        let code = self.writer.change(
-            &api,
-            &target,
-            &operation,
-            &success_message,
-            new_resources.as_ref(),
-            edit,
-        )?;
+        let code = self
+            .writer
+            .change(&api, &target, &operation, &success_message, edit)?;
         let is_human_readable = self.writer.client.output.is_human_readable();
         if let Some(explanation) = explanation.filter(|_| is_human_readable) {
             note(&sanitize(&format!(
@@ -181,9 +176,8 @@ impl Add {
             )));
         }
         if is_human_readable && !self.writer.options.dry_run {
-            if let Some(bundle) = &new_resources {
-                let permissions = plugins::describe_permissions(&bundle["modules"][0]);
-                note(&sanitize(&format!("it runs as `{name}` ({permissions})")));
+            if let Some(module) = plugin.name.strip_prefix(PREFIX) {
+                note_permissions(&api, &target.namespace(), module);
             }
             next_steps::after_plugin(&api, name, &target.namespace());
         }
@@ -198,7 +192,7 @@ impl Set {
         let operation = format!("set plugin {name} of {target}");
         let api = self.writer.client.connection.open()?;
         let plugin = plugins::find(&api, &target.namespace(), name, &operation)?.message;
-        let name = &shipped::entry_name(&plugin);
+        let name = &plugins::stored_name(&plugin);
         let schema = plugin.schema;
         let edit = |list: &mut Vec<Value>| {
             let at = find(list, name).ok_or_else(|| not_listed(&operation, name, &target))?;
@@ -213,7 +207,7 @@ impl Set {
         };
         let success_message = format!("changed plugin {name} of {target}");
         self.writer
-            .change(&api, &target, &operation, &success_message, None, edit)
+            .change(&api, &target, &operation, &success_message, edit)
     }
 }
 
@@ -235,7 +229,7 @@ impl Remove {
         let success_message = format!("removed plugin {name} from {target}");
         let api = self.writer.client.connection.open()?;
         self.writer
-            .change(&api, &target, &operation, &success_message, None, edit)
+            .change(&api, &target, &operation, &success_message, edit)
     }
 }
 
@@ -251,6 +245,20 @@ impl ListedPlugin {
                  configuration file",
             )),
         }
+    }
+}
+
+/// Tells the user what a shipped plugin's module may access. During a rollout, the module may not be
+/// stored yet.
+fn note_permissions(api: &Api, namespace: &str, name: &str) {
+    let line = GET_RESOURCE.line_with_path(&[Kind::Module.singular(), namespace, name]);
+    if let Ok(response) = api.call(&line, None)
+        && let Ok(module) = response.json()
+    {
+        let permissions = plugins::describe_permissions(&module);
+        note(&sanitize(&format!(
+            "it runs as `module/{name}` ({permissions})"
+        )));
     }
 }
 
@@ -324,15 +332,6 @@ fn not_listed(operation: &str, name: &str, target: &Target) -> Failure {
     )
 }
 
-/// Adds the resource that lists the plugins to a bundle.
-fn with_owner(bundle: &Value, target: &Target, resource: &Value, plugins: &[Value]) -> Value {
-    let mut resource = resource.clone();
-    resource["plugins"] = plugins.into();
-    let mut bundle = bundle.clone();
-    bundle[target.kind.plural()] = json!([resource]);
-    bundle
-}
-
 /// Recursively drops null fields, so that `name:=null` removes a field as in a JSON Merge Patch.
 fn remove_nulls(value: &mut Value) {
     if let Value::Object(fields) = value {
@@ -354,14 +353,13 @@ struct PluginWriter {
 
 impl PluginWriter {
     /// Changes the list of plugins. If the resource has changed since it was read, reads it again
-    /// and repeats the change. `new_resources` is a bundle to create in the same revision.
+    /// and repeats the change.
     fn change(
         &self,
         api: &Api,
         target: &Target,
         operation: &str,
         success_message: &str,
-        new_resources: Option<&Value>,
         mut edit: impl FnMut(&mut Vec<Value>) -> Result<(), Failure>,
     ) -> Result<ExitCode, Failure> {
         let options = &self.options;
@@ -389,12 +387,7 @@ impl PluginWriter {
             let mut list = before.clone();
             edit(&mut list)?;
             let read_revision = metadata(&resource).revision;
-            let bundle = new_resources.map(|bundle| with_owner(bundle, target, &resource, &list));
             if let Some(rollout) = &rollout {
-                if let Some(bundle) = bundle {
-                    shipped::check_rollout(&bundle, operation)?;
-                    return rollout.put_with_read(api, target, read_revision, bundle, &to_failure);
-                }
                 return rollout.patch(api, target, resource, json!({"plugins": list}), &to_failure);
             }
             if list == before && !options.dry_run {
@@ -403,24 +396,10 @@ impl PluginWriter {
                 output.show_change(&resource, render_text)?;
                 return Ok(ExitCode::SUCCESS);
             }
-            let response = if let Some(bundle) = &bundle {
-                let line = APPLY.line_with_query(&ApplyQuery {
-                    dry_run: options.dry_run,
-                    message: options.message.clone(),
-                    unchanged_since: read_revision,
-                    ..ApplyQuery::default()
-                });
-                api.call(&line, Some(bundle))?
-            } else {
-                let patch = json!({"plugins": list}).to_string();
-                let line = target.line(&PATCH_RESOURCE, &query(options));
-                api.call_text(&line, Some(patch), read_revision)?
-            };
-            let conflict = match bundle {
-                Some(_) => StatusCode::CONFLICT,
-                None => StatusCode::PRECONDITION_FAILED,
-            };
-            if response.status == conflict && attempts < MAX_ATTEMPTS {
+            let patch = json!({"plugins": list}).to_string();
+            let line = target.line(&PATCH_RESOURCE, &query(options));
+            let response = api.call_text(&line, Some(patch), read_revision)?;
+            if response.status == StatusCode::PRECONDITION_FAILED && attempts < MAX_ATTEMPTS {
                 // Wait before rereading, because the conflicting change becomes visible only after
                 // it is synced to disk.
                 sleep(Duration::from_millis(10) * attempts);

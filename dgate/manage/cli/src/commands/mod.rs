@@ -45,7 +45,6 @@ mod restore;
 mod rollout;
 pub mod service_urls;
 mod settings;
-mod shipped;
 #[cfg(feature = "js")]
 mod sources;
 mod stats;

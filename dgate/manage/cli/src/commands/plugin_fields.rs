@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::http::Api;
-use super::{fields, plugins, shipped};
+use super::{fields, plugins};
 
 /// A field of a plugin's configuration.
 pub(super) struct PluginField<'a> {
@@ -30,7 +30,7 @@ impl<'a> PluginField<'a> {
         operation: &str,
     ) -> Result<(), Failure> {
         let plugin = plugins::find(api, namespace, self.plugin, operation)?.message;
-        let names = [plugin.name.clone(), shipped::entry_name(&plugin)];
+        let names = [plugin.name.clone(), plugins::stored_name(&plugin)];
         let Some(list) = plugin_list(resource) else {
             let hint = "write it as `plugins=NAME,NAME`";
             return Err(Failure::usage(operation, "`plugins` is not a list", hint));

@@ -92,6 +92,14 @@ pub(super) fn find(
     Err(Failure::new(operation, cause, HINT))
 }
 
+/// The name under which the gateway stores a plugin's entry. A shipped plugin is stored as its module.
+pub(super) fn stored_name(plugin: &Plugin) -> String {
+    match plugin.name.strip_prefix(PREFIX) {
+        Some(name) => format!("{}{name}", PluginUse::MODULE_PREFIX),
+        None => plugin.name.clone(),
+    }
+}
+
 /// Runs `dgate list plugins`.
 pub(super) fn list(
     api: &Api,

@@ -16,7 +16,6 @@ use super::plugin_fields::PluginField;
 use super::received::WithRawJson;
 use super::resources::list_hint;
 use super::rollout::RolloutFlag;
-use super::shipped::{check_rollout, resolve_entries};
 use super::table::array_items;
 use super::target::{KindParser, Target};
 use super::write_response::{metadata, query, show_dry_run, warn};
@@ -121,7 +120,7 @@ impl Write {
         if let Some(rollout) = rollout {
             return rollout.put_all(&api, body, &explain);
         }
-        self.put_bundle(&api, &body, &Mask::default(), &explain)
+        self.put_bundle(&api, &body, &explain)
     }
 
     /// Writes the resources of a bundle as one change.
@@ -129,7 +128,6 @@ impl Write {
         &self,
         api: &Api,
         bundle: &Value,
-        mask: &Mask,
         explain: &dyn Fn(Problem) -> Failure,
     ) -> Result<ExitCode, Failure> {
         let output = &self.client.output;
@@ -139,13 +137,8 @@ impl Write {
             ..ApplyQuery::default()
         });
         let response = api.call(&line, Some(bundle))?;
-        let mut response = response
-            .json()
-            .map_err(|problem| explain(problem.masked(mask)))?;
+        let response = response.json().map_err(|problem| explain(*problem))?;
         if self.options.dry_run {
-            if !mask.is_empty() {
-                mask.response(&mut response);
-            }
             return show_dry_run(output, &response).map(|()| ExitCode::SUCCESS);
         }
         warn(&response);
@@ -253,30 +246,6 @@ impl Write {
                 api.call(&target.get(), None)?.json().unwrap_or_default()
             };
             service_urls::add_schemes(&mut body, &patched);
-        }
-        if has_plugins
-            && let Some(mut bundle) =
-                resolve_entries(&api, &mut body, &target.namespace(), &operation)?
-        {
-            if !is_put {
-                let cause = "a patch cannot create the module of a shipped plugin";
-                let hint = "add the plugin with `dgate plugin add`, or use `dgate put`";
-                return Err(Failure::usage(&operation, cause, hint));
-            }
-            set_key(&mut body, &target, &operation)?;
-            bundle[target.kind.plural()] = json!([body]);
-            let explain = |problem: Problem| {
-                problem.into_failure(&operation, "nothing was changed", |error| {
-                    format!("  {error}")
-                })
-            };
-            return match &rollout {
-                Some(rollout) => {
-                    check_rollout(&bundle, &operation)?;
-                    rollout.put_all(&api, bundle, &explain)
-                }
-                None => self.put_bundle(&api, &bundle, &mask, &explain),
-            };
         }
         let source = source_file.as_deref().zip(body["source"].as_str());
         let explain =
@@ -541,22 +510,6 @@ fn removed_items(before: &Value, after: &Value, requested: &Value) -> Vec<(Strin
         }
     }
     lists
-}
-
-/// Writes the key into a resource for a bundle, where no URL names it.
-fn set_key(resource: &mut Value, target: &Target, operation: &str) -> Result<(), Failure> {
-    let mut fields = vec![("name", json!(target.name()))];
-    if target.kind != Kind::Namespace {
-        fields.push(("namespace", json!(target.namespace())));
-    }
-    for (field, value) in fields {
-        if !resource[field].is_null() && resource[field] != value {
-            let cause = format!("`{field}` is {}, but KEY has {value}", resource[field]);
-            return Err(Failure::usage(operation, cause, "remove the field"));
-        }
-        resource[field] = value;
-    }
-    Ok(())
 }
 
 /// Identifies a list item, so that a reconfigured plugin or endpoint does not count as removed.

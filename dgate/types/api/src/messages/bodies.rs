@@ -86,8 +86,8 @@ pub struct StoredCredential {
 #[schemars(!default)]
 pub struct Plugins {
     pub items: Vec<Plugin>,
-    /// The TypeScript plugins in the binary, as `dgate/NAME`. To use one, create its `module` and
-    /// `collections`, and list it as `module/NAME`.
+    /// The TypeScript plugins in the binary, as `dgate/NAME`. A write that lists one also creates
+    /// its `module` and `collections`, and stores the entry as `module/NAME`.
     pub shipped: Vec<Plugin>,
 }
 

@@ -124,22 +124,6 @@ impl NewRollout<'_> {
         self.report(api, started)
     }
 
-    /// Rolls out a bundle that contains an edit of `target`, which was fetched at `read_revision`.
-    pub(in crate::commands) fn put_with_read(
-        &self,
-        api: &Api,
-        target: &Target,
-        read_revision: Option<u64>,
-        bundle: Value,
-        to_failure: ToFailure<'_>,
-    ) -> Result<ExitCode, Failure> {
-        let started = self.start(api, &self.body(bundle)?, "/changes", to_failure)?;
-        if let Some(rollout) = &started {
-            self.abort_if_outdated(api, target, read_revision, rollout.id)?;
-        }
-        self.report(api, started)
-    }
-
     /// Rolls out the deletions that a dry run has reported.
     pub(in crate::commands) fn delete(
         &self,
