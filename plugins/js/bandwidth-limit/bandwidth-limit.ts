@@ -58,6 +58,7 @@ interface Config {
 /** Small slices keep the speed even, and let concurrent downloads take turns. */
 const SLICES_PER_SECOND = 20;
 const MAX_SLICE_BYTES = 65_536;
+const RECHECK_MS = 500;
 /** A bucket that expires during a download allows one extra burst. */
 const BUCKET_TTL = "1h";
 
@@ -170,14 +171,19 @@ class Allowance {
 
   /** Slices shrink while many downloads wait, so that a turn comes within seconds even among thousands. */
   nextSliceBytes(): number {
-    const spentUntil = this.#key ? (cache.getSync<number>(this.#key) ?? 0) : this.#spentUntil;
-    const queueSeconds = (spentUntil - this.#burstMicros - now() * 1000) / 1e6;
+    const queueSeconds = this.#queueMs() / 1000;
     return Math.ceil(this.#sliceBytes / Math.max(queueSeconds, 1) ** 2);
   }
 
   /** Waits until these bytes may be sent. */
   async take(length: number): Promise<void> {
-    const waitMs = this.#reserve(length);
+    let waitMs = this.#reserve(length);
+    while (waitMs > RECHECK_MS) {
+      await sleep(RECHECK_MS);
+      if (this.#reservedMicros === 0) return;
+      // The queue is shorter if other downloads have been cancelled.
+      waitMs = Math.min(waitMs - RECHECK_MS, this.#queueMs());
+    }
     if (waitMs >= 1) await sleep(waitMs);
     this.#reservedMicros = 0;
   }
@@ -207,6 +213,12 @@ class Allowance {
       if (this.#key) cache.setSync(this.#key, this.#spentUntil, { ttl: BUCKET_TTL });
     }
     return (this.#spentUntil - this.#burstMicros - start) / 1000;
+  }
+
+  /** The time until all reserved bytes of all downloads may be sent. */
+  #queueMs(): number {
+    const spentUntil = this.#key ? (cache.getSync<number>(this.#key) ?? 0) : this.#spentUntil;
+    return (spentUntil - this.#burstMicros) / 1000 - now();
   }
 
   #spend(micros: number): void {
