@@ -79,13 +79,13 @@ spec:
                     maxProperties: 2
                     anyOf: [{ required: [config] }, { maxProperties: 1 }]
                 modules:
-                  description: Modules in TypeScript or JavaScript. Each has either `source` or `configMap`.
+                  description: Modules in TypeScript or JavaScript. Each has one of `source`, `configMap` and `package`.
                   type: array
                   maxItems: 256
                   items:
                     type: object
-                    oneOf: [{ required: [source] }, { required: [configMap] }]
-                    {{- include "dgate.onlyFields" (list "name" "source" "configMap" "env" "permissions") | nindent 20 }}
+                    oneOf: [{ required: [source] }, { required: [configMap] }, { required: [package] }]
+                    {{- include "dgate.onlyFields" (list "name" "source" "configMap" "package" "env" "permissions") | nindent 20 }}
                     properties:
                       name:
                         description: Runs the module as a plugin, where `plugins` lists it as `module/NAME`.
@@ -102,6 +102,9 @@ spec:
                         properties:
                           name: { type: string }
                           key: { type: string }
+                      package:
+                        description: A plugin that is shipped with DGate, as `dgate/NAME`.
+                        type: string
                       env:
                         description: "Variables. Each is a string, or `{secret: {name, key}}` for a Secret in this namespace."
                         type: object

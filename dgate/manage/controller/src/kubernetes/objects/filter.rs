@@ -2,6 +2,8 @@
 //! `plugins` would leave a route unprotected.
 
 use super::{DGATE_GROUP, ObjectKey, ObjectKind, Spec, restrictions};
+use dgate_model::config::PluginUse;
+use dgate_model::shipped;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,11 +51,37 @@ impl Filter {
             parse_error: Some(error.to_string()),
             ..Self::default()
         });
+        filter.declare_shipped_plugins();
         filter.lists_consumers = spec["consumers"].is_array();
         if filter.lists_consumers && filter.targets_listeners() && filter.looks_up_consumers() {
             filter.only_own_consumers.get_or_insert(true);
         }
         filter
+    }
+
+    /// Gives each `dgate/NAME` entry a module of this Filter. The gateway would otherwise create one
+    /// module, with one cache, for the Filters of all teams.
+    fn declare_shipped_plugins(&mut self) {
+        for entry in &mut self.plugins {
+            let package = plugin_name(entry).filter(|name| !NOT_ISOLATED_PLUGINS.contains(name));
+            let Some(plugin) = package.and_then(shipped::find) else {
+                continue;
+            };
+            let module = FilterModule {
+                name: Some(plugin.name.to_owned()),
+                package: Some(plugin.package()),
+                ..FilterModule::default()
+            };
+            let mut declared = self.modules.iter();
+            if !declared.any(|other| other.name == module.name && other.package == module.package) {
+                self.modules.push(module);
+            }
+            let name = format!("{}{}", PluginUse::MODULE_PREFIX, plugin.name);
+            match entry.get_mut("name") {
+                Some(field) => *field = name.into(),
+                None => *entry = name.into(),
+            }
+        }
     }
 
     fn targets_listeners(&self) -> bool {
@@ -216,6 +244,8 @@ pub(crate) struct FilterModule {
     pub(crate) name: Option<String>,
     pub(crate) source: Option<String>,
     pub(crate) config_map: Option<EntryReference>,
+    /// A shipped plugin, as `dgate/NAME`.
+    pub(crate) package: Option<String>,
     pub(crate) env: BTreeMap<String, EnvValue>,
     pub(crate) permissions: Permissions,
 }
@@ -244,6 +274,10 @@ pub(crate) struct EntryReference {
     pub(crate) name: String,
     pub(crate) key: String,
 }
+
+/// The shipped plugins that cannot work without collections or other services, which all teams share.
+pub(crate) const NOT_ISOLATED_PLUGINS: [&str; 3] =
+    ["dgate/crowdsec", "dgate/models", "dgate/webhook-relay"];
 
 /// Returns the name of an entry in a Filter's `plugins`.
 pub(crate) fn plugin_name(entry: &Value) -> Option<&str> {

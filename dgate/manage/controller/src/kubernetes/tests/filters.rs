@@ -61,6 +61,25 @@ async fn a_named_module_runs_as_a_plugin() {
 }
 
 #[tokio::test]
+async fn a_shipped_plugin_runs_as_a_module_of_its_filter() {
+    let mut fixture = fixture_with_filter().await;
+    let log = "{name: dgate/http-log, config: {url: 'http://127.0.0.1:1'}}";
+    fixture.put("Filter mine", &format!("{{plugins: [{log}]}}"));
+    fixture.expect(&[("/mine", "500")]).await;
+    fixture.assert_warning("HTTPRoute web", "permissions.net");
+
+    let module = "{name: http-log, package: dgate/http-log, permissions: {net: ['127.0.0.1:1']}}";
+    fixture.put(
+        "Filter mine",
+        &format!("{{plugins: [dgate/ip-ban, {log}], modules: [{module}]}}"),
+    );
+    fixture.expect(&[("/mine", "b")]).await;
+    let desired = fixture.desired();
+    let modules = desired.keys().filter(|key| key.kind == Kind::Module);
+    assert_eq!(modules.count(), 2);
+}
+
+#[tokio::test]
 async fn an_unnamed_module_runs_before_the_next_filter() {
     let mut fixture = Fixture::new().await;
     let source = "export function requestModifier(ctx) { if (!ctx.request.headers.has(`x-token`)) return new Response(null, {status: 401}); } export const requestHandler = () => `admitted`;";
@@ -136,7 +155,10 @@ async fn an_invalid_or_forbidden_filter_affects_only_its_rule() {
             "{modules: [{name: a, source: 'export {}'}]}",
             "list `module/a`",
         ),
-        ("{modules: [{}]}", "either `source` or `configMap`"),
+        ("{modules: [{}]}", "one of `source`, `configMap` and"),
+        ("{plugins: [dgate/models]}", "all teams share"),
+        ("{modules: [{package: dgate/models}]}", "all teams share"),
+        ("{modules: [{package: left-pad}]}", "unknown shipped plugin"),
     ];
     for (spec, cause) in cases {
         fixture.put("Filter mine", spec);

@@ -2,7 +2,8 @@
 
 use super::{consumers, counters, scopes, secrets};
 use crate::kubernetes::objects::filter::{
-    EntryReference, EnvValue, Filter, FilterModule, PLUGINS_WITH_CONSUMERS, plugin_name,
+    EntryReference, EnvValue, Filter, FilterModule, NOT_ISOLATED_PLUGINS, PLUGINS_WITH_CONSUMERS,
+    plugin_name,
 };
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::translate::handler::RouteHandler;
@@ -13,6 +14,7 @@ use crate::resource::{
 };
 use dgate_model::config::PluginUse;
 use dgate_model::resource::{Kind, plugin_files};
+use dgate_model::shipped;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -288,10 +290,17 @@ impl HookTranslator<'_> {
     }
 
     fn add_module(&mut self, index: usize, module: &FilterModule) -> Result<(), String> {
-        let source = match (&module.source, &module.config_map) {
-            (Some(source), None) => source.clone(),
-            (None, Some(entry)) => self.config_map_entry(entry)?,
-            _ => return Err("set either `source` or `configMap`".to_owned()),
+        let mut fields = match (&module.source, &module.config_map, &module.package) {
+            (Some(source), None, None) => json!({"source": source}),
+            (None, Some(entry), None) => json!({"source": self.config_map_entry(entry)?}),
+            (None, None, Some(package)) => {
+                if shipped::find(package).is_none() {
+                    return Err(shipped::unknown_plugin_error(package));
+                }
+                check_permissions(package, &Value::Null)?;
+                json!({"package": package})
+            }
+            _ => return Err("set one of `source`, `configMap` and `package`".to_owned()),
         };
         let mut env = Map::new();
         let mut dependencies = Vec::new();
@@ -306,8 +315,9 @@ impl HookTranslator<'_> {
             };
             env.insert(name.clone(), value);
         }
-        let mut fields =
-            json!({"source": source, "env": env, "private": true, "permissions": {"state": []}});
+        fields["env"] = env.into();
+        fields["private"] = true.into();
+        fields["permissions"] = json!({"state": []});
         if let Some(hosts) = &module.permissions.net {
             fields["permissions"]["net"] = json!(hosts);
         }
@@ -335,6 +345,11 @@ fn check_permissions(plugin: &str, config: &Value) -> Result<(), String> {
     if PLUGINS_WITH_SERVICES.contains(&plugin) {
         return Err(format!(
             "the plugin `{plugin}` is not allowed in a Filter: use an HTTPRoute's `backendRefs` or `RequestMirror`"
+        ));
+    }
+    if NOT_ISOLATED_PLUGINS.contains(&plugin) {
+        return Err(format!(
+            "the plugin `{plugin}` is not allowed in a Filter, because it needs collections or services that all teams share: configure it in the gateway"
         ));
     }
     if let Some(file) = plugin_files::referenced_by(plugin, config).first() {
