@@ -121,24 +121,74 @@ test("one change in the form of each kind leaves all other values as they were",
   assert.equal((await gateway.api("GET", "consumer/default/web/credential")).items.length, 1);
 });
 
-test("adding a shipped plugin shows its permissions, creates its module and opens its form", async (t) => {
+test("a shipped plugin shows its permissions, and its module is created only with the saved route", async (t) => {
   const { gateway, page } = await editRoute(t, {});
-  await addPlugin(page, "dgate/webhook-relay");
-  await see(page.getByRole("dialog"), "webhook-relay-queue");
-  await press(page.getByRole("dialog"), "Cancel");
-  assert.deepEqual((await gateway.api("GET", "module")).items, []);
+  const relay = await addPlugin(page, "dgate/webhook-relay");
+  await see(relay, "webhook-relay-queue");
+  await see(relay, "cannot work without its variables");
+  await press(page, "Remove dgate/webhook-relay");
 
-  await addPlugin(page, "dgate/ip-ban");
+  const log = await addPlugin(page, "dgate/http-log");
+  await input(log, "url").fill("http://127.0.0.1:9/logs");
+  await see(log, "is a private address");
+  await press(page, "Cancel");
+  await press(page.getByRole("dialog"), "Discard");
+  await page.getByRole("link", { name: "Edit", exact: true }).click();
+  for (const kind of ["module", "collection"]) assert.deepEqual((await gateway.api("GET", kind)).items, []);
+
+  await (await addPlugin(page, "dgate/ip-ban")).getByLabel("max_failures").fill("3");
   await accessible(page);
-  await press(page.getByRole("dialog"), "Create the module");
-  await group(page, "module/ip-ban").getByLabel("max_failures").fill("3");
   await save(page);
-  const { plugins } = await gateway.api("GET", "route/default/web");
+  const { plugins, revision } = await gateway.api("GET", "route/default/web");
   assert.deepEqual(plugins, [{ name: "module/ip-ban", config: { max_failures: 3 } }]);
+  assert.equal((await gateway.api("GET", "module/default/ip-ban")).revision, revision);
 
   await page.getByRole("link", { name: "ip-ban", exact: true }).first().click();
   await see(page, "is part of the gateway");
   await accessible(page);
+});
+
+test("the form edits `when` and `unless`, and keeps them when other fields change", async (t) => {
+  const when = [{ hosts: ["shop.test"], headers: { "x-beta": "1" } }];
+  const plugins = ["key-auth", { name: "request-id", when }];
+  const { gateway, page } = await editRoute(t, { plugins });
+  await input(group(page, "request-id"), "header").fill("x-id");
+  const auth = group(page, "key-auth");
+  await press(auth, "Run only when…");
+  await press(auth, "Skip when…");
+  const first = group(auth, "Skip when").first();
+  await input(first, "paths 1").fill("public");
+  await first.locator("input[aria-invalid]").waitFor();
+  await input(first, "paths 1").fill("/public/**");
+  await press(auth, "Skip when…");
+  await input(group(auth, "Skip when").last(), "methods 1").fill("OPTIONS");
+  await see(page, /^Valid$/);
+  await accessible(page);
+  await save(page);
+  assert.deepEqual((await gateway.api("GET", "route/default/web")).plugins, [
+    { name: "key-auth", unless: [{ paths: ["/public/**"] }, { methods: ["OPTIONS"] }] },
+    { name: "request-id", config: { header: "x-id" }, when },
+  ]);
+
+  await page.getByRole("link", { name: "Edit", exact: true }).click();
+  await press(group(page, "request-id"), "Remove Run only when");
+  assert.doesNotMatch(await yaml(page), /when:/);
+});
+
+test("the access panel, an explanation and a trace show why a plugin is skipped", async (t) => {
+  const plugins = [{ name: "key-auth", unless: { paths: ["/public/**"] } }, "mock"];
+  const { gateway, page } = await editRoute(t, { plugins }, { at: "#/resources/route/default/web" });
+  await see(page.getByRole("list", { name: "Checks" }), "it runs unless paths /public/**");
+
+  await page.goto(`${gateway.admin}/#/explain?url=${encodeURIComponent(`${gateway.proxy}/public/a`)}`);
+  await see(page.locator(".way li", { hasText: "Skipped" }), /unless matches .*\/public/);
+  await accessible(page);
+
+  await page.goto(`${gateway.admin}/#/trace`);
+  await press(page, "Start trace");
+  await see(page, "Waiting for 5 requests");
+  await (await fetch(`${gateway.proxy}/public/a`)).text();
+  await see(page.getByRole("row", { name: /key-auth/ }), /skipped: unless matches/);
 });
 
 test("every plugin has a form that fits a phone, and adding one writes only its name", async (t) => {
@@ -172,15 +222,14 @@ test("a new plugin goes where it works, and the user can move it", async (t) => 
   await input(limit, "window").fill("1h");
 
   await addPlugin(page, "dgate/ip-ban");
-  await press(page.getByRole("dialog"), "Create the module");
-  await see(toasts, "module/ip-ban is listed before key-auth");
-  await group(page, "module/ip-ban").getByLabel("max_failures").fill("1");
+  await see(toasts, "dgate/ip-ban is listed before key-auth");
+  await group(page, "dgate/ip-ban").getByLabel("max_failures").fill("1");
   await assertOrder(page, "module/ip-ban route key-auth route rate-limit route module/hello route");
   await accessible(page);
 
-  await press(page, "Move module/ip-ban down");
+  await press(page, "Move dgate/ip-ban down");
   await see(page, "never sees the requests that key-auth rejects");
-  await press(page, "Move module/ip-ban up");
+  await press(page, "Move dgate/ip-ban up");
   await page.getByText("never sees the requests").first().waitFor({ state: "detached" });
   await save(page);
 
@@ -196,7 +245,6 @@ test("a new plugin goes where it works, and the user can move it", async (t) => 
 test("a form warns that `ip-ban` cannot see the rejections of inherited authentication", async (t) => {
   const { page } = await editRoute(t, {}, { resources: { services: [{ ...SERVICE, plugins: ["key-auth"] }] } });
   await addPlugin(page, "dgate/ip-ban");
-  await press(page.getByRole("dialog"), "Create the module");
   await see(page.locator(".verdict"), "1 warning");
   await see(page, "list it before key-auth in the service's plugins");
 });

@@ -66,6 +66,8 @@ export interface Explanation {
   other_routes: { namespace: string; name: string; source?: string; path: string; reason: string; detail: string }[];
   other_routes_omitted: number;
   plugins: Layer[];
+  /** The plugins that `when` or `unless` skips for the request. */
+  skipped_plugins?: { name: string; origin: string; reason: string }[];
   modules: Layer[];
   service?: Service;
   max_body?: string;
@@ -164,6 +166,12 @@ export function renderExplanation(explanation: Explanation): Child {
     ),
     stage("Access", route?.access && accessLine({ ...route, access: route.access })),
     explanation.plugins.map((entry) => stage("Plugin", renderLayer(entry.name, entry))),
+    stage(
+      "Skipped",
+      explanation.skipped_plugins?.map(({ name, origin, reason }) =>
+        row(name, badge(origin), h("span", {}, withInlineCode(reason))),
+      ),
+    ),
     explanation.modules.map((entry) => stage("Module", renderLayer(link("module", namespace, entry.name), entry))),
     stage("Service", explanation.service && renderService(namespace, explanation.service)),
     stage(

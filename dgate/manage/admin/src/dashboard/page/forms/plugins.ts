@@ -2,23 +2,27 @@
 
 import { get } from "../api.ts";
 import { type Child, h, setChildren } from "../dom.ts";
-import type { Resource } from "../editor/stored.ts";
 import { moduleOf } from "../format.ts";
 import { href } from "../router.ts";
 import { errorNotice, field as labelled, select, toast, withInlineCode } from "../ui.ts";
+import { renderConditions } from "./conditions.ts";
 import { readOnlyValue, renderControl, renderObject } from "./fields.ts";
 import { PRIMARY_FIELDS_BY_PLUGIN, type PrimaryFields } from "./primary.ts";
 import { type NewRow, renderRows } from "./rows.ts";
 import { type Fields, getField, isEmpty, isObject, listShapes, type Schema } from "./schema.ts";
-import { ensureModule, type ShippedModule } from "./shipped.ts";
 import { actionButton, type Binding, helpText, wrapControl } from "./slot.ts";
+
+interface ShippedModule {
+  name: string;
+  permissions: { net: string[]; state: string[] };
+  schedule?: string[];
+}
 
 export interface Plugin {
   name: string;
   schema?: Schema;
-  /** The resources that a shipped plugin needs. */
+  /** The module that the gateway creates for a shipped plugin. */
   module?: ShippedModule;
-  collections?: Resource[];
 }
 
 interface Catalogue {
@@ -52,12 +56,26 @@ function credentialsHint(plugin: string): Child {
   return [` It needs no settings: the ${credentials} come from the namespace's `, consumers, "."];
 }
 
-/** An entry is a name, or an object with `name` and `config`. */
+/** Tells the user what saving a shipped plugin creates, unless the namespace already has the module. */
+function newModuleNotice(module: ShippedModule | undefined, plugins: Plugin[]): Child {
+  if (!module || plugins.some(({ name }) => moduleOf(name) === module.name)) return;
+  const hosts = module.permissions.net.map((host) => (host === "*" ? "all public addresses" : host));
+  const sentences = [
+    `Saving creates the module \`${module.name}\`, which is upgraded with the gateway.`,
+    `Network access: ${hosts.join(", ") || "none"}.`,
+    `Collections: ${module.permissions.state.join(", ") || "none"}.`,
+    module.schedule ? `Schedule: \`${module.schedule.join(", ")}\`.` : "",
+  ];
+  return h("p", { class: "notice info" }, withInlineCode(sentences.join(" ")));
+}
+
+/** An entry is a name, or an object with `name`, `config`, `when` and `unless`. */
 const pluginName = (entry: unknown) => String(isObject(entry) ? entry.name : entry);
 
 function renderPluginSettings(entry: Binding, plugins: Plugin[]): HTMLElement {
   const name = pluginName(entry.get());
-  const schema = plugins.find((plugin) => plugin.name === name)?.schema ?? {};
+  const { schema = {}, module } = plugins.find((plugin) => plugin.name === name) ?? {};
+  const longForm = () => (isObject(entry.get()) ? (entry.get() as Fields) : { name });
   const hadEmptyConfig = isEmpty(getField(entry.get(), "config"));
   const binding: Binding = {
     context: { ...entry.context, root: schema },
@@ -67,14 +85,20 @@ function renderPluginSettings(entry: Binding, plugins: Plugin[]): HTMLElement {
     label: () => "config",
     get: () => getField(entry.get(), "config"),
     set(config) {
-      const old = entry.get();
-      const fields: Fields = { ...(isObject(old) ? old : { name }), config };
+      const fields: Fields = { ...longForm(), config };
       if (config === undefined || (isEmpty(config) && !hadEmptyConfig)) delete fields.config;
       entry.set(fields);
     },
   };
   const body = configFields(binding, schema, PRIMARY_FIELDS_BY_PLUGIN[name]);
-  return h("div", { class: "rows group" }, h("p", { class: "help" }, helpText(schema), credentialsHint(name)), body);
+  return h(
+    "div",
+    { class: "rows group" },
+    h("p", { class: "help" }, helpText(schema), credentialsHint(name)),
+    newModuleNotice(module, plugins),
+    body,
+    h("div", { class: "condition-fields" }, renderConditions({ ...entry, get: longForm })),
+  );
 }
 
 /** The controls for a plugin's `config`. */
@@ -100,16 +124,6 @@ function optionGroups(plugins: Plugin[]): HTMLElement[] {
     const options = names.filter((name) => available.includes(name)).map((name) => h("option", {}, name));
     return options.length > 0 ? [h("optgroup", { label }, options)] : [];
   });
-}
-
-/** Returns the name of a plugin's entry. A shipped plugin is listed as its module, which the user may decline to create. */
-async function prepareEntry(name: string, plugins: Plugin[], namespace: string): Promise<string | undefined> {
-  const { module, collections = [], schema } = plugins.find((plugin) => plugin.name === name) ?? {};
-  if (!module) return name;
-  if (!(await ensureModule(namespace, module, collections))) return;
-  const entry = `module/${module.name}`;
-  if (!plugins.some((plugin) => plugin.name === entry)) plugins.push({ name: entry, schema });
-  return entry;
 }
 
 interface Placement {
@@ -139,8 +153,7 @@ function renderPluginPicker(plugins: Plugin[], namespace: () => string, add: (en
   const onclick = async () => {
     if (!chooser.value) return chooser.focus();
     const showError = (error: unknown) => setChildren(help, errorNotice(error));
-    const name = await prepareEntry(chooser.value, plugins, namespace()).catch(showError);
-    if (!name) return;
+    const name = chooser.value;
     chooser.value = "";
     describe("");
     await placeEntry(add({ name }), name, namespace()).catch(showError);

@@ -39,6 +39,8 @@ export interface RowRenderer {
   adder(add: (value: unknown) => NewRow): HTMLElement;
   /** The heading of an entry that is shown as a card. */
   title?(value: unknown): string;
+  /** Whether the order of the cards has no meaning. */
+  isUnordered?: boolean;
 }
 
 /** Renders an editable list or map. Each edit writes the whole collection back through `binding`. */
@@ -144,7 +146,7 @@ export function renderRows(binding: Binding, schema: Schema, isMap: boolean, ren
       },
     };
     const control = renderer.control(rowBinding);
-    const isOrdered = title !== undefined || ["modules", "rules"].includes(binding.name);
+    const isOrdered = (title !== undefined && !renderer.isUnordered) || ["modules", "rules"].includes(binding.name);
     const buttons: Child = [
       isOrdered && actionButton("↑", () => `Move ${rowBinding.label()} up`, move.bind(null, row, -1)),
       isOrdered && actionButton("↓", () => `Move ${rowBinding.label()} down`, move.bind(null, row, 1)),

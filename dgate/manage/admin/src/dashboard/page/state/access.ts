@@ -29,7 +29,7 @@ export interface Access extends AccessLevel {
   ports?: number[];
   /** The destinations, such as `service wiki` or `folder public`. */
   to: string[];
-  checks: { name: string; origin: string; allow?: string[]; deny?: string[] }[];
+  checks: { name: string; origin: string; allow?: string[]; deny?: string[]; condition?: string }[];
   warnings: AuthBypass[];
   protected_paths?: string[];
   not_analyzed?: string[];
@@ -99,9 +99,18 @@ function bypassNotices(bypasses: AuthBypass[], title: (bypass: AuthBypass) => Ch
 /** Renders the Access panel. `bypasses` lists the other routes and streams that bypass this route's authentication. */
 export function accessPanel(item: Access, bypasses: AuthBypass[] = []): HTMLElement {
   const { checks, warnings, protected_paths, not_analyzed } = item;
-  const items = checks.map(({ name, origin, allow, deny }) => {
+  const items = checks.map(({ name, origin, allow, deny, condition }) => {
     const lists = [allow && `allows ${allow.join(", ")}`, deny && `denies ${deny.join(", ")}`].filter(Boolean);
-    return h("li", {}, h("code", {}, name), " ", badge(origin), " ", h("span", { class: "muted" }, lists.join("; ")));
+    return h(
+      "li",
+      {},
+      h("code", {}, name),
+      " ",
+      badge(origin),
+      " ",
+      h("span", { class: "muted" }, lists.join("; ")),
+      condition && h("p", { class: "help" }, `Some requests skip this check: it runs ${condition}.`),
+    );
   });
   const link = ({ kind, key }: AuthBypass) => h("a", { href: resourceHref(kind, key) }, `${kind} ${key}`);
   return panel(
