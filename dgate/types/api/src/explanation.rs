@@ -38,6 +38,9 @@ pub struct Explanation {
     pub other_routes_omitted: usize,
     /// The plugins that run for the request, outermost first.
     pub plugins: Vec<ExplainedHooks>,
+    /// The plugins that `when` or `unless` skips for the request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_plugins: Vec<SkippedPlugin>,
     /// The modules that run after the plugins, outermost first.
     pub modules: Vec<ExplainedHooks>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -200,6 +203,17 @@ pub enum Reason {
     Priority,
     Precedence,
     Path,
+}
+
+/// A plugin entry whose condition excludes the request.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct SkippedPlugin {
+    pub name: String,
+    /// Where the plugin is configured: `global`, `namespace`, `service` or `route`.
+    pub origin: String,
+    /// The part of `when` or `unless` that excludes the request.
+    pub reason: String,
 }
 
 /// A plugin or a module, without its settings.

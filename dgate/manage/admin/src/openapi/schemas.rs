@@ -4,7 +4,7 @@
 use super::components::{SCHEMAS, list_of, names, reference};
 use dgate_core::Registry;
 use dgate_model::config::schema::{Definitions, name_of, with_read_only};
-use dgate_model::config::schema_of;
+use dgate_model::config::{PluginUse, schema_of};
 use dgate_model::resource::{Consumer, Increment, Kind};
 use serde_json::{Map, Value, json};
 
@@ -62,6 +62,7 @@ fn add_plugins(all: &mut Definitions, plugins: &Registry) {
             .map(|(_, config)| config),
     );
     choices.push(json!({"type": "null"}));
+    let entry = all.hoist("PluginUse", &schema_of::<PluginUse>());
     let plugin = json!({
         "type": "object",
         "description": "A plugin by name, with its configuration.",
@@ -73,6 +74,8 @@ fn add_plugins(all: &mut Definitions, plugins: &Registry) {
                 "anyOf": choices,
                 "additionalProperties": true,
             },
+            "when": entry["properties"]["when"],
+            "unless": entry["properties"]["unless"],
         },
     });
     all.insert("PluginUse", plugin);

@@ -190,12 +190,18 @@ fn or_all(names: &[String]) -> String {
 }
 
 /// Formats the access level and its checks, such as `login: key-auth, acl (staff)`. Checks on a
-/// public route are omitted, because they would suggest that it is protected.
+/// public route are omitted, because they would suggest that it is protected, unless a condition
+/// says which requests they cover.
 fn with_checks(item: &AccessItem) -> String {
-    if item.checks.is_empty() || item.access == "everyone" {
+    let is_shown = |check: &&AccessCheck| item.access != "everyone" || check.condition.is_some();
+    let describe = |listed: &AccessCheck| match &listed.condition {
+        Some(condition) => format!("{} ({condition})", check(listed)),
+        None => check(listed),
+    };
+    let checks: Vec<_> = item.checks.iter().filter(is_shown).map(describe).collect();
+    if checks.is_empty() {
         return item.access.clone();
     }
-    let checks: Vec<_> = item.checks.iter().map(check).collect();
     format!("{}: {}", item.access, checks.join(", "))
 }
 

@@ -65,4 +65,8 @@ pub struct AccessCheck {
     /// The denied groups or networks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deny: Vec<String>,
+    /// The entry's `when` and `unless`, such as `unless paths /public/**`. Other requests skip the
+    /// check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub condition: Option<String>,
 }

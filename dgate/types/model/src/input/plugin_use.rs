@@ -1,5 +1,6 @@
 //! An entry of `plugins` in the configuration file or in a resource.
 
+use super::request_match::RequestMatches;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
@@ -19,6 +20,13 @@ pub struct PluginUse {
     #[serde(default = "empty")]
     #[schemars(schema_with = "map")]
     pub config: serde_json::Value,
+    /// Runs the entry only for matching requests. One match, or a list of alternatives.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub when: Option<RequestMatches>,
+    /// Skips the entry for matching requests, even if `when` matches. One match, or a list of
+    /// alternatives.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unless: Option<RequestMatches>,
 }
 
 impl PluginUse {
@@ -27,6 +35,24 @@ impl PluginUse {
         Self {
             name: name.into(),
             config,
+            when: None,
+            unless: None,
+        }
+    }
+
+    /// Returns whether the entry has `when` or `unless`.
+    pub fn is_conditional(&self) -> bool {
+        self.when.is_some() || self.unless.is_some()
+    }
+
+    /// Returns a copy of the entry with another configuration.
+    #[must_use]
+    pub fn with_config(&self, config: serde_json::Value) -> Self {
+        Self {
+            name: self.name.clone(),
+            config,
+            when: self.when.clone(),
+            unless: self.unless.clone(),
         }
     }
 }
@@ -92,9 +118,16 @@ impl<'de> Visitor<'de> for PluginUseVisitor {
         struct Fields {
             name: String,
             config: Option<serde_json::Value>,
+            when: Option<RequestMatches>,
+            unless: Option<RequestMatches>,
         }
-        let Fields { name, config } = Fields::deserialize(MapAccessDeserializer::new(map))?;
-        Ok(PluginUse::new(name, config.unwrap_or_else(empty)))
+        let fields = Fields::deserialize(MapAccessDeserializer::new(map))?;
+        Ok(PluginUse {
+            name: fields.name,
+            config: fields.config.unwrap_or_else(empty),
+            when: fields.when,
+            unless: fields.unless,
+        })
     }
 }
 

@@ -127,6 +127,12 @@ fn top_level_nodes(report: &Explanation) -> Vec<Node> {
             .with_children(others)
             .with_children(omitted_node(report.other_routes_omitted)),
         node("plugins", "").with_children(report.plugins.iter().map(hooks_node)),
+        node("skipped plugins", "").with_children(report.skipped_plugins.iter().map(|plugin| {
+            node(
+                "",
+                format!("{} ({}): {}", plugin.name, plugin.origin, plugin.reason),
+            )
+        })),
         node("modules", "").with_children(report.modules.iter().map(hooks_node)),
     ];
     nodes.extend(lists.into_iter().filter(|list| !list.children.is_empty()));

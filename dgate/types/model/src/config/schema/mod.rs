@@ -181,12 +181,15 @@ fn plugin_use(defs: &mut Definitions, plugins: &Registry) -> Json {
         "description": "Name of the plugin, `dgate/NAME` for a shipped plugin, or `module/NAME` for a module in the same namespace.",
         "anyOf": [{"type": "string", "enum": names}, {"type": "string", "pattern": "^module/."}],
     });
+    let entry = defs.hoist("PluginUse", &schema_of::<crate::input::PluginUse>());
     let mut long_form = json!({
         "type": "object",
         "required": ["name"],
         "properties": {
             "name": name,
             "config": {"type": "object", "description": "Configuration of the plugin. Empty by default."},
+            "when": entry["properties"]["when"],
+            "unless": entry["properties"]["unless"],
         },
         "additionalProperties": false,
     });
