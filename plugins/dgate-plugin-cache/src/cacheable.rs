@@ -210,6 +210,7 @@ impl CacheableRequest {
         // Everything that can make the same route and URL produce a different response.
         let overrides = (
             ctx.rerouting_rollout_id(),
+            ctx.cache_variant(),
             ctx.chosen_service(),
             ctx.target().map(|target| target.to_string()),
             choice.map(|choice| choice.version),
@@ -224,7 +225,7 @@ impl CacheableRequest {
         );
         let origin = match overrides {
             // The fast path avoids hashing, which is the largest cost of a hit.
-            (None, None, None, None, None, None, None, None, false) => route as CacheKey,
+            (None, None, None, None, None, None, None, None, None, false) => route as CacheKey,
             _ => shared.seed.key((route, overrides)),
         };
         Self {

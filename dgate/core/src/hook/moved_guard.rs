@@ -9,7 +9,7 @@ use super::request_handler::HandlerLayer;
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::{CallRecord, Exchange, RespondedBy};
-use crate::pipeline::{Answer, Pipeline};
+use crate::pipeline::{Answer, Pipeline, PipelineLayer};
 use http::header::{
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_METHOD, CONTENT_LENGTH, LOCATION,
 };
@@ -47,7 +47,7 @@ pub fn overtaken(guard: &HandlerLayer, inner: Pipeline) -> Pipeline {
 ///
 /// The redirect may also lead to a login page, and a guard may be a function that changes data. So
 /// only requests with a safe method are checked.
-pub fn with_checked_redirects(guards: Vec<HandlerLayer>, stack: Pipeline) -> Pipeline {
+pub fn with_checked_redirects(guards: Vec<PipelineLayer>, stack: Pipeline) -> Pipeline {
     let guards = guards.into();
     Pipeline::of(CheckedRedirects { guards, stack })
 }
@@ -124,7 +124,7 @@ impl Answer for Overtaken {
 }
 
 struct CheckedRedirects {
-    guards: Arc<[HandlerLayer]>,
+    guards: Arc<[PipelineLayer]>,
     stack: Pipeline,
 }
 

@@ -46,6 +46,7 @@ define_exchange_internals! {
     // For the router.
     fn consumers_may_use_route(&self, name: &str) -> bool;
     fn original_path(&self) -> Option<&OriginalPath>;
+    fn set_cache_variant(&self, variant: u64);
     fn set_original_path(&self, normal: &str, sent: &str, escapes_root: bool);
     fn switch_route(&self, route: Arc<RouteInfo>, params: Params);
 

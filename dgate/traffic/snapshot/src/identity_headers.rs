@@ -8,11 +8,11 @@
 use crate::on_request::on_request;
 use dgate_core::authenticate::{claims_identity, drop_all, is_same_name};
 use dgate_core::internal::placeholder::replace_original_headers;
-use dgate_core::internal::plugin::Role;
+use dgate_core::internal::plugin::{Declarations, Role};
 use dgate_core::internal::trailers::CleanTrailers;
 use dgate_core::plugin::{AuthenticationObserver, Behavior, Effect, Fact};
 use dgate_core::transform::is_framing;
-use dgate_core::{Body, Request};
+use dgate_core::{Body, PipelineLayer, Request};
 use dgate_model::resource::SharedMap;
 use http::{HeaderMap, HeaderName, Version};
 use http_body::Body as _;
@@ -153,6 +153,28 @@ pub(crate) fn update_placeholders(role: &Role) -> Option<AuthenticationObserver>
         });
     });
     Some(AuthenticationObserver::new(on_request(|_, _| {}), after))
+}
+
+/// Returns a layer that removes the identity headers of a skipped authentication plugin, because the router leaves
+/// those that the plugin [needs](needed_by). Headers that an `earlier` plugin gives are genuine.
+pub(crate) fn remove_unverified(
+    skipped: &Declarations,
+    earlier: &[Arc<Declarations>],
+) -> Option<PipelineLayer> {
+    let own = given_by(&[&skipped.role]);
+    if own.is_empty() || skipped.role.login.is_none() {
+        return None;
+    }
+    let roles = earlier.iter().map(|declared| &declared.role);
+    let genuine: Vec<_> = roles.flat_map(authentication_headers).collect();
+    Some(on_request(move |ctx, req| {
+        let is_unverified = |name: &HeaderName| {
+            own.iter().any(|pattern| pattern.matches(name))
+                && !genuine.iter().any(|pattern| pattern.matches(name))
+        };
+        drop_all(req.headers_mut(), is_unverified);
+        replace_original_headers(ctx, req.headers(), is_unverified);
+    }))
 }
 
 /// A key of the index.

@@ -59,6 +59,7 @@ mod contract;
 mod destination;
 pub mod domain;
 pub mod endpoint_states;
+mod entry_condition;
 pub mod explain;
 pub mod extractors;
 mod host_groups;
@@ -95,13 +96,13 @@ use dgate_core::hook::Handlers;
 use dgate_core::internal::placeholder::{record_original_uri, record_raw_parameter};
 use dgate_core::internal::plugin::LayerHost;
 use dgate_core::log_limit::NamespaceRateLimit;
-use dgate_core::plugin::PluginInstance;
 use dgate_core::{Error, ErrorKind, Exchange, Pipeline, Request};
 use dgate_model::problem::Warning;
 use dgate_model::resource::TrailingSlash;
 use dgate_pattern::interpretation;
+use entry_condition::Subject;
 use http::{HeaderName, HeaderValue, Uri, header};
-use order::PluginOrder;
+use order::{ExclusivePlugin, PluginOrder};
 use router::Methods;
 use split::Split;
 use std::borrow::Cow;
@@ -177,7 +178,7 @@ pub struct CompiledRoute {
     /// The public view of the route, created on first use.
     public: OnceLock<Arc<Route>>,
     /// The exclusive plugins, such as `cors`, which form the outermost part of the stack.
-    exclusive_plugins: Vec<PluginInstance>,
+    exclusive_plugins: Vec<ExclusivePlugin>,
     /// Whether the route's `cors` plugin sets `ignore_preflights`.
     ignores_preflights: bool,
     /// The outer layers that the route's plugins add around the whole stack.
@@ -285,8 +286,9 @@ impl CompiledRoute {
         }
     }
 
-    fn handles_preflights(&self) -> bool {
-        !self.exclusive_plugins.is_empty() && !self.ignores_preflights
+    fn handles_preflight(&self, preflight: &Subject<'_>) -> bool {
+        let mut plugins = self.exclusive_plugins.iter();
+        !self.ignores_preflights && plugins.any(|plugin| plugin.may_run_for(preflight))
     }
 
     /// Returns a stack that passes an early error through the plugins that process error responses.

@@ -8,7 +8,7 @@
 //! 5. The `upstream_path` rewrite.
 //! 6. The last handlers, such as `cache`, and then the upstream.
 
-use super::order::{PluginOrder, RouteShape, Step};
+use super::order::{ExclusivePlugin, PluginOrder, RouteShape, Step};
 use dgate_core::hook::Handlers;
 use dgate_core::internal::pipeline::{at_end, nest_layers};
 use dgate_core::internal::placeholder::RequestParts;
@@ -17,7 +17,7 @@ use dgate_core::layer::grpc_timeout::GrpcTimeoutLayer;
 use dgate_core::layer::rewrite::trailing_slash_redirect;
 use dgate_core::layer::{BodyLimitLayer, PingLayer, UpstreamPathLayer};
 use dgate_core::pipeline::Answer;
-use dgate_core::plugin::{Behavior, PluginInstance, RouteLookup};
+use dgate_core::plugin::{Behavior, RouteLookup};
 use dgate_core::reply::ResponseCause;
 use dgate_core::{BoxError, BoxFuture, Error, Exchange, Hooks, Pipeline};
 use dgate_core::{Request, Response, Upstream};
@@ -214,13 +214,13 @@ fn around(plugins: &[impl Layer<Pipeline, Service = Pipeline>], inner: Pipeline)
 }
 
 /// Puts exclusive plugins around a response from the gateway itself, which no handler may replace.
-fn with_exclusive(plugins: &[PluginInstance], inner: Pipeline) -> Pipeline {
-    nest_layers(plugins.iter(), inner, PluginInstance::without_handler)
+fn with_exclusive(plugins: &[ExclusivePlugin], inner: Pipeline) -> Pipeline {
+    nest_layers(plugins.iter(), inner, ExclusivePlugin::without_handler)
 }
 
 /// Assembles the stack for `trailing_slash` redirects. It includes `cors`, so that cross-origin
 /// requests can follow the redirect.
-pub(super) fn redirect(exclusive: &[PluginInstance], outer: &OuterLayers) -> Pipeline {
+pub(super) fn redirect(exclusive: &[ExclusivePlugin], outer: &OuterLayers) -> Pipeline {
     struct Redirecting;
     impl Answer for Redirecting {
         fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
@@ -247,7 +247,7 @@ pub(super) fn trailing_slash_cause(route: &str) -> ResponseCause {
 /// Passes an error that occurred before the route's stack through the outer layers and exclusive
 /// plugins, so that CORS lets web pages read it.
 pub(super) fn reject(
-    exclusive: &[PluginInstance],
+    exclusive: &[ExclusivePlugin],
     outer: &OuterLayers,
     error: Error,
 ) -> Result<Pipeline, Error> {

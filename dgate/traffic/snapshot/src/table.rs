@@ -2,14 +2,16 @@
 
 use super::checked_routes::CheckedRoutes;
 use super::consumers::ConsumerVersion;
+use super::entry_condition::{Consumer, Subject};
 use super::identity_headers::IdentityHeaders;
+use super::order::ExclusivePlugin;
 use super::route_index::RouteIndex;
 use super::router::{Conditions, HostRouter, Match, Methods};
 use super::{CompiledRoute, stack};
 use dgate_core::Request;
 use dgate_core::exchange::{Client, RouteInfo};
-use dgate_core::plugin::PluginInstance;
 use dgate_model::resource::SharedMap;
+use dgate_pattern::host::is_ambiguous_host;
 use dgate_pattern::path;
 use http::{HeaderMap, HeaderName, Method, header};
 use std::collections::BTreeSet;
@@ -28,7 +30,7 @@ pub(super) struct Table {
     /// The routes defined in code.
     pub(super) app_routes: Vec<Arc<CompiledRoute>>,
     /// The namespace and global exclusive plugins, which apply to errors when no route matches.
-    pub(super) exclusive_plugins: Vec<PluginInstance>,
+    pub(super) exclusive_plugins: Vec<ExclusivePlugin>,
     /// The outer layers for these errors.
     pub(super) outer: stack::OuterLayers,
     pub(super) consumers: Option<Arc<ConsumerVersion>>,
@@ -73,16 +75,23 @@ impl Lookup<'_> {
         })
     }
 
-    /// Returns whether an upstream may interpret the host differently, such as reading `a.test..`
-    /// or `a.test;x` as `a.test`.
     #[inline]
     pub(super) fn has_ambiguous_host(&self) -> bool {
-        if self.host.is_empty() {
-            return false;
+        !self.host.is_empty() && is_ambiguous_host(self.host)
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        let host = self.headers.get(header::HOST);
+        let host = host.and_then(|host| host.to_str().ok());
+        Subject {
+            method: self.method,
+            host: host.unwrap_or(self.host),
+            path: self.path,
+            headers: self.headers,
+            query: self.query,
+            ip: self.client.ip,
+            consumer: Consumer::Pending,
         }
-        let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
-        let bytes = self.host.as_bytes();
-        !bytes.iter().copied().all(is_host_byte) || bytes.windows(2).any(|two| two == b"..")
     }
 }
 
@@ -218,18 +227,19 @@ impl Table {
     fn search_for_preflight<'t, 'p>(&'t self, lookup: &Lookup<'p>) -> Option<RouteMatch<'t, 'p>> {
         let method = lookup.headers.get(header::ACCESS_CONTROL_REQUEST_METHOD)?;
         let method = Method::from_bytes(method.as_bytes()).ok()?;
+        let preflight = lookup.subject();
         let search = |certain: bool| {
             // An uncertain match must not hide another route that responds to the preflight.
             let predicate = |conditions: Option<&Conditions>, route: &Arc<CompiledRoute>| {
                 lookup.may_meet(conditions, certain)
-                    && (route.handles_preflights() || lookup.meets(conditions))
+                    && (route.handles_preflight(&preflight) || lookup.meets(conditions))
             };
             self.router
                 .search(lookup.host, &method, lookup.path, &predicate)
                 .ok()
         };
         let found = search(true).or_else(|| search(false))?;
-        if !found.value().handles_preflights() {
+        if !found.value().handles_preflight(&preflight) {
             return None;
         }
         Some(found)

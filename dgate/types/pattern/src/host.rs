@@ -7,6 +7,14 @@ use regex::Regex;
 
 use super::matcher::{self, PatternError};
 
+/// Returns whether an upstream may interpret the host differently, such as reading `a.test..` or
+/// `a.test;x` as `a.test`.
+#[inline]
+pub fn is_ambiguous_host(host: &str) -> bool {
+    let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+    !host.bytes().all(is_host_byte) || host.contains("..")
+}
+
 /// A host pattern.
 #[derive(Debug, Clone)]
 pub struct DomainPattern {

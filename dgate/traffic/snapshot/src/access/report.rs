@@ -253,6 +253,7 @@ fn describe_check(check: &Check) -> AccessCheck {
     let mut access = AccessCheck {
         name: check.name.to_string(),
         origin: check.owner.map_or("global", Kind::singular).to_owned(),
+        condition: check.condition.as_ref().map(ToString::to_string),
         ..AccessCheck::default()
     };
     let Some(role) = check.declared.as_ref().map(|declared| &declared.role) else {

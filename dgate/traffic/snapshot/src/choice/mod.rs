@@ -21,18 +21,20 @@ pub(crate) use undo::record_changes_of_service;
 use super::order::{ChainMember, PluginOrder};
 use super::stack::OuterLayers;
 use super::upstream;
+use crate::entry_condition::Gate;
 use crate::on_request::on_request;
 use dgate_core::exchange::ServiceChoice;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::{CallRecord, EntryId, ServiceHistory, Shadow, SideCallOrigin};
-use dgate_core::internal::hook::{HandlerLayer, enter_chosen_service};
+use dgate_core::internal::hook::enter_chosen_service;
 use dgate_core::internal::pipeline::{
     FoundService, Neighbors, ServiceFinder, record_entered_service, with_stack_guard,
 };
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::{Behavior, PluginInstance};
 use dgate_core::{
-    BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response, Upstream,
+    BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
+    Upstream,
 };
 use dgate_model::resource::{Kind, Route, Service, Spec, Stored};
 use http_body::Body as _;
@@ -136,12 +138,18 @@ impl<'a> Callers<'a> {
 
 /// Returns the handlers among a route's plugins that issue a token for one service, as
 /// `upstream-jwt` does. A service's own plugins are left out, because their tokens are reverted.
-pub(crate) fn token_issuers(plugins: &[ChainMember<'_>]) -> Arc<[HandlerLayer]> {
+pub(crate) fn token_issuers(plugins: &[ChainMember<'_>]) -> Arc<[PipelineLayer]> {
     plugins
         .iter()
         .filter(|member| member.settings.issues_tokens)
         .filter(|member| member.listing.owner != Some(Kind::Service))
-        .map(|member| member.plugged.handler_layer(Neighbors::default()))
+        .map(|member| {
+            let gate = Gate {
+                condition: member.condition.cloned(),
+                ..Gate::default()
+            };
+            gate.follow(member.plugged.handler_layer(Neighbors::default()))
+        })
         .collect()
 }
 
@@ -154,7 +162,7 @@ pub(crate) struct RouteServices {
     /// The prefixes that `strip_path` removes.
     pub(crate) prefixes: Arc<[Box<str>]>,
     /// See [`token_issuers`].
-    pub(crate) token_issuers: Arc<[HandlerLayer]>,
+    pub(crate) token_issuers: Arc<[PipelineLayer]>,
     /// The services' plugins that repeat a `forward-auth` of the route. A mirrored request skips
     /// them, because the original has passed that check, and a copy must not renew a session.
     pub(crate) repeated_checks: Arc<[PluginInstance]>,

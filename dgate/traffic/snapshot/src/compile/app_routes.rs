@@ -362,7 +362,7 @@ impl Compilation<'_> {
             info.internals.cache_scope = CacheScope::new(&info).into();
         }
 
-        let exclusive_plugins = order.exclusive_plugins().to_vec();
+        let exclusive_plugins = order.exclusive_plugins();
         let limit = BodyLimitLayer::from_route_limit(None);
         let applies =
             |hooks: &dyn Hooks| route.stack.has_declared_end() || !self.is_cache(hooks.name());

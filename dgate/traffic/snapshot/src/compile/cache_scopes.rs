@@ -183,7 +183,7 @@ impl Compilation<'_> {
             .then(|| candidate.scope.clone())
     }
 
-    fn cache_role(&self, plugin: &PluginInstance) -> CacheRole {
+    pub(super) fn cache_role(&self, plugin: &PluginInstance) -> CacheRole {
         let entry = self.compiler.registry.get(plugin.hooks.name());
         entry.map_or(CacheRole::Unknown, |entry| entry.cache_role())
     }

@@ -52,7 +52,8 @@ impl Compilation<'_> {
         }
         all.extend(self.module_destinations(route, plugins, modules));
         // Add the route's own service, unless a plugin always selects a different one.
-        let mut outputs = plugins.iter().flat_map(|plugin| &plugin.role.outputs);
+        let unconditional = plugins.iter().filter(|plugin| plugin.condition.is_none());
+        let mut outputs = unconditional.flat_map(|plugin| &plugin.role.outputs);
         let is_replaced = outputs
             .any(|output| output.fact == Fact::Service && output.effect == Effect::Overwrites);
         if let Some(name) = route.service.as_ref().filter(|_| !is_replaced) {

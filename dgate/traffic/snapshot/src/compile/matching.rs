@@ -192,7 +192,7 @@ impl Compilation<'_> {
         }
     }
 
-    fn parse_list<T>(
+    pub(super) fn parse_list<T>(
         &mut self,
         key: &Key,
         list: &str,

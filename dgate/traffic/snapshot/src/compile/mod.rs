@@ -23,6 +23,7 @@ mod cost_modules;
 mod destinations;
 mod domains;
 mod dropped_parameters;
+mod entry_conditions;
 mod env;
 mod error_counters;
 mod errors;

@@ -188,6 +188,7 @@ impl Compilation<'_> {
         Some(PluginArtifact {
             usage: usage.clone(),
             settings,
+            condition: None,
             plugged: PluginInstance {
                 hooks: Arc::new(module.with_config(&config)),
                 layer: None,

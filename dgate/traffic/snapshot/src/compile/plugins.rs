@@ -6,6 +6,7 @@
 //! (`PluginInstance`) and the `Declarations` that the plugin made at setup, such as the services that it
 //! references.
 
+use super::super::entry_condition::EntryCondition;
 use super::super::order::{ChainMember, ConfigSummary, ListPosition};
 use super::super::stack::OuterLayers;
 use super::secrets::ConfigWithSecrets;
@@ -152,6 +153,7 @@ pub(super) struct PluginArtifact {
     pub(super) usage: PluginUse,
     pub(super) plugged: PluginInstance,
     pub(super) settings: ConfigSummary,
+    pub(super) condition: Option<Arc<EntryCondition>>,
     /// For a `module/NAME` entry, the version of the module that it runs.
     pub(super) module: Option<Arc<dyn Hooks>>,
     pub(super) handover: Handover,
@@ -296,6 +298,7 @@ pub(crate) struct ListedPlugin<'a> {
     pub(crate) owner: Option<Kind>,
     index: usize,
     pub(crate) settings: ConfigSummary,
+    pub(crate) condition: Option<&'a Arc<EntryCondition>>,
     pub(crate) plugged: &'a PluginInstance,
     pub(crate) declared: &'a Arc<Declarations>,
 }
@@ -317,6 +320,7 @@ impl<'a> ListedPlugin<'a> {
             self.listing(),
             consumers,
         )
+        .with_condition(self.condition)
     }
 }
 
@@ -329,6 +333,7 @@ impl super::Artifacts {
             all.extend(plugins.enumerate().map(|(index, artifact)| ListedPlugin {
                 index,
                 settings: artifact.settings,
+                condition: artifact.condition.as_ref(),
                 name: &artifact.usage.name,
                 owner: owner.as_ref().map(|key| key.kind),
                 plugged: &artifact.plugged,
@@ -376,7 +381,7 @@ impl Compilation<'_> {
             let Some(resolved) = self.resolve_plugin_config(owner, index, declared) else {
                 continue;
             };
-            let usage = &PluginUse::new(&declared.name, resolved.config.clone());
+            let usage = &declared.with_config(resolved.config.clone());
             // Reuse an instance with the same configuration, from this position or from elsewhere
             // in the list.
             let known = self
@@ -392,7 +397,10 @@ impl Compilation<'_> {
                 Some(artifact) => Some(artifact.clone()),
                 None => self
                     .create_plugin(owner, index, usage, &setup, &resolved)
-                    .map(Arc::new),
+                    .map(|mut plugin| {
+                        self.add_condition(owner, index, &mut plugin);
+                        Arc::new(plugin)
+                    }),
             };
             if self.problems.len() > problems {
                 // Reported once, even if the plugin is on several routes.
@@ -617,6 +625,7 @@ impl Compilation<'_> {
             Ok(plugged) => Some(PluginArtifact {
                 usage: usage.clone(),
                 settings: ConfigSummary::new(&usage.config, !resolved.hidden.is_empty()),
+                condition: None,
                 plugged,
                 handover,
                 module: None,

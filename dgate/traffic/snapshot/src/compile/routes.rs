@@ -682,7 +682,7 @@ impl Compilation<'_> {
         // Assemble the stack from the inside out.
         let upstream = self.route_upstream(spec, inputs, &info, choosable.as_ref());
         let inside_plugins = stack::service_call(&order, upstream_path.as_ref(), upstream);
-        let exclusive_plugins = order.exclusive_plugins().to_vec();
+        let exclusive_plugins = order.exclusive_plugins();
         let limit = BodyLimitLayer::from_route_limit(info.max_body);
         let with_plugins = stack::route(
             &order.steps(),

@@ -56,8 +56,11 @@ impl Compilation<'_> {
         instances
     }
 
-    /// Returns `None` if the plugin is stateful and needs its own instance.
+    /// Returns `None` if the plugin is stateful or conditional, and needs its own instance.
     fn sharing_key(&self, route: &Key, index: usize, declared: &PluginUse) -> Option<SharingKey> {
+        if declared.is_conditional() {
+            return None;
+        }
         let entry = self.compiler.registry.get(&declared.name)?;
         entry.is_stateless().then(|| SharingKey {
             namespace: route.namespace.clone(),

@@ -2,7 +2,7 @@
 
 use super::super::Table;
 use super::super::checked_routes::CheckedRoutes;
-use super::super::order::PluginOrder;
+use super::super::order::{ExclusivePlugin, PluginOrder};
 use super::super::router::HostRouter;
 use super::plugin_paths::PluginPaths;
 use super::routes::{RouteArtifact, Routes};
@@ -92,7 +92,7 @@ impl Compilation<'_> {
             let differences = changed_routes(before, &routes);
             if differences.is_empty()
                 && table.consumers.as_ref().map(Arc::as_ptr) == consumers.as_ref().map(Arc::as_ptr)
-                && are_same_instances(&table.exclusive_plugins, &exclusive_plugins)
+                && table.exclusive_plugins == exclusive_plugins
                 && table.outer.is_same(&outer)
             {
                 self.artifacts
@@ -206,7 +206,7 @@ impl Compilation<'_> {
         &mut self,
         namespace: &str,
         global: &[PluginInstance],
-    ) -> Vec<PluginInstance> {
+    ) -> Vec<ExclusivePlugin> {
         let key = Key::namespace(namespace);
         let stored = self.state.get(&key).cloned();
         let uses = match stored.as_ref().map(|stored| &stored.spec) {
@@ -220,7 +220,9 @@ impl Compilation<'_> {
             return Vec::new();
         }
         let instances = [global, &namespace_plugins].concat();
-        let order = PluginOrder::new(&self.compiler.registry, &[globals, uses], instances, &[]);
-        order.exclusive_plugins().to_vec()
+        let mut order = PluginOrder::new(&self.compiler.registry, &[globals, uses], instances, &[]);
+        let listed = self.artifacts.plugins_for([key].into_iter());
+        order.add_gates(&order.arrange(&self.members(namespace, &listed)));
+        order.exclusive_plugins()
     }
 }

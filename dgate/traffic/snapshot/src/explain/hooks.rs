@@ -8,12 +8,13 @@
 
 use super::super::CompiledRoute;
 use super::super::compile::{Artifacts, ListedPlugin};
-use super::super::order::{HandlerMove, Reach};
-use dgate_api::explanation::{ExplainedHooks, Explanation, Outcome};
+use super::super::entry_condition::{Gate, Subject, Verdict};
+use super::super::order::{ExclusivePlugin, HandlerMove, Reach};
+use dgate_api::explanation::{ExplainedHooks, Explanation, Outcome, SkippedPlugin};
 use dgate_api::messages::{Checked, OrderedPlugin};
-use dgate_core::Registry;
 use dgate_core::hook::HookSet;
 use dgate_core::plugin::{Behavior, Fact, PluginInstance};
+use dgate_core::{Error, Registry};
 use dgate_model::resource::{Key, Kind};
 use std::sync::Arc;
 
@@ -58,14 +59,31 @@ impl<'a> StackExplainer<'a> {
 
     /// Reports the plugins that run even if the route's stack does not: plugins with outer layers,
     /// and `exclusive` plugins.
-    pub(super) fn report_outer(&self, exclusive: &[PluginInstance], report: &mut Explanation) {
+    pub(super) fn report_outer(
+        &self,
+        exclusive: &[ExclusivePlugin],
+        subject: &Subject<'_>,
+        report: &mut Explanation,
+    ) {
+        report.plugins.clear();
         let outer = self.listed.iter().filter(|p| !p.declared.outer.is_empty());
-        let exclusive = exclusive.iter().filter_map(|plugged| self.find(plugged));
-        report.plugins = outer.chain(exclusive).map(describe).collect();
+        for instance in outer {
+            if !report_if_skipped(instance, subject, report) {
+                report.plugins.push(describe(instance));
+            }
+        }
+        for plugin in exclusive {
+            if !is_overridden_for(&plugin.gate, subject)
+                && let Some(instance) = self.find(&plugin.plugged)
+                && !report_if_skipped(instance, subject, report)
+            {
+                report.plugins.push(describe(instance));
+            }
+        }
     }
 
     /// Reports that a plugin serves the path itself, such as an OpenID Connect callback.
-    pub(super) fn report_plugin_endpoint(&self, report: &mut Explanation) {
+    pub(super) fn report_plugin_endpoint(&self, subject: &Subject<'_>, report: &mut Explanation) {
         let path = report.route.as_ref().map_or("", |route| &route.path);
         let serves = |p: &&ListedPlugin<'_>| {
             p.declared
@@ -76,7 +94,7 @@ impl<'a> StackExplainer<'a> {
         let plugin = self.listed.iter().find(serves).map(describe);
         let name = plugin.as_ref().map_or("", |plugin| &plugin.name);
         let summary = format!("plugin `{name}` serves the path `{path}` itself");
-        self.report_outer(&[], report);
+        self.report_outer(&[], subject, report);
         report.plugins.extend(plugin);
         report.conclude(Outcome::Handler, summary);
     }
@@ -94,7 +112,8 @@ impl<'a> StackExplainer<'a> {
         };
         let mut plugins = Vec::new();
         for (entry, instance) in self.plugin_entries(route) {
-            plugins.push(ordered(instance, entry.runs(), entry.note()));
+            let condition = instance.condition.map(|own| format!("runs {own}"));
+            plugins.push(ordered(instance, entry.runs(), entry.note().or(condition)));
         }
         for instance in self.overridden(route) {
             plugins.push(ordered(instance, false, Some(OVERRIDDEN.to_owned())));
@@ -128,13 +147,54 @@ impl<'a> StackExplainer<'a> {
         listed.filter(move |instance| !is_used(instance, route))
     }
 
-    /// Reports the whole stack of a route. Returns the first request handler that can respond in
-    /// place of the service or of the route's responder.
-    pub(super) fn report(&self, route: &CompiledRoute, report: &mut Explanation) -> Option<String> {
+    /// Reports the whole stack of a route.
+    ///
+    /// # Errors
+    /// The path is ambiguous for the condition of an entry.
+    pub(super) fn report(
+        &self,
+        route: &CompiledRoute,
+        subject: &Subject<'_>,
+        report: &mut Explanation,
+    ) -> Result<StackOutcome, Error> {
         let mut capabilities = Capabilities::default();
-        let responder = route.order.plan().responder();
+        let mut responder = route.order.plan().responder();
+        let mut conditional_responder = None;
         for (entry, instance) in self.plugin_entries(route) {
             let title = entry.title();
+            let gate = route.order.gate(entry.position);
+            if gate.is_some_and(|gate| is_overridden_for(gate, subject)) {
+                let origin = origin(instance);
+                report
+                    .notes
+                    .push(format!("{title} ({origin}) {OVERRIDDEN}"));
+                continue;
+            }
+            if conditional_responder.is_some() && instance.declared.outer.is_empty() {
+                continue;
+            }
+            if entry.runs()
+                && let Some(condition) = instance.condition
+            {
+                match condition.verdict(subject) {
+                    Verdict::Skipped(_) => {
+                        report_if_skipped(instance, subject, report);
+                        continue;
+                    }
+                    Verdict::Uncertain if condition.is_evaded_by(subject.path) => {
+                        return Err(condition.evasion_error());
+                    }
+                    Verdict::Uncertain if condition.reads_groups() => {
+                        let note = format!("{title} depends on the consumer: it runs {condition}");
+                        report.notes.push(note);
+                    }
+                    Verdict::Runs | Verdict::Uncertain if condition.response.is_some() => {
+                        responder = Some(entry.position);
+                        conditional_responder = Some(title.clone());
+                    }
+                    Verdict::Runs | Verdict::Uncertain => {}
+                }
+            }
             if let Some(note) = entry.note() {
                 let origin = origin(instance);
                 report.notes.push(format!("{title} ({origin}) {note}"));
@@ -183,7 +243,7 @@ impl<'a> StackExplainer<'a> {
             let title = entry.title();
             let note = entry.note().map(|note| format!("{title} {note}"));
             report.notes.extend(note);
-            if !entry.runs() {
+            if !entry.runs() || conditional_responder.is_some() {
                 continue;
             }
             let hooks = self.artifacts.exported_hooks(&route.info.namespace, name);
@@ -198,8 +258,42 @@ impl<'a> StackExplainer<'a> {
         if responder.is_some() {
             capabilities.upstream_selectors.clear();
         }
-        capabilities.report(report)
+        Ok(StackOutcome {
+            handler: capabilities.report(report),
+            responder: conditional_responder.or_else(|| responder_title(route)),
+        })
     }
+}
+
+/// What may respond to a request in place of the service, as titles for a message.
+pub(super) struct StackOutcome {
+    /// The first request handler that can respond.
+    pub(super) handler: Option<String>,
+    /// The plugin that responds unless a handler does.
+    pub(super) responder: Option<String>,
+}
+
+/// Returns whether the entry's condition skips the request, and reports the reason if so.
+fn report_if_skipped(
+    instance: &ListedPlugin<'_>,
+    subject: &Subject<'_>,
+    report: &mut Explanation,
+) -> bool {
+    let Some(Verdict::Skipped(reason)) = instance.condition.map(|own| own.verdict(subject)) else {
+        return false;
+    };
+    report.skipped_plugins.push(SkippedPlugin {
+        name: instance.name.to_owned(),
+        origin: origin(instance).to_owned(),
+        reason: reason.to_string(),
+    });
+    true
+}
+
+/// Returns whether a more specific instance of an exclusive plugin runs for the request.
+fn is_overridden_for(gate: &Gate, subject: &Subject<'_>) -> bool {
+    let mut others = gate.overridden_by.iter();
+    others.any(|other| !other.verdict(subject).is_skipped())
 }
 
 const OVERRIDDEN: &str = "does not run, because only the most specific one applies";
@@ -272,7 +366,7 @@ fn responder_name(route: &CompiledRoute) -> Option<&str> {
 }
 
 /// Names the plugin that responds to every request of the route, if there is one.
-pub(super) fn responder_title(route: &CompiledRoute) -> Option<String> {
+fn responder_title(route: &CompiledRoute) -> Option<String> {
     responder_name(route).map(|name| format!("plugin `{name}`"))
 }
 

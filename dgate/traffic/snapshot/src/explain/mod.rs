@@ -13,6 +13,8 @@ mod similar;
 pub(super) use rollout::Simulated;
 
 use super::compile::MatchedDomain;
+use super::entry_condition::Subject;
+use super::order::ExclusivePlugin;
 use super::stack::trailing_slash_cause;
 use super::{CompiledRoute, Resolved, Site, Snapshot, method_not_allowed_error, no_route};
 use competing_routes::CompetingRoutes;
@@ -20,12 +22,11 @@ use dgate_api::explanation::{ExplainedDomain, Explanation, Outcome};
 use dgate_api::messages::Checked;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::layer::rewrite::trailing_slash_redirect;
-use dgate_core::plugin::PluginInstance;
 use dgate_core::units::Size;
 use dgate_core::{Body, Exchange, Registry, Request};
 use dgate_model::resource::{Key, Kind};
 use dgate_pattern::path;
-use hooks::{StackExplainer, responder_title};
+use hooks::{StackExplainer, StackOutcome};
 use http::{Method, header};
 use std::sync::Arc;
 
@@ -145,8 +146,9 @@ impl Snapshot {
             Err(error) => error,
         };
         let stack = StackExplainer::new(artifacts, context.registry, site.namespace(), None);
-        stack.report_outer(&site.table.exclusive_plugins, report);
-        if !responds_to_preflight(&site.table.exclusive_plugins, &req, report) {
+        let subject = Subject::new(context.ctx, &req).before_authentication();
+        stack.report_outer(&site.table.exclusive_plugins, &subject, report);
+        if !responds_to_preflight(&site.table.exclusive_plugins, &subject, report) {
             report.reject(&error);
         }
     }
@@ -166,9 +168,11 @@ impl Snapshot {
         }
         let ctx = context.ctx;
         let name = &route.info.name;
-        if !route.ignores_preflights && responds_to_preflight(&route.exclusive_plugins, req, report)
+        let subject = &Subject::new(ctx, req).before_authentication();
+        if !route.ignores_preflights
+            && responds_to_preflight(&route.exclusive_plugins, subject, report)
         {
-            return stack.report_outer(&route.exclusive_plugins, report);
+            return stack.report_outer(&route.exclusive_plugins, subject, report);
         }
         let mut redirects = site
             .table
@@ -177,10 +181,10 @@ impl Snapshot {
         if redirects.any(|redirect| Arc::ptr_eq(redirect, route)) {
             let response = trailing_slash_redirect(ctx, req.uri().path(), req.uri().query());
             report.redirect(&response, &trailing_slash_cause(name));
-            return stack.report_outer(&route.exclusive_plugins, report);
+            return stack.report_outer(&route.exclusive_plugins, subject, report);
         }
         if is_plugin_endpoint(site, route) {
-            return stack.report_plugin_endpoint(report);
+            return stack.report_plugin_endpoint(subject, report);
         }
         let limit = route.max_body.or(context.max_body);
         let limit = limit.filter(|bytes| *bytes != u64::MAX);
@@ -189,10 +193,13 @@ impl Snapshot {
         if let Some(Err(error)) = limit.map(|limit| layer.check_length(declared_length(req), limit))
         {
             report.reject(&error);
-            return stack.report_outer(&route.exclusive_plugins, report);
+            return stack.report_outer(&route.exclusive_plugins, subject, report);
         }
-        let handler = stack.report(route, report);
-        if let Some(responder) = responder_title(route) {
+        let (handler, responder) = match stack.report(route, subject, report) {
+            Ok(StackOutcome { handler, responder }) => (handler, responder),
+            Err(error) => return report.reject(&error),
+        };
+        if let Some(responder) = responder {
             let summary = match handler {
                 Some(handler) => format!(
                     "{handler} of route `{name}` responds, or passes the request on to {responder}"
@@ -244,25 +251,25 @@ fn source_from_tags(tags: &[String]) -> Option<String> {
 /// Reports a preflight response and returns `true` if this is a CORS preflight and an `exclusive`
 /// plugin applies.
 fn responds_to_preflight(
-    exclusive: &[PluginInstance],
-    req: &Request,
+    exclusive: &[ExclusivePlugin],
+    req: &Subject<'_>,
     report: &mut Explanation,
 ) -> bool {
-    let has = |name: header::HeaderName| req.headers().contains_key(name);
-    if req.method() != Method::OPTIONS
+    let has = |name: header::HeaderName| req.headers.contains_key(name);
+    if req.method != Method::OPTIONS
         || !has(header::ORIGIN)
         || !has(header::ACCESS_CONTROL_REQUEST_METHOD)
     {
         return false;
     }
-    let Some(plugin) = exclusive.first() else {
+    let Some(plugin) = exclusive.iter().find(|plugin| plugin.may_run_for(req)) else {
         let note = "the request is a CORS preflight, but no plugin `cors` applies, so it is routed like any OPTIONS request";
         report.notes.push(note.to_owned());
         return false;
     };
     let summary = format!(
         "plugin `{}` responds to the preflight, and its settings decide whether the origin is allowed",
-        plugin.hooks.name()
+        plugin.plugged.hooks.name()
     );
     report.conclude(Outcome::Preflight, summary);
     true

@@ -13,6 +13,7 @@
 use super::constants::constants_for;
 use super::member::{ChainMember, ConfigSummary};
 use super::plan::{Entry, Plan, Reach, RouteShape};
+use crate::entry_condition::EntryCondition;
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::plugin::{Declarations, Input, Output};
@@ -88,6 +89,9 @@ pub(crate) struct Check {
     /// `None` for a module.
     pub(crate) declared: Option<Arc<Declarations>>,
     pub(crate) settings: ConfigSummary,
+    /// Set if some requests skip the check.
+    pub(crate) condition: Option<Arc<EntryCondition>>,
+    /// Applies to the requests that do not skip the check.
     restriction: Restriction,
     /// Whether the check distinguishes between clients, so that bypassing it grants extra access.
     controls_access: bool,
@@ -100,6 +104,21 @@ impl Check {
     /// Returns the check's access level on the named route. `has_app_layers` indicates that an
     /// application layer may set the consumer.
     pub(crate) fn level(
+        &self,
+        route: &str,
+        consumers: Option<&Consumers>,
+        has_app_layers: bool,
+    ) -> AccessLevel {
+        let level = self.level_if_run(route, consumers, has_app_layers);
+        match &self.condition {
+            None => level,
+            Some(own) if own.exempts_only_listed_clients() => level.max(AccessLevel::Address),
+            Some(_) => AccessLevel::Everyone,
+        }
+    }
+
+    /// Like [`Self::level`], for the requests that do not skip the check.
+    pub(crate) fn level_if_run(
         &self,
         route: &str,
         consumers: Option<&Consumers>,
@@ -179,6 +198,10 @@ impl Check {
 
     /// Returns whether this check rejects every client that `other` rejects.
     fn is_as_strict_as(&self, other: &Self) -> bool {
+        let digest = |check: &Self| check.condition.as_ref().map(|own| own.digest);
+        if self.condition.is_some() && digest(self) != digest(other) {
+            return false;
+        }
         if let Some(this) = self.group_rule()
             && let Some(other) = other.group_rule()
         {
@@ -216,6 +239,7 @@ impl Checks {
                     owner: member.listing.owner,
                     declared: Some(member.declared.clone()),
                     settings: member.settings,
+                    condition: member.condition.cloned(),
                     restriction,
                     controls_access: member.controls_access()
                         || member.is_module() && member.is_opaque,
@@ -257,6 +281,7 @@ impl Checks {
             owner: Some(Kind::Route),
             declared: None,
             settings: ConfigSummary::default(),
+            condition: None,
             restriction: Restriction::Module,
             controls_access: is_modifier,
             is_declared: false,
@@ -265,6 +290,10 @@ impl Checks {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Check> {
         self.all.iter()
+    }
+
+    fn unconditional(&self) -> impl Iterator<Item = &Check> {
+        self.iter().filter(|check| check.condition.is_none())
     }
 
     /// Returns whether the checks require a credential. An allowlisted IP address does not count as
@@ -277,7 +306,7 @@ impl Checks {
             }
             _ => false,
         };
-        self.short_circuits || self.iter().any(is_auth)
+        self.short_circuits || self.unconditional().any(is_auth)
     }
 
     /// Whether a plugin responds to every request, so that the service gets none.
@@ -288,7 +317,7 @@ impl Checks {
     /// Whether every request is rejected, with no custom code that could serve it first.
     pub(crate) fn reject_all(&self) -> bool {
         let rejects = |check: &Check| matches!(check.restriction, Restriction::RejectsAll);
-        self.iter().any(rejects) && !self.has_code()
+        self.unconditional().any(rejects) && !self.has_code()
     }
 
     /// Whether a module or a plugin without declarations sees the requests.
@@ -361,7 +390,7 @@ impl UnauthenticatedClient {
         earlier: &[ChainMember<'_>],
     ) -> Option<Restriction> {
         let role = member.role;
-        if role.always_rejects {
+        if role.always_rejects || member.rejects_conditionally() {
             return Some(Restriction::RejectsAll);
         }
         let mut restriction = None;
@@ -425,7 +454,7 @@ impl UnauthenticatedClient {
             {
                 return Restriction::UncertainAuth;
             }
-            self.is_rejected = true;
+            self.is_rejected |= authenticator.condition.is_none();
             return Restriction::Authentication;
         }
         // From here on, authentication is optional, so the only question is which consumer the

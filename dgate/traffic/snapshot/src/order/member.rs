@@ -5,6 +5,7 @@
 //! context, such as a header or the authenticated consumer. `ChainMember` combines these
 //! declarations with the plugin's registry entry, and provides queries on them.
 
+use crate::entry_condition::{EntryCondition, FixedResponse};
 use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::{HookSet, Position};
@@ -18,6 +19,13 @@ use std::sync::Arc;
 /// The authentication settings assumed for a plugin that sets the consumer without declaring its
 /// credentials, for example with `Plugin::CONSUMERS` alone.
 static UNDECLARED_AUTH: Login = Login::new(Vec::new());
+
+/// The input of an entry whose condition has `groups`.
+static GROUPS_INPUT: Input = Input {
+    pointer: String::new(),
+    fact: Fact::Consumer,
+    dependence: FactDependency::Reads,
+};
 
 /// Where a plugin of a route is listed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,6 +117,8 @@ pub(crate) struct ChainMember<'a> {
     /// Shorthand for `declared.role`.
     pub(crate) role: &'a Role,
     pub(crate) settings: ConfigSummary,
+    /// The entry's `when` and `unless`.
+    pub(crate) condition: Option<&'a Arc<EntryCondition>>,
     /// The consumers in the route's namespace.
     pub(super) consumers: &'a Consumers,
     /// How the plugin authenticates requests, if it does.
@@ -117,13 +127,13 @@ pub(crate) struct ChainMember<'a> {
     pub(super) sets_consumer: bool,
     pub(super) is_built_in: bool,
     /// Whether the plugin has a layer, a guard or a request modifier, which run at its position.
-    pub(super) has_request_hook: bool,
+    pub(crate) has_request_hook: bool,
     /// Whether this is a custom plugin without declarations, which may change a request in any way.
     pub(super) is_opaque: bool,
     /// Whether this is a custom plugin that can reject requests but does not declare which.
     pub(super) may_reject: bool,
     /// Whether only the most specific instance runs, before all other plugins, as with `cors`.
-    pub(super) is_exclusive: bool,
+    pub(crate) is_exclusive: bool,
     /// Whether the plugin's request handler relies on `Next` for its response.
     pub(super) calls_next: bool,
 }
@@ -168,6 +178,7 @@ impl<'a> ChainMember<'a> {
             listing,
             declared,
             settings,
+            condition: None,
             role,
             consumers,
             auth: role
@@ -181,6 +192,25 @@ impl<'a> ChainMember<'a> {
             calls_next: entry.is_some_and(|entry| entry.calls_next()),
             is_exclusive: entry.is_some_and(|entry| entry.is_exclusive()),
         }
+    }
+
+    pub(crate) fn with_condition(self, condition: Option<&'a Arc<EntryCondition>>) -> Self {
+        Self { condition, ..self }
+    }
+
+    pub(super) fn has_groups_condition(&self) -> bool {
+        self.condition.is_some_and(|own| own.reads_groups())
+    }
+
+    /// Returns whether the entry rejects all requests that match its condition.
+    pub(super) fn rejects_conditionally(&self) -> bool {
+        self.condition
+            .is_some_and(|own| own.response == Some(FixedResponse::Rejection))
+    }
+
+    /// Returns whether the request handlers of earlier entries must wait for this entry.
+    pub(super) fn precedes_handlers(&self) -> bool {
+        self.declares_access_control() || self.rejects_conditionally()
     }
 
     pub(crate) fn name(&self) -> &'a str {
@@ -223,6 +253,7 @@ impl<'a> ChainMember<'a> {
         self.declares_access_control()
             || self.may_reject
             || self.role.always_rejects
+            || self.rejects_conditionally()
             || self.role.behaviors.iter().any(rejects)
     }
 
@@ -243,7 +274,8 @@ impl<'a> ChainMember<'a> {
 
     /// Returns the inputs that the plugin reads before it calls the next plugin.
     pub(super) fn inputs(&self) -> impl Iterator<Item = &'a Input> + use<'a> {
-        let all = self.role.inputs.iter();
+        let groups = self.has_groups_condition().then_some(&GROUPS_INPUT);
+        let all = self.role.inputs.iter().chain(groups);
         all.filter(|input| input.dependence != FactDependency::ReadsLater)
     }
 
@@ -291,6 +323,7 @@ impl<'a> ChainMember<'a> {
     /// `forward-auth` entries do.
     pub(crate) fn delegates_like(&self, other: &ChainMember<'_>) -> bool {
         self.is_built_in
+            && other.condition.is_none()
             && self.auth.is_some_and(|auth| auth.is_delegated)
             && self.name() == other.name()
             && self.settings.digest == other.settings.digest
@@ -344,6 +377,9 @@ impl<'a> ChainMember<'a> {
 
     /// Returns whether later plugins never see the client's value for a header or query parameter.
     pub(crate) fn removes_client_value(&self, fact: &Fact) -> bool {
+        if self.condition.is_some() {
+            return false;
+        }
         let overwrites =
             |output: &Output| output.effect == Effect::Overwrites && output.affects(fact);
         let Some(auth) = self.auth else {

@@ -32,6 +32,7 @@ pub(crate) use plugin_problems::{PluginProblem, find_plugin_problems};
 pub(crate) use steps::Step;
 pub(crate) use supplied_credentials::find_supplied_credentials;
 
+use crate::entry_condition::{Gate, Subject};
 use crate::identity_headers::update_placeholders;
 use constants::{ConstantCredential, constants_for};
 use dgate_core::consumer::Consumers;
@@ -43,6 +44,7 @@ use dgate_core::{Pipeline, Registry};
 use dgate_model::config::PluginUse;
 use dgate_model::resource::HandlerOrder;
 use plan::Entry;
+use std::cmp::Reverse;
 use std::sync::Arc;
 use tower_layer::Layer;
 
@@ -53,6 +55,8 @@ pub struct PluginOrder {
     /// What each of the plugins has declared.
     declarations: Box<[Arc<Declarations>]>,
     exclusive_count: usize,
+    /// One for each of the plugins, or none if no plugin has a condition.
+    gates: Box<[Gate]>,
     /// The number of plugins up to the last one that authenticates consumers.
     authentication_end: usize,
     /// The index that each of the plugins had before it was moved.
@@ -85,9 +89,39 @@ struct Move {
     passed_auth_positions: Vec<usize>,
 }
 
-/// The instance of an exclusive plugin that applies.
+/// A running instance of an exclusive plugin, such as `cors`.
+#[derive(Clone)]
+pub(crate) struct ExclusivePlugin {
+    pub(crate) plugged: PluginInstance,
+    pub(crate) gate: Gate,
+}
+
+impl PartialEq for ExclusivePlugin {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.plugged.hooks, &other.plugged.hooks)
+    }
+}
+
+impl ExclusivePlugin {
+    /// Returns `false` if the entry's own condition skips the request.
+    pub(crate) fn may_run_for(&self, subject: &Subject<'_>) -> bool {
+        let condition = self.gate.condition.as_ref();
+        condition.is_none_or(|own| !own.verdict(subject).is_skipped())
+    }
+
+    /// Applies the plugin to a response from the gateway itself, which no handler may replace.
+    pub(crate) fn without_handler(&self, inner: Pipeline) -> Pipeline {
+        if self.gate.is_always_open() {
+            return self.plugged.without_handler(inner);
+        }
+        self.gate
+            .decide(self.plugged.without_handler(inner.clone()), inner)
+    }
+}
+
+/// A listed instance of an exclusive plugin.
 struct Exclusive<'a> {
-    name: &'a str,
+    usage: &'a PluginUse,
     /// The index of the plugin list that contains this instance. Higher is more specific.
     specificity: usize,
     plugged: PluginInstance,
@@ -107,7 +141,7 @@ impl PluginOrder {
     ) -> Self {
         let mut plugins = Vec::with_capacity(instances.len());
         let mut instances = instances.into_iter();
-        let mut exclusive = Vec::<Exclusive<'_>>::new();
+        let mut exclusive = Vec::<Vec<Exclusive<'_>>>::new();
         let mut others = Vec::new();
         for (specificity, list) in lists.iter().enumerate() {
             for (usage, plugged) in list.iter().zip(&mut instances) {
@@ -117,19 +151,27 @@ impl PluginOrder {
                     continue;
                 }
                 let new = Exclusive {
-                    name,
+                    usage,
                     specificity,
                     plugged,
                 };
-                match exclusive.iter_mut().find(|earlier| earlier.name == name) {
-                    Some(earlier) if earlier.specificity < specificity => *earlier = new,
-                    Some(_) => {}
-                    None => exclusive.push(new),
+                match exclusive.iter_mut().find(|same| same[0].usage.name == name) {
+                    Some(same) => same.push(new),
+                    None => exclusive.push(vec![new]),
                 }
             }
         }
-        let exclusive_count = exclusive.len();
-        plugins.extend(exclusive.into_iter().map(|plugin| plugin.plugged));
+        for mut same in exclusive {
+            same.sort_by_key(|instance| Reverse(instance.specificity));
+            // The next instance gets the requests that skip a conditional one.
+            for instance in same {
+                plugins.push(instance.plugged);
+                if !instance.usage.is_conditional() {
+                    break;
+                }
+            }
+        }
+        let exclusive_count = plugins.len();
         plugins.extend(others);
 
         Self {
@@ -189,10 +231,35 @@ impl PluginOrder {
             .map(|member| member.declared.clone())
             .collect();
         self.moves = moves.into();
+        self.add_gates(&members);
         self.module_positions = (0..members.len())
             .filter(|at| members[*at].is_module())
             .collect();
         self.wrap_plugins(all, |member| update_placeholders(member.role));
+    }
+
+    /// Applies the conditions of the [running](Self::arrange) plugins.
+    pub(crate) fn add_gates(&mut self, running: &[ChainMember<'_>]) {
+        if running.iter().all(|member| member.condition.is_none()) {
+            return;
+        }
+        let gate = |(position, member): (usize, &ChainMember<'_>)| {
+            let earlier = running[..position].iter();
+            let overriding =
+                earlier.filter(|other| member.is_exclusive && other.name() == member.name());
+            Gate {
+                condition: member.condition.cloned(),
+                overridden_by: overriding
+                    .filter_map(|other| other.condition.cloned())
+                    .collect(),
+            }
+        };
+        self.gates = running.iter().enumerate().map(gate).collect();
+    }
+
+    /// Returns `None` if one of the plan's entries runs for every request.
+    pub(crate) fn gate(&self, entry: usize) -> Option<&Gate> {
+        self.gates.get(entry).filter(|gate| !gate.is_always_open())
     }
 
     /// Returns the plugins that actually run, in execution order.
@@ -354,9 +421,15 @@ impl PluginOrder {
     }
 
     /// Returns the exclusive plugins, such as `cors`. For each, only the first instance in the most
-    /// specific list runs.
-    pub(crate) fn exclusive_plugins(&self) -> &[PluginInstance] {
-        &self.plugins[..self.exclusive_count]
+    /// specific list runs, unless its condition skips it.
+    pub(crate) fn exclusive_plugins(&self) -> Vec<ExclusivePlugin> {
+        let plugins = self.plugins[..self.exclusive_count].iter().enumerate();
+        plugins
+            .map(|(entry, plugged)| ExclusivePlugin {
+                plugged: plugged.clone(),
+                gate: self.gate(entry).cloned().unwrap_or_default(),
+            })
+            .collect()
     }
 
     /// The plugins up to and including the last one that authenticates consumers.

@@ -34,6 +34,8 @@ pub(super) struct Entry<'a> {
     handles_errors: bool,
     is_transform: bool,
     has_outer_layer: bool,
+    /// Whether the entry has a condition, which is decided at its position.
+    is_conditional: bool,
     /// Set if the entry responds to every request.
     responds: Option<Responds>,
 }
@@ -66,7 +68,8 @@ impl<'a> Entry<'a> {
             listed_at,
             is_built_in: member.is_built_in,
             is_exclusive: member.is_exclusive,
-            controls_access: member.declares_access_control(),
+            controls_access: member.precedes_handlers(),
+            is_conditional: member.condition.is_some(),
             calls_next: member.calls_next,
             has_other_hooks: member.plugged.layer.is_some() || has_other_hooks(hooks),
             may_serve: is_custom && (member.has_request_hook || may_serve(exported)),
@@ -94,6 +97,7 @@ impl<'a> Entry<'a> {
             exports_handler: exported.contains(HookSet::REQUEST_HANDLER),
             is_transform: false,
             has_outer_layer: false,
+            is_conditional: false,
             responds: None,
         }
     }
@@ -152,6 +156,8 @@ pub(crate) struct Stage {
     /// The index of the entry.
     pub(crate) entry: usize,
     pub(crate) part: Part,
+    /// For an additional stage of an entry such as `cache`, the entry whose handler it watches.
+    pub(super) watched: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -409,6 +415,7 @@ impl<'a> Chain<'a> {
                 neighbors: Neighbors::default(),
                 is_overtaken: is_overtaken[entry],
             },
+            watched: None,
         };
         // An early response skips the last handlers, so they also watch no others.
         let all = slots.iter().map(|slot| slot.entry);
@@ -418,26 +425,36 @@ impl<'a> Chain<'a> {
             .collect();
         let watchers_of = |watched: usize| {
             let all = watchers.iter().copied();
-            all.filter(move |at| entries[*at].watches(&entries[watched]))
+            let watching = all.filter(move |at| entries[*at].watches(&entries[watched]));
+            watching.map(move |at| Stage {
+                watched: Some(watched),
+                ..handler(at)
+            })
         };
 
         let mut stages = Vec::with_capacity(entries.len());
         let mut slots = slots.iter().peekable();
         for (at, entry) in entries.iter().enumerate() {
-            if entry.has_other_hooks || entry.controls_access || entry.is_exclusive {
+            let marks_position =
+                entry.controls_access || entry.is_exclusive || entry.is_conditional;
+            if entry.has_other_hooks || marks_position {
                 let overtakes = overtakes[at];
                 let part = Part::Hooks { overtakes };
-                stages.push(Stage { entry: at, part });
+                stages.push(Stage {
+                    entry: at,
+                    part,
+                    watched: None,
+                });
             }
             while let Some(slot) = slots.next_if(|slot| slot.after == at) {
-                stages.extend(watchers_of(slot.entry).map(handler));
+                stages.extend(watchers_of(slot.entry));
                 stages.push(handler(slot.entry));
             }
         }
         let last_start = stages.len();
         for slot in slots {
             stages.push(handler(slot.entry));
-            stages.extend(watchers_of(slot.entry).map(handler));
+            stages.extend(watchers_of(slot.entry));
         }
         for watcher in watchers {
             link_stages(&mut stages, watcher);

@@ -94,11 +94,15 @@ pub(crate) fn find_plugin_problems(
             let problem = PluginProblem::new(member, "", &detail);
             let admits_denied_groups =
                 denies_groups(member) && !active_plugins[found.after..].iter().any(denies_groups);
-            let is_error = found.admits_everyone || admits_denied_groups;
+            let misses_groups = member.has_groups_condition() && member.protects();
+            let is_error = found.admits_everyone || admits_denied_groups || misses_groups;
             problems.push(problem.defeating_protection(is_error));
         }
         let earlier = &active_plugins[..position];
         problems.extend(check_unseen_rejections(earlier, member));
+        if !has_app_layers {
+            problems.extend(check_unknown_groups(active_plugins, member));
+        }
         problems.extend(
             member
                 .inputs()
@@ -138,6 +142,26 @@ pub(crate) fn find_plugin_problems(
         }
     }
     problems
+}
+
+/// Detects a condition with `groups` on a route where no other plugin identifies the consumer.
+fn check_unknown_groups(
+    active_plugins: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
+) -> Option<PluginProblem> {
+    let may_identify = |other: &ChainMember<'_>| {
+        other.listing != member.listing
+            && (other.sets_consumer || other.is_opaque && !other.is_module())
+    };
+    if !member.has_groups_condition() || active_plugins.iter().any(may_identify) {
+        return None;
+    }
+    let detail = "`groups` never matches, because no other plugin identifies the consumer: add a plugin such as `key-auth` or `jwt` before it";
+    let is_error = member.auth.is_some();
+    Some(PluginProblem {
+        is_acceptable_on_some_routes: !is_error,
+        ..PluginProblem::new(member, "", detail).defeating_protection(is_error)
+    })
 }
 
 fn denies_groups(member: &ChainMember<'_>) -> bool {
@@ -182,7 +206,11 @@ fn check_public_accounts(
 ) -> Option<PluginProblem> {
     let restricts_accounts = |other: &ChainMember<'_>| {
         let rule = other.role.group_rule.as_ref();
-        other.role.always_rejects || rule.is_some_and(|rule| !rule.allow.is_empty())
+        let allows_groups = rule.is_some_and(|rule| !rule.allow.is_empty());
+        // The rule must cover every request that the plugin authenticates.
+        let digest = |entry: &ChainMember<'_>| entry.condition.map(|own| own.digest);
+        let covers = other.condition.is_none() || digest(other) == digest(member);
+        other.role.always_rejects || allows_groups && covers
     };
     if !member.declares(&Behavior::AdmitsPublicAccounts)
         || active_plugins.iter().any(restricts_accounts)

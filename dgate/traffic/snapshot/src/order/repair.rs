@@ -80,7 +80,7 @@ fn follow_guard(members: &[ChainMember<'_>], position: usize) -> Option<Misplace
         .rfind(|member| member.is_guard())?;
     let mut later = position + 1..reachable_end(members, position);
     Some(Misplacement {
-        after: later.rfind(|at| members[*at].declares_access_control())?,
+        after: later.rfind(|at| members[*at].precedes_handlers())?,
         reason: format!("it follows the request handler of `{}`", guard.name()),
         may_be_intentional: false,
         admits_everyone: false,
@@ -226,8 +226,9 @@ fn find_later_provider(
     input: &Input,
 ) -> Option<Misplacement> {
     let fact = &input.fact;
-    let is_optional_auth =
-        |member: &ChainMember<'_>| member.auth.is_some() && !member.requires_credential();
+    let is_optional_auth = |member: &ChainMember<'_>| {
+        member.auth.is_some() && (!member.requires_credential() || member.condition.is_some())
+    };
     let earlier: Vec<_> = members[..position]
         .iter()
         .filter(|member| member.sets(fact))

@@ -2,17 +2,25 @@
 
 use super::PluginOrder;
 use super::plan::{Part, Stage};
-use dgate_core::Pipeline;
+use crate::entry_condition::{FixedResponse, Gate, depending_on_any};
+use crate::identity_headers::remove_unverified;
 use dgate_core::hook::{HookSet, Hooks, Position};
 use dgate_core::internal::hook::{
     HandlerLayer, ModuleLayer, admitting, overtaken, overtaking, plugin_with_whole_responses,
     with_checked_redirects, with_whole_responses,
 };
-use dgate_core::internal::pipeline::nest_layers;
+use dgate_core::internal::pipeline::{Neighbors, nest_layers};
 use dgate_core::plugin::{AuthenticationObserver, PluginInstance};
+use dgate_core::{Pipeline, PipelineLayer};
 use dgate_model::resource::HandlerOrder;
 use std::sync::Arc;
 use tower_layer::Layer;
+
+/// The gate of an entry without a condition.
+static OPEN: Gate = Gate {
+    condition: None,
+    overridden_by: Vec::new(),
+};
 
 /// A stage and the gateway's layers around it.
 pub(crate) struct Step<'a> {
@@ -46,6 +54,14 @@ impl PluginOrder {
             repeats_ranges: None,
             leads_to_guard: false,
         }
+    }
+
+    fn gate_or_open(&self, entry: Option<usize>) -> &Gate {
+        entry.and_then(|entry| self.gate(entry)).unwrap_or(&OPEN)
+    }
+
+    fn listed_at(&self, entry: usize) -> usize {
+        self.listed_at.get(entry).copied().unwrap_or(entry)
     }
 
     fn all_steps(&self) -> Vec<Step<'_>> {
@@ -99,13 +115,14 @@ impl Layer<Pipeline> for Step<'_> {
     type Service = Pipeline;
 
     fn layer(&self, inner: Pipeline) -> Pipeline {
-        let mut stack = self.with_wrappers(inner);
-        if let Part::Hooks {
-            overtakes: Some(guard),
-        } = self.stage.part
-        {
-            stack = self.behind_guard(guard, stack);
-        }
+        let mut stack = match (self.stage.part, self.order.gate(self.stage.entry)) {
+            (Part::Hooks { overtakes }, None) => self.hooks_stack(overtakes, inner),
+            (Part::Hooks { overtakes }, Some(gate)) => {
+                self.conditional_hooks(gate, overtakes, inner)
+            }
+            (Part::Handler { .. }, _) if self.order.gates.is_empty() => self.with_wrappers(inner),
+            (Part::Handler { .. }, _) => self.conditional_handler(&inner),
+        };
         if self.leads_to_guard {
             stack = admitting(stack);
         }
@@ -134,6 +151,108 @@ impl Step<'_> {
         matches!(self.stage.part, Part::Handler { is_overtaken, .. } if is_overtaken)
     }
 
+    fn hooks_stack(&self, overtakes: Option<usize>, inner: Pipeline) -> Pipeline {
+        let stack = self.with_wrappers(inner);
+        let Some(guard) = overtakes else {
+            return stack;
+        };
+        let guards = self.overtaken_guards();
+        let gates = guards
+            .iter()
+            .map(|guard| self.order.gate_or_open(Some(guard.stage.entry)));
+        depending_on_any(gates, |has_guard| {
+            if has_guard {
+                self.behind_guard(guard, stack.clone())
+            } else {
+                stack.clone()
+            }
+        })
+    }
+
+    /// Builds the stage that decides whether a call runs the entry.
+    fn conditional_hooks(
+        &self,
+        gate: &Gate,
+        overtakes: Option<usize>,
+        inner: Pipeline,
+    ) -> Pipeline {
+        let response = gate.condition.as_ref().and_then(|own| own.response);
+        let running = if response == Some(FixedResponse::Early) {
+            // The guards that wait for later entries would never run, so they run here instead.
+            let guards = self.waiting_guards().into_iter();
+            nest_layers(guards, self.with_wrappers(inner.clone()), |guard, inner| {
+                guard.layer(inner)
+            })
+        } else {
+            self.hooks_stack(overtakes, inner.clone())
+        };
+        let (earlier, own) = self.order.declarations.split_at(self.stage.entry);
+        let removal = own.first().and_then(|own| remove_unverified(own, earlier));
+        let skipping = match removal {
+            Some(removal) => removal.layer(inner),
+            None => inner,
+        };
+        gate.decide(running, skipping)
+    }
+
+    /// The guards that are listed before this entry, but run after its hooks.
+    fn waiting_guards(&self) -> Vec<Step<'_>> {
+        let order = self.order;
+        let entry = self.stage.entry;
+        let stages = order.plan.stages().iter();
+        stages
+            .skip_while(|stage| stage.entry != entry)
+            .filter(|stage| stage.is_handler())
+            .filter(|stage| order.listed_at(stage.entry) < order.listed_at(entry))
+            .map(|stage| order.step(*stage))
+            .filter(|step| step.hooks().handler_position() == Position::Listed)
+            .collect()
+    }
+
+    /// Builds a handler stage of a route with conditions. It is skipped with its entry, and with
+    /// the handler that it watches.
+    fn conditional_handler(&self, inner: &Pipeline) -> Pipeline {
+        let unless_skipped = |entry: Option<usize>, running: Pipeline| {
+            depending_on_any([self.order.gate_or_open(entry)], |runs| {
+                if runs {
+                    running.clone()
+                } else if self.is_overtaken() {
+                    admitting(inner.clone())
+                } else {
+                    inner.clone()
+                }
+            })
+        };
+        let stack = unless_skipped(self.stage.watched, self.with_running_neighbors(inner));
+        unless_skipped(Some(self.stage.entry), stack)
+    }
+
+    /// Builds a handler stage whose [`Neighbors`] leave out the stages that the call skips.
+    fn with_running_neighbors(&self, inner: &Pipeline) -> Pipeline {
+        let order = self.order;
+        let stages = order.plan.stages().iter();
+        let own = stages.filter(|stage| stage.entry == self.stage.entry && stage.is_handler());
+        let watched: Vec<_> = own.map(|stage| stage.watched).collect();
+        let is_other = |entry: &&Option<usize>| **entry != self.stage.watched;
+        let gate = |entry: &Option<usize>| order.gate_or_open(*entry);
+        let earlier = watched.iter().take_while(is_other).map(gate);
+        depending_on_any(earlier, |follows_handler| {
+            let later = watched.iter().skip_while(is_other).skip(1).map(gate);
+            depending_on_any(later, |precedes_handler| {
+                let neighbors = Neighbors {
+                    precedes_handler,
+                    follows_handler,
+                };
+                let part = Part::Handler {
+                    neighbors,
+                    is_overtaken: self.is_overtaken(),
+                };
+                let step = order.step(Stage { part, ..self.stage });
+                step.with_wrappers(inner.clone())
+            })
+        })
+    }
+
     /// Keeps this entry from serving past `guard`, which it has overtaken.
     fn behind_guard(&self, guard: usize, mut stack: Pipeline) -> Pipeline {
         let (entry, guard) = (self.hooks().name(), self.order.hooks(guard).name());
@@ -142,20 +261,20 @@ impl Step<'_> {
         );
         if self.order.handler_order == HandlerOrder::Last {
             cause += ", or set `request_handlers: listed`";
-            stack = with_checked_redirects(self.overtaken_guards(), stack);
+            let guards = self.overtaken_guards();
+            let layers = guards.iter().filter_map(Step::handler_layer).collect();
+            stack = with_checked_redirects(layers, stack);
         }
         overtaking(&cause, stack)
     }
 
     /// The guards that are listed before this entry, in execution order.
-    fn overtaken_guards(&self) -> Vec<HandlerLayer> {
+    fn overtaken_guards(&self) -> Vec<Step<'_>> {
         let order = self.order;
-        let listed_at = |entry: usize| order.listed_at.get(entry).copied().unwrap_or(entry);
         let steps = order.plan.stages().iter().map(|stage| order.step(*stage));
         steps
             .filter(|step| step.is_overtaken())
-            .filter(|step| listed_at(step.stage.entry) < listed_at(self.stage.entry))
-            .filter_map(|step| step.handler_layer())
+            .filter(|step| order.listed_at(step.stage.entry) < order.listed_at(self.stage.entry))
             .collect()
     }
 
@@ -167,7 +286,12 @@ impl Step<'_> {
     }
 
     /// The layer of a handler stage, without the gateway's layers around it.
-    pub(crate) fn handler_layer(&self) -> Option<HandlerLayer> {
+    pub(crate) fn handler_layer(&self) -> Option<PipelineLayer> {
+        let gate = self.order.gate_or_open(Some(self.stage.entry));
+        Some(gate.follow(self.unconditional_handler()?))
+    }
+
+    fn unconditional_handler(&self) -> Option<HandlerLayer> {
         let Part::Handler { neighbors, .. } = self.stage.part else {
             return None;
         };
@@ -209,7 +333,7 @@ impl Step<'_> {
     }
 
     fn bare(&self, inner: Pipeline) -> Pipeline {
-        match (self.handler_layer(), self.plugin()) {
+        match (self.unconditional_handler(), self.plugin()) {
             (Some(handler), _) if self.is_overtaken() => overtaken(&handler, inner),
             (Some(handler), _) => handler.layer(inner),
             (None, Some(plugin)) if self.is_module() => {

@@ -74,8 +74,24 @@ struct CallScopedValues {
     has_credential_source: bool,
 }
 
+/// See [`Exchange::cache_variant`].
+struct CacheVariant(u64);
+
 /// # For cache plugins: keys and results
 impl Exchange {
+    /// Identifies the plugin entries that `when` or `unless` has skipped in this call, as far as
+    /// they can change the response. A cache must not share responses between variants. Returns
+    /// `None` if no such entry was skipped.
+    #[inline]
+    pub fn cache_variant(&self) -> Option<u64> {
+        let variant = self.locals().get::<CacheVariant>()?.0;
+        (variant != 0).then_some(variant)
+    }
+
+    pub(crate) fn set_cache_variant(&self, variant: u64) {
+        self.set_call_var(CacheVariant(variant));
+    }
+
     /// Tells an outer cache that a query parameter does not affect the response and can be omitted
     /// from the cache key. `name` is the decoded parameter name.
     ///

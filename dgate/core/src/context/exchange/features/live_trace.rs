@@ -87,6 +87,16 @@ pub fn trace_console(ctx: &Exchange, module: &str, level: &str, text: &str) {
     }
 }
 
+/// Adds a step for a plugin entry that its condition skips.
+pub fn trace_skipped(ctx: &Exchange, name: &str, reason: &dyn std::fmt::Display) {
+    if let Some(capture) = capture(ctx)
+        && let Some(step) = capture.begin(name, Phase::Request, stored_step(ctx).as_ref())
+    {
+        step.add_note(&format!("skipped: {reason}"));
+        step.end();
+    }
+}
+
 #[inline]
 pub(crate) fn capture(ctx: &Exchange) -> Option<&Capture> {
     Some(&spans::recording(ctx)?.live.as_ref()?.capture)
