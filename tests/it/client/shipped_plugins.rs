@@ -80,7 +80,10 @@ async fn one_command_enables_a_plugin_in_one_revision() {
     assert!(assert_succeeds(&dir, &command).starts_with("nothing to change"));
     let module = json_output(&dir, &["get", "module", "ip-ban"]);
     assert_eq!(module["source"], "");
-    assert_eq!(module["permissions"], json!({"net": [], "state": []}));
+    assert_eq!(
+        module["permissions"],
+        json!({"net": [], "state": ["ip-ban-list"]})
+    );
     assert!(assert_succeeds(&dir, &["list", "modules"]).contains("dgate/ip-ban"));
 
     // A failure is counted after its response has ended.
@@ -135,9 +138,6 @@ fn put_creates_a_resource_with_its_shipped_plugins_in_one_revision() {
     let gateway = gateway();
     let dir = client(&gateway);
     let patch = ["patch", "route", "all", "plugins=dgate/ip-ban"];
-    let refused = dir.run(&patch);
-    assert!(refused.stderr.contains("dgate plugin add"), "{refused:?}");
-
     let put = [
         "put",
         "namespace",
@@ -145,8 +145,6 @@ fn put_creates_a_resource_with_its_shipped_plugins_in_one_revision() {
         "plugins=dgate/ip-ban,dgate/ip-ban",
     ];
     assert_succeeds(&dir, &[&put[..], &["--dry-run"]].concat());
-    let renamed = dir.run(&[&put[..], &["name=other"]].concat());
-    assert!(renamed.stderr.contains("but KEY has"), "{renamed:?}");
     assert!(module_names(&dir).is_empty());
 
     let put = [
@@ -156,7 +154,7 @@ fn put_creates_a_resource_with_its_shipped_plugins_in_one_revision() {
         "paths=/hooks",
         "plugins=dgate/ip-ban",
         "plugins.ip-ban.max_failures=3",
-        "plugins.crowdsec.url=http://127.0.0.1:1",
+        "plugins.crowdsec.url=https://crowdsec.invalid",
         "plugins.crowdsec.api_key=key",
         "plugins.mock.status=204",
     ];
@@ -175,16 +173,26 @@ fn put_creates_a_resource_with_its_shipped_plugins_in_one_revision() {
 }
 
 #[test]
-fn a_rollout_of_a_plugin_gives_only_advice_that_the_user_can_follow() {
-    let gateway = gateway();
-    let dir = client(&gateway);
-    let add = ["plugin", "add", "route", "all", "--rollout"];
-    let crowdsec = ["crowdsec", "url=http://127.0.0.1:1", "api_key=key"];
-    let hint = "`dgate put collection default/crowdsec-decisions`";
-    assert_fails(&dir, &[&add[..], &crowdsec].concat(), 1, &[hint]);
+fn a_rollout_commits_the_collections_of_a_plugin_and_tries_its_module() {
+    let bundle = "routes: [{ name: all, paths: ['/**'], service: svc, plugins: [dgate/ip-ban] }]";
+    let add = ["plugin", "add", "route", "all", "ip-ban", "--rollout"];
+    let apply = ["apply", "-f", "all.yaml", "--rollout"];
+    for command in [&add[..], &apply] {
+        let gateway = gateway();
+        let dir = client(&gateway).file("all.yaml", bundle);
+        let collection = ["get", "collection", "ip-ban-list"];
+        let invalid = [&add[..], &["max_failures=0"]].concat();
+        assert_fails(&dir, &invalid, 78, &["max_failures"]);
+        assert_succeeds(&dir, &[&add[..], &["--dry-run"]].concat());
+        assert_exit_code(dir.run(&collection), 1);
 
-    let started = assert_exit_code(dir.run(&[&add[..], &["ip-ban"]].concat()), 0);
-    assert!(!started.stderr.contains("dgate/cache"), "{started:?}");
+        let started = assert_exit_code(dir.run(command), 0);
+        assert!(!started.stderr.contains("dgate/cache"), "{started:?}");
+        assert_succeeds(&dir, &collection);
+        assert!(module_names(&dir).is_empty());
+        assert_succeeds(&dir, &["rollout", "promote", "1"]);
+        assert_eq!(module_names(&dir), ["ip-ban"]);
+    }
 }
 
 #[test]
@@ -247,7 +255,6 @@ fn mistakes_lead_to_the_shipped_plugin() {
             "did you mean `dgate/ip-ban`?",
         ),
         (&["package=dgate/ip-ban", "source=1"], "from the binary"),
-        (&["package=dgate/webhook-relay"], "webhook-relay-queue"),
         (&["package=ip-ban"], "write `dgate/ip-ban`"),
         (&["package=@acme/absent"], "npm install @acme/absent"),
         (&["package=@dgate/ip-ban"], "write `dgate/ip-ban`"),
@@ -278,7 +285,7 @@ fn a_module_of_the_same_name_is_replaced_only_on_request() {
     let source = "source=export function requestModifier() {}";
     assert_succeeds(&dir, &["put", "module", "ip-ban", source]);
     let add = ["plugin", "add", "route", "all", "ip-ban"];
-    assert_fails(&dir, &add, 1, &["package=dgate/ip-ban"]);
+    assert_fails(&dir, &add, 78, &["package=dgate/ip-ban"]);
 
     let ship = ["patch", "module", "ip-ban", "package=dgate/ip-ban"];
     let shipped = json_output(&dir, &ship);

@@ -11,6 +11,7 @@ mod module_plugins;
 mod outbound_proxy;
 mod plugin_paths;
 mod reads;
+mod shipped_plugins;
 mod streams;
 mod table;
 mod trace;
