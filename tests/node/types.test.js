@@ -51,7 +51,9 @@ interface WithUser extends Context { user?: string }
 const helper = (ctx: WithUser) => ctx.user;
 const annotated: RequestModifier = (ctx: Context) => void helper(ctx);
 interface WithPlan extends Context { plan: string }
-export const inferred: RequestModifier = (ctx) => void [(ctx as WithPlan).plan, ctx.response?.status];
+export const inferred: RequestModifier = (ctx) => void (ctx as WithPlan).plan;
+// @ts-expect-error
+export const tooEarly: RequestModifier = (ctx) => void ctx.response.status;
 export const fromAnyHook = (ctx: Context) => annotated(ctx);
 export const errorHandler: ErrorHandler = (ctx) => ctx.next("http://pages/error", { service: "pages" });
 

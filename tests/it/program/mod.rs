@@ -24,6 +24,7 @@ mod next;
 mod own_tls;
 mod parity;
 mod programs;
+mod project_tests;
 mod several_gateways;
 mod several_runtimes;
 mod shutdown;

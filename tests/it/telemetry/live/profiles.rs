@@ -71,9 +71,12 @@ async fn profile_has_original_positions_native_calls_and_no_values() {
     // `decode` takes no steps while it parses, so only the allocator sees it.
     let time = |name, field| function(&report, name)[field].as_f64().unwrap();
     assert!(time("decode", "self_ms") > time("requestHandler", "self_ms"));
-    assert_eq!(function(&report, "forEach")["file"], Value::Null);
     assert!(time("requestHandler", "total_ms") > time("spin", "total_ms"));
-    assert_eq!(function(&report, "(eval)")["file"], Value::Null);
+    // The ranking credits built-in functions to their callers, and the flame chart shows them.
+    for name in ["\"forEach\"", "\"(eval)\""] {
+        assert!(!report["functions"].to_string().contains(name));
+        assert!(report["profile"].to_string().contains(name));
+    }
     let text = report.to_string();
     assert!(!text.contains("sent-by-a-client") && !text.contains("other"));
 

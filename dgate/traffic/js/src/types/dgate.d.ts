@@ -317,7 +317,7 @@ declare module "dgate" {
    * Identifies the consumer, if the module is listed as `module/NAME` in `plugins`. It runs before the module's
    * `requestModifier`, and can change the request headers. An exception gives a 500, even with `on_error: continue`.
    */
-  export type Authenticate<Config = any> = (ctx: Context<Config>) => MaybePromise<Authentication | void>;
+  export type Authenticate<Config = any> = (ctx: RequestContext<Config>) => MaybePromise<Authentication | void>;
 
   /** The value of a top-level field in the entry's `config`. */
   export interface FromConfig {
@@ -367,7 +367,7 @@ declare module "dgate" {
    * return a replacement `Request`. Return a `Response` to respond immediately without calling the upstream; only the
    * response modifiers of earlier modules see that response.
    */
-  export type RequestModifier<Config = any> = (ctx: Context<Config>) => MaybePromise<Request | Response | void>;
+  export type RequestModifier<Config = any> = (ctx: RequestContext<Config>) => MaybePromise<Request | Response | void>;
 
   /**
    * Selects the upstream before each attempt; `ctx.attempt` counts from 0. Return a base URL, to which the request
@@ -376,34 +376,40 @@ declare module "dgate" {
    * For custom load balancing, return an item of `ctx.endpoints`.
    */
   export type FetchUpstream<Config = any> = (
-    ctx: Context<Config>,
+    ctx: UpstreamContext<Config>,
   ) => MaybePromise<string | URL | Endpoint | null | void>;
 
   /**
    * Handles the request instead of the upstream, and must return a value. Only the first module with a request handler
    * is called.
    */
-  export type RequestHandler<Config = any> = (ctx: Context<Config>) => MaybePromise<HandlerResult>;
+  export type RequestHandler<Config = any> = (ctx: HandlerContext<Config>) => MaybePromise<HandlerResult>;
 
   /**
    * Runs on the final response after any retries, including responses with an error status. Return nothing to send the
    * response with your changes to `ctx.response`, or return a replacement `Response`.
    */
-  export type ResponseModifier<Config = any> = (ctx: Context<Config>) => MaybePromise<Response | void>;
+  export type ResponseModifier<Config = any> = (ctx: ResponseContext<Config>) => MaybePromise<Response | void>;
 
   /**
    * Runs after any retries when a network error, timeout, open circuit breaker, module exception or module limit
    * prevents a response. Return a `Response`, which skips the response modifiers, or return nothing to let the next
    * module decide. If no handler responds, the client gets a problem document.
    */
-  export type ErrorHandler<Config = any> = (ctx: Context<Config>, error: GatewayError) => MaybePromise<Response | void>;
+  export type ErrorHandler<Config = any> = (
+    ctx: ErrorContext<Config>,
+    error: GatewayError,
+  ) => MaybePromise<Response | void>;
 
   /**
    * Runs once for each client request that reached the `module/NAME` entry, after the response has ended or the client
    * has disconnected. `ctx.request` has no body. The hook cannot delay or change the response, and graceful shutdown
    * waits for it.
    */
-  export type RequestComplete<Config = any> = (ctx: Context<Config>, result: Completion) => MaybePromise<unknown>;
+  export type RequestComplete<Config = any> = (
+    ctx: CompletionContext<Config>,
+    result: Completion,
+  ) => MaybePromise<unknown>;
 
   /** A call to a language model. It is the first argument of `tokenCost`. */
   export interface ModelCall {
@@ -983,7 +989,10 @@ declare module "dgate/test" {
     plugins?: (string | { name: string; config?: object })[];
     /** Declared consumers, with any field of the resource. */
     consumers?: { name: string; groups?: string[]; [field: string]: unknown }[];
-    /** The `env` of all modules. Its secrets and collections must be in `secrets` and `collections`. */
+    /**
+     * The `env` of all modules, including shipped plugins. Its secrets and collections must be in `secrets` and
+     * `collections`.
+     */
     env?: EnvOptions;
     /** The path or paths of the route. Default "/**". */
     path?: string | string[];
@@ -1009,6 +1018,28 @@ declare module "dgate/test" {
     /** The client IP address for requests that do not set one. Default 127.0.0.1. */
     client?: { ip: string };
     /** The namespace to create the resources in. Default "default". */
+    namespace?: string;
+  }
+
+  /** A gateway that serves the files of a project. It can connect only to the test's mocks. */
+  export interface ProjectOptions {
+    /** The folder that you pass to `dgate apply -f` or `dgate dev`, relative to the test file. */
+    project: string;
+    /** One or several overlays, relative to the test file. */
+    overlay?: string | string[];
+    /** Values for `${NAME}` in the files. They override the environment and the project's `.env` file. */
+    variables?: Record<string, string>;
+    /** Mocks for the project's services, by `NAME` or `NAMESPACE/NAME`. Requests to other services fail with 502. */
+    services?: Record<string, Upstream | Upstream[] | ServiceOptions>;
+    /** Secrets by `NAME` or `NAMESPACE/NAME`, which replace the declared ones or are added to them. */
+    secrets?: Record<string, string>;
+    /** Values that override the `env` of all modules. */
+    env?: EnvOptions;
+    /** Values that override the `limits` of all modules. */
+    limits?: Limits;
+    /** The client IP address for requests that do not set one. Default 127.0.0.1. */
+    client?: { ip: string };
+    /** The namespace of the names in `services`, `secrets` and `collection()` that have none. */
     namespace?: string;
   }
 
@@ -1053,7 +1084,10 @@ declare module "dgate/test" {
      * relative to `http://localhost`. Redirects are not followed.
      */
     fetch(input: string | URL | Request, init?: FetchOptions): Promise<Response>;
-    /** Opens a collection, or a KV binding from the wrangler file, to read and write documents. */
+    /**
+     * Opens a collection to read and write documents. With `project`, the name can be `NAMESPACE/NAME`. Otherwise it
+     * can be a KV binding from the wrangler file.
+     */
     collection<T = unknown>(name: string): Collection<T>;
     /** Waits for `requestComplete` hooks, and for the work that modules passed to `ctx.waitUntil`. */
     settled(): Promise<void>;
@@ -1078,10 +1112,10 @@ declare module "dgate/test" {
   }
 
   /**
-   * Creates a test gateway with one route. If the options are invalid, its first use fails with the errors that
-   * `dgate check` would report.
+   * Creates a test gateway that serves a `project`, or else one route. If the options are invalid, its first use fails
+   * with the errors that `dgate check` would report.
    */
-  export function gateway(options: GatewayOptions): Gateway;
+  export function gateway(options: GatewayOptions | ProjectOptions): Gateway;
 
   // ---- upstreams and fetch ----
 

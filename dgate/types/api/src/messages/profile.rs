@@ -54,13 +54,14 @@ pub struct FunctionTime {
     pub name: String,
     /// The module's namespace.
     pub namespace: String,
-    /// The module that contains the function, or that has called a built-in function.
+    /// The module that contains the function.
     pub module: String,
-    /// The original source file. Null for a built-in function.
+    /// The original source file. Null for built-in code that no function of the module has called.
     pub file: Option<String>,
-    /// The function's first line, counted from 1. Null for a built-in function.
+    /// The function's first line, counted from 1. Null if `file` is null.
     pub line: Option<u32>,
-    /// The time in the function itself, in milliseconds.
+    /// The time in the function itself and in the built-in functions that it calls, in
+    /// milliseconds.
     pub self_ms: f64,
     /// The time in the function and its callees, in milliseconds.
     pub total_ms: f64,

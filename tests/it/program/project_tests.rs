@@ -1,0 +1,107 @@
+//! Tests of how `dgate module test` and `dgate dev` load a project: its `.env` file, its variables
+//! and its shipped plugins. `tests/modules/project.test.ts` covers the options of the gateway.
+
+use dgate_tests::cli::{assert_exit_code, assert_fails, assert_succeeds};
+use dgate_tests::client::get;
+use dgate_tests::process::TestDir;
+
+const SITE: &str = r#"
+modules:
+  - name: show
+    source: "export const requestHandler = (ctx) => ctx.env.TEXT;"
+    env: {TEXT: "${FIRST} ${SECOND} ${THIRD}"}
+routes: [{name: show, paths: [/], plugins: [module/show]}]
+"#;
+
+/// As Notepad saves it.
+const ENV_FILE: &str =
+    "\u{feff}FIRST=file\r\nexport SECOND=\"$FIRST too\" # comment\r\nTHIRD='pa$FIRST'\r\n";
+const TEXT: &str = "shell shell too pa$FIRST";
+
+fn test_file(body: &str) -> String {
+    format!(
+        "import {{ expect, gateway, test, upstream }} from 'dgate/test';\n\
+         test('first', async () => {{ {body} }}, 30_000);\ntest('second', () => {{}});\n"
+    )
+}
+
+fn site() -> TestDir {
+    TestDir::new()
+        .file("site.yaml", SITE)
+        .file(".env", ENV_FILE)
+        .env("FIRST", "shell")
+}
+
+#[tokio::test]
+async fn dev_reads_the_env_file_and_the_environment_wins() {
+    let process = site().dev(&[]);
+    assert_eq!(get(process.addr(), "/").await.text(), TEXT);
+}
+
+#[test]
+fn a_project_test_reads_the_env_file_but_check_does_not() {
+    let body = format!(
+        "expect(await (await gateway({{ project: '..' }}).fetch('/')).text()).toBe('{TEXT}');"
+    );
+    let dir = site().file("test/site.test.ts", &test_file(&body));
+    assert_succeeds(&dir, &["module", "test"]);
+    assert_fails(&dir, &["check", "site.yaml"], 78, &["`SECOND`", "`THIRD`"]);
+}
+
+#[test]
+fn all_missing_variables_are_named_at_once() {
+    let dir = TestDir::new()
+        .file("site.yaml", SITE)
+        .file("dgate.yaml", "version: 1\nproxy: {via: '${FOURTH}'}\n");
+    let names = ["`FIRST`", "`SECOND`", "`THIRD`", "`FOURTH`"];
+    assert_fails(&dir, &["dev"], 78, &names);
+}
+
+#[tokio::test]
+async fn no_pattern_publishes_an_env_file() {
+    let bundle = "modules: [{name: site, source: '', assets: {directory: public}}]\n\
+        routes: [{name: site, paths: ['/**'], modules: [site]}]\n";
+    let process = TestDir::new()
+        .file("site.yaml", bundle)
+        .file("public/.assetsignore", "!.*\n")
+        .file("public/.visible", "public")
+        .file("public/.env", "A=secret")
+        .file("public/.env.local", "A=secret")
+        .dev(&[]);
+    assert_eq!(get(process.addr(), "/.visible").await.status, 200);
+    for path in ["/.env", "/.env.local"] {
+        assert_ne!(get(process.addr(), path).await.text(), "A=secret");
+    }
+}
+
+#[test]
+fn the_env_of_a_test_reaches_a_shipped_plugin_under_either_name() {
+    let body = "for (const name of ['dgate/webhook-relay', 'module/hooks']) {
+          const gw = gateway({
+            plugins: [name],
+            collections: ['webhook-relay-queue', 'webhook-relay-dead', 'webhook-relay-replay', 'webhook-relay-state'],
+            services: { billing: upstream() },
+            env: { PROVIDER: 'stripe', SECRET: 'whsec_for_tests', SERVICE: 'billing' },
+          });
+          expect((await gw.fetch('/', { method: 'POST', body: '{}' })).status).toBe(401);
+        }";
+    let bundle =
+        "modules: [{name: hooks, package: dgate/webhook-relay, env: {SECRET: '${UNSET}'}}]\n";
+    let dir = TestDir::new()
+        .file("site.yaml", bundle)
+        .file("hooks.test.ts", &test_file(body));
+    assert_succeeds(&dir, &["module", "test"]);
+}
+
+#[test]
+fn an_unhandled_rejection_fails_only_its_test() {
+    let in_module = "const source = `export function requestHandler() { Promise.reject(new Error('lost')); return 'ok'; }`;
+        await gateway({ modules: [{ source }] }).fetch('/');";
+    for body in ["Promise.reject(new Error('lost'));", in_module] {
+        let dir = TestDir::new().file("a.test.ts", &test_file(body));
+        let output = assert_exit_code(dir.run(&["module", "test"]), 1);
+        for text in ["Unhandled rejection", "Error: lost", "1 failed", "1 passed"] {
+            assert!(output.stdout.contains(text), "{output:?}");
+        }
+    }
+}

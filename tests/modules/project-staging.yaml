@@ -1,0 +1,3 @@
+# The overlay of project.test.ts.
+modules:
+  - { name: visits, env: { REGION: staging } }
