@@ -208,11 +208,16 @@ impl Protection {
                 .map(|check| check.level(&route.info.name, None, has_app_layers));
             levels.any(|level| level.is_protected())
         };
+        let protects_conditionally = |check: &crate::order::Check| {
+            let level = check.level_if_run(&route.info.name, None, false);
+            check.condition.is_some() && level.is_protected()
+        };
         let clients = route.spec().map_or(&[][..], |spec| &spec.clients);
         if is_protected(true) || Audience::is_allowlist(clients) {
             Self::Protected
         } else if is_protected(false)
             || checks.anonymous_consumers().next().is_some()
+            || checks.iter().any(protects_conditionally)
             || route.is_behind_require_auth
         {
             Self::Conditional

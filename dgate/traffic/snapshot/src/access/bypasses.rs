@@ -88,8 +88,16 @@ pub(super) fn find_for_route(
     findings: &mut Findings,
     should_report: Filter<'_>,
 ) {
+    if route.protects_some() {
+        find_as(
+            Side::Protected,
+            route,
+            route.region(),
+            findings,
+            should_report,
+        );
+    }
     if route.level.is_protected() {
-        find_in_region(route, route.region(), findings, should_report);
         return;
     }
     for destination in &route.route.destinations {
@@ -108,14 +116,35 @@ pub(super) fn find_in_region(
     findings: &mut Findings,
     should_report: Filter<'_>,
 ) {
+    let side = if route.level.is_protected() {
+        Side::Protected
+    } else {
+        Side::Public
+    };
+    find_as(side, route, region, findings, should_report);
+}
+
+/// The part that a route has in a bypass. A route with a conditional check can have either.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Public,
+    Protected,
+}
+
+fn find_as(
+    side: Side,
+    route: &RouteVersion<'_>,
+    region: Region<'_>,
+    findings: &mut Findings,
+    should_report: Filter<'_>,
+) {
     if !route.version.may_have_protected_routes() {
         return;
     }
-    for neighbour in neighbours(route, region).into_values() {
-        let (public, protected) = if route.level.is_protected() {
-            (&neighbour, route)
-        } else {
-            (route, &neighbour)
+    for neighbour in neighbours(side, route, region).into_values() {
+        let (public, protected) = match side {
+            Side::Protected => (&neighbour, route),
+            Side::Public => (route, &neighbour),
         };
         if findings.is_full() {
             return;
@@ -142,20 +171,20 @@ pub(super) fn exists(public: &RouteVersion<'_>, bypassed: &str) -> bool {
 }
 
 /// Returns the routes to the same destination that may match the same requests as `route` or
-/// forward the same paths. The result contains public routes if `route` is protected, and vice
-/// versa.
+/// forward the same paths. The result contains the routes that can be on the other `side`.
 fn neighbours<'a>(
+    side: Side,
     route: &RouteVersion<'a>,
     region: Region<'_>,
 ) -> BTreeMap<&'a str, RouteVersion<'a>> {
     let version = route.version;
     let index = &version.table.index;
-    let is_protected = route.level.is_protected();
+    let is_protected = side == Side::Protected;
     let is_neighbour = |other: &RouteVersion<'_>| {
         if is_protected {
             !other.level.is_protected() && other.exposed_destination(route).is_some()
         } else {
-            other.level.is_protected() && route.exposed_destination(other).is_some()
+            other.protects_some() && route.exposed_destination(other).is_some()
         }
     };
     let mut found = version.routes_in(region, &is_neighbour);
@@ -214,7 +243,8 @@ fn find_between<'a>(
     public: &RouteVersion<'a>,
     protected: &RouteVersion<'a>,
 ) -> Option<(AuthBypass, &'a Destination)> {
-    if !protected.level.is_protected()
+    if !protected.protects_some()
+        || std::ptr::eq(public.route, protected.route)
         || !public.is_public_ignoring(&protected.route.order.all_modules())
         || is_suppressed(&public.spec.tags, protected.name())
     {
@@ -285,6 +315,7 @@ impl RoutePair<'_, '_> {
     /// route's content.
     fn exposes(&self, probe: &Probe) -> bool {
         self.public.admits(probe)
+            && self.protected.protects(probe)
             && !self.public.is_rejected_by(self.destination, probe)
             && (self.protected.is_deny_route()
                 || self.public.serves_same_content(self.protected, probe))
@@ -318,7 +349,9 @@ impl RoutePair<'_, '_> {
         if by_path.is_lt() {
             return None;
         }
-        let examples = common_examples(public_path, protected_path);
+        let mut examples = common_examples(public_path, protected_path);
+        examples.extend(self.protected.condition_paths());
+        examples.extend(self.public.condition_paths());
         let probe = self.overlap().find(&examples, |probe| {
             let public_host = self.public.host_rank(&probe.host);
             let by_host = public_host.cmp(&self.protected.host_rank(&probe.host));
@@ -554,12 +587,14 @@ impl RoutePair<'_, '_> {
                     // If both routes forward the same request to the same path, the other checks
                     // cover the case.
                     let request = public.request_for(&forwarded);
-                    if request == protected.request_for(&forwarded) {
+                    let direct = protected.request_for(&forwarded);
+                    if request == direct {
                         continue;
                     }
-                    let probe = self
-                        .overlap()
-                        .find(request.as_slice(), |probe| self.public.admits(probe));
+                    let probe = self.overlap().find(request.as_slice(), |probe| {
+                        let direct = probe.with_path(direct.as_deref().unwrap_or(&forwarded));
+                        self.public.admits(probe) && self.protected.protects(&direct)
+                    });
                     if let Some(probe) = probe {
                         return Some(self.rewrite_bypass(probe, &forwarded));
                     }
@@ -587,6 +622,9 @@ impl RoutePair<'_, '_> {
     fn by_assets(&self) -> Option<AuthBypass> {
         let (probe, alias) =
             assets::find_route_bypass(self.public, self.protected, self.overlap())?;
+        if !self.protected.protects(&probe.with_path(&alias.target)) {
+            return None;
+        }
         let name = self.protected.name();
         let (cause, remedy) = match &alias.rule {
             Some(rule) => (

@@ -226,10 +226,16 @@ impl<'a> Change<'a> {
             return;
         };
         for protected in self.affected_routes(self.old) {
-            if !protected.level.is_protected() || findings.is_full() {
+            if !protected.protects_some() || findings.is_full() {
                 continue;
             }
             let now = self.new.route_version(protected.name());
+            if !protected.level.is_protected() {
+                if let Some(now) = now.filter(|now| !now.level.is_protected()) {
+                    report_wider_exception(&protected, &now, findings);
+                }
+                continue;
+            }
             if let Some(now) = now.filter(|now| !now.level.is_protected()) {
                 report_lost_protection(protected.level, &now, findings);
             }
@@ -358,6 +364,24 @@ fn report_lost_protection(before: AccessLevel, route: &RouteVersion<'_>, finding
         "restore the check",
     );
     findings.add(finding);
+}
+
+/// Reports a request that a conditional check of the route used to reject.
+fn report_wider_exception(
+    before: &RouteVersion<'_>,
+    now: &RouteVersion<'_>,
+    findings: &mut Findings,
+) {
+    let Some(probe) = before.request_opened_in(now) else {
+        return;
+    };
+    let problem = format!(
+        "route `{}` no longer restricts access to {}",
+        now.name(),
+        now.version.describe_request(&probe)
+    );
+    let bypassed = now.name().to_owned();
+    findings.add(now.exposure_finding(bypassed, Some(&probe), problem, "restore the check"));
 }
 
 /// Reports a request that used to match a protected route and now matches a public one. If `host`

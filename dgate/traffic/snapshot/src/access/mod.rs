@@ -27,6 +27,7 @@
 mod assets;
 mod bypasses;
 mod changes;
+mod conditional_checks;
 mod conditions;
 mod coverage;
 mod findings;

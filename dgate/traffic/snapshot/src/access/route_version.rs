@@ -365,6 +365,7 @@ impl<'a> RouteVersion<'a> {
         found.is_some_and(|route| std::ptr::eq(route, self.route))
             && !destinations.all(|destination| self.is_rejected_by(destination, probe))
             && !probe.is_ambiguous_in(self.version.table)
+            && !self.runs_conditional_check(probe)
     }
 
     /// Returns whether two versions of a route are equivalent for the audit, so that the new one
@@ -382,6 +383,12 @@ impl<'a> RouteVersion<'a> {
             && old.strip_path == new.strip_path
             && old.upstream_path == new.upstream_path
             && old.modules == new.modules
+            && self
+                .protective_conditions()
+                .map(|condition| condition.digest)
+                .eq(other
+                    .protective_conditions()
+                    .map(|condition| condition.digest))
             && old.tags == new.tags
             && self
                 .custom_code_checks()
@@ -521,7 +528,9 @@ impl<'a> RouteVersion<'a> {
     pub(super) fn example(&self) -> Option<Probe> {
         let overlap = self.overlap(self);
         let mut paths = self.samples().iter();
-        paths.find_map(|path| overlap.find(&path.paths, |probe| self.admits(probe)))
+        paths
+            .find_map(|path| overlap.find(&path.paths, |probe| self.admits(probe)))
+            .or_else(|| overlap.find(&self.condition_paths(), |probe| self.admits(probe)))
     }
 }
 

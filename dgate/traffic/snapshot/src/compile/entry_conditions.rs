@@ -145,6 +145,11 @@ impl Compilation<'_> {
             let detail = "the match is empty: set `paths`, `hosts`, `methods`, `headers`, `query`, `clients` or `groups`";
             self.invalid_condition(owner, pointer.to_owned(), detail);
         }
+        // Unresolved, the reference itself would match, and any client can send it.
+        if serde_json::json!(spec).to_string().contains("${secret:") {
+            let detail = "a condition cannot refer to a secret: check secret values with an authentication plugin";
+            self.invalid_condition(owner, pointer.to_owned(), detail);
+        }
         for (field, values) in fields {
             let detail = match field {
                 _ if values.is_empty() => format!("`{field}` is empty: add a value, or remove it"),
@@ -191,6 +196,7 @@ impl Compilation<'_> {
         });
         Alternative {
             paths,
+            path_patterns: spec.paths.clone().unwrap_or_default(),
             hosts,
             methods: methods.with_implied_head(),
             matchers,

@@ -92,6 +92,8 @@ impl<'a> Subject<'a> {
 /// One match of `when` or `unless`. A field that is not set matches every request.
 pub(crate) struct Alternative {
     pub(crate) paths: Option<PathSet>,
+    /// The patterns of `paths` as written.
+    pub(crate) path_patterns: Vec<String>,
     pub(crate) hosts: Vec<DomainPattern>,
     pub(crate) methods: Methods,
     pub(crate) matchers: Matchers,
@@ -277,6 +279,11 @@ impl EntryCondition {
     pub(crate) fn is_evaded_by(&self, path: &str) -> bool {
         let is_ambiguous = |one: &Alternative| one.matches_path(path) == Truth::Unknown;
         !path::is_plain(path) && self.alternatives().any(is_ambiguous)
+    }
+
+    pub(crate) fn path_patterns(&self) -> impl Iterator<Item = &str> {
+        let all = self.alternatives().flat_map(|one| &one.path_patterns);
+        all.map(String::as_str)
     }
 
     pub(crate) fn reads_groups(&self) -> bool {
