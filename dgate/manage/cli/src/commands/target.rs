@@ -130,11 +130,6 @@ impl Target {
         self.segments[0].clone()
     }
 
-    /// The last part of the key.
-    pub(super) fn name(&self) -> &str {
-        self.segments.last().map_or("", String::as_str)
-    }
-
     /// Parses a key.
     pub(super) fn parse(kind: Kind, key: &str) -> Result<Self, Failure> {
         let (segments, hint) = match kind {
