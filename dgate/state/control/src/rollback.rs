@@ -9,7 +9,7 @@ use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
 use dgate_ledger::Ownership;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Spec, State, Stored};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Maximum number of attempts if other writers change the state at the same time.
 const MAX_ATTEMPTS: usize = 8;

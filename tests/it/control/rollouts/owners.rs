@@ -87,6 +87,17 @@ async fn owner_ends_only_its_own_rollout() {
 }
 
 #[tokio::test]
+async fn unreviewed_change_prevents_the_rollout() {
+    let site = Site::new().await;
+    let reviewed = site.revision().await;
+    site.apply(mock_bundle(200, "manual")).await;
+    let query = format!("owner=git&unchanged_since={reviewed}");
+    let reply = site.post_files(&query, mock_bundle(200, "next")).await;
+    assert_eq!(body_of(&reply, 409)["code"], "revision_mismatch");
+    assert_eq!(site.read("rollout").await["items"], json!([]));
+}
+
+#[tokio::test]
 async fn takeover_ends_the_rollout_that_would_delete_the_resource() {
     let site = Site::new().await;
     let first = routes(&["kept", "moved"]);

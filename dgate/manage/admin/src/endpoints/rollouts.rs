@@ -105,6 +105,7 @@ pub(super) async fn apply(call: Call<RolloutApplyQuery>) -> ApiResult {
         prune: query.prune,
         owner: query.owner,
         take: query.take,
+        unchanged_since: call.query.unchanged_since,
         scope: caller().scope(),
         author: author(),
     };

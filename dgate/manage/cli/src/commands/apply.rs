@@ -252,7 +252,7 @@ pub struct Apply {
     wait: Option<Duration>,
     /// Roll out changes to routes, services, modules and their secrets gradually, replacing older
     /// rollouts; apply other changes immediately
-    #[arg(long, conflicts_with_all = ["dry_run", "bypass_document_validation", "expect"])]
+    #[arg(long, conflicts_with_all = ["dry_run", "bypass_document_validation"])]
     rollout: bool,
     #[command(flatten)]
     options: WriteOptions,
@@ -291,6 +291,7 @@ impl Apply {
                 prune: self.input.prune,
                 owner: self.input.owner.clone(),
                 take: self.input.take,
+                unchanged_since: self.expect,
             };
             return rollout::roll_out(client, &merged, &self.settings, message, &query, wait);
         }

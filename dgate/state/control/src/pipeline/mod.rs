@@ -37,6 +37,8 @@ pub struct Files {
     pub owner: Option<String>,
     /// See [`Options::take`].
     pub take: bool,
+    /// See [`Options::unchanged_since`].
+    pub unchanged_since: Option<u64>,
     pub author: String,
     /// The author's permissions, or `None` if they are unrestricted.
     pub scope: Option<Scope>,
@@ -146,6 +148,7 @@ impl Attempt<'_> {
         let files = self.files;
         let options = Options {
             dry_run: true,
+            unchanged_since: files.unchanged_since,
             prune: files.prune,
             owner: files.owner.clone(),
             take: files.take,

@@ -213,6 +213,8 @@ pub struct BackupQuery {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RolloutApplyQuery {
+    /// Fail with 409 if an affected resource was modified after this revision.
+    pub unchanged_since: Option<u64>,
     /// Also delete resources that are missing from the bundle, in the namespaces that it uses.
     #[serde(default, deserialize_with = "flag")]
     pub prune: bool,
