@@ -94,6 +94,19 @@ fn the_env_of_a_test_reaches_a_shipped_plugin_under_either_name() {
 }
 
 #[test]
+fn the_env_of_a_project_test_reaches_a_shipped_plugin() {
+    let bundle = "services: [{name: billing, urls: ['http://billing.invalid']}]\n\
+        routes: [{name: hooks, paths: [/], plugins: [dgate/webhook-relay]}]\n";
+    let body = "const env = { PROVIDER: 'stripe', SECRET: 'whsec_for_tests', SERVICE: 'billing' };
+        const response = await gateway({ project: '.', env }).fetch('/', { method: 'POST', body: '{}' });
+        expect(response.status).toBe(401);";
+    let dir = TestDir::new()
+        .file("site.yaml", bundle)
+        .file("hooks.test.ts", &test_file(body));
+    assert_succeeds(&dir, &["module", "test"]);
+}
+
+#[test]
 fn an_unhandled_rejection_fails_only_its_test() {
     let in_module = "const source = `export function requestHandler() { Promise.reject(new Error('lost')); return 'ok'; }`;
         await gateway({ modules: [{ source }] }).fetch('/');";

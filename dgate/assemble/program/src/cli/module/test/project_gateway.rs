@@ -16,6 +16,7 @@ use dgate_js::testing::{BuiltGateway, GatewayPlan};
 use dgate_model::config::joined::resource_key;
 use dgate_model::config::{self, Node, nearest};
 use dgate_model::resource::{Key, Kind};
+use dgate_model::shipped;
 use http::Uri;
 use http::uri::Authority;
 use serde::Deserialize;
@@ -90,6 +91,10 @@ pub(super) fn build_project_gateway(
     remove_fields(resources, &[Kind::Stream.plural()]);
     let unmocked = mock_services(resources, &options)?;
     set_secrets(resources, &options)?;
+    // The modules of `dgate/NAME` entries must exist now, so that the overrides reach them.
+    if let Some(error) = shipped::expand_entries(resources).first() {
+        return Err(error.detail.clone());
+    }
     for module in items_mut(resources, Kind::Module) {
         for (name, value) in projects.options.variables() {
             module.set(&["env", name.as_str()], Node::from_json(&json!(value)));
@@ -124,11 +129,7 @@ fn load(
     options: &Options,
     projects: &Projects,
 ) -> Result<project::LoadedProject, String> {
-    let dir: PathBuf = Path::new(".")
-        .join(folder)
-        .join(&options.project)
-        .components()
-        .collect();
+    let dir: PathBuf = folder.join(&options.project).components().collect();
     if !dir.is_dir() {
         return Err(format!(
             "{} is not a folder: `project` is relative to the test file",
