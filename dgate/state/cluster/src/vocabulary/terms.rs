@@ -37,6 +37,15 @@ const OPT_OUTS: [&str; 3] = [
     "plugin:oidc.emails[]=*",
 ];
 
+/// Lists, and text in their items that nodes of release 3.5 reject: a path parameter, or an
+/// IPv4-mapped address.
+const NEW_SYNTAX: [(&str, &str); 4] = [
+    ("plugin:dgate/challenge.exempt[]", "::ffff:"),
+    ("plugin:dgate/challenge.exempt_paths[]", "{"),
+    ("plugin:dgate/crowdsec.exempt[]", "::ffff:"),
+    ("plugin:dgate/ip-ban.exempt[]", "::ffff:"),
+];
+
 /// The plugins, fields and enum values that a node supports. Each is a *term*:
 ///
 /// | Term | Meaning |
@@ -68,6 +77,9 @@ impl Vocabulary {
         all.0.extend(TERMS_OF_3_5.map(str::to_owned));
         all.0.extend(OPT_OUTS.map(str::to_owned));
         all.0.extend(WILDCARD_TERMS.map(str::to_owned));
+        for (list, syntax) in NEW_SYNTAX {
+            all.0.insert(format!("{list}={syntax}"));
+        }
         all
     }
 
@@ -135,6 +147,11 @@ impl Vocabulary {
                 }
             }
             Value::String(text) => {
+                for (list, syntax) in NEW_SYNTAX {
+                    if list == term.as_str() && text.to_ascii_lowercase().contains(syntax) {
+                        used.extend(self.0.get(&format!("{list}={syntax}")).map(String::as_str));
+                    }
+                }
                 let text = if text.contains('*') {
                     "*"
                 } else {

@@ -79,14 +79,16 @@ fn a_shipped_plugin_and_its_settings_are_checked_like_a_native_plugin() {
     let own = Vocabularies::new(&Registry::default());
     let module = json!({"name": "bans", "package": "dgate/ip-ban"});
     let module = Spec::read(Kind::Module, &Node::from_json(&module), "").unwrap();
-    let entry = json!({"name": "module/bans", "config": {"max_failures": 3}});
+    let config = json!({"max_failures": 3, "exempt": ["::FFFF:10.0.0.1"]});
+    let entry = json!({"name": "module/bans", "config": config});
     let namespace = json!({"name": "default", "plugins": [entry]});
     let namespace = Spec::stored(Kind::Namespace, &Node::from_json(&namespace)).unwrap();
     for (missing, named) in [
         ("module.package", Some("`package`")),
         ("module.package=dgate/ip-ban", Some("dgate/ip-ban")),
         ("plugin:dgate/ip-ban.max_failures", Some("`max_failures`")),
-        ("plugin:dgate/ip-ban.exempt", None),
+        ("plugin:dgate/ip-ban.exempt[]=::ffff:", Some("::ffff:")),
+        ("plugin:dgate/ip-ban.group", None),
     ] {
         let mut theirs = own.own().clone();
         assert!(theirs.0.remove(missing), "{missing}");
