@@ -36,7 +36,7 @@ pub(super) struct Gateway {
     state: Arc<Collections>,
     /// Takes the place of `state` for a project.
     project_documents: OnceLock<Arc<dyn DocumentStore>>,
-    environment: Arc<TestEnvironment>,
+    pub(super) environment: Arc<TestEnvironment>,
     built: OnceLock<Result<Serve, String>>,
 }
 
@@ -108,7 +108,9 @@ impl Gateway {
         self.built.get().is_some()
     }
 
+    /// Returns the modules' log. A test that reads it can judge the rejections in it.
     pub(super) fn logs(&self) -> Vec<LogRecord> {
+        self.environment.take_rejection();
         self.environment.gateway_log.lock().clone()
     }
 
@@ -160,6 +162,8 @@ pub(super) struct TestEnvironment {
     metrics: Mutex<HashMap<CustomSeries, SeriesTotals>>,
     /// The `ctx.log` fields from the most recent request that changed them.
     log_fields: Mutex<Map<String, Value>>,
+    /// The message for the first unhandled rejection that the test has not seen.
+    rejection: Mutex<Option<String>>,
 }
 
 #[derive(Default)]
@@ -179,7 +183,12 @@ impl TestEnvironment {
             running_hooks: AtomicUsize::new(0),
             metrics: Mutex::default(),
             log_fields: Mutex::default(),
+            rejection: Mutex::default(),
         }
+    }
+
+    pub(super) fn take_rejection(&self) -> Option<String> {
+        self.rejection.lock().take()
     }
 
     fn may_connect(&self, host: &str, port: u16) -> bool {
@@ -229,11 +238,8 @@ impl HostEnvironment for TestEnvironment {
     }
 
     fn unhandled_rejection(&self, module: &str, description: &str) {
-        if let Some(file_context) = self.file_context.upgrade() {
-            let mut first = file_context.rejection.lock();
-            first
-                .get_or_insert_with(|| format!("Unhandled rejection in `{module}`: {description}"));
-        }
+        let mut first = self.rejection.lock();
+        first.get_or_insert_with(|| format!("Unhandled rejection in `{module}`: {description}"));
     }
 
     fn measure(&self, series: &CustomSeries, measurement: Measurement<'_>) {

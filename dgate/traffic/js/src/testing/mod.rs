@@ -291,8 +291,8 @@ struct FileContext {
     /// The time that gateways have taken to load their modules. It does not count against the
     /// timeout of a test.
     loading_time: Mutex<Duration>,
-    /// The message for the first unhandled rejection of the running test or its gateways.
-    rejection: Mutex<Option<String>>,
+    /// The environment of the test's own code.
+    environment: Arc<gateway::TestEnvironment>,
     log: Arc<Mutex<Vec<LogRecord>>>,
 }
 
@@ -342,8 +342,8 @@ impl FileContext {
     ) -> Arc<Self> {
         Arc::new_cyclic(|file_context: &Weak<Self>| {
             let log = Arc::default();
-            let host_environment =
-                gateway::TestEnvironment::new(file_context.clone(), Arc::clone(&log));
+            let environment = gateway::TestEnvironment::new(file_context.clone(), Arc::clone(&log));
+            let environment = Arc::new(environment);
             Self {
                 name: name.into(),
                 env: env.clone(),
@@ -352,7 +352,7 @@ impl FileContext {
                 services: Services::new(
                     Some(Arc::new(gateway::Collections::bound_in(&env))),
                     Some(Arc::new(gateway::NoSecrets)),
-                    Some(Arc::new(host_environment)),
+                    Some(environment.clone()),
                 ),
                 make,
                 secrets,
@@ -362,7 +362,7 @@ impl FileContext {
                 calls: Mutex::default(),
                 running_call_id: AtomicU64::new(0),
                 loading_time: Mutex::default(),
-                rejection: Mutex::default(),
+                environment,
                 log,
             }
         })
@@ -416,9 +416,19 @@ impl FileContext {
         call
     }
 
+    /// Returns an unhandled rejection of the test or its gateways, and discards the others.
+    fn take_rejection(&self) -> Option<String> {
+        let mut first = self.environment.take_rejection();
+        for gateway in self.fixtures.lock().gateways.values() {
+            let rejection = gateway.environment.take_rejection();
+            first = first.or(rejection);
+        }
+        first
+    }
+
     /// Fails if a rejection has been left unhandled since the last check.
     fn check_rejections(&self) -> Result<(), TestFailure> {
-        let Some(message) = self.rejection.lock().take() else {
+        let Some(message) = self.take_rejection() else {
             return Ok(());
         };
         let log = std::mem::take(&mut *self.log.lock());
@@ -427,7 +437,7 @@ impl FileContext {
 
     fn failed(&self, failure: &Failure, limit: Duration) -> TestFailure {
         // The log of this failure shows the rejection, so it must not fail the next test.
-        *self.rejection.lock() = None;
+        self.take_rejection();
         let message = match failure {
             Failure::Thrown(thrown) => self.call(limit).module.describe(thrown),
             Failure::Limit(Limit::Cpu | Limit::Wall) => {
