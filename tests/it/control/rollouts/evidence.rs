@@ -535,7 +535,7 @@ async fn busy_route_does_not_prove_a_service_that_fails_for_another_behind_an_er
 #[tokio::test]
 async fn rollout_that_another_change_ends_keeps_its_statistics_and_its_candidate() {
     let routes = |body: &str| {
-        let plugins = json!([plugin("mock", json!({"body": body})), "module/extra"]);
+        let plugins = json!(["module/extra", plugin("mock", json!({"body": body}))]);
         json!({"routes": [{"name": "all", "paths": ["/**"], "plugins": plugins}]})
     };
     let extra = |source: &str| json!({"modules": [{"name": "extra", "source": source}]});

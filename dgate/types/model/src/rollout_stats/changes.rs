@@ -195,7 +195,7 @@ impl RolloutStats {
     fn degraded_part(&self, resource: &ChangedResource) -> Option<Row<'_>> {
         let mut parts = self.parts_of(resource).into_iter();
         parts.find(|(key, [live, candidate])| {
-            // Without live uses, a row that only repeats a part of the resource's own says nothing new.
+            // A new endpoint or route of a service has no baseline, but the service's own row has one.
             let is_repeated = resource.key.kind == UseKind::Service && *key != &resource.key;
             (live.uses > 0 || !is_repeated) && candidate.has_more_errors_than(live)
         })
@@ -272,6 +272,7 @@ impl RolloutStats {
         failing_part: Option<Row<'_>>,
     ) -> Json {
         let [live, mut candidate] = self.totals_of(resource);
+        let is_degraded = failing_part.is_some() || candidate.has_more_errors_than(&live);
         // The resource's own uses lack retried attempts, and the failures of its plugins.
         if let Some((_, [_, part])) = failing_part {
             candidate.errors = candidate.errors.max(part.errors);
@@ -284,7 +285,7 @@ impl RolloutStats {
             "state": match proof {
                 Proof::Failing => "failing",
                 Proof::LiveOnly | Proof::Unused => "not_tried",
-                Proof::Succeeded if failing_part.is_some() => "degraded",
+                Proof::Succeeded if is_degraded => "degraded",
                 Proof::Succeeded => "succeeded",
                 Proof::NotNeeded => "unused",
             },
