@@ -141,7 +141,7 @@ async fn compares_strings_by_collation() {
             ['a'.localeCompare('A'), 'a'.localeCompare('Á', undefined, { sensitivity: 'base' }), 'é'.localeCompare('e\\u0301')],
             '-2'.localeCompare('1', undefined, { numeric: true }),
             sorted('ка йа ик Иа Þór zoo'),
-            ['a-b'.localeCompare('ab', 'en', { ignorePunctuation: true }), 'a\u200bb'.localeCompare('ab'), '0'.localeCompare('1')],
+            ['a-b'.localeCompare('ab', 'en', { ignorePunctuation: true }), 'a\\u200bb'.localeCompare('ab'), '0'.localeCompare('1')],
         ];";
     let expected = json!([
         "_x 1 apple Apple Banana éclair pear Quince",
