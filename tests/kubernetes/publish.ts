@@ -95,6 +95,6 @@ export async function publishApi(step, shop: Objects, nodes) {
       await assert.rejects(shop.create("filters", "misspelt", fields), /is invalid/, JSON.stringify(fields));
     }
     const plugins = [{ name: "acl", confg: {} }];
-    await assert.rejects(shop.create("filters", "misspelt", { spec: { plugins } }), /plugins\[0\]\.config: Required/);
+    await assert.rejects(shop.create("filters", "misspelt", { spec: { plugins } }), /plugins\[0\]/);
   });
 }

@@ -4,6 +4,7 @@
 mod access;
 mod ambiguous_paths;
 mod client_address;
+mod entry_conditions;
 mod explain;
 mod head_requests;
 mod hosts;

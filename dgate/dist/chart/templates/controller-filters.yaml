@@ -70,14 +70,21 @@ spec:
                         description: The name of a listener, a rule or a port.
                         type: string
                 plugins:
-                  description: Plugins as on a route. Each is a name, or an object with `name` and `config`.
+                  description: Plugins as on a route. Each is a name, or an object with `name`, `config`, `when` and `unless`.
                   type: array
                   items:
                     x-kubernetes-preserve-unknown-fields: true
-                    # These rules apply only to objects. The error for a misspelt `config` names the first alternative.
+                    # These rules apply only to objects. The error for a misspelt `config` names the closest alternative.
                     required: [name]
-                    maxProperties: 2
-                    anyOf: [{ required: [config] }, { maxProperties: 1 }]
+                    anyOf:
+                      - { required: [config], maxProperties: 2 }
+                      - { maxProperties: 1 }
+                      - { required: [when], maxProperties: 2 }
+                      - { required: [unless], maxProperties: 2 }
+                      - { required: [config, when], maxProperties: 3 }
+                      - { required: [config, unless], maxProperties: 3 }
+                      - { required: [when, unless], maxProperties: 3 }
+                      - { required: [config, when, unless], maxProperties: 4 }
                 modules:
                   description: Modules in TypeScript or JavaScript. Each has one of `source`, `configMap` and `package`.
                   type: array

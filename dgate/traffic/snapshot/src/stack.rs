@@ -9,7 +9,6 @@
 //! 6. The last handlers, such as `cache`, and then the upstream.
 
 use super::order::{ExclusivePlugin, PluginOrder, RouteShape, Step};
-use dgate_core::hook::Handlers;
 use dgate_core::internal::pipeline::{at_end, nest_layers};
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::internal::plugin::Declarations;
@@ -136,7 +135,7 @@ pub(super) fn service_call(
     path: Option<&UpstreamPathLayer>,
     upstream: Option<Upstream>,
 ) -> Pipeline {
-    let stack = upstream.map_or_else(|| Pipeline::of(Handlers), Upstream::pipeline);
+    let stack = upstream.map_or_else(|| order.end_without_service(), Upstream::pipeline);
     let stack = around(&order.last_steps(), stack);
     // The last handlers replace the upstream or prepare its request, so they see the rewritten path.
     match path {

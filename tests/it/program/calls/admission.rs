@@ -1,8 +1,9 @@
-//! Checks the fifth invariant of `docs/architecture.md` on seeded random chains, with every kind of
+//! Checks the fifth and the eighth invariant of `docs/architecture.md` on seeded random chains, with every kind of
 //! entry in every scope, and then the cases in which an early response is a rejection.
 //!
 //! - If an entry rejects every request, no later entry or backend responds successfully.
 //! - The access audit, explanations and the route check agree with real requests.
+//! - A conditional entry behaves as if it were listed or absent.
 
 use super::Backend;
 use dgate::{
@@ -264,11 +265,18 @@ impl Site {
     }
 
     /// Replaces the only route and its plugins. Returns the route and the response to the write.
-    pub(super) async fn configure(
+    pub(super) async fn configure(&self, lists: Lists<'_>) -> (Value, Value) {
+        self.configure_with(lists, |name| Some(plugin_entry(name)))
+            .await
+    }
+
+    /// Like [`Self::configure`], with the entry that `entry` returns for each plugin.
+    async fn configure_with(
         &self,
         [namespace, service, route, modules]: Lists<'_>,
+        entry: impl Fn(&str) -> Option<Value>,
     ) -> (Value, Value) {
-        let entries = |names: &[&str]| Vec::from_iter(names.iter().copied().map(plugin_entry));
+        let entries = |names: &[&str]| Vec::from_iter(names.iter().filter_map(|name| entry(name)));
         let route = json!({"name": "all", "paths": ["/**"], "service": "app", "plugins": entries(route), "modules": modules});
         let bundle = json!({
             "namespaces": [{"name": "default", "plugins": entries(namespace)}],
@@ -422,6 +430,66 @@ async fn no_entry_admits_what_an_earlier_entry_rejects_and_the_reports_agree() {
             }
             assert_no_later_entry_admits(&[global, &chain].concat(), admitted, &case);
             assert_reports_agree(&site, route, admitted, &case).await;
+        }
+    }
+}
+
+/// Adds a condition that holds for `/on/**`, and not for `/off/**`.
+fn with_condition(mut entry: Value, rng: &mut Rng) -> Value {
+    if entry.is_string() {
+        entry = json!({"name": entry});
+    }
+    if rng.bool() {
+        entry["when"] = json!({"paths": ["/on/**"], "methods": ["GET"]});
+    } else {
+        entry["unless"] = json!([{"clients": ["10.0.0.0/8"]}, {"paths": ["/off/**"]}]);
+    }
+    entry
+}
+
+#[tokio::test]
+async fn a_conditional_entry_behaves_as_if_it_were_listed_or_absent() {
+    let site = Site::start(&[]).await;
+    let outcome = async |path: String| {
+        let reply = site.get(&path, &[]).await;
+        let admitted = admitted_by(&reply).map(str::to_owned);
+        (reply.status, admitted, site.app.take_requests().len())
+    };
+    for seed in 0..CHAINS_PER_GATEWAY {
+        let mut rng = Rng::with_seed(seed);
+        let (chain, [a, b, c]) = random_chain(&mut rng, &[]);
+        let Some(&conditional) = rng.choice(&chain[..c]) else {
+            continue;
+        };
+        let lists = [&chain[..a], &chain[a..b], &chain[b..c], &chain[c..]];
+        let configure = async |replacement: Option<Value>| {
+            let entry = |name: &str| {
+                if name == conditional {
+                    return replacement.clone();
+                }
+                Some(plugin_entry(name))
+            };
+            site.configure_with(lists, entry).await;
+        };
+        configure(Some(plugin_entry(conditional))).await;
+        let listed = outcome(format!("/listed/{seed}")).await;
+        configure(None).await;
+        let absent = outcome(format!("/absent/{seed}")).await;
+        configure(Some(with_condition(plugin_entry(conditional), &mut rng))).await;
+        for (prefix, expected) in [("on", listed), ("off", absent)] {
+            let found = outcome(format!("/{prefix}/{seed}")).await;
+            // A condition undoes no move, so a guard may be overtaken in only one of the chains.
+            let has_move = ACCESS_CONTROL.iter().any(|name| chain.contains(name));
+            let is_overtaken = [found.0, expected.0]
+                .iter()
+                .any(|status| [302, 500].contains(status));
+            let is_rejected = found.1.is_none() && found.2 == 0;
+            assert!(
+                found == expected
+                    || has_move
+                        && (is_overtaken && found.2 == 0 || is_rejected && expected.1.is_none()),
+                "seed {seed}: {conditional} is {prefix} in {lists:?}: {found:?}, not {expected:?}"
+            );
         }
     }
 }

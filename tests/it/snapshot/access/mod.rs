@@ -9,6 +9,7 @@
 mod bypasses;
 mod changes;
 mod complex_routes;
+mod conditions;
 mod levels;
 mod random;
 mod require_auth;

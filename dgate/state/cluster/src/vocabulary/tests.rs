@@ -75,6 +75,21 @@ fn a_custom_plugin_is_checked_against_reported_vocabularies() {
 }
 
 #[test]
+fn a_condition_is_rejected_beside_a_member_that_would_ignore_it() {
+    let own = Vocabularies::new(&with_custom_plugin());
+    for field in ["when", "unless"] {
+        let mut service = limit(json!({}));
+        service["plugins"][0][field] = json!({"paths": ["/a"]});
+        let mut theirs = own.own().clone();
+        assert!(theirs.0.remove(&format!("service.plugins[].{field}")));
+        let commands = format!("c-{}", theirs.digest());
+        own.remember(theirs);
+        let found = rejection(&own, &commands, service).unwrap();
+        assert!(found.contains(field), "{found}");
+    }
+}
+
+#[test]
 fn a_shipped_plugin_and_its_settings_are_checked_like_a_native_plugin() {
     let own = Vocabularies::new(&Registry::default());
     let module = json!({"name": "bans", "package": "dgate/ip-ban"});

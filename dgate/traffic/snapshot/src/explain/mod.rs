@@ -14,7 +14,7 @@ pub(super) use rollout::Simulated;
 
 use super::compile::MatchedDomain;
 use super::entry_condition::Subject;
-use super::order::ExclusivePlugin;
+use super::order::{ExclusivePlugin, all_handlers_skipped};
 use super::stack::trailing_slash_cause;
 use super::{CompiledRoute, Resolved, Site, Snapshot, method_not_allowed_error, no_route};
 use competing_routes::CompetingRoutes;
@@ -223,6 +223,9 @@ impl Snapshot {
                 Outcome::Handler,
                 format!("{handler} of route `{name}` responds"),
             ),
+            (None, None) if route.spec().is_some() && !report.skipped_plugins.is_empty() => {
+                return report.reject(&all_handlers_skipped());
+            }
             (None, None) => (
                 Outcome::Handler,
                 format!("application route `{name}` responds"),

@@ -29,7 +29,7 @@ pub(crate) use hidden_client::{track_client_credentials, track_upstream_headers}
 pub(crate) use member::{ChainMember, ConfigSummary, ListPosition};
 pub(crate) use plan::{Move as HandlerMove, Plan, Reach, RouteShape};
 pub(crate) use plugin_problems::{PluginProblem, find_plugin_problems};
-pub(crate) use steps::Step;
+pub(crate) use steps::{Step, all_handlers_skipped};
 pub(crate) use supplied_credentials::find_supplied_credentials;
 
 use crate::entry_condition::{Gate, Subject};

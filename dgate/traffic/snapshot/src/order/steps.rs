@@ -4,14 +4,17 @@ use super::PluginOrder;
 use super::plan::{Part, Stage};
 use crate::entry_condition::{FixedResponse, Gate, depending_on_any};
 use crate::identity_headers::remove_unverified;
-use dgate_core::hook::{HookSet, Hooks, Position};
+use dgate_core::hook::{Handlers, HookSet, Hooks, Position};
 use dgate_core::internal::hook::{
     HandlerLayer, ModuleLayer, admitting, overtaken, overtaking, plugin_with_whole_responses,
     with_checked_redirects, with_whole_responses,
 };
 use dgate_core::internal::pipeline::{Neighbors, nest_layers};
+use dgate_core::pipeline::Answer;
 use dgate_core::plugin::{AuthenticationObserver, PluginInstance};
-use dgate_core::{Pipeline, PipelineLayer};
+use dgate_core::{
+    BoxError, BoxFuture, Error, ErrorKind, Pipeline, PipelineLayer, Request, Response,
+};
 use dgate_model::resource::HandlerOrder;
 use std::sync::Arc;
 use tower_layer::Layer;
@@ -82,6 +85,27 @@ impl PluginOrder {
         steps
     }
 
+    /// Builds the end of a route without a service. It has no content for a request that skips all
+    /// of its request handlers.
+    pub(crate) fn end_without_service(&self) -> Pipeline {
+        let handlers = Pipeline::of(Handlers);
+        if self.gates.is_empty() {
+            return handlers;
+        }
+        let stages = self.plan.stages().iter();
+        let gates = stages
+            .filter(|stage| stage.is_handler())
+            .filter(|stage| self.hooks(stage.entry).handler_position() != Position::AroundHandlers)
+            .map(|stage| self.gate_or_open(Some(stage.entry)));
+        depending_on_any(gates, |has_handler| {
+            if has_handler {
+                handlers.clone()
+            } else {
+                Pipeline::of(AllHandlersSkipped)
+            }
+        })
+    }
+
     /// Applies the plugins to a service that a module selected at runtime, except the skipped ones.
     pub(crate) fn around_service(
         &self,
@@ -94,6 +118,19 @@ impl PluginOrder {
             .filter(|step| !step.plugin().is_some_and(&is_skipped));
         nest_layers(included, service, |step, inner| step.layer(inner))
     }
+}
+
+struct AllHandlersSkipped;
+
+impl Answer for AllHandlersSkipped {
+    fn answer(&self, _: Request) -> BoxFuture<Result<Response, BoxError>> {
+        Box::pin(std::future::ready(Err(all_handlers_skipped().into())))
+    }
+}
+
+pub(crate) fn all_handlers_skipped() -> Error {
+    let reason = "the request skips all request handlers of a route without a service";
+    Error::new(ErrorKind::NotFound).with_setting("`when` and `unless`", reason)
 }
 
 /// Lets the modules of a segment get the whole response to a `Range` request, because a module

@@ -279,6 +279,11 @@ pub(crate) struct EntryReference {
 pub(crate) const NOT_ISOLATED_PLUGINS: [&str; 3] =
     ["dgate/crowdsec", "dgate/models", "dgate/webhook-relay"];
 
+/// Returns whether some requests may skip an entry in a Filter's `plugins`.
+pub(crate) fn is_conditional(entry: &Value) -> bool {
+    !entry["when"].is_null() || !entry["unless"].is_null()
+}
+
 /// Returns the name of an entry in a Filter's `plugins`.
 pub(crate) fn plugin_name(entry: &Value) -> Option<&str> {
     entry.as_str().or(entry["name"].as_str())

@@ -45,6 +45,16 @@ async fn service(fixture: &Fixture, name: &str) -> Value {
 }
 
 #[tokio::test]
+async fn a_conditional_response_of_the_gateway_keeps_the_checks_of_its_routes() {
+    let mut fixture = two_routes().await;
+    let maintenance =
+        "plugins: [{name: mock, config: {status: 418}, unless: {paths: [/admin, /other]}}]";
+    put(&mut fixture, "maintenance", GATEWAY, maintenance);
+    put(&mut fixture, "mine", ROUTE, "plugins: [key-auth]");
+    expect(&mut fixture, ["418", "401", "c"]).await;
+}
+
+#[tokio::test]
 async fn a_filter_applies_to_its_gateway_route_or_rule() {
     let mut fixture = two_routes().await;
     let cases = [

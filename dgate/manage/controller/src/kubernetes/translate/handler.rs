@@ -3,6 +3,7 @@
 use super::backend::Backend;
 use super::policy::NON_RESTRICTING_PLUGINS;
 use crate::kubernetes::objects::ObjectKey;
+use crate::kubernetes::objects::filter::is_conditional;
 use crate::resource::{
     Resource, ResourceKey, fixed_status, literal, module_plugin, plugin, strings_mut,
 };
@@ -19,9 +20,9 @@ pub(super) struct RouteHandler {
     pub(super) backends: Vec<Arc<Backend>>,
     /// The Filters that have been added. Each runs once, however many times it is attached.
     pub(super) filters: Vec<ObjectKey>,
-    /// The `cors` entry of the most specific policy, which applies unless the route has its own. The
-    /// gateway would run only the first of several entries, which is the least specific.
-    pub(super) inherited_cors: Option<Value>,
+    /// The `cors` entries of the policies, the most specific first, because the gateway runs only
+    /// the first entry that is not skipped. The route's own entries precede them.
+    pub(super) inherited_cors: Vec<Value>,
     /// The service fields that Filters set for the route's backends.
     pub(super) backend_settings: Map<String, Value>,
     /// The Filters in other namespaces that target the route's listeners, and declare consumers or
@@ -90,12 +91,11 @@ impl RouteHandler {
         self.plugins.iter().any(|entry| is_plugin(entry, name))
     }
 
-    /// Removes all entries of a plugin, and returns the first.
-    pub(super) fn take_plugin(&mut self, name: &str) -> Option<Value> {
-        let first = self.plugins.iter().find(|entry| is_plugin(entry, name));
-        let first = first.cloned();
-        self.plugins.retain(|entry| !is_plugin(entry, name));
-        first
+    /// Removes all entries of a plugin, and returns them.
+    pub(super) fn take_plugin(&mut self, name: &str) -> Vec<Value> {
+        self.plugins
+            .extract_if(.., |entry| is_plugin(entry, name))
+            .collect()
     }
 
     /// Adds a plugin without escaping. All secret references in it must come from
@@ -150,11 +150,17 @@ impl RouteHandler {
         for (name, value) in &self.fields {
             route[name] = value.clone();
         }
-        let cors = self
-            .inherited_cors
-            .iter()
-            .filter(|_| !self.has_plugin("cors"));
-        let plugins: Vec<_> = cors.chain(&self.plugins).collect();
+        let inherited = &self.inherited_cors;
+        let last = inherited.iter().position(|entry| !is_conditional(entry));
+        let cors = &inherited[..last.map_or(inherited.len(), |at| at + 1)];
+        let replaces_cors = |entry: &Value| is_plugin(entry, "cors") && !is_conditional(entry);
+        let plugins = if self.plugins.iter().any(replaces_cors) {
+            self.plugins.clone()
+        } else if self.has_plugin("cors") {
+            [&self.plugins[..], cors].concat()
+        } else {
+            [cors, &self.plugins[..]].concat()
+        };
         if !plugins.is_empty() {
             route["plugins"] = json!(plugins);
         }

@@ -6,7 +6,7 @@
 
 use super::hooks::{self, Usage};
 use super::{backend, check_allowed, invalid};
-use crate::kubernetes::objects::filter::Filter;
+use crate::kubernetes::objects::filter::{Filter, is_conditional, plugin_name};
 use crate::kubernetes::objects::{ObjectKey, Spec};
 use crate::kubernetes::store::FilterPart;
 use crate::kubernetes::translate::backend::Target;
@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 
 const MAX_INFLIGHT: &str = "max_inflight";
 
-/// The plugins that respond to every request.
+/// The plugins that respond to every request, unless they have a condition.
 const RESPONDERS: [&str; 2] = ["mock", "redirect"];
 
 /// Adds policies to a route. Fails if an invalid one may restrict access, and skips the other
@@ -41,7 +41,7 @@ pub(in crate::kubernetes::translate) fn attach(
             Ok(()) => {
                 *handler = extended;
                 handler.has_listener_responder |= policy.target_kind.has_listeners()
-                    && RESPONDERS.iter().any(|name| filter.has_plugin(name));
+                    && filter.plugins.iter().any(always_responds);
                 attached.push((policy, filter, handler.take_plugin("cors")));
             }
             Err(cause) if may_restrict(filter) => return Err(cause),
@@ -52,9 +52,7 @@ pub(in crate::kubernetes::translate) fn attach(
     attached.reverse();
     attached.sort_by_key(|(policy, ..)| (policy.target_kind, policy.has_section));
     for (policy, filter, cors) in attached {
-        if cors.is_some() {
-            handler.inherited_cors = cors;
-        }
+        handler.inherited_cors.splice(..0, cors);
         backend::add(
             builder,
             &policy.filter,
@@ -63,6 +61,10 @@ pub(in crate::kubernetes::translate) fn attach(
         );
     }
     Ok(())
+}
+
+fn always_responds(entry: &Value) -> bool {
+    plugin_name(entry).is_some_and(|name| RESPONDERS.contains(&name)) && !is_conditional(entry)
 }
 
 /// Records the Filters of other namespaces that declare consumers for the route, or check groups.

@@ -167,7 +167,7 @@ impl RuleTranslator<'_, '_> {
                 handler,
             ),
             "RequestMirror" => self.add_mirror(&filter.request_mirror, handler),
-            "CORS" if filter.cors.allow_origins.is_empty() => handler.inherited_cors = None,
+            "CORS" if filter.cors.allow_origins.is_empty() => handler.inherited_cors.clear(),
             "CORS" => handler.add_plugin("cors", filter.cors.to_config()),
             "RequestRedirect" => {
                 action.redirect = Some(&filter.request_redirect);
