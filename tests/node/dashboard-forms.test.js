@@ -152,8 +152,9 @@ test("the form edits `when` and `unless`, and keeps them when other fields chang
   const when = [{ hosts: ["shop.test"], headers: { "x-beta": "1" } }];
   const plugins = ["key-auth", { name: "request-id", when }];
   const { gateway, page } = await editRoute(t, { plugins });
-  await input(group(page, "request-id"), "header").fill("x-id");
+  await input(group(page, "request-id"), "header_name").fill("x-id");
   const auth = group(page, "key-auth");
+  assert.equal(await auth.getByLabel("Empty").count(), 0);
   await press(auth, "Run only when…");
   await press(auth, "Skip when…");
   const first = group(auth, "Skip when").first();
@@ -167,7 +168,7 @@ test("the form edits `when` and `unless`, and keeps them when other fields chang
   await save(page);
   assert.deepEqual((await gateway.api("GET", "route/default/web")).plugins, [
     { name: "key-auth", unless: [{ paths: ["/public/**"] }, { methods: ["OPTIONS"] }] },
-    { name: "request-id", config: { header: "x-id" }, when },
+    { name: "request-id", config: { header_name: "x-id" }, when },
   ]);
 
   await page.getByRole("link", { name: "Edit", exact: true }).click();

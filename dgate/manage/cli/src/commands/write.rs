@@ -518,7 +518,10 @@ fn item_name(item: &Value) -> String {
         .iter()
         .find_map(|field| item.get(field));
     match identifier.unwrap_or(item) {
-        Value::String(text) => text.clone(),
+        Value::String(text) => match shipped::find(text) {
+            Some(plugin) => format!("{}{}", config::PluginUse::MODULE_PREFIX, plugin.name),
+            None => text.clone(),
+        },
         other => other.to_string(),
     }
 }

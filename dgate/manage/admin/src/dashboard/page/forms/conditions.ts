@@ -26,10 +26,12 @@ function renderAlternatives(field: Binding, match: Schema, title: string): HTMLE
   const wasList = Array.isArray(field.get());
   const list: Binding = {
     ...field,
+    // An empty list is no value of its own, so the list must not offer it.
+    isRequired: true,
     get: alternatives,
     set(rows) {
       // The gateway rejects an empty match, which is what a new row contains.
-      const filled = ((rows ?? []) as unknown[]).filter((row) => !isEmpty(row));
+      const filled = (rows as unknown[]).filter((row) => !isEmpty(row));
       field.set(filled.length > 1 || (wasList && filled.length > 0) ? filled : filled[0]);
     },
   };
