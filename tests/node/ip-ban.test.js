@@ -23,5 +23,5 @@ test("a ban applies on all nodes and after a restart, until its document is dele
 
   await nodes[0].api("DELETE", ban);
   await converge(nodes);
-  assert.deepEqual(await Promise.all(nodes.map(status)), [401, 401, 401]);
+  for (const node of nodes) await until("the lifted ban", async () => (await status(node)) === 401);
 });

@@ -59,27 +59,42 @@ interface Ban {
 /** The longest `ttl` of a document or a cached value, which is about 100 years. */
 const MAX_SECONDS = 36_500 * 86_400;
 const MAX_STORED_BANS = 10_000;
+const RECHECK_MS = 250;
 
 /** The documents that ban clients on all nodes. `dgate/cache` has a node's counts, and the bans that are not stored. */
 const bans = collection<Ban | null>("ip-ban-list");
 /** Permissions do not change during an engine's life. */
 let mayUseCollection = true;
 
-export async function requestModifier(ctx: Context<Config>) {
+/** The clients that this engine has just found without a ban. Their next requests need no read of the collection. */
+const recentlyAllowed = new Set<string>();
+let recheckAt = 0;
+
+export function requestModifier(ctx: Context<Config>) {
   const client = clientId(ctx);
-  const ban = client && (await findBan(client));
-  if (!ban) return;
-  const remainingMs = Date.parse(ban.until ?? "") - Date.now();
-  const seconds = remainingMs > 0 ? Math.ceil(remainingMs / 1000) : 1;
-  throw new HttpError(429, {
-    detail: "This IP address is temporarily banned.",
-    headers: ban.until ? { "retry-after": `${seconds}` } : {},
+  if (!client) return;
+  if (performance.now() >= recheckAt) {
+    recentlyAllowed.clear();
+    recheckAt = performance.now() + RECHECK_MS;
+  }
+  const unstored = cache.getSync<Ban>(`ban:${client}`);
+  if (unstored) throw rejection(unstored);
+  if (!mayUseCollection || recentlyAllowed.has(client)) return;
+  return findStoredBan(client).then((ban) => {
+    if (ban) throw rejection(ban);
+    recentlyAllowed.add(client);
   });
 }
 
-async function findBan(client: string): Promise<Ban | undefined> {
-  const unstored = cache.getSync<Ban>(`ban:${client}`);
-  if (unstored || !mayUseCollection) return unstored;
+function rejection({ until }: Ban): HttpError {
+  const seconds = Math.ceil((Date.parse(until ?? "") - Date.now()) / 1000);
+  return new HttpError(429, {
+    detail: "This IP address is temporarily banned.",
+    headers: Number.isNaN(seconds) ? {} : { "retry-after": `${Math.max(seconds, 1)}` },
+  });
+}
+
+async function findStoredBan(client: string): Promise<Ban | undefined> {
   try {
     const document = await bans.get(client);
     return document ? (document.data ?? {}) : undefined;
@@ -105,7 +120,7 @@ export async function requestComplete(ctx: Context<Config>, result: Completion) 
   if (!statuses.some((status) => config.statuses.includes(status))) return;
   if (wasUnauthorized && isOrdinaryRejection(ctx)) return;
   const client = clientId(ctx);
-  if (!client || (await findBan(client))) return;
+  if (!client || cache.getSync(`ban:${client}`) || (await findStoredBan(client))) return;
 
   const key = `failures:${client}`;
   const count = cache.incrementSync(key, { ttl: `${Math.min(config.window_seconds, MAX_SECONDS)}s` });
@@ -123,8 +138,8 @@ async function startBan(client: string, seconds: number): Promise<void> {
   try {
     if ((await countNewBan()) > MAX_STORED_BANS) return reportUnstored(`${MAX_STORED_BANS} bans are already stored`);
     await bans.put(client, ban, { ttl });
-    // From now on, deleting the document lifts the ban.
-    cache.deleteSync(`ban:${client}`);
+    // Once every engine has rechecked the client, only the document counts, so that deleting it lifts the ban.
+    cache.setSync(`ban:${client}`, ban, { ttl: `${2 * RECHECK_MS}ms` });
   } catch (error) {
     const { code, message } = error as StateError;
     const remedy = `run \`dgate put collection ${bans.name}\`, and list the collection in the module's \`permissions.state\``;
