@@ -50,7 +50,7 @@ import type { HandlerContext, RequestContext, ResponseContext, UpstreamContext }
 interface WithUser extends Context { user?: string }
 const helper = (ctx: WithUser) => ctx.user;
 const annotated: RequestModifier = (ctx: Context) => void helper(ctx);
-interface WithPlan extends Context { plan: string }
+interface WithPlan extends RequestContext { plan: string }
 export const inferred: RequestModifier = (ctx) => void (ctx as WithPlan).plan;
 // @ts-expect-error
 export const tooEarly: RequestModifier = (ctx) => void ctx.response.status;
