@@ -91,6 +91,28 @@ async fn module_reads_the_secret_of_its_version() {
 }
 
 #[tokio::test]
+async fn unchanged_module_does_not_cache_the_new_secret_for_the_live_version() {
+    let source = "import { get } from 'dgate/secrets';
+        import { getSync, setSync } from 'dgate/cache';
+        export async function requestHandler() {
+          if (!getSync('token')) setSync('token', await get('token'), { ttl: '1h' });
+          return getSync('token');
+        }";
+    let files = |name: &str| {
+        let resources = json!({
+            "modules": [{"name": "m", "source": source, "limits": {"cpu": "1s"}, "permissions": {"secrets": ["token"]}}],
+            "routes": [{"name": "all", "paths": ["/**", format!("/{name}")], "plugins": ["module/m"]}],
+        });
+        with_fields(provider(name), &resources)
+    };
+    let site = Site::new().await;
+    site.apply(files("old")).await;
+    site.deploy("", files("new")).await;
+    assert_eq!(site.get("/", &[PREVIEW]).await.text(), "token-for-new");
+    assert_eq!(site.get("/", &[]).await.text(), "token-for-old");
+}
+
+#[tokio::test]
 async fn rollback_restores_a_paired_secret_but_reverts_no_rotation() {
     let site = Site::new().await;
     let leaked = json!({"secrets": [{"name": "token", "data": "leaked"}]});

@@ -37,7 +37,7 @@ pub struct Deploy {
     /// apply the change
     #[arg(long, value_name = "DURATION")]
     wait: Option<Duration>,
-    /// Roll out the module and its routes gradually; apply secrets and collections immediately
+    /// Roll out the module, its routes and its secrets gradually; apply collections immediately
     #[arg(long, conflicts_with = "dry_run")]
     rollout: bool,
     #[command(flatten)]

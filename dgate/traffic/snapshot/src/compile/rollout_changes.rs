@@ -78,10 +78,44 @@ pub(super) fn changed_modules(
     for resource in changes {
         names.extend(resource.configured_modules.iter().cloned());
     }
+    names.extend(modules_given_secrets(rollout, candidate));
     ChangedModules {
         rollout: rollout.id,
         names,
     }
+}
+
+/// The modules that get one of a rollout's secrets through a plugin entry or `dgate/secrets`. They may
+/// cache a token that they have obtained with it.
+fn modules_given_secrets(rollout: &Rollout, candidate: &Artifacts) -> Vec<Arc<str>> {
+    let keys = rollout.keys().filter(|key| key.kind == Kind::Secret);
+    let edited: BTreeSet<String> = keys.map(|key| key.name).collect();
+    let mut names: Vec<Arc<str>> = Vec::new();
+    if edited.is_empty() {
+        return names;
+    }
+    let namespace = rollout.settings.namespace.as_str();
+    for kind in [Kind::Namespace, Kind::Service, Kind::Module, Kind::Route] {
+        for (key, stored) in candidate.state.of_kind_in_namespace(kind, namespace) {
+            if let Spec::Module(module) = &stored.spec
+                && module
+                    .permissions
+                    .secrets
+                    .iter()
+                    .flatten()
+                    .any(|name| edited.contains(name))
+            {
+                names.push(key.name.as_str().into());
+            }
+            for entry in stored.spec.plugins() {
+                let mut used = secrets::names_in_plugins([entry]).into_iter();
+                if used.any(|name| edited.contains(name)) {
+                    names.extend(entry.module().map(Arc::from));
+                }
+            }
+        }
+    }
+    names
 }
 
 /// The name and configuration of each plugin entry in a namespace.
