@@ -69,7 +69,7 @@ async fn applying_an_export_resets_documents_only_with_the_option() {
 
 #[tokio::test]
 async fn applying_an_export_touches_no_customer() {
-    let gateway = gateway();
+    let gateway = Process::start(json!({}));
     apply_via_api(&gateway, json!({"consumers": [{"name": "partner"}]})).await;
     let dir = client(&gateway);
     for name in ["ann", "bob"] {

@@ -190,7 +190,7 @@ async fn a_renamed_consumer_keeps_only_its_valid_keys() {
 
 #[tokio::test]
 async fn a_renamed_consumer_keeps_its_suspension_and_expiry() {
-    let expiry = "2020-01-01T00:00:00Z";
+    let expiry = "2020-01-01T00:00:00.000Z";
     for way in WAYS {
         let gateway = Gateway::new();
         let mut files = ann_with_keys(&[FIRST]);

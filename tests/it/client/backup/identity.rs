@@ -367,9 +367,10 @@ async fn restores_earlier_backup_without_internal_records() {
 
     let new = Process::start(json!({}));
     restore(&new, &backup);
+    let export = ["export", "--with-documents", "--with-customers"];
     assert_eq!(
-        assert_succeeds(&client(&new), &["export", "--with-documents"]),
-        assert_succeeds(&client(&old), &["export", "--with-documents"])
+        assert_succeeds(&client(&new), &export),
+        assert_succeeds(&client(&old), &export)
     );
     let records = admin_ok(
         &new,

@@ -234,6 +234,10 @@ async fn stored_state(process: &Process) -> BTreeMap<String, Value> {
             json!([]),
             "nothing is stored for {request_line}"
         );
+        if let Some(items) = json.get_mut("items").and_then(Value::as_array_mut) {
+            // Backups omit the deletion records.
+            items.retain(|item| item["collection"] != "dgate.deletions");
+        }
         make_comparable(&mut json);
         responses.insert(request_line, json);
     }
