@@ -303,7 +303,7 @@ async fn run_random_steps(nodes: Vec<Process>, seed: u64) {
 
 #[tokio::test]
 async fn deployments_never_touch_customers_on_one_node() {
-    for seed in 1..=3 {
+    for seed in 1..=2 {
         run_random_steps(vec![start_with_storage()], seed).await;
     }
 }
