@@ -130,7 +130,7 @@ impl Answer for AllHandlersSkipped {
 
 pub(crate) fn all_handlers_skipped() -> Error {
     let reason = "the request skips all request handlers of a route without a service";
-    Error::new(ErrorKind::NotFound).with_setting("`when` and `unless`", reason)
+    Error::new(ErrorKind::NoRoute).with_setting("`when` and `unless`", reason)
 }
 
 /// Lets the modules of a segment get the whole response to a `Range` request, because a module
