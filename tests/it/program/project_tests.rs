@@ -1,7 +1,7 @@
 //! Tests of how `dgate module test` and `dgate dev` load a project: its `.env` file, its variables
 //! and its shipped plugins. `tests/modules/project.test.ts` covers the options of the gateway.
 
-use dgate_tests::cli::{assert_exit_code, assert_fails, assert_succeeds};
+use dgate_tests::cli::{assert_exit_code, assert_succeeds};
 use dgate_tests::client::get;
 use dgate_tests::process::TestDir;
 
@@ -25,6 +25,14 @@ fn test_file(body: &str) -> String {
     )
 }
 
+fn assert_unset(dir: &TestDir, args: &[&str], names: &[&str]) {
+    let output = assert_exit_code(dir.run(args), 78);
+    for name in names {
+        let message = format!("`{name}` is not set");
+        assert!(output.stderr.contains(&message), "{output:?}");
+    }
+}
+
 fn site() -> TestDir {
     TestDir::new()
         .file("site.yaml", SITE)
@@ -45,7 +53,7 @@ fn a_project_test_reads_the_env_file_but_check_does_not() {
     );
     let dir = site().file("test/site.test.ts", &test_file(&body));
     assert_succeeds(&dir, &["module", "test"]);
-    assert_fails(&dir, &["check", "site.yaml"], 78, &["`SECOND`", "`THIRD`"]);
+    assert_unset(&dir, &["check", "site.yaml"], &["SECOND", "THIRD"]);
 }
 
 #[test]
@@ -53,12 +61,11 @@ fn all_missing_variables_are_named_at_once() {
     let dir = TestDir::new()
         .file("site.yaml", SITE)
         .file("dgate.yaml", "version: 1\nproxy: {via: '${FOURTH}'}\n");
-    let names = ["`FIRST`", "`SECOND`", "`THIRD`", "`FOURTH`"];
-    assert_fails(&dir, &["dev"], 78, &names);
+    assert_unset(&dir, &["dev"], &["FIRST", "SECOND", "THIRD", "FOURTH"]);
 }
 
 #[tokio::test]
-async fn no_pattern_publishes_an_env_file() {
+async fn no_pattern_uploads_an_env_file() {
     let bundle = "modules: [{name: site, source: '', assets: {directory: public}}]\n\
         routes: [{name: site, paths: ['/**'], modules: [site]}]\n";
     let process = TestDir::new()
@@ -68,10 +75,14 @@ async fn no_pattern_publishes_an_env_file() {
         .file("public/.env", "A=secret")
         .file("public/.env.local", "A=secret")
         .dev(&[]);
-    assert_eq!(get(process.addr(), "/.visible").await.status, 200);
-    for path in ["/.env", "/.env.local"] {
-        assert_ne!(get(process.addr(), path).await.text(), "A=secret");
-    }
+    // The proxy holds requests until the folder is applied.
+    assert_eq!(get(process.addr(), "/.env").await.status, 404);
+    let module = process.call_api("GET", "module/default/site", None).await;
+    let files = module.json()["assets"]["files"].to_string();
+    assert!(
+        files.contains("/.visible") && !files.contains(".env"),
+        "{files}"
+    );
 }
 
 #[test]
