@@ -99,6 +99,8 @@ async fn one_command_enables_a_plugin_in_one_revision() {
     let set = ["plugin", "set", "route", "all", "ip-ban", "max_failures=9"];
     assert_succeeds(&dir, &set);
     assert_succeeds(&dir, &["plugin", "remove", "route", "all", "ip-ban"]);
+    // A rollback deletes no collection that has documents.
+    assert_succeeds(&dir, &["delete", "document", "ip-ban-list/127.0.0.1"]);
     assert_succeeds(&dir, &["rollback", "2"]);
     assert!(module_names(&dir).is_empty());
 }
@@ -204,6 +206,7 @@ test("bans", async () => {
   const decision = { id: 1, value: "192.0.2.1", duration: "1h", scenario: "test" };
   const url = "https://crowdsec.example.com";
   mockFetch(`${url}/v1/decisions/stream?startup=true&dedup=false`, () => Response.json({ new: [decision] }));
+  mockFetch(`${url}/v1/decisions?scopes=ip,range`, () => Response.json([decision]));
   const gw = gateway({
     namespace: "shop",
     plugins: ["dgate/ip-ban", { name: "dgate/crowdsec", config: { url, api_key: "key", fail_open: false } }],

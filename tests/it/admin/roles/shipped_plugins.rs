@@ -92,10 +92,12 @@ async fn pruning_keeps_what_an_entry_needs() {
 async fn an_entry_that_cannot_work_fails_with_its_remedy() {
     let teams = Teams::start();
     let client = json!({"client_id": "id", "client_secret": "secret"});
+    let mut resource_server = client.clone();
+    resource_server["audience"] = "shop".into();
     for (name, mut config) in [
         ("http-log", json!({})),
         ("crowdsec", json!({"api_key": "key"})),
-        ("oauth2-introspection", client.clone()),
+        ("oauth2-introspection", resource_server),
         ("oauth2-client-credentials", client),
     ] {
         config["url"] = "http://127.0.0.1:1/path".into();
