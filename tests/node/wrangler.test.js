@@ -194,7 +194,35 @@ test("a deploy keeps the secrets, the data, the limits and the login of the earl
     assert.equal(await open(host, "/api/a", { apikey: "the-key-of-ann-0123456789" }), '200 ["tea","real"]');
   }
   assert.match(run("get", "module", "shop", "-o", "json"), /256MiB/);
-  assert.match(run("deploy"), /`dgate delete route default\/shop\.2`/);
+  assert.match(run("deploy"), /- route default\/shop\.2/);
+  assert.match(await open("www.shop.test", "/api/a"), /^404/);
+  assert.equal(await open("shop.test", "/api/a", { apikey: "the-key-of-ann-0123456789" }), '200 ["tea","real"]');
+});
+
+test("a lost route is deleted with its deployment, unless it protects a host that remains", async (t) => {
+  const app = worker(t, {}, responding("1"));
+  const { open, run } = await target(t, app);
+  const routes = (...patterns) => patterns.flatMap((pattern) => ["--route", pattern]);
+  const all = routes(...[..."abcdefg"].map((name) => `${name}.test/${name}/*`));
+  run("deploy", ...all);
+  run("plugin", "add", "route", "shop.7", "key-auth");
+  run("deploy", ...routes("g.test/g/*"));
+  assert.match(await open("a.test", "/a/1"), /^404/);
+  assert.match(run("deploy", ...routes("g.test/g/*")), /nothing to change/);
+  assert.match(await open("g.test", "/g/1"), /^401/);
+  run("undo");
+  assert.equal(await open("a.test", "/a/1"), "200 1");
+
+  run("deploy", ...routes("*.test/*"), "--rollout", "--steps", "0%,hold", "--preview", "x-try=1");
+  assert.match(run("list", "routes"), /shop\.2/);
+  run("rollout", "promote");
+  assert.doesNotMatch(run("list", "routes"), /shop\.2/);
+  assert.match(await open("g.test", "/g/1"), /^401/);
+
+  app.write({ "wrangler.jsonc": '{"name": "shop", "main": "src/index.ts", "routes": []}' });
+  run("deploy");
+  assert.match(await open("a.test"), /^404/);
+  assert.equal(await open("shop.localhost"), "200 1");
 });
 
 test("each host keeps its login when others come and go, and a foreign route keeps its name", async (t) => {

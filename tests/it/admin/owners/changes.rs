@@ -156,9 +156,11 @@ async fn revision_pages_are_same_with_filter_that_matches_everything() {
 #[tokio::test]
 async fn rejects_invalid_deletions() {
     let gateway = Gateway::new();
-    // `x-delete` is valid only with `part=changes`.
+    // Without an owner, `x-delete` can list only routes.
+    let rejection = gateway.rejection("", &deletion_bundle(&["secret a"])).await;
+    assert_eq!(rejection, "invalid /x-delete");
     for query in [
-        "",
+        "prune=true",
         "owner=k8s",
         "owner=k8s&part=documents",
         "reload=true&dry_run=true",

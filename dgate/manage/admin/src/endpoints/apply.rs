@@ -166,7 +166,12 @@ fn parse_bundle(call: &Call<ApplyQuery>) -> ApiResult<(Bundle, Vec<Key>)> {
     }
     let tree = call.body_tree()?;
     let bundle = read_bundle(&tree).map_err(ApiError::invalid)?;
-    let deleted = deletions::read(&tree, call.query.part, &bundle)?;
+    let query = &call.query;
+    let deleted = if query.owner.is_none() && !query.prune && !query.restore {
+        deletions::read_routes(&tree, "", &bundle)?
+    } else {
+        deletions::read(&tree, query.part, &bundle)?
+    };
     Ok((bundle, deleted))
 }
 

@@ -1,6 +1,7 @@
 //! Parses a list of resources to delete, such as `[{"kind": "route", "key": "default/old"}]`. The
 //! list appears in a bundle's `x-delete` field or a rollout's `delete` field.
 
+use crate::auth::caller;
 use crate::call::ApiResult;
 use crate::problem::ApiError;
 use dgate_api::messages::{Deletion, Part};
@@ -21,6 +22,27 @@ pub(super) fn read(tree: &Node, part: Option<Part>, bundle: &Bundle) -> ApiResul
         return Err(ApiError::invalid_at(pointer, detail));
     }
     read_list(list, &pointer, bundle)
+}
+
+/// Returns the keys in `x-delete` for a bundle without an owner, which can delete only routes.
+/// `base` is the pointer to `tree`.
+pub(super) fn read_routes(tree: &Node, base: &str, bundle: &Bundle) -> ApiResult<Vec<Key>> {
+    let Some(list) = tree.get(Deletion::FIELD) else {
+        return Ok(Vec::new());
+    };
+    let pointer = format!("{base}/{}", Deletion::FIELD);
+    let mut keys = read_list(list, &pointer, bundle)?;
+    for key in &keys {
+        if key.kind != Kind::Route {
+            let detail =
+                "this field can delete only routes, unless you add `owner=NAME&part=changes`";
+            return Err(ApiError::invalid_at(pointer, detail));
+        }
+        caller().require_visible(key)?;
+    }
+    keys.sort();
+    keys.dedup();
+    Ok(keys)
 }
 
 /// Parses the list at `pointer`, rejecting any key that is also in `bundle`.

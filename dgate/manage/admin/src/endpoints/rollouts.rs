@@ -97,10 +97,20 @@ pub(super) async fn apply(call: Call<RolloutApplyQuery>) -> ApiResult {
         ..ApplyQuery::default()
     };
     super::apply::validate_query(&query).map_err(ApiError::malformed)?;
-    let (settings, bundle) = parse_rollout_body(call.body_tree()?).map_err(ApiError::invalid)?;
+    let body = call.body_tree()?;
+    let (settings, bundle) = parse_rollout_body(body.clone()).map_err(ApiError::invalid)?;
+    let deleted = match body.get("changes") {
+        Some(changes) if query.owner.is_none() && !query.prune => {
+            deletions::read_routes(changes, "/changes", &bundle)?
+        }
+        Some(changes) => deletions::read(changes, None, &bundle)?,
+        None => Vec::new(),
+    };
+    drop(body);
     let bundle = authorize_bundle(&call, bundle).await?;
     let files = Files {
         bundle,
+        deleted,
         settings,
         prune: query.prune,
         owner: query.owner,

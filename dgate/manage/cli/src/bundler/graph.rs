@@ -85,10 +85,15 @@ impl Graph {
         all.map(|(file, input)| (file.as_str(), input.bytes_in_output))
     }
 
+    /// The inputs that contribute code to the bundle.
+    pub(super) fn used_inputs(&self) -> impl Iterator<Item = &str> {
+        let used = self.input_sizes().filter(|(_, bytes)| *bytes > 0);
+        used.map(|(file, _)| file)
+    }
+
     /// File and specifier of each `import` statement that runs when the bundle is loaded.
     pub(super) fn static_imports(&self) -> BTreeSet<(&str, &str)> {
-        let used_files = self.input_sizes().filter(|(_, bytes)| *bytes > 0);
-        let used_files: BTreeSet<_> = used_files.map(|(file, _)| file).collect();
+        let used_files: BTreeSet<_> = self.used_inputs().collect();
         let mut found = BTreeSet::new();
         let mut visited = BTreeSet::new();
         let mut stack = Vec::from_iter(self.entry());

@@ -9,6 +9,7 @@
 //! - `cache` reuses a bundle until one of its `dependencies` changes.
 //! - `missing` stubs unsupported imports.
 //! - `lazy_files` splits code that is too large for the compiler.
+//! - `packages` records the versions of the bundled packages.
 //! - `resources` bundles the modules in a configuration.
 //! - `worker` and `embedded` bundle Cloudflare Worker projects.
 
@@ -21,12 +22,14 @@ mod imports;
 pub(crate) mod jsonc;
 mod lazy_files;
 mod missing;
+mod packages;
 mod platform;
 mod resources;
 mod worker;
 
 pub(crate) use embedded::{Content, Embedded};
 pub use imports::extension;
+pub(crate) use packages::fold_packages;
 pub use resources::{add_inputs, bundle_resources, relocate};
 pub(crate) use worker::WorkerBuild;
 
@@ -134,6 +137,7 @@ impl<'a> Entry<'a> {
             code = lazy_files::split_large_wrappers(&code);
         }
         code = with_require(&code, &graph, modules);
+        code = packages::with_versions(&code, &graph, &esbuild.root);
         let source = shrink(code, esbuild).map_err(to_problems)?;
         if is_too_large(&source) {
             return Err(failed(too_large_message(source.len(), &graph)));

@@ -16,16 +16,17 @@ use super::backup::{self, Documents, InputFile, Passphrase};
 use super::failure::Failure;
 use super::http::{Api, Connection};
 use super::output::note;
+use super::pages::pages;
 use super::table::array_items;
-use dgate_api::endpoints::{GET_RESOURCE, LIST_PLUGINS};
-use dgate_api::messages::{Plugins, ServerSettings};
+use dgate_api::endpoints::{GET_RESOURCE, LIST_PLUGINS, LIST_RESOURCES};
+use dgate_api::messages::{ListQuery, Plugins, ServerSettings};
 use dgate_model::config::joined::{
     BundleReader, JoinedBundle, Mask, OnUnsetVariable, PackedDocument, expand_folders,
     skipped_global_plugins,
 };
 use dgate_model::config::{self, ConfigError, Diagnostic, Environment, Files, Node, Span};
 use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
-use dgate_model::resource::{Identity, Key};
+use dgate_model::resource::{Identity, Key, Kind};
 use dgate_model::site;
 use dgate_store::seal::is_backup;
 
@@ -359,6 +360,15 @@ impl<'a> GatewayLookup<'a> {
             }
         }
         Ok(schemas)
+    }
+
+    pub(super) fn stored_routes(&self, namespace: &str) -> Result<Vec<Json>, Failure> {
+        let query = ListQuery {
+            namespace: Some(namespace.to_owned()),
+            ..ListQuery::default()
+        };
+        let line = LIST_RESOURCES.line(&[Kind::Route.singular()], &query);
+        pages(self.api()?, &line, None, self.operation)
     }
 
     pub(super) fn stored(&self, key: &Key) -> Result<Option<Json>, Failure> {

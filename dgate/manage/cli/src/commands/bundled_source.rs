@@ -1,6 +1,7 @@
 //! Keeps the diff of a bundled module readable. Its source map changes with every edit, and its
 //! code may have very long lines and whole packages. The output of `-o json` is not shortened.
 
+use crate::bundler::fold_packages;
 use dgate_model::input::source_map::COMMENT;
 use serde_json::Value;
 
@@ -34,11 +35,12 @@ pub(super) fn has_map(module: &Value) -> bool {
         .is_some()
 }
 
-/// A copy of a module without its source map.
+/// A copy of a module without its source map, and with one line for each bundled package.
 pub(super) fn without_map(module: &Value) -> Value {
     let mut module = module.clone();
     if let Some(code) = module["source"].as_str().and_then(strip_source_map) {
-        module["source"] = format!("{}\n{PLACEHOLDER}\n", escape_unprintable(code)).into();
+        let code = escape_unprintable(code);
+        module["source"] = format!("{}\n{PLACEHOLDER}\n", fold_packages(&code)).into();
     }
     module
 }

@@ -8,9 +8,10 @@ use super::{Client, WriteOptions, apply, rollout};
 use crate::wrangler::{Deployment, Pattern, SecretFiles, Target, Worker};
 use crate::{Program, bundler};
 use clap::ValueHint;
-use dgate_api::messages::{ApplyQuery, RolloutApplyQuery};
+use dgate_api::messages::{ApplyQuery, Deletion, RolloutApplyQuery};
 use dgate_model::config::{Duration, Problem};
 use dgate_model::resource::Key;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -72,13 +73,18 @@ impl Deploy {
         let gateway = GatewayLookup::new(program, &client.connection, OPERATION);
         let deployment = self.deployment(&worker, &gateway)?;
         self.show(&worker, &deployment);
-        let merged = MergedBundle::for_worker(
+        let mut merged = MergedBundle::for_worker(
             &gateway,
             &self.dir,
             deployment.bundle,
             worker.main.as_deref(),
         )?;
         self.check_secrets_stay_private(&worker, &merged)?;
+        if !deployment.removed_routes.is_empty() {
+            let deletions = deployment.removed_routes.iter();
+            let deletions = deletions.map(|key| json!({"kind": "route", "key": key}));
+            merged.json[Deletion::FIELD] = deletions.collect();
+        }
         let WriteOptions { dry_run, message } = &self.options;
         if self.rollout {
             return rollout::roll_out(
@@ -122,6 +128,7 @@ impl Deploy {
         let target = Target {
             namespace,
             patterns,
+            routes: gateway.stored_routes(namespace)?,
             stored: &|kind, name| gateway.stored(&Key::new(kind, namespace, name)),
         };
         Deployment::new(worker, secrets.variables, &target)

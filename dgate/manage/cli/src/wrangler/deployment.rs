@@ -5,7 +5,7 @@ use super::bindings::bound_to;
 use super::hyperdrive;
 use super::local::bind_secrets;
 use super::names;
-use super::placement::{StoredRoutes, items};
+use super::placement::{StoredRoutes, items, protects_hosts_of};
 use super::routes::{self, Pattern};
 use super::variables::{SecretFiles, Variables};
 use super::worker::Worker;
@@ -21,8 +21,10 @@ const PRESERVED_FIELDS: [&str; 5] = ["permissions", "private", "isolation", "on_
 /// The namespace and routes to deploy a Worker to.
 pub(crate) struct Target<'a, E> {
     pub(crate) namespace: &'a str,
-    /// The route patterns. If empty, the existing routes are kept.
+    /// The route patterns. If empty, the existing routes are kept, unless the file has `routes`.
     pub(crate) patterns: Vec<Pattern>,
+    /// All routes in the namespace.
+    pub(crate) routes: Vec<Json>,
     pub(crate) stored: ReadResource<'a, E>,
 }
 
@@ -32,6 +34,8 @@ type ReadResource<'a, E> = &'a dyn Fn(Kind, &str) -> Result<Option<Json>, E>;
 /// The bundle to apply for a Worker, and its description.
 pub(crate) struct Deployment {
     pub(crate) bundle: Json,
+    /// The keys of the Worker's routes that the project no longer has.
+    pub(crate) removed_routes: Vec<String>,
     /// Human-readable lines describing the Worker's routes, permissions and remaining setup steps.
     pub(crate) summary: Vec<String>,
 }
@@ -65,13 +69,17 @@ impl Deployment {
                 "warning: `env.{name}` throws, because it needs the URL of its database: put `{name}=URL` in the --secrets-file"
             ));
         }
-        let routes = plan_routes(worker, target, &mut summary)?;
+        let RoutePlan { routes, removed } = plan_routes(worker, target, &mut summary);
         let mut bundle = json!({"secrets": secrets, "collections": collections, "modules": [module], "routes": routes});
         let lists = bundle.as_object_mut().into_iter().flat_map(Map::values_mut);
         for resource in lists.filter_map(Json::as_array_mut).flatten() {
             resource["namespace"] = target.namespace.into();
         }
-        Ok(Self { bundle, summary })
+        Ok(Self {
+            bundle,
+            removed_routes: removed,
+            summary,
+        })
     }
 
     /// Returns the variables in `.dev.vars` that the deployed Worker will lack.
@@ -205,19 +213,25 @@ fn describe_limits(module: &Json) -> String {
     )
 }
 
+/// The changes to a Worker's routes.
+struct RoutePlan {
+    routes: Vec<Json>,
+    /// The keys of the routes to delete.
+    removed: Vec<String>,
+}
+
 /// Builds the Worker's routes, and appends their descriptions and any warnings to `summary`.
-fn plan_routes<E>(
-    worker: &Worker,
-    target: &Target<'_, E>,
-    summary: &mut Vec<String>,
-) -> Result<Vec<Json>, E> {
-    let stored = StoredRoutes::read(&worker.name, |name| (target.stored)(Kind::Route, name))?;
+fn plan_routes<E>(worker: &Worker, target: &Target<'_, E>, summary: &mut Vec<String>) -> RoutePlan {
+    let stored = StoredRoutes::new(&worker.name, &target.routes);
+    // As on Cloudflare, a file without `routes` leaves them to the operator.
+    let replaces_routes = !target.patterns.is_empty() || worker.file.tree.get("routes").is_some();
     let mut patterns = target.patterns.clone();
     // `NAME.localhost` replaces the workers.dev address. A route for all hosts would capture other
     // applications' requests.
     let default_host = format!("{}.localhost", worker.name);
     let uses_default_host = worker.file.settings.workers_dev != Some(false);
-    if patterns.is_empty() && uses_default_host && stored.worker_routes().next().is_none() {
+    let keeps_routes = !replaces_routes && stored.worker_routes().next().is_some();
+    if patterns.is_empty() && uses_default_host && !keeps_routes {
         patterns.extend(default_host.parse::<Pattern>());
         summary.push(
             "the project has no `routes`: add `--route HOST` to serve it at another host"
@@ -225,14 +239,6 @@ fn plan_routes<E>(
         );
     }
     let routes = stored.assign(&patterns);
-    let unchanged_routes: Vec<_> = stored
-        .worker_routes()
-        .filter(|old| routes.iter().all(|new| new["name"] != old["name"]))
-        .collect();
-    let all: Vec<_> = routes
-        .iter()
-        .chain(unchanged_routes.iter().copied())
-        .collect();
     let route_key = |route: &Json| {
         format!(
             "{}/{}",
@@ -240,6 +246,29 @@ fn plan_routes<E>(
             route["name"].as_str().unwrap_or_default()
         )
     };
+    let mut all: Vec<_> = routes.iter().collect();
+    let mut removed = Vec::new();
+    for old in stored.worker_routes() {
+        if routes.iter().any(|new| new["name"] == old["name"]) {
+            continue;
+        }
+        let lost_default_host = !uses_default_host && old["hosts"] == json!([default_host]);
+        if !replaces_routes && !lost_default_host {
+            all.push(old);
+            continue;
+        }
+        let key = route_key(old);
+        let reason = if old["owner"].is_string() {
+            "it has an owner"
+        } else if routes.iter().any(|new| protects_hosts_of(old, new)) {
+            "its requests would reach the Worker without its plugins"
+        } else {
+            removed.push(key);
+            continue;
+        };
+        all.push(old);
+        summary.push(format!("warning: the project no longer has the route {key}, which stays because {reason}: `dgate delete route {key}` removes it"));
+    }
     for route in &all {
         let hosts = string_items(&route["hosts"]);
         let hosts = if hosts.is_empty() {
@@ -253,17 +282,11 @@ fn plan_routes<E>(
             string_items(&route["paths"]).join(", ")
         ));
     }
-    for route in unchanged_routes {
-        if !patterns.is_empty() || !uses_default_host && route["hosts"] == json!([default_host]) {
-            let name = route_key(route);
-            summary.push(format!("warning: the project no longer has the route {name}: `dgate delete route {name}` removes it"));
-        }
-    }
     if all
         .windows(2)
         .any(|pair| pair[0]["plugins"] != pair[1]["plugins"])
     {
         summary.push("warning: these routes have different plugins: check that each has the authentication that it needs".to_owned());
     }
-    Ok(routes)
+    RoutePlan { routes, removed }
 }

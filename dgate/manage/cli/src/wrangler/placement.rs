@@ -13,8 +13,8 @@ use dgate_model::resource::is_read_only;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The search for a Worker's numbered routes stops after this many consecutive unused names.
-const MAX_UNUSED_NAMES: usize = 4;
+/// The highest number of routes that is searched for a Worker. Deleted routes leave gaps.
+const MAX_ROUTES: usize = 10_000;
 
 /// The stored routes that follow a Worker's naming scheme, keyed by index.
 pub(super) struct StoredRoutes<'a> {
@@ -34,30 +34,28 @@ struct HostGroup {
 }
 
 impl<'a> StoredRoutes<'a> {
-    /// Discovers the Worker's routes. `stored` fetches a route by name.
-    pub(super) fn read<E>(
-        module: &'a str,
-        stored: impl Fn(&str) -> Result<Option<Json>, E>,
-    ) -> Result<Self, E> {
+    /// Finds the Worker's routes among the routes of its namespace.
+    pub(super) fn new(module: &'a str, stored: &[Json]) -> Self {
+        let by_name: BTreeMap<_, _> = stored
+            .iter()
+            .filter_map(|route| Some((route["name"].as_str()?, route)))
+            .collect();
         let mut routes = Self {
             module,
             worker_routes: BTreeMap::new(),
             unrelated_indices: BTreeSet::new(),
         };
-        let mut index = 0;
-        let mut end = MAX_UNUSED_NAMES;
-        while index < end {
-            if let Some(route) = stored(&names::route(module, index))? {
-                if items(&route["modules"]).any(|used| *used == module || used["name"] == module) {
-                    routes.worker_routes.insert(index, route);
-                } else {
-                    routes.unrelated_indices.insert(index);
-                }
-                end = index + 1 + MAX_UNUSED_NAMES;
+        for index in 0..MAX_ROUTES {
+            let Some(&route) = by_name.get(names::route(module, index).as_str()) else {
+                continue;
+            };
+            if items(&route["modules"]).any(|used| *used == module || used["name"] == module) {
+                routes.worker_routes.insert(index, route.clone());
+            } else {
+                routes.unrelated_indices.insert(index);
             }
-            index += 1;
         }
-        Ok(routes)
+        routes
     }
 
     /// Returns the stored routes that run the Worker.
@@ -124,14 +122,8 @@ impl<'a> StoredRoutes<'a> {
         let Some(host) = host else {
             return for_all_hosts();
         };
-        let covers = |pattern: &Json| {
-            pattern
-                .as_str()
-                .and_then(|text| text.strip_prefix('*'))
-                .is_some_and(|end| host.ends_with(end))
-        };
         find(&|hosts| items(hosts).any(|known| known == host))
-            .or_else(|| find(&|hosts| items(hosts).any(covers)))
+            .or_else(|| find(&|hosts| items(hosts).any(|pattern| covers(pattern, host))))
             .or_else(for_all_hosts)
     }
 
@@ -151,6 +143,25 @@ impl<'a> StoredRoutes<'a> {
         route["paths"] = group.paths.into();
         route
     }
+}
+
+/// Whether `pattern` is a wildcard that matches `host`.
+fn covers(pattern: &Json, host: &str) -> bool {
+    let suffix = pattern.as_str().and_then(|text| text.strip_prefix('*'));
+    suffix.is_some_and(|suffix| host.ends_with(suffix))
+}
+
+/// Whether the route `new` could take over requests from `old`, and lacks one of its plugins.
+pub(super) fn protects_hosts_of(old: &Json, new: &Json) -> bool {
+    let has_all_hosts = |route: &Json| items(&route["hosts"]).next().is_none();
+    let has_host_of = |route: &Json, other: &Json| {
+        let mut hosts = items(&other["hosts"]).filter_map(Json::as_str);
+        hosts.any(|host| items(&route["hosts"]).any(|known| known == host || covers(known, host)))
+    };
+    let shares_hosts =
+        has_all_hosts(old) || has_all_hosts(new) || has_host_of(old, new) || has_host_of(new, old);
+    let is_missing = |plugin: &Json| items(&new["plugins"]).all(|other| other != plugin);
+    shares_hosts && items(&old["plugins"]).any(is_missing)
 }
 
 /// Iterates over an array's items. Yields nothing for any other value.

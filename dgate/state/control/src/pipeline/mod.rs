@@ -30,6 +30,8 @@ const MAX_ATTEMPTS: usize = 8;
 #[derive(Clone)]
 pub struct Files {
     pub bundle: Bundle,
+    /// The routes to delete, if there is neither an owner nor `prune`.
+    pub deleted: Vec<Key>,
     /// The rollout settings. `namespace` is overridden for each rollout.
     pub settings: Settings,
     pub prune: bool,
@@ -155,7 +157,9 @@ impl Attempt<'_> {
             scope: files.scope.clone(),
             ..Options::default()
         };
-        let all = ChangeSet::bundle(files.bundle.clone());
+        let mut all = ChangeSet::bundle(files.bundle.clone());
+        all.ops
+            .extend(files.deleted.iter().cloned().map(Op::Delete));
         let dry_run = self.control.apply_entry(Entry::now(all, options), None)?;
         let current = &dry_run.state;
         self.outcome.applied.revision = dry_run.revision;
@@ -351,7 +355,11 @@ impl Attempt<'_> {
                 self.postponed.retain(|key| key.namespace != namespace);
                 let mut namespace_bundle = self.files.bundle.clone();
                 namespace_bundle.retain(|(spec, _)| spec.key().namespace == namespace);
-                self.commit(ChangeSet::bundle(namespace_bundle).ops, self.files.prune)
+                let mut ops = ChangeSet::bundle(namespace_bundle).ops;
+                let deleted = self.files.deleted.iter();
+                let deleted = deleted.filter(|key| key.namespace == namespace);
+                ops.extend(deleted.cloned().map(Op::Delete));
+                self.commit(ops, self.files.prune)
             }
             Err(error) => Err(error),
         }
