@@ -53,6 +53,8 @@ struct Options {
     #[serde(default)]
     secrets: BTreeMap<String, String>,
     #[serde(default)]
+    consumers: Vec<Map<String, Value>>,
+    #[serde(default)]
     env: Map<String, Value>,
     #[serde(default)]
     limits: Map<String, Value>,
@@ -91,6 +93,7 @@ pub(super) fn build_project_gateway(
     remove_fields(resources, &[Kind::Stream.plural()]);
     let unmocked = mock_services(resources, &options)?;
     set_secrets(resources, &options)?;
+    add_consumers(resources, &options);
     // The modules of `dgate/NAME` entries must exist now, so that the overrides reach them.
     if let Some(error) = shipped::expand_entries(resources).first() {
         return Err(error.detail.clone());
@@ -283,6 +286,20 @@ fn set_secrets(resources: &mut Node, options: &Options) -> Result<(), String> {
     let list = Node::new(config::Value::List(secrets));
     resources.set(&[Kind::Secret.plural()], list);
     Ok(())
+}
+
+/// Adds the test's consumers, which stand for the customers that sign up through the Admin API.
+fn add_consumers(resources: &mut Node, options: &Options) {
+    let mut consumers = items_mut(resources, Kind::Consumer).to_vec();
+    for fields in &options.consumers {
+        let mut consumer = Value::Object(fields.clone());
+        if consumer.get("namespace").is_none() {
+            consumer["namespace"] = options.namespace.as_deref().unwrap_or("default").into();
+        }
+        consumers.push(Node::from_json(&consumer));
+    }
+    let list = Node::new(config::Value::List(consumers));
+    resources.set(&[Kind::Consumer.plural()], list);
 }
 
 /// Finds a resource by `NAMESPACE/NAME`, or by a name in the test's `namespace`. Without that
