@@ -5,23 +5,11 @@
 //! provider's token to the old provider.
 
 use super::{Ledger, LedgerError, Revision};
-use dgate_ledger::{Ownership, references, secrets_used_by};
+use dgate_ledger::{Ownership, references, secrets, secrets_used_by};
 use dgate_model::resource::{Key, Kind, Spec, State};
+use serde_json::Value as Json;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The fields of services, routes, modules and namespaces that can determine where a secret goes.
-const DESTINATION_FIELDS: [&str; 9] = [
-    "urls",
-    "outbound_proxy",
-    "service",
-    "plugins",
-    "modules",
-    "module_env",
-    "source",
-    "package",
-    "env",
-];
 
 /// The spec and owner to restore for each resource. `None` deletes the resource.
 pub(super) type Restored = BTreeMap<Key, Option<(Spec, Ownership)>>;
@@ -79,10 +67,51 @@ fn changes_destination(key: &Key, current: &State, restored: &Restored) -> bool 
     let (Some(stored), Some(Some((earlier, _)))) = (current.get(key), restored.get(key)) else {
         return false;
     };
-    let fields = stored.spec.differing_fields(earlier);
-    fields
-        .iter()
-        .any(|field| DESTINATION_FIELDS.contains(&field.as_str()))
+    let is_moved = match (&stored.spec, earlier) {
+        // Only a URL that the newer value has not been sent to matters.
+        (Spec::Service(now), Spec::Service(then)) => {
+            let urls: BTreeSet<_> = now.urls.iter().map(|url| url.url()).collect();
+            then.urls.iter().any(|url| !urls.contains(&url.url()))
+                || now.outbound_proxy != then.outbound_proxy
+        }
+        (Spec::Route(now), Spec::Route(then)) => {
+            now.service != then.service
+                || now.modules != then.modules
+                || now.module_env != then.module_env
+        }
+        // Code can send a secret anywhere.
+        (Spec::Module(now), Spec::Module(then)) => {
+            now.source != then.source || now.package != then.package || now.env != then.env
+        }
+        _ => false,
+    };
+    is_moved || sending_entries(&stored.spec) != sending_entries(earlier)
+}
+
+/// The name and configuration of the plugin entries that can determine where a secret goes: modules,
+/// and native plugins that have a secret, a URL or a service.
+fn sending_entries(spec: &Spec) -> Vec<(&str, &Json)> {
+    let mut entries = Vec::new();
+    for entry in spec.plugins() {
+        let mut settings = entry.config.as_object().into_iter().flatten();
+        let has_url =
+            settings.any(|(_, value)| value.as_str().is_some_and(|text| text.contains("://")));
+        let has_secret = secrets(&entry.config.to_string()).next().is_some();
+        if entry.module().is_some() || has_url || has_secret || names_service(&entry.config) {
+            entries.push((entry.name.as_str(), &entry.config));
+        }
+    }
+    entries
+}
+
+fn names_service(config: &Json) -> bool {
+    match config {
+        Json::Object(fields) => {
+            fields.contains_key("service") || fields.values().any(names_service)
+        }
+        Json::Array(items) => items.iter().any(names_service),
+        _ => false,
+    }
 }
 
 /// The resources that use each resource, once the earlier versions are restored.

@@ -113,6 +113,68 @@ async fn unchanged_module_does_not_cache_the_new_secret_for_the_live_version() {
 }
 
 #[tokio::test]
+async fn global_of_an_unchanged_module_holds_the_secret_of_its_version() {
+    let source = "import { get } from 'dgate/secrets';
+        let token;
+        export const requestHandler = async (ctx) => `${ctx.env.PROVIDER} ${token ??= await get('token')}`;";
+    let files = |name: &str| {
+        let resources = json!({
+            "modules": [{"name": "m", "source": source, "limits": {"cpu": "1s"}, "permissions": {"secrets": ["token"]}}],
+            "routes": [{"name": "all", "paths": ["/**"], "modules": ["m"], "module_env": {"m": {"PROVIDER": name}}}],
+        });
+        with_fields(provider(name), &resources)
+    };
+    let site = Site::new().await;
+    site.apply(files("old")).await;
+    site.deploy("", files("new")).await;
+    assert_eq!(site.get("/", &[PREVIEW]).await.text(), NEW);
+    assert_eq!(responses(&site).await, [OLD, NEW]);
+    site.control(1, "promote").await;
+    assert_eq!(responses(&site).await, [NEW, NEW]);
+    revert(&site, json!({"undo": site.revision().await})).await;
+    assert_eq!(responses(&site).await, [OLD, OLD]);
+}
+
+#[tokio::test]
+async fn module_does_not_cache_a_new_secret_from_its_route_for_the_live_version() {
+    let source = "import { getSync, setSync } from 'dgate/cache';
+        export const configSchema = { type: 'object' };
+        export function requestHandler(ctx) {
+          if (!getSync('token')) setSync('token', ctx.env.TOKEN ?? ctx.config.token);
+          return getSync('token');
+        }";
+    for fields in [
+        json!({"plugins": [{"name": "module/m", "config": {"token": "${secret:token}"}}]}),
+        json!({"modules": ["m"], "module_env": {"m": {"TOKEN": {"secret": "token"}}}}),
+    ] {
+        let resources = json!({
+            "modules": [{"name": "m", "source": source, "limits": {"cpu": "1s"}}],
+            "routes": [with_fields(json!({"name": "all", "paths": ["/**"]}), &fields)],
+        });
+        let site = Site::new().await;
+        site.apply(with_fields(provider("old"), &resources)).await;
+        site.deploy("", with_fields(provider("new"), &resources))
+            .await;
+        assert_eq!(site.get("/", &[PREVIEW]).await.text(), "token-for-new");
+        assert_eq!(site.get("/", &[]).await.text(), "token-for-old");
+    }
+}
+
+#[tokio::test]
+async fn undo_of_an_edit_that_moves_no_secret_keeps_its_rotation() {
+    let site = Site::new().await;
+    site.apply(provider("old")).await;
+    let mut edited = provider("old");
+    edited["secrets"][0]["data"] = json!("rotated");
+    let plugins = edited["routes"][0]["plugins"].as_array_mut().unwrap();
+    plugins.insert(0, json!("request-id"));
+    site.apply(edited).await;
+
+    revert(&site, json!({"undo": site.revision().await})).await;
+    assert_eq!(site.get("/", &[]).await.text(), "old rotated");
+}
+
+#[tokio::test]
 async fn rollback_restores_a_paired_secret_but_reverts_no_rotation() {
     let site = Site::new().await;
     let leaked = json!({"secrets": [{"name": "token", "data": "leaked"}]});

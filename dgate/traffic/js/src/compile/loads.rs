@@ -47,7 +47,9 @@ impl LoadResult {
     /// Returns whether this load used the same code, settings and secrets as `members`.
     pub(super) fn matches(&self, members: &[Arc<PreparedModule>]) -> bool {
         let is_same = |(a, b): (&Arc<PreparedModule>, &Arc<PreparedModule>)| {
-            a.module == b.module && a.env.secrets().eq(b.env.secrets())
+            a.module == b.module
+                && a.env.secrets().eq(b.env.secrets())
+                && a.readable_secrets == b.readable_secrets
         };
         self.members.len() == members.len() && self.members.iter().zip(members).all(is_same)
     }

@@ -164,6 +164,9 @@ struct PreparedModule {
     revision: u64,
     transpiled: Arc<Transpiled>,
     env: Arc<Env>,
+    /// The values of `permissions.secrets`. Other values need other engines, because a global may
+    /// hold a secret that does not belong to the services of the new version.
+    readable_secrets: Vec<Option<String>>,
     site: Option<Arc<crate::assets::Site>>,
 }
 
@@ -786,6 +789,8 @@ fn prepare(
 ) -> Result<Arc<PreparedModule>, Vec<Fault>> {
     let module = source.module;
     let mut values = Env::resolve(&module.env, secrets);
+    let permitted = module.permissions.secrets.iter().flatten();
+    let readable_secrets: Vec<Option<String>> = permitted.map(|name| secrets(name)).collect();
     let cached = previous.and_then(|p| p.0.prepared.get(&module.name));
     let mut loaded = loads.iter().flat_map(|load| &load.members);
     let loaded = loaded.find(|member| member.module == *module);
@@ -795,6 +800,7 @@ fn prepare(
         && cached.revision == source.revision
         && cached.module == *module
         && cached.env.values == values
+        && cached.readable_secrets == readable_secrets
     {
         return Ok(cached.clone());
     }
@@ -807,6 +813,7 @@ fn prepare(
             revision: source.revision,
             transpiled: loaded.transpiled.clone(),
             env: loaded.env.clone(),
+            readable_secrets,
             site,
         }));
     }
@@ -827,6 +834,7 @@ fn prepare(
         revision: source.revision,
         transpiled,
         env: Env::from_declared(&module.namespace, &module.env, values),
+        readable_secrets,
         site,
     }))
 }

@@ -4,7 +4,8 @@
 //!
 //! | Changed resource | Also recompiled |
 //! | --- | --- |
-//! | a route, a new service or secret, a new or changed collection | nothing |
+//! | a route, a new service, a new or changed collection | nothing |
+//! | a new secret | the namespace's modules, if one of them may read it |
 //! | a consumer | routes on which a plugin sets a constant credential |
 //! | a domain | the domain table |
 //! | a stream, a service, a domain, a namespace | the stream table |
@@ -51,6 +52,9 @@ impl<'a> Changes<'a> {
                 consumer_namespaces.insert(namespace);
             }
             match (key.kind, old) {
+                (Kind::Secret, None) if base.has_module_with_secret(key) => {
+                    module_namespaces.insert(namespace)
+                }
                 (Kind::Route | Kind::Domain | Kind::Stream, _)
                 | (Kind::Service | Kind::Secret, None) => continue,
                 (Kind::Collection, _) if state.get(key).is_some() => continue,
@@ -162,6 +166,13 @@ impl<'a> Changes<'a> {
 }
 
 impl Artifacts {
+    /// Whether a module names this secret, which need not exist.
+    fn has_module_with_secret(&self, secret: &Key) -> bool {
+        let modules = self.modules.get(secret.namespace.as_str());
+        let mut stored = modules.into_iter().flat_map(|modules| &modules.stored);
+        stored.any(|module| secrets::names_in_resource(module).contains(&secret.name.as_str()))
+    }
+
     /// The names of the routes whose modules can choose a service.
     fn service_selecting_routes(&self, namespace: &str) -> impl Iterator<Item = &str> {
         let modules = self.modules.get(namespace);

@@ -66,7 +66,7 @@ fn describe_fault(fault: &dgate_js::Fault) -> String {
 /// The modules of a namespace with the resources from which they were compiled.
 pub(super) struct ModuleArtifacts {
     pub(super) stored: Vec<Arc<Stored>>,
-    /// The secrets referenced in the modules' `env`.
+    /// The secrets referenced in the modules' `env` and `permissions`.
     pub(super) secrets: Vec<Arc<Stored>>,
     /// The modules that can run.
     hooks: BTreeMap<String, Arc<dyn Hooks>>,

@@ -5,7 +5,7 @@ use dgate_core::Target;
 use dgate_core::internal::exchange::ChangedModules;
 use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::Rollout;
-use dgate_model::resource::{Key, Kind, Service, Spec};
+use dgate_model::resource::{EnvValue, Key, Kind, Service, Spec};
 use dgate_model::rollout_stats::{ChangedResource, UseKey, UseKind};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -85,8 +85,8 @@ pub(super) fn changed_modules(
     }
 }
 
-/// The modules that get one of a rollout's secrets through a plugin entry or `dgate/secrets`. They may
-/// cache a token that they have obtained with it.
+/// The modules that get one of a rollout's secrets through a plugin entry or a route's `env`. They
+/// may cache a token that they have obtained with it.
 fn modules_given_secrets(rollout: &Rollout, candidate: &Artifacts) -> Vec<Arc<str>> {
     let keys = rollout.keys().filter(|key| key.kind == Kind::Secret);
     let edited: BTreeSet<String> = keys.map(|key| key.name).collect();
@@ -95,17 +95,15 @@ fn modules_given_secrets(rollout: &Rollout, candidate: &Artifacts) -> Vec<Arc<st
         return names;
     }
     let namespace = rollout.settings.namespace.as_str();
-    for kind in [Kind::Namespace, Kind::Service, Kind::Module, Kind::Route] {
-        for (key, stored) in candidate.state.of_kind_in_namespace(kind, namespace) {
-            if let Spec::Module(module) = &stored.spec
-                && module
-                    .permissions
-                    .secrets
-                    .iter()
-                    .flatten()
-                    .any(|name| edited.contains(name))
-            {
-                names.push(key.name.as_str().into());
+    for kind in [Kind::Namespace, Kind::Service, Kind::Route] {
+        for (_, stored) in candidate.state.of_kind_in_namespace(kind, namespace) {
+            if let Spec::Route(route) = &stored.spec {
+                for (module, env) in &route.module_env {
+                    let mut used = env.values().filter_map(EnvValue::secret);
+                    if used.any(|name| edited.contains(name)) {
+                        names.push(module.as_str().into());
+                    }
+                }
             }
             for entry in stored.spec.plugins() {
                 let mut used = secrets::names_in_plugins([entry]).into_iter();

@@ -57,7 +57,7 @@ pub(super) fn names_in_plugins<'a>(
 }
 
 /// Returns the secret names referenced in a service's TLS key and proxy password, or in a module's
-/// or route's `env`.
+/// or route's `env`, and those that a module may read through `dgate/secrets`.
 pub(super) fn names_in_resource(stored: &Stored) -> Vec<&str> {
     match &stored.spec {
         Spec::Service(service) => {
@@ -71,7 +71,11 @@ pub(super) fn names_in_resource(stored: &Stored) -> Vec<&str> {
                 .chain(password)
                 .collect()
         }
-        Spec::Module(module) => module.env.values().filter_map(EnvValue::secret).collect(),
+        Spec::Module(module) => {
+            let bound = module.env.values().filter_map(EnvValue::secret);
+            let permitted = module.permissions.secrets.iter().flatten();
+            bound.chain(permitted.map(String::as_str)).collect()
+        }
         Spec::Route(route) => {
             let values = route.module_env.values().flat_map(|env| env.values());
             values.filter_map(EnvValue::secret).collect()
