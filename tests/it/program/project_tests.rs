@@ -129,3 +129,79 @@ fn an_unhandled_rejection_fails_only_its_test() {
         }
     }
 }
+
+/// A module in another namespace, with variables, a secret and a document, and a folder of overlays.
+fn declared_module() -> TestDir {
+    let bundle = r#"
+namespaces: [{name: shop}]
+secrets: [{namespace: shop, name: token, data: "${SHOP_TOKEN}"}]
+collections: [{namespace: shop, name: texts}]
+documents: [{namespace: shop, collection: texts, id: greeting, data: hello}]
+modules:
+  - namespace: shop
+    name: greeter
+    source_file: ../src/show.ts
+    env: {REGION: eu, TOKEN: {secret: token}}
+    permissions: {state: [texts]}
+"#;
+    let source = "import { collection } from 'dgate/state';
+        export async function requestHandler({ env }) {
+          const greeting = await collection('texts').get('greeting');
+          return `${greeting.data} ${env.REGION} ${env.TOKEN}`;
+        }";
+    let overlay = "modules: [{namespace: shop, name: greeter, env: {REGION: staging}}]\n";
+    TestDir::new()
+        .file("gateway/site.yaml", bundle)
+        .file("src/show.ts", source)
+        .file("env/staging.yaml", overlay)
+}
+
+#[test]
+fn module_run_uses_the_declaration_and_the_env_file() {
+    let dir = declared_module()
+        .file("gateway/.env", "SHOP_TOKEN=local")
+        .env("OWN", "own");
+    for (arguments, body) in [
+        ("src/show.ts", "hello eu local"),
+        ("greeter --overlay env/staging.yaml", "hello staging local"),
+        (
+            "src/show.ts --env REGION=us --secret token=env:OWN",
+            "hello us own",
+        ),
+    ] {
+        let args: Vec<_> = ["module", "run"]
+            .into_iter()
+            .chain(arguments.split(' '))
+            .collect();
+        let output = assert_exit_code(dir.run(&args), 0);
+        assert!(output.stdout.ends_with(body), "{output:?}");
+    }
+}
+
+#[test]
+fn module_run_requires_a_valid_project_only_if_it_is_named() {
+    let dir = declared_module().file(
+        "src/show.ts",
+        "export const requestHandler = () => 'alone';",
+    );
+    let output = assert_exit_code(dir.run(&["module", "run", "src/show.ts"]), 0);
+    assert!(output.stdout.ends_with("alone"), "{output:?}");
+    assert!(
+        output.stderr.contains("`SHOP_TOKEN` is not set"),
+        "{output:?}"
+    );
+    let args = ["module", "run", "src/show.ts", "--project", "gateway"];
+    assert_unset(&dir, &args, &["SHOP_TOKEN"]);
+}
+
+#[test]
+fn an_overlay_does_not_hide_a_declared_module_from_a_test() {
+    let body = "expect(await (await gateway({ plugins: ['module/greeter'] }).fetch('/')).text()).toBe('found');";
+    let dir = declared_module()
+        .file(
+            "src/show.ts",
+            "export const requestHandler = () => 'found';",
+        )
+        .file("a.test.ts", &test_file(body));
+    assert_succeeds(&dir, &["module", "test"]);
+}

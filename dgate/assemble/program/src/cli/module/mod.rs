@@ -2,6 +2,7 @@
 
 mod build;
 mod consumer;
+mod declaration;
 mod env_types;
 pub(super) mod inspect;
 mod new;
@@ -49,8 +50,8 @@ pub(super) enum Module {
     ///
     /// Runs an in-process gateway with no listener and a single route for this module. The module
     /// can import files and npm packages. Without --upstream, requests that the module does not
-    /// handle go to an echo server. In a Worker project, the module gets the same variables,
-    /// secrets and bindings as in `dgate dev`.
+    /// handle go to an echo server. A module that a bundle or a wrangler file declares gets the same
+    /// variables, secrets and bindings as in `dgate dev`.
     ///
     /// The response goes to stdout, log lines and exceptions go to stderr. The exit code is 1 if
     /// the module failed, and 78 if it does not compile.

@@ -1,13 +1,14 @@
 //! `dgate module run`: sends one request through a module, without a listener.
 
 use super::consumer::AuthenticateAs;
+use super::declaration::{self, Declaration, Overrides};
 use super::ignore_broken_pipe;
 use super::project::{self, Project, Projects};
 use super::secrets::{self, Secrets};
 use super::show::{SourceFiles, report};
 use super::sources::{Sources, apply, build_with_bundle};
 use crate::cli::print_error;
-use crate::start::demo;
+use crate::start::{Builder, Isolation, demo};
 use bytes::Bytes;
 use dgate_cli::INVALID;
 use dgate_cli::bundler::{self, ModuleFilesError, NOT_BUNDLED};
@@ -15,7 +16,7 @@ use dgate_core::{Body, HookLayer, Request, Response};
 use dgate_gateway::Gateway;
 use dgate_js::{Engine, HostEnvironment, LogRecord, MemorySecrets};
 use dgate_model::StartError;
-use dgate_model::config::{Format, parse, text};
+use dgate_model::config::{Files, Format, parse, text};
 use dgate_model::resource::{Key, Kind};
 use http::{HeaderName, HeaderValue, Method, Uri, Version, header};
 use http_body_util::BodyExt;
@@ -33,7 +34,7 @@ const CONFIG_HINT: &str = "the module runs as a plugin: pass its configuration w
 /// Arguments of `dgate module run`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Run {
-    /// The module (.ts or .js)
+    /// The module (.ts or .js), or the name under which a bundle declares it
     #[arg(value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     file: PathBuf,
     /// Optional method, followed by the path and query string
@@ -72,6 +73,8 @@ pub(in crate::cli) struct Run {
     permit_net: Vec<String>,
     #[command(flatten)]
     project: project::Options,
+    #[command(flatten)]
+    declaration: declaration::Options,
     /// Run the function `scheduled` once, instead of sending a request
     #[arg(long, conflicts_with_all = ["request", "headers", "body", "upstream", "path"])]
     scheduled: bool,
@@ -149,13 +152,19 @@ impl Run {
         self.project
             .check_applies_to(std::slice::from_ref(&self.file))?;
         let projects = Projects::new(self.project.clone());
-        let name = match sources.add_in_project(&projects, &self.file, None) {
-            Ok(name) => name,
-            Err(ModuleFilesError::Project(errors)) => {
-                eprintln!("{errors}");
-                print_error(&format!("{} cannot run", self.file.display()), None);
-                return Ok(ExitCode::from(INVALID));
-            }
+        let declaration = match self.declaration.load(&self.file) {
+            Ok(declaration) => declaration,
+            Err(errors) => return Ok(self.reject(&errors)),
+        };
+        let key = match &declaration {
+            Some(declaration) => Ok(declaration.key.clone()),
+            None => sources
+                .add_in_project(&projects, &self.file, None)
+                .map(|name| Key::new(Kind::Module, "default", name)),
+        };
+        let key = match key {
+            Ok(key) => key,
+            Err(ModuleFilesError::Project(errors)) => return Ok(self.reject(&errors)),
             Err(ModuleFilesError::Bundle(problems)) => {
                 eprintln!("{}", bundler::lines(&problems).join("\n"));
                 print_error(NOT_BUNDLED, None);
@@ -164,11 +173,14 @@ impl Run {
             Err(ModuleFilesError::Load(error)) => return Err(error.to_string()),
         };
         let printer = Arc::new(LogPrinter {
-            source_files: sources.source_files(),
+            source_files: match &declaration {
+                Some(declaration) => declaration.source_files.for_module(&key.name),
+                None => sources.source_files(),
+            },
             failed: Mutex::default(),
         });
         let mut gateway = match self
-            .gateway(&sources, &name, printer.clone(), secrets)
+            .gateway(&sources, declaration, &key, printer.clone(), secrets)
             .await
         {
             Ok(gateway) => gateway,
@@ -184,14 +196,14 @@ impl Run {
             Err(error) => return Err(error.to_string()),
         };
         let run_error = if self.scheduled {
-            let worker = sources.project(&name).map(Project::worker);
+            let worker = sources.project(&key.name).map(Project::worker);
             let cron = worker.and_then(|worker| worker["schedule"][0].as_str());
             let cron = cron.unwrap_or_default().to_owned();
-            run_scheduled(&gateway, &name, cron).await.err()
+            run_scheduled(&gateway, &key, cron).await.err()
         } else {
             let Ok(response) = gateway.call(self.request(body.into())).await;
             let body_error = ignore_broken_pipe(print(response).await)?;
-            wait_for_completion_hook(&gateway, &name).await;
+            wait_for_completion_hook(&gateway, &key).await;
             body_error
         };
         let failures = std::mem::take(&mut *printer.failed.lock());
@@ -201,11 +213,18 @@ impl Run {
         }
     }
 
+    fn reject(&self, errors: &str) -> ExitCode {
+        eprintln!("{errors}");
+        print_error(&format!("{} cannot run", self.file.display()), None);
+        ExitCode::from(INVALID)
+    }
+
     /// Builds the gateway, and sets `plugin` if the module's exports imply it.
     async fn gateway(
         &mut self,
         sources: &Sources,
-        name: &str,
+        declaration: Option<Declaration>,
+        key: &Key,
         printer: Arc<LogPrinter>,
         secrets: Secrets,
     ) -> Result<Gateway, StartError> {
@@ -218,7 +237,64 @@ impl Run {
                 format!("http://{address}")
             }
         };
-        let secret_store = MemorySecrets::default();
+        let mut builder = Builder::default();
+        let (mut bundle, files) = if let Some(declaration) = declaration {
+            // The gateway's own stores contain the declared secrets and documents.
+            builder.isolation = Some(Isolation {
+                environment: printer,
+                filter: Arc::new(|_: &str, _: u16| true),
+            });
+            let bundle = declaration.bundle(Overrides {
+                upstream: &upstream,
+                env: self.project.variables(),
+                secrets,
+                permit_net: &self.permit_net,
+            });
+            (bundle, declaration.files)
+        } else {
+            let store = MemorySecrets::default();
+            let undeclared = self.bundle_from_files(sources, &key.name, &upstream, secrets, &store);
+            let engine = Engine::with_host_environment(printer, None, Some(Arc::new(store)));
+            builder = builder.engine(engine);
+            undeclared
+        };
+        if let Some(consumer) = self.consumer.take() {
+            builder = builder.layer(HookLayer::new(consumer));
+        }
+        let gateway = build_with_bundle(builder, &bundle, &files)?;
+        // The route comes second, because the exports are known only after the module has loaded.
+        if !self.scheduled {
+            let is_worker = sources
+                .project(&key.name)
+                .and_then(Project::source)
+                .is_some();
+            let module = gateway.control().snapshot().load().module(key);
+            let has_mode = self.plugin || self.no_plugin || self.config.is_some();
+            if let Some(module) = module.filter(|_| !has_mode && !is_worker) {
+                self.plugin = module.is_unambiguous_plugin();
+                if !self.plugin && module.is_plugin_by_default() {
+                    eprintln!("hint: add --plugin to run `requestComplete`");
+                }
+            }
+            bundle["routes"] = json!([self.route(key)]);
+            apply(&gateway, &bundle, &files)?;
+        }
+        let snapshot = gateway.control().snapshot().load();
+        for warning in snapshot.warnings() {
+            eprintln!("warning: {}: {}", warning.key, warning.detail);
+        }
+        Ok(gateway)
+    }
+
+    /// Returns a bundle without routes for a module that no bundle declares.
+    fn bundle_from_files(
+        &self,
+        sources: &Sources,
+        name: &str,
+        upstream: &str,
+        secrets: Secrets,
+        secret_store: &MemorySecrets,
+    ) -> (Value, Files) {
         let mut names = Vec::new();
         let config = json!(self.config).to_string();
         let mut config_secrets = Vec::new();
@@ -247,36 +323,12 @@ impl Run {
             "secrets": config_secrets,
         });
         sources.add_projects_to(&mut bundle);
-        let engine = Engine::with_host_environment(printer, None, Some(Arc::new(secret_store)));
-        let mut builder = crate::start::Builder::default().engine(engine);
-        if let Some(consumer) = self.consumer.take() {
-            builder = builder.layer(HookLayer::new(consumer));
-        }
-        let gateway = build_with_bundle(builder, &bundle, &files)?;
-        // The route comes second, because the exports are known only after the module has loaded.
-        if !self.scheduled {
-            let is_worker = sources.project(name).and_then(Project::source).is_some();
-            let key = Key::new(Kind::Module, "default", name);
-            let module = gateway.control().snapshot().load().module(&key);
-            let has_mode = self.plugin || self.no_plugin || self.config.is_some();
-            if let Some(module) = module.filter(|_| !has_mode && !is_worker) {
-                self.plugin = module.is_unambiguous_plugin();
-                if !self.plugin && module.is_plugin_by_default() {
-                    eprintln!("hint: add --plugin to run `requestComplete`");
-                }
-            }
-            bundle["routes"] = json!([self.route(name)]);
-            apply(&gateway, &bundle, &files)?;
-        }
-        let snapshot = gateway.control().snapshot().load();
-        for warning in snapshot.warnings() {
-            eprintln!("warning: {}: {}", warning.key, warning.detail);
-        }
-        Ok(gateway)
+        (bundle, files)
     }
 
-    fn route(&self, name: &str) -> Value {
-        let mut route = json!({"name": name, "paths": [self.path], "service": "upstream"});
+    fn route(&self, key: &Key) -> Value {
+        let name = &key.name;
+        let mut route = json!({"namespace": key.namespace, "name": name, "paths": [self.path], "service": "upstream"});
         if self.plugin || self.config.is_some() {
             route["plugins"] = json!([{"name": format!("module/{name}"), "config": self.config}]);
         } else {
@@ -302,18 +354,17 @@ impl Run {
 }
 
 /// Lets `requestComplete` finish, so that its output and its failure are reported.
-async fn wait_for_completion_hook(gateway: &Gateway, name: &str) {
-    let key = Key::new(Kind::Module, "default", name);
-    let module = gateway.control().snapshot().load().module(&key);
+async fn wait_for_completion_hook(gateway: &Gateway, key: &Key) {
+    let module = gateway.control().snapshot().load().module(key);
     let has_hook = module.is_some_and(|module| module.exports_request_complete());
     while has_hook && gateway.control().has_background_work() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
 }
 
-async fn run_scheduled(gateway: &Gateway, name: &str, cron: String) -> Result<(), String> {
-    let key = Key::new(Kind::Module, "default", name);
-    let job = gateway.control().snapshot().load().job(&key);
+async fn run_scheduled(gateway: &Gateway, key: &Key, cron: String) -> Result<(), String> {
+    let name = &key.name;
+    let job = gateway.control().snapshot().load().job(key);
     let job = job.ok_or_else(|| format!("module `{name}` does not exist"))?;
     let now = time::OffsetDateTime::now_utc().unix_timestamp() * 1000;
     let run = tokio::task::spawn_blocking(move || job.module.run_scheduled(&cron, now));

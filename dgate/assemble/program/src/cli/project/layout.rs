@@ -156,6 +156,32 @@ pub(super) fn project_root(folder: &Path) -> PathBuf {
     }
 }
 
+/// Returns the folders of the projects that declare `module`, which is a file or a module's name.
+/// A project is the outermost folder around the declaration that contains a bundle or settings.
+pub(in crate::cli) fn declaring_folders(module: &Path) -> Vec<PathBuf> {
+    let root = project_root(module.parent().unwrap_or(Path::new("")));
+    let mut paths = scan_folder(&root).files;
+    paths.extend(config_file(&root));
+    let paths = paths.iter().map(|path| Path::new(".").join(path));
+    let mut files: Vec<_> = paths.map(|path| YamlFile::read(&path)).collect();
+    files.retain(|file| {
+        let is_settings = CONFIG_FILE_NAMES
+            .iter()
+            .any(|name| file.path.ends_with(name));
+        is_settings || !matches!(file.content, Content::Other)
+    });
+    let has_files = |dir: &&Path| files.iter().any(|file| file.path.parent() == Some(*dir));
+    let mut folders: Vec<_> = files
+        .iter()
+        .filter(|file| file.declares(module))
+        .filter_map(|file| file.path.ancestors().filter(has_files).last())
+        .map(|dir| dir.components().collect::<PathBuf>())
+        .collect();
+    folders.sort();
+    folders.dedup();
+    folders
+}
+
 /// Whether the bundles are served instead of the module files in `dir`. A bundle in a subfolder may
 /// belong to another project, so it must name one of these files.
 fn replace_modules(bundles: &[YamlFile], dir: &Path, modules: &[PathBuf]) -> bool {
@@ -181,7 +207,7 @@ fn replace_modules(bundles: &[YamlFile], dir: &Path, modules: &[PathBuf]) -> boo
     modules.is_empty() || bundles.iter().any(declares_modules)
 }
 
-pub(super) fn is_same_file(a: &Path, b: &Path) -> bool {
+pub(in crate::cli) fn is_same_file(a: &Path, b: &Path) -> bool {
     a.canonicalize()
         .is_ok_and(|a| b.canonicalize().is_ok_and(|b| a == b))
 }
@@ -203,6 +229,24 @@ enum Content {
 }
 
 impl YamlFile {
+    /// Whether the file declares `module`, which is a file or a module's name. A patch in an
+    /// overlay has no source, so it does not count.
+    fn declares(&self, module: &Path) -> bool {
+        let (Content::Bundle(items) | Content::Configuration(items)) = &self.content else {
+            return false;
+        };
+        items.iter().any(|item| {
+            let text = |field: &str| item.get(field).and_then(Node::as_str);
+            let file = text("source_file");
+            if module.is_file() {
+                return file
+                    .is_some_and(|file| is_same_file(&self.path.with_file_name(file), module));
+            }
+            let source = file.or(text("source")).or(text("package"));
+            source.is_some() && text("name") == module.to_str()
+        })
+    }
+
     fn read(path: &Path) -> Self {
         let bytes = config::read_file(path).unwrap_or_default();
         let content = match parse_without_documents(path, &bytes) {

@@ -1,4 +1,4 @@
-//! Loads a project's folder for `dgate dev`, `dgate check` and `dgate module test`.
+//! Loads a project's folder for `dgate dev`, `dgate check` and `dgate module`.
 //!
 //! - `layout` determines which files declare the resources.
 //! - `bundles` reads bundles with the reader and the bundler of `dgate apply`.
@@ -11,7 +11,7 @@ mod layout;
 mod modules;
 
 pub(super) use bundles::{DeclaredSource, bundle_modules, declared_source};
-pub(super) use layout::{Layout, Survey, config_file};
+pub(super) use layout::{Layout, Survey, config_file, declaring_folders, is_same_file};
 pub(super) use modules::is_source;
 
 use dgate_cli::bundler::relocate;

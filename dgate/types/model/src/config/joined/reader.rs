@@ -253,6 +253,8 @@ impl<'e> BundleReader<'e> {
         for (_, list) in &mut self.lists {
             if let Value::List(items) = &mut list.value {
                 items.retain(|item| item.get("name").and_then(Node::as_str) == Some(name));
+                // The patch of an overlay has the same name, but no source.
+                items.retain(|item| FIELDS.iter().any(|field| item.get(field).is_some()));
                 for item in items {
                     item.retain(|field, _| FIELDS.contains(&field));
                 }

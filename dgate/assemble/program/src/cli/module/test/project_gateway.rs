@@ -47,7 +47,7 @@ struct Options {
     project: PathBuf,
     overlay: Option<Overlays>,
     #[serde(default)]
-    variables: BTreeMap<String, String>,
+    variables: Map<String, Value>,
     #[serde(default)]
     services: Map<String, Value>,
     #[serde(default)]
@@ -144,10 +144,17 @@ fn load(
         Some(Overlays::One(path)) => vec![folder.join(path)],
         Some(Overlays::Many(paths)) => paths.iter().map(|path| folder.join(path)).collect(),
     };
+    let mut variables = BTreeMap::new();
+    for (name, value) in &options.variables {
+        let Some(value) = value.as_str() else {
+            return Err(format!("`variables.{name}` must be a string"));
+        };
+        variables.insert(name.clone(), value.to_owned());
+    }
     let has_overlays = !overlays.is_empty();
     let loader_options = project::Options {
         overlays,
-        variables: options.variables.clone(),
+        variables,
         prefers_bundles: true,
         ..projects.options.for_loader()
     };
