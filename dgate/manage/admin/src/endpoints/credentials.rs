@@ -53,7 +53,10 @@ pub(super) async fn add(call: Call<WriteQuery>) -> ApiResult {
     let WriteQuery { dry_run, message } = &call.query;
     let applied = change(&call, *dry_run, message.as_deref(), |consumer, _| {
         consumer.add_credential(credential.clone(), requested.expires_at);
-        Ok(Options::default())
+        Ok(Edit {
+            default_message: format!("add {}", describe(&credential)),
+            options: Options::default(),
+        })
     })
     .await?;
     // A dry run omits the generated key, because the key is not stored.
@@ -93,9 +96,13 @@ pub(super) async fn remove(call: Call<CredentialQuery>) -> ApiResult {
     let applied = change(&call, dry_run, message, |consumer, state| {
         let credential = find_credential(consumer, &id, kind.as_deref())?;
         consumer.remove_credential(&credential.id());
-        Ok(Options {
+        let options = Options {
             revoked: vec![consumer.revocation(&credential, &|text| state.digest(text))],
             ..Options::default()
+        };
+        Ok(Edit {
+            default_message: format!("revoke {}", describe(&credential)),
+            options,
         })
     })
     .await?;
@@ -137,13 +144,30 @@ fn find_credential(
     }
 }
 
+/// Names a credential in the history. Only an API key's ID is included, because other IDs are part
+/// of the credential, such as a user name.
+fn describe(credential: &Credential) -> String {
+    let id = credential.id();
+    if matches!(credential, Credential::Key(_)) {
+        return format!("API key {}", id.text);
+    }
+    format!("{} credential", id.kind)
+}
+
+/// How to commit a change of a consumer's credentials.
+struct Edit {
+    /// Describes the change if the request has no message, because diffs omit credentials.
+    default_message: String,
+    options: Options,
+}
+
 /// Updates a consumer with optimistic concurrency control: after a conflict, `edit` runs again, so
 /// no update is lost. The request's preconditions apply to the consumer.
 async fn change<Q>(
     call: &Call<Q>,
     dry_run: bool,
     message: Option<&str>,
-    edit: impl Fn(&mut Consumer, &State) -> Result<Options, ApiError>,
+    edit: impl Fn(&mut Consumer, &State) -> Result<Edit, ApiError>,
 ) -> Result<Applied, ApiError> {
     let key = consumer_key(call);
     let message = call.message(message)?;
@@ -158,14 +182,20 @@ async fn change<Q>(
             return Err(Rejection::NotFound(key).into());
         };
         let mut consumer = consumer.clone();
+        let edited = edit(&mut consumer, &state)?;
         let options = Options {
             dry_run,
             if_match: preconditions.if_match.or(Some(stored.revision)),
             if_none_match: preconditions.if_none_match,
-            ..edit(&mut consumer, &state)?
+            ..edited.options
+        };
+        let message = if message.is_empty() {
+            edited.default_message
+        } else {
+            message.clone()
         };
         let change = ChangeSet {
-            message: message.clone(),
+            message,
             ..ChangeSet::put(Spec::Consumer(consumer))
         };
         match commit(&call.shared, change, options).await {

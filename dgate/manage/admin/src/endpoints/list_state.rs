@@ -115,7 +115,14 @@ fn add_services(list_state: &mut ListState, state: &State, services: &BTreeSet<(
         };
         let checks = spec.health_check.as_ref();
         let summary = summarize(&endpoint_states.of_service(spec));
+        // If every endpoint has weight 0, none is drained.
+        let uses_weights = spec.urls.iter().any(|entry| entry.weight() > 0);
+        let drained = spec
+            .urls
+            .iter()
+            .filter(|entry| uses_weights && entry.weight() == 0);
         let service = ListedService {
+            drained: drained.map(|entry| entry.url().to_owned()).collect(),
             urls: spec
                 .urls
                 .iter()

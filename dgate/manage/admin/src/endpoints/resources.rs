@@ -205,6 +205,22 @@ pub(super) fn write_response<B>(
     Ok(item.to_response(status, applied, &call.control()))
 }
 
+/// The default message of a write that disables or enables a consumer.
+fn describe_suspension(call: &Call<WriteQuery>, key: &Key, spec: &Spec) -> Option<&'static str> {
+    let Spec::Consumer(written) = spec else {
+        return None;
+    };
+    let state = call.control().committed();
+    let Spec::Consumer(stored) = &state.get(key)?.spec else {
+        return None;
+    };
+    match (stored.disabled, written.disabled) {
+        (false, true) => Some("disable consumer"),
+        (true, false) => Some("enable consumer"),
+        _ => None,
+    }
+}
+
 async fn write(call: &Call<WriteQuery>, key: Key, spec: Spec, options: Options) -> ApiResult {
     if let Spec::Document(document) = &spec
         && document
@@ -216,8 +232,12 @@ async fn write(call: &Call<WriteQuery>, key: Key, spec: Spec, options: Options) 
     }
     // A write with an expected revision, which includes every patch, cannot create a resource.
     let must_exist = expects_revision(&options);
+    let mut message = call.message(call.query.message.as_deref())?;
+    if message.is_empty() {
+        message.push_str(describe_suspension(call, &key, &spec).unwrap_or_default());
+    }
     let change = ChangeSet {
-        message: call.message(call.query.message.as_deref())?,
+        message,
         ..ChangeSet::put(spec)
     };
     let dry_run = call.query.dry_run;

@@ -24,8 +24,10 @@ const STEPS_IN_PERIOD: usize = 6;
 const PERIODS: usize = 10;
 const NANOS_PER_MILLI: f64 = 1e6;
 
-/// Maximum number of routes in a list.
+/// Maximum number of routes in the list of the busiest routes.
 const MAX_LISTED_ROUTES: usize = 10;
+/// Maximum number of routes in the list of failing routes.
+const MAX_FAILING_ROUTES: usize = 100;
 /// Latency histograms use far more memory than counters, so they are kept only for this many of the
 /// busiest routes and this many of the routes with the most errors. The same limits apply to
 /// services and modules. Viewed resources also keep their histograms.
@@ -302,7 +304,7 @@ impl Window {
             step_seconds: STEP.as_secs(),
             history,
             busiest: list(MAX_LISTED_ROUTES, |sum| sum.requests),
-            failing: list(MAX_LISTED_ROUTES, |sum| sum.errors),
+            failing: list(MAX_FAILING_ROUTES, |sum| sum.errors),
             tokens: None,
         };
         let unhealthy_routes = list(1, |sum| {

@@ -68,6 +68,9 @@ pub struct ListedConsumer {
 #[derive(Serialize, JsonSchema)]
 pub struct ListedService {
     pub urls: Vec<String>,
+    /// The URLs that are drained. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drained: Vec<String>,
     /// Whether the service sets `health_check.active`.
     pub has_active_checks: bool,
     /// The state of the worst endpoint that receives requests.

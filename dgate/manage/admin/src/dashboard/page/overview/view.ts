@@ -5,7 +5,7 @@ import { type Child, h, patchChildren, setChildren } from "../dom.ts";
 import { formatCount, formatMillis, formatPercent, formatRate } from "../format.ts";
 import { href, type View } from "../router.ts";
 import { quotaPanel } from "../state/quotas.ts";
-import { emptyMessage, heading, panel, statTile, table } from "../ui.ts";
+import { button, emptyMessage, heading, panel, statTile, table } from "../ui.ts";
 import {
   alertPanels,
   gatewayPanel,
@@ -46,7 +46,7 @@ function renderTotals({ total }: Traffic): Child {
   ];
 }
 
-function routesPanel(title: string, { items }: TruncatedList<Route>, emptyText: string, status?: string): HTMLElement {
+function routeTable(title: string, items: Route[], emptyText: string, status?: string): HTMLElement {
   const numbers = ["Req/s", "Errors", "Rate", "p99"].map((title) => ({ title, number: true as const }));
   const rows = items.map(({ namespace, route, figures }) => [
     qualifiedLink(href(["logs"], { namespace, route, status }), namespace, route),
@@ -55,7 +55,25 @@ function routesPanel(title: string, { items }: TruncatedList<Route>, emptyText: 
     h("span", { class: figures.errors ? "bad" : "muted" }, formatPercent(figures.error_rate)),
     formatMillis(figures.latency_p99_ms),
   ]);
-  return panel(title, rows.length ? table(title, ["Route", ...numbers], rows) : emptyMessage(emptyText));
+  return rows.length ? table(title, ["Route", ...numbers], rows) : emptyMessage(emptyText);
+}
+
+/** The number of failing routes that are shown until the user asks for all. */
+const FIRST_FAILING_ROUTES = 10;
+
+function failingPanel({ items, omitted }: TruncatedList<Route>, isExpanded: boolean, expand: () => void): HTMLElement {
+  const shown = isExpanded ? items : items.slice(0, FIRST_FAILING_ROUTES);
+  const hiddenCount = items.length - shown.length + omitted;
+  const more =
+    shown.length < items.length
+      ? button(`Show ${formatCount(hiddenCount)} more`, expand)
+      : h("a", { href: href(["logs"], { status: "5xx" }) }, `and ${formatCount(hiddenCount)} more in the log`);
+  const title = "Failing routes";
+  return panel(
+    title,
+    routeTable(title, shown, "No route has failed", "5xx"),
+    hiddenCount > 0 && h("div", { class: "body" }, more),
+  );
 }
 
 export async function show({ root, signal }: View): Promise<void> {
@@ -78,6 +96,18 @@ export async function show({ root, signal }: View): Promise<void> {
   let isWelcomeInUse = false;
   welcomeSection.addEventListener("input", () => (isWelcomeInUse = true));
   let renderedWelcomeKey = "";
+  let showsAllFailing = false;
+  function renderLists(traffic: Traffic): void {
+    const expand = () => {
+      showsAllFailing = true;
+      renderLists(traffic);
+    };
+    patchChildren(
+      lists,
+      panel("Busiest routes", routeTable("Busiest routes", traffic.busiest.items, "No route has had a request")),
+      failingPanel(traffic.failing, showsAllFailing, expand),
+    );
+  }
   await poll(signal, 2500, async () => {
     const [status, traffic] = await Promise.all([
       get<Status>("status", {}, signal),
@@ -99,11 +129,8 @@ export async function show({ root, signal }: View): Promise<void> {
     patchChildren(period, "Statistics for the last 5 minutes", status.cluster && ` on node ${status.cluster.node}`);
     patchChildren(healthSection, renderHealth(status));
     patchChildren(numbers, renderTotals(traffic));
-    patchChildren(
-      lists,
-      !isIdle && routesPanel("Busiest routes", traffic.busiest, "No route has had a request"),
-      !isIdle && routesPanel("Failing routes", traffic.failing, "No route has failed", "5xx"),
-    );
+    if (isIdle) setChildren(lists);
+    else renderLists(traffic);
     patchChildren(alerts, alertPanels(status));
     patchChildren(usage, utilizationPanels(status), traffic.tokens && tokens(traffic.tokens));
     patchChildren(gatewaySection, gatewayPanel(status));

@@ -15,6 +15,8 @@ const TONES: Record<Severity, Tone | undefined> = { error: "bad", warning: "warn
 
 export interface ListedService {
   urls: string[];
+  /** The URLs that are drained. */
+  drained?: string[];
   severity: Severity;
   /** The state of the endpoints, such as `responding` or `1 of 2 down`. */
   summary: string;
@@ -36,7 +38,10 @@ interface Endpoint {
   drain?: Drain;
 }
 
-export const serviceBadge = ({ summary, severity }: ListedService) => badge(summary, TONES[severity]);
+export function serviceBadge({ summary, severity, drained, urls }: ListedService): Child {
+  const drainedBadge = drained && badge(`${drained.length} of ${urls.length} drained`, "info");
+  return [badge(summary, TONES[severity]), drainedBadge && h("div", { title: drained.join("\n") }, drainedBadge)];
+}
 
 const NO_ACTIVE_CHECKS = "Without `health_check.active`, the gateway notices a failure only when it sends a request.";
 
