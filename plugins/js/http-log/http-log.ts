@@ -13,16 +13,24 @@ export const configSchema = {
   description: "Sends access records to an HTTP collector.",
   type: "object",
   properties: {
-    url: { type: "string", format: "uri", pattern: "^https?://", description: "The collector's endpoint." },
+    url: {
+      type: "string",
+      format: "uri",
+      pattern: "^https?://",
+      "x-expect": "an http:// or https:// URL",
+      description: "The collector's endpoint.",
+    },
     auth_header: {
       type: "string",
       pattern: "^[A-Za-z0-9_-]+$",
+      "x-expect": "a header name",
       default: "authorization",
       description: "The header that carries `auth_value`.",
     },
     auth_value: {
       type: "string",
       pattern: "^[ -~]+$",
+      "x-expect": "one line of ASCII characters",
       writeOnly: true,
       description: "The credential for the collector, such as `Bearer TOKEN`.",
     },

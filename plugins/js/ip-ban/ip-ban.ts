@@ -32,7 +32,11 @@ export const configSchema = {
     },
     key_names: {
       type: "array",
-      items: { type: "string", pattern: "^[A-Za-z0-9_.-]+$" },
+      items: {
+        type: "string",
+        pattern: "^[A-Za-z0-9_.-]+$",
+        "x-expect": "a name of letters, digits, `_`, `.` and `-`",
+      },
       default: ["apikey", "x-api-key"],
       description: "Headers, query parameters and cookies that contain a credential, besides Authorization.",
     },

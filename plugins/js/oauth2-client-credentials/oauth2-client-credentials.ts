@@ -12,7 +12,12 @@ export const configSchema = {
   description: "Authenticates the gateway to an upstream with an OAuth 2.0 access token.",
   type: "object",
   properties: {
-    url: { type: "string", pattern: "^https?://", description: "The provider's token endpoint." },
+    url: {
+      type: "string",
+      pattern: "^https?://",
+      "x-expect": "an http:// or https:// URL",
+      description: "The provider's token endpoint.",
+    },
     client_id: { type: "string", description: "The gateway's client ID at the provider." },
     client_secret: { type: "string", writeOnly: true, description: "The gateway's client secret." },
     auth_method: {

@@ -13,7 +13,12 @@ export const configSchema = {
   description: "Authenticates opaque OAuth 2.0 tokens at an introspection endpoint.",
   type: "object",
   properties: {
-    url: { type: "string", pattern: "^https?://", description: "The provider's introspection endpoint." },
+    url: {
+      type: "string",
+      pattern: "^https?://",
+      "x-expect": "an http:// or https:// URL",
+      description: "The provider's introspection endpoint.",
+    },
     client_id: { type: "string", description: "The gateway's client ID at the provider." },
     client_secret: { type: "string", writeOnly: true, description: "The gateway's client secret." },
     audience: { type: "string", minLength: 1, description: "A value that the token's `aud` must contain." },

@@ -39,6 +39,7 @@ export const configSchema = {
     header: {
       type: "string",
       pattern: "^[A-Za-z0-9-]+$",
+      "x-expect": "a header name",
       default: "authorization",
       description: "The request header for the token. In Authorization, it follows `Bearer`.",
     },

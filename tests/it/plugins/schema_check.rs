@@ -99,7 +99,8 @@ fn reports_errors_of_closest_union_branch() {
         [optional, 1, [": value is not of type \"null\" or \"object\""]],
         [untagged, {"b": {}}, ["/b: \"id\" is a required"]],
         // Naming the first branch's property would suggest that it is the only choice.
-        [untagged, {}, [": value is not valid under any"]],
+        [untagged, {}, [": missing field `a` or `b`"]],
+        [{"anyOf": [{"minimum": 5}, {"maximum": 1}]}, 3, [": value is not valid under any of the alternatives"]],
     ]));
 }
 

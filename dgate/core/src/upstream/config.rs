@@ -225,7 +225,7 @@ pub struct TlsConfig {
     /// version 1. Default false.
     pub skip_verify: bool,
     /// Minimum TLS version: `1.2` or `1.3`. Default 1.2.
-    #[schemars(regex(pattern = "^1\\.[23]$"))]
+    #[schemars(regex(pattern = "^1\\.[23]$"), extend("x-expect" = "`\"1.2\"` or `\"1.3\"`, in quotes"))]
     pub min_version: String,
 }
 

@@ -32,7 +32,6 @@ pub(crate) enum Failure<'a> {
         depth: usize,
     },
     NoBranch {
-        keyword: &'static str,
         branches: &'a [Id],
         depth: usize,
     },
@@ -246,11 +245,7 @@ impl<'a> Search<'a> {
         if has_match {
             return Continue(());
         }
-        found(Failure::NoBranch {
-            keyword: if is_exclusive { "oneOf" } else { "anyOf" },
-            branches,
-            depth,
-        })
+        found(Failure::NoBranch { branches, depth })
     }
 
     fn apply_properties(

@@ -115,13 +115,11 @@ impl<'a> Report<'_, 'a> {
                 ..
             } => self.below(&step(child), |report| report.describe(schema, child.value)),
             Failure::Nested { schema, .. } => self.describe(schema, value),
-            Failure::NoBranch {
-                keyword, branches, ..
-            } => self.describe_union(keyword, branches, value),
+            Failure::NoBranch { branches, .. } => self.describe_union(branches, value),
             Failure::Assertion(assertion) => self.describe_assertion(assertion, value),
             Failure::Never => self.add(format!("{} is not allowed here", self.subject(value))),
             Failure::SeveralBranches => self.add(format!(
-                "{} is valid under more than one of the schemas listed in the 'oneOf' keyword",
+                "{} is valid under more than one of the alternatives, but only one is allowed",
                 self.subject(value)
             )),
             Failure::Negated(Some(schema)) => self.add(format!(
@@ -182,12 +180,7 @@ impl<'a> Report<'_, 'a> {
         self.add_with_kind(message, SchemaErrorKind::UnexpectedProperties(names))
     }
 
-    fn describe_union(
-        &mut self,
-        keyword: &str,
-        branches: &[Id],
-        value: Node<'a>,
-    ) -> ControlFlow<()> {
+    fn describe_union(&mut self, branches: &[Id], value: Node<'a>) -> ControlFlow<()> {
         let mut candidates = Vec::new();
         let mut with_other_tag = Vec::new();
         let mut tags = BTreeSet::new();
@@ -209,8 +202,7 @@ impl<'a> Report<'_, 'a> {
         }
         if candidates.is_empty() && with_other_tag.len() > 1 && tags.len() == 1 {
             let tag = tags.first().copied().unwrap_or_default();
-            let message =
-                format!("value selects none of the schemas listed in the '{keyword}' keyword");
+            let message = "value selects none of the alternatives".to_owned();
             return self.below(tag, |report| report.add(message));
         }
         if candidates.is_empty() {
@@ -222,10 +214,46 @@ impl<'a> Report<'_, 'a> {
             Some(best) if candidates.len() == 1 || depth(&best) > Some(0) => {
                 self.describe(best, value)
             }
-            _ => self.add(format!(
-                "{subject} is not valid under any of the schemas listed in the '{keyword}' keyword"
-            )),
+            _ => self.describe_alternatives(&candidates, value),
         }
+    }
+
+    /// Describes a value that is equally far from several branches.
+    fn describe_alternatives(&mut self, branches: &[Id], value: Node<'a>) -> ControlFlow<()> {
+        let missing: Option<BTreeSet<String>> = branches
+            .iter()
+            .map(|branch| self.missing_property(*branch, value))
+            .collect();
+        if let Some(names) = missing.filter(|names| names.len() <= MAX_ERRORS) {
+            let names = Vec::from_iter(names).join("` or `");
+            return self.add(format!("missing field `{names}`"));
+        }
+        let subject = self.subject(value);
+        self.add(format!(
+            "{subject} is not valid under any of the alternatives"
+        ))
+    }
+
+    /// Returns the first property that a branch requires and the value lacks.
+    fn missing_property(&self, branch: Id, value: Node<'a>) -> Option<String> {
+        value.object()?;
+        for rule in self.mandatory_rules(branch) {
+            let Rule::Assertion(assertion) = rule else {
+                continue;
+            };
+            let Some(validator) = self.search.subschemas.validator(assertion) else {
+                continue;
+            };
+            for error in validator.iter_errors(value) {
+                if let ValidationErrorKind::Required {
+                    property: Value::String(name),
+                } = error.kind()
+                {
+                    return Some(name.clone());
+                }
+            }
+        }
+        None
     }
 
     fn mismatch(&self, branch: Id, value: Node<'a>) -> Option<Mismatch<'a>> {

@@ -30,7 +30,7 @@ pub enum Credential {
 #[serde(deny_unknown_fields)]
 pub struct BasicCredential {
     /// The username. It must not contain colons or control characters.
-    #[schemars(regex(pattern = r"^[^:\x00-\x1f\x7f]+$"))]
+    #[schemars(regex(pattern = r"^[^:\x00-\x1f\x7f]+$"), extend("x-expect" = "a user name without colons and control characters"))]
     pub username: String,
     /// The password. Only its argon2id hash is stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -97,6 +97,7 @@ impl JsonSchema for HashKey {
             "description": "`client_ip`, `path`, `consumer`, `header:NAME`, `cookie:NAME` or `query:NAME`.",
             "type": "string",
             "pattern": "^(client_ip|path|consumer|header:[!#$%&'*+.^_`|~0-9A-Za-z-]+|(cookie|query):.+)$",
+            "x-expect": "`client_ip`, `path`, `consumer`, `header:NAME`, `cookie:NAME` or `query:NAME`",
         })
     }
 }

@@ -33,7 +33,7 @@ pub struct TraceRequest {
     /// Filter by trace ID.
     pub trace_id: Option<String>,
     /// Filter by status code, such as `502`, or by status class, such as `5xx`.
-    #[schemars(with = "Option<String>", extend("pattern" = "^[1-9]([0-9]{2}|xx)$"))]
+    #[schemars(with = "Option<String>", extend("pattern" = "^[1-9]([0-9]{2}|xx)$", "x-expect" = "a status such as `502` or `5xx`"))]
     pub status: Option<StatusPattern>,
     /// Only requests that took at least this long, such as `500ms`.
     pub min_latency: Option<Duration>,

@@ -28,7 +28,7 @@ pub struct HealthConfig {
 pub struct ActiveConfig {
     /// Path to request, with an optional query string. The path in the endpoint's URL is not
     /// prepended. Default `/`.
-    #[schemars(regex(pattern = "^/[!-~]*$"))]
+    #[schemars(regex(pattern = "^/[!-~]*$"), extend("x-expect" = "a path without spaces, such as `/health`"))]
     pub path: String,
     /// Time between two checks. Default 5s.
     pub interval: Duration,
@@ -48,7 +48,7 @@ pub struct ActiveConfig {
     pub port: Option<u16>,
     /// `Host` header for health checks. Default: the endpoint's host.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = "^[!-~]+$"))]
+    #[schemars(regex(pattern = "^[!-~]+$"), extend("x-expect" = "a host without spaces, such as `example.com`"))]
     pub host: Option<String>,
     /// Calls the gRPC health service (`grpc.health.v1`) instead of requesting `path`, and expects
     /// `SERVING`. `{}` checks the whole server. The service must use HTTP/2.

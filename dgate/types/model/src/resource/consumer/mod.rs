@@ -41,7 +41,11 @@ pub struct Consumer {
     #[serde(skip)]
     times: Box<[(CredentialId, CredentialTimes)]>,
     /// The groups that the consumer belongs to, for use by plugins and upstreams.
-    #[schemars(inner(regex(pattern = r"^[^,\x00-\x1f\x7f]+$")))]
+    #[schemars(extend("items" = {
+        "type": "string",
+        "pattern": r"^[^,\x00-\x1f\x7f]+$",
+        "x-expect": "a group's name without commas and control characters",
+    }))]
     #[serde(default, skip_serializing_if = "is_default")]
     pub groups: Vec<String>,
     /// Restricts the consumer's credentials to the routes with these names. Default: all routes in
