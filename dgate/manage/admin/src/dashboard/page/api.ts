@@ -109,6 +109,9 @@ export const baseUrl = new URL(".", location.href);
 // Gateways behind one proxy share an origin, but not their credentials.
 const AUTH_STORAGE_KEY = `dgate.authorization ${baseUrl.pathname}`;
 let authorization = withStorage((storage) => storage.getItem(AUTH_STORAGE_KEY));
+const USER_STORAGE_KEY = `dgate.user ${baseUrl.pathname}`;
+/** Identifies the user whose page and drafts this tab holds. */
+let tabUser = withStorage((storage) => storage.getItem(USER_STORAGE_KEY));
 let loggingIn: Promise<void> | undefined;
 let unreachable = false;
 
@@ -178,7 +181,8 @@ async function send<T>(method: string, path: string, options: Options, credentia
   const url = new URL(`api/v1/${path}${queryString(options.query)}`, baseUrl);
   // The page's URL may contain credentials, which `fetch` rejects.
   url.username = url.password = "";
-  const signals = [options.signal, method === "GET" && AbortSignal.timeout(15_000)].filter((item) => !!item);
+  const timeout = !options.onEvent && AbortSignal.timeout(method === "GET" ? 15_000 : 120_000);
+  const signals = [options.signal, timeout].filter((item) => !!item);
   const throwUnreachable = () => {
     options.signal?.throwIfAborted();
     const detail = "the gateway does not respond; if this was a change, check whether it was applied";
@@ -253,7 +257,16 @@ export interface SessionInfo {
   caller: { name: string; auth: Auth; can_write: boolean; grants: Grant[] };
 }
 
+/** Includes the namespaces, because all tokens without a subject have the same name. */
+function identify({ name, grants }: SessionInfo["caller"]): string {
+  return JSON.stringify([name, ...new Set(grants.flatMap(({ namespaces }) => namespaces ?? "*").sort())]);
+}
+
 export function updateSession({ version, cluster, caller }: SessionInfo): void {
+  if (caller.auth !== "none" && identify(caller) !== tabUser) {
+    tabUser = identify(caller);
+    withStorage((storage) => storage.setItem(USER_STORAGE_KEY, identify(caller)));
+  }
   const { name, auth, grants } = caller;
   const role = ["admin", "editor", "viewer", "data"].find((role) => grants.some((item) => item.role === role));
   const namespaces = grants.every((item) => item.namespaces) ? grants.flatMap((item) => item.namespaces) : null;
@@ -270,9 +283,16 @@ export async function loadSession(): Promise<void> {
   updateSession(await get("status"));
 }
 
-/** Verifies an API key or `Authorization` value, and stores it for this tab. */
+/**
+ * Verifies an API key or `Authorization` value, and stores it for this tab. For a different user, it reloads the page
+ * and never resolves, so that the previous user's pending requests are not sent with the new credentials.
+ */
 export async function logIn(credentials: string): Promise<void> {
   const { data } = await send<SessionInfo>("GET", "status", {}, credentials);
+  if (tabUser !== null && tabUser !== identify(data.caller)) {
+    resetTab(credentials);
+    return new Promise(() => {});
+  }
   authorization = credentials;
   withStorage((storage) => storage.setItem(AUTH_STORAGE_KEY, credentials));
   updateSession(data);
@@ -286,11 +306,28 @@ export function storageKeys(): string[] {
   return names.filter((name) => name.startsWith("dgate.") && name.endsWith(` ${baseUrl.pathname}`));
 }
 
-/** Logs out. Also clears drafts and test request headers, so that the tab's next user cannot read them. */
-export function logOut(): void {
-  for (const name of storageKeys()) sessionStorage.removeItem(name);
+/** Reloads the page without a prompt about unsaved edits, which would let a user stay on another user's page. */
+function forceReload(): void {
+  addEventListener("beforeunload", (event) => event.stopImmediatePropagation(), { capture: true });
   location.reload();
 }
+
+/** Opens the first view without the drafts and test request headers, so that the tab's next user cannot read them. */
+function resetTab(credentials?: string): void {
+  for (const name of storageKeys()) sessionStorage.removeItem(name);
+  if (credentials) withStorage((storage) => storage.setItem(AUTH_STORAGE_KEY, credentials));
+  history.replaceState(null, "", "#/");
+  forceReload();
+}
+
+export const logOut = () => resetTab();
+
+// The back/forward cache can restore a page, including its credentials, after its user has logged out.
+addEventListener("pageshow", ({ persisted }) => {
+  if (!persisted || withStorage((storage) => storage.getItem(AUTH_STORAGE_KEY)) === authorization) return;
+  document.body.replaceChildren();
+  forceReload();
+});
 
 /** Waits for some time, and then until the tab is visible. */
 async function sleepUntilVisible(milliseconds: number, signal?: AbortSignal): Promise<void> {

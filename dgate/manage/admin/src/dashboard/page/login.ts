@@ -1,4 +1,4 @@
-// The login dialog. It overlays the current view, so unsaved edits survive an expired session.
+// The login dialog. It covers the current view without closing it, so unsaved edits survive an expired session.
 
 import { ApiError, type Auth, hasCredentials, logIn, session } from "./api.ts";
 import { h } from "./dom.ts";
@@ -38,5 +38,5 @@ export async function askForLogin(auth: Auth): Promise<void> {
   }
 
   const body = [h("p", { class: "muted" }, intro), isBasic && field("User name", user), field(label, secret)];
-  await dialog({ title: "Log in to DGate", body, confirm: "Log in", required: true, action });
+  await dialog({ title: "Log in to DGate", body, confirm: "Log in", required: true, hidesPage: true, action });
 }

@@ -3,7 +3,7 @@
 
 import { isAbort, path, type Query, queryString, session } from "./api.ts";
 import { h, setChildren } from "./dom.ts";
-import { button, dialog, errorNotice, heading } from "./ui.ts";
+import { button, dialog, errorNotice, heading, isDialogBusy } from "./ui.ts";
 
 /** The context that the router passes to a view when it opens. */
 export interface View {
@@ -121,6 +121,7 @@ export function startRouter(main: HTMLElement, entries: Map<string, ViewEntry>, 
   }
 
   addEventListener("hashchange", async () => {
+    if (isDialogBusy()) return history.replaceState(null, "", currentHash || "#/");
     if (unsaved()) {
       const target = location.hash;
       history.replaceState(null, "", currentHash);
@@ -131,7 +132,7 @@ export function startRouter(main: HTMLElement, entries: Map<string, ViewEntry>, 
     await show();
   });
   addEventListener("beforeunload", (event) => {
-    if (unsaved()) event.preventDefault();
+    if (unsaved() || isDialogBusy()) event.preventDefault();
   });
   void show();
 }

@@ -148,20 +148,38 @@ export interface Dialog {
   wide?: boolean;
   /** The dialog cannot be cancelled. */
   required?: boolean;
-  /** Runs on confirmation. If it throws, the dialog shows the error and stays open. */
+  /** The page behind the dialog is not visible. */
+  hidesPage?: boolean;
+  /**
+   * Runs on confirmation. If it throws, the dialog shows the error and stays open. The dialog cannot be cancelled
+   * meanwhile, because a request that was sent cannot be taken back.
+   */
   action?: () => Promise<unknown>;
 }
+
+/** Whether a dialog's action is running. The user must then stay on the view, which shows the result. */
+export const isDialogBusy = () => !!document.querySelector("dialog [aria-busy]:not([type=button])");
 
 /** Shows a modal form, and resolves to whether the user confirmed it. */
 export function dialog(options: Dialog): Promise<boolean> {
   const id = `dialog-${++ids}`;
   const error = h("div");
   const confirm = h("button", { class: options.danger ? "danger" : "primary" }, options.confirm);
+  const mayCancel = () => !options.required && !confirm.ariaBusy;
+  const cancel = () => mayCancel() && element.close();
+  const cancelButton = button("Cancel", cancel);
+  const progress = h("span", { class: "muted", role: "status" });
   let confirmed = false;
+  function setBusy(isBusy: boolean): void {
+    confirm.ariaBusy = isBusy ? "true" : null;
+    cancelButton.disabled = isBusy;
+    element.setAttribute("closedby", mayCancel() ? "closerequest" : "none");
+    setChildren(progress, isBusy && "Waiting for the gateway…");
+  }
   const onsubmit = async (event: Event) => {
     event.preventDefault();
     if (confirm.ariaBusy) return;
-    confirm.ariaBusy = "true";
+    setBusy(true);
     setChildren(error);
     try {
       await options.action?.();
@@ -170,28 +188,29 @@ export function dialog(options: Dialog): Promise<boolean> {
     } catch (cause) {
       setChildren(error, errorNotice(cause));
     }
-    confirm.ariaBusy = null;
+    setBusy(false);
   };
-  const cancel = () => element.close();
   const element: HTMLDialogElement = h(
     "dialog",
-    { "aria-labelledby": id, class: options.wide && "wide" },
+    { "aria-labelledby": id, class: options.wide ? "wide" : options.hidesPage && "hides-page" },
     h(
       "form",
       { onsubmit },
       h("h2", { id }, options.title),
       h("div", { class: "stack" }, options.body),
       error,
-      h("div", { class: "row" }, !options.required && button("Cancel", cancel), confirm),
+      h("div", { class: "row" }, progress, !options.required && cancelButton, confirm),
     ),
   );
+  setBusy(false);
   document.body.append(element);
   element.showModal();
   // Close the dialog on navigation, for example with the Back button.
-  if (!options.required) addEventListener("hashchange", cancel);
+  addEventListener("hashchange", cancel);
   return new Promise((resolve) => {
     element.addEventListener("close", () => {
-      if (options.required && !confirmed) return element.showModal();
+      // Esc closes any dialog in a browser that does not support `closedby`.
+      if (!confirmed && !mayCancel()) return element.showModal();
       removeEventListener("hashchange", cancel);
       element.remove();
       resolve(confirmed);
