@@ -20,6 +20,7 @@ pub(super) const FILES: &[(&str, &str)] = files![
     "editor/draft.ts",
     "editor/editor.css",
     "editor/highlight.ts",
+    "editor/merge.ts",
     "editor/openapi.ts",
     "editor/review.ts",
     "editor/stored.ts",

@@ -1,4 +1,4 @@
-// Line-based diffing, diff rendering and three-way merging.
+// Line-based diffing and diff rendering.
 
 import { type Child, h } from "../dom.ts";
 
@@ -33,7 +33,7 @@ export function diffLines(before: string, after: string): DiffLine[] {
   return diffLineArrays(splitLines(before), splitLines(after));
 }
 
-function diffLineArrays(a: string[], b: string[]): DiffLine[] {
+export function diffLineArrays(a: string[], b: string[]): DiffLine[] {
   let start = 0;
   let end = 0;
   const shorter = Math.min(a.length, b.length);
@@ -115,41 +115,4 @@ export function diffView(before: string, after: string, label: string): HTMLElem
     ),
   );
   return view;
-}
-
-/** Replaces the base lines in the range `from..to` with `lines`. */
-interface Hunk {
-  from: number;
-  to: number;
-  lines: string[];
-}
-
-function findHunks(base: string[], edited: string): Hunk[] {
-  const found: Hunk[] = [];
-  let at = 0;
-  for (const { kind, text } of diffLineArrays(base, edited.split("\n"))) {
-    if (kind !== " " && found.at(-1)?.to !== at) found.push({ from: at, to: at, lines: [] });
-    if (kind !== "+") at++;
-    const last = found.at(-1);
-    if (kind === " " || !last) continue;
-    last.to = at;
-    if (kind === "+") last.lines.push(text);
-  }
-  return found;
-}
-
-/** Performs a three-way merge. `mine` wins conflicts, and `conflicts` counts the discarded hunks from `theirs`. */
-export function merge(base: string, mine: string, theirs: string): { text: string; conflicts: number } {
-  const lines = base.split("\n");
-  const myHunks = findHunks(lines, mine);
-  const same = (a: Hunk, b: Hunk) => JSON.stringify(a) === JSON.stringify(b);
-  const theirHunks = findHunks(lines, theirs).filter((a) => !myHunks.some((b) => same(a, b)));
-  const compatible = theirHunks.filter((a) => !myHunks.some((b) => a.from < b.to && b.from < a.to));
-  const parts: string[][] = [];
-  let at = 0;
-  for (const hunk of [...compatible, ...myHunks].sort((a, b) => a.from - b.from || a.to - b.to)) {
-    parts.push(lines.slice(at, hunk.from), hunk.lines);
-    at = hunk.to;
-  }
-  return { text: [...parts.flat(), ...lines.slice(at)].join("\n"), conflicts: theirHunks.length - compatible.length };
 }

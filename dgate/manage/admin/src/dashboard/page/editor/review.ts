@@ -1,13 +1,15 @@
 // The save, roll out, discard and delete dialogs for a resource. Each write first checks that the stored version has
 // not changed.
 
-import { ApiError, request } from "../api.ts";
+import { ApiError, path, request } from "../api.ts";
 import { type Child, h } from "../dom.ts";
+import { isEmpty, isObject } from "../forms/schema.ts";
 import { href, listHref, navigate, resourceHref } from "../router.ts";
 import { showNewWarnings, type Warning } from "../state/access.ts";
 import { button, dialog, field, sentence, toast, withInlineCode } from "../ui.ts";
-import { diffView, merge, onlyMapDiffers, withoutSourceMap } from "./diff.ts";
-import { type Buffers, type Draft, sameBuffers } from "./draft.ts";
+import { diffView, onlyMapDiffers, withoutSourceMap } from "./diff.ts";
+import { type Buffers, type CheckResult, type Draft, sameBuffers } from "./draft.ts";
+import { type Merged, mergeLines, mergeValues } from "./merge.ts";
 import {
   candidateStorageKey,
   draftStorageKey,
@@ -16,12 +18,15 @@ import {
   hasUnsafeInteger,
   type Resource,
   resourcePath,
+  resourceToYaml,
   type Stored,
   saveToSession,
 } from "./stored.ts";
 
 interface WriteResult {
   warnings?: Warning[];
+  /** Set for a dry run. */
+  changes?: { kind: string; key: string }[];
 }
 
 const notice = (text: Child) => h("p", { class: "notice warn" }, text);
@@ -147,27 +152,56 @@ async function reviewAndSubmit(draft: Draft, asRollout: boolean): Promise<void> 
   navigate(target);
 }
 
+/** Merges the draft's edit of one buffer with the stored text `theirs`. Every buffer except `source` contains YAML. */
+async function mergeBuffer(draft: Draft, name: string, theirs = ""): Promise<Merged<string>> {
+  const base = draft.base.parts[name] ?? "";
+  const mine = draft.parts[name] ?? "";
+  if (mine === base) return { value: theirs, conflicts: [] };
+  if (theirs === base) return { value: mine, conflicts: [] };
+  if (name === "source") return mergeLines(base, mine, theirs);
+  const parse = async (body: string) => {
+    const options = {
+      body: body || "{}",
+      type: "application/yaml",
+      query: { parsed: true },
+      signal: draft.view.signal,
+    };
+    return (await request<CheckResult>("POST", path("check", draft.subject.kind), options)).data.parsed;
+  };
+  const versions = await Promise.all([base, mine, theirs].map(parse));
+  if (!versions.every(isObject) || hasUnsafeInteger(versions)) return { value: mine, conflicts: [name] };
+  const { value, conflicts } = mergeValues(versions[0], versions[1], versions[2]);
+  return { value: isEmpty(value) ? "" : resourceToYaml(value as Resource), conflicts };
+}
+
 /** Shows a concurrent change, and rebases the draft onto it if the user confirms. */
 async function resolveConflict(draft: Draft, latest?: Stored): Promise<boolean> {
   const { kind, key, toBuffers } = draft.subject;
   const base = draft.base.parts;
   const theirs = latest ? toBuffers(latest.resource) : base;
-  const merged = Object.entries(draft.parts).map(([name, mine]) => ({
-    name,
-    ...merge(base[name] ?? "", mine, theirs[name] ?? ""),
-  }));
-  const overlaps = merged.some(({ conflicts }) => conflicts > 0);
-  const outcome = overlaps
-    ? notice("You have both changed the same lines. Your lines will replace theirs there.")
+  const mine = { ...draft.parts };
+  const merged = await Promise.all(
+    Object.keys(mine).map(async (name) => ({ name, ...(await mergeBuffer(draft, name, theirs[name])) })),
+  );
+  // Start over if the user typed during these requests.
+  if (!sameBuffers(mine, draft.parts)) return true;
+  const conflicts = merged.flatMap(({ conflicts }) => conflicts).map((at) => h("li", {}, h("code", {}, at)));
+  const outcome = conflicts.length
+    ? h(
+        "div",
+        { class: "notice warn" },
+        "Your changes conflict. Your version will replace theirs in:",
+        h("ul", {}, conflicts),
+      )
     : h("p", {}, "Your changes do not overlap, so both can be kept.");
   const isConfirmed = await dialog({
     title: `Somebody has ${latest ? "changed" : "deleted"} ${kind} ${key}`,
     body: latest
       ? [
-          h("p", {}, "Nothing was saved. These changes were made after you began:"),
+          h("p", {}, "Nothing was saved, because it was changed after you began."),
           sameBuffers(base, theirs)
             ? notice("Only a sensitive field may differ, and you set it too.")
-            : [renderDiffs(base, theirs, "Their changes"), outcome],
+            : [outcome, renderDiffs(base, theirs, "Their changes")],
         ]
       : h("p", {}, "Nothing was saved. You can create it again from your version."),
     confirm: latest ? "Merge and review" : "Review",
@@ -175,7 +209,7 @@ async function resolveConflict(draft: Draft, latest?: Stored): Promise<boolean> 
   });
   if (!isConfirmed) return false;
   draft.base = { parts: theirs, etag: latest?.etag };
-  draft.parts = Object.fromEntries(merged.map(({ name, text }) => [name, text]));
+  draft.parts = Object.fromEntries(merged.map(({ name, value }) => [name, value]));
   draft.start();
   return true;
 }
@@ -202,13 +236,24 @@ export function deleteButton(kind: string, key: string, { etag }: Stored, fromFi
   return button("Delete…", () => confirmAndDelete(kind, key, etag, fromFile), "danger");
 }
 
+/** Says what the history can restore after a deletion. It stores neither secrets nor documents. */
+function describeRecovery(kind: string, preview?: WriteResult): Child {
+  if (kind === "secret" || kind === "document") return h("p", {}, "A rollback cannot restore it.");
+  if (kind === "consumer") return h("p", {}, "An undo can restore it, but a rollback cannot.");
+  if (kind === "collection") return h("p", {}, "A rollback can restore the collection, but not its documents.");
+  if (kind !== "namespace") return h("p", {}, "A rollback can restore it.");
+  const secrets = preview?.changes?.filter((change) => change.kind === "secret").map(({ key }) => `\`${key}\``);
+  if (secrets?.length === 0)
+    return h("p", {}, "An undo can restore the namespace and its resources, but no documents.");
+  const loss = `Its documents and secrets${secrets ? ` (${secrets.join(", ")})` : ""} are deleted permanently.`;
+  const consequence = "While a resource needs one of these secrets, an undo or a rollback of the deletion fails.";
+  return notice(withInlineCode(`${loss} ${consequence}`));
+}
+
 async function confirmAndDelete(kind: string, key: string, etag: string, fromFile?: boolean): Promise<void> {
   const message = h("input", { maxlength: 4096, autofocus: true });
   const cascade = h("input", { type: "checkbox" });
   const contents = ({ namespace: "all its resources and documents", collection: "its documents" } as Resource)[kind];
-  const isIrreversible = ["secret", "document"].includes(kind);
-  const recovery =
-    kind === "consumer" ? "An undo can restore it, but a rollback cannot." : "A rollback can restore it.";
   const action = async () => {
     const headers = { "if-match": etag, ...messageHeader(message.value) };
     const options = { headers, query: { cascade: cascade.checked || undefined } };
@@ -227,10 +272,10 @@ async function confirmAndDelete(kind: string, key: string, etag: string, fromFil
   const visibleWarnings = preview?.data.warnings?.filter(({ code }) => code || !fromFile);
   const warnings = new Set(visibleWarnings?.map(({ detail }) => detail));
   const body = [
-    h("p", {}, isIrreversible ? "A rollback cannot restore it." : recovery),
+    describeRecovery(kind, preview?.data),
     fromFile && notice(FROM_FILE_NOTICE),
     [...warnings].map((detail) => notice(sentence(detail))),
-    !!contents && h("label", {}, cascade, ` Also delete ${contents}. Documents cannot be restored.`),
+    !!contents && h("label", {}, cascade, ` Also delete ${contents}.`),
     kind !== "document" && field("Message", message),
   ];
   if (!(await dialog({ title: `Delete ${kind} ${key}?`, body, confirm: "Delete", danger: true, action }))) return;
