@@ -1,6 +1,6 @@
 // The page for creating or editing a resource, either in a form or as YAML alongside a field reference.
 
-import { defaultNamespace, get, mayWrite, type Page, path, session } from "../api.ts";
+import { defaultNamespace, get, mayWrite, type Page, path, queryString, session } from "../api.ts";
 import { h, setChildren } from "../dom.ts";
 import { Editor } from "../editor/code.ts";
 import { Draft } from "../editor/draft.ts";
@@ -49,6 +49,11 @@ async function template(view: View, kind: string): Promise<Resource> {
   if (kind !== "route" && kind !== "stream") return fields;
   const [service] = (await get<Page<{ name: string }>>("service", { namespace, limit: 1 }, view.signal)).items;
   return service ? { ...fields, service: service.name } : fields;
+}
+
+/** Names a new resource's template, so that each namespace, collection and module has its own draft. */
+function templateName({ query }: View): string {
+  return queryString(Object.fromEntries(["namespace", "collection", "module"].map((name) => [name, query.get(name)])));
 }
 
 export async function showEditor(view: View, kind: string, existing?: Existing): Promise<void> {
@@ -100,7 +105,7 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
     key: existing?.key,
     stored: existing?.stored,
     template: { resource: existing ? "" : initialText },
-    templateName: view.query.has("module") ? `for ${initial?.namespace} ${initial?.name}` : undefined,
+    templateName: templateName(view),
     fromFile: existing?.references?.from_file,
     toBuffers: (resource) => ({ resource: resourceToYaml(resource) }),
     body: ({ resource = "" }) => (secret.value ? `${resource}\ndata: ${quoted(secret.value)}\n` : resource),

@@ -50,10 +50,14 @@ const TONES: Partial<Record<Rollout["status"], Tone>> = {
 const isActive = ({ status }: Rollout) => status === "running" || status === "paused";
 const rolloutBadge = ({ status }: Rollout) => badge(status.replace("_", " "), TONES[status]);
 
+/** The buttons that end a wait, by its code. The gateway's own description names CLI commands. */
+const AWAITED_BUTTONS: Record<string, string> = { resume: "Resume, Promote or Abort", next: "a click on Next step" };
+
 function describeNextStep(rollout: Rollout): Child {
   const secondsLeft = (Date.parse(rollout.next_at ?? "") - now()) / 1000;
   if (secondsLeft > 0) return `in ${formatDuration(secondsLeft)} at the earliest`;
-  return rollout.waiting_for && ["waits for ", withInlineCode(rollout.waiting_for.detail)];
+  const wait = rollout.waiting_for;
+  return wait && ["waits for ", AWAITED_BUTTONS[wait.code] ?? withInlineCode(wait.detail)];
 }
 
 function renderSteps(rollout: Rollout): HTMLElement {
@@ -214,8 +218,9 @@ export async function show(view: View): Promise<void> {
     ]);
     const columns = ["Rollout", "Change", "Status", "Share", "Next step", "Author", "Started"];
     const older = page.next && h("a", { class: "button", href: href(["rollouts"], { before: page.next }) }, "Older");
-    const how = "A rollout serves a change to a growing share of the traffic. Start one from a module, or with";
-    const none = emptyMessage("No rollouts yet", h("p", {}, withInlineCode(`${how} \`dgate apply --rollout\`.`)));
+    const how =
+      "A rollout serves a change to a growing share of the traffic. To start one, edit a route, service or module, and click Roll out.";
+    const none = emptyMessage("No rollouts yet", h("p", {}, how));
     patchChildren(
       list,
       rows.length ? table("Rollouts", columns, rows) : none,

@@ -1,10 +1,11 @@
 // Drains and restores an endpoint. As for `dgate drain`, the gateway decides whether draining is safe, and reports the
 // progress.
 
-import { ApiError, request } from "../api.ts";
+import { ApiError, get, type Page, request } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { FROM_FILE_NOTICE, resourcePath } from "../editor/stored.ts";
 import { formatDuration } from "../format.ts";
+import type { Revision } from "../revisions/changes.ts";
 import { navigate } from "../router.ts";
 import { badge, button, dialog, errorNotice, field, sentence, toast, withInlineCode } from "../ui.ts";
 import type { Warning } from "./access.ts";
@@ -77,13 +78,32 @@ async function confirmDrain(key: string, url: string, isFromFile: boolean): Prom
 
 const expanded = (entry: string | WeightedUrl) => (typeof entry === "string" ? { url: entry } : entry);
 
+interface Service {
+  urls?: (string | WeightedUrl)[];
+}
+
+/** Finds an endpoint's last weight above 0 in the service's history. */
+async function fetchPreviousWeight(key: string, url: string): Promise<number | undefined> {
+  let cursor: string | null = null;
+  do {
+    const page: Page<Revision> = await get("revision", { kind: "service", key, limit: 20, cursor });
+    for (const { before } of page.items.flatMap(({ changes }) => changes)) {
+      const endpoint = (before as Service | null)?.urls?.map(expanded).find((entry) => entry.url === url);
+      if (!endpoint) return;
+      if (endpoint.weight !== 0) return endpoint.weight ?? 1;
+    }
+    cursor = page.next;
+  } while (cursor);
+}
+
 async function confirmRestore(key: string, url: string, isFromFile: boolean): Promise<boolean> {
   const path = resourcePath("service", key);
-  const { data, etag = "" } = await request<{ urls?: (string | WeightedUrl)[] }>("GET", path);
+  const { data, etag = "" } = await request<Service>("GET", path);
   const { urls = [] } = data;
   const isTarget = (entry: string | WeightedUrl) => expanded(entry).url === url;
   if (!urls.some(isTarget)) throw new Error(`\`${url}\` is no longer an endpoint of this service`);
-  const input = h("input", { type: "number", min: 1, value: 1, required: true });
+  const weight = await fetchPreviousWeight(key, url);
+  const input = h("input", { type: "number", min: 1, value: weight, required: true });
   const action = () =>
     request("PATCH", path, {
       json: {
@@ -97,6 +117,11 @@ async function confirmRestore(key: string, url: string, isFromFile: boolean): Pr
   const body = [
     h("p", {}, withInlineCode(`\`${url}\` will receive requests again.`)),
     field("Weight", input),
+    h(
+      "p",
+      { class: "muted" },
+      weight ? `Its weight was ${weight} before the drain.` : "The history has no earlier weight.",
+    ),
     isFromFile && warningNotice(FROM_FILE_NOTICE),
   ];
   return dialog({ title: "Restore this endpoint?", body, confirm: "Restore", action });

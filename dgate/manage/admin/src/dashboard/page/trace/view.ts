@@ -66,7 +66,7 @@ export function show(view: View): void {
   const results = h("div", { class: "stack" });
   const about = "See what each plugin changed, and what the upstream received. Bodies are never captured.";
   const hint = h("div", { class: "panel" }, emptyMessage("No requests traced yet", about));
-  let running: AbortController | undefined;
+  let running: { controller: AbortController; filter: string } | undefined;
 
   /** Shows requests as they arrive, until the gateway ends the trace. */
   async function record(signal: AbortSignal): Promise<void> {
@@ -104,30 +104,36 @@ export function show(view: View): void {
   }
 
   async function start(): Promise<void> {
-    running = new AbortController();
+    running?.controller.abort();
+    const controller = new AbortController();
+    running = { controller, filter: JSON.stringify(values()) };
     setChildren(toggle, "Stop");
     for (const element of [state, notices, results]) setChildren(element);
     hint.hidden = false;
     try {
-      await record(AbortSignal.any([view.signal, running.signal]));
+      await record(AbortSignal.any([view.signal, controller.signal]));
     } catch (error) {
       if (!isAbort(error)) notices.append(errorNotice(error));
     }
+    if (running?.controller !== controller) return;
     running = undefined;
     setChildren(toggle, "Start trace");
     setChildren(state, `Traced ${plural(results.childElementCount, "request")}`);
   }
 
-  function onsubmit(event: Event): void {
+  /** Enter in a filter starts a trace, or restarts it if the filters have changed. Only the button stops it. */
+  function onsubmit(event: SubmitEvent): void {
     event.preventDefault();
-    if (running) running.abort();
-    else void start();
+    if (running && event.submitter === toggle) running.controller.abort();
+    else if (running?.filter !== JSON.stringify(values())) void start();
   }
 
+  // Enter activates the form's first button, which must not be the toggle.
+  const defaultButton = h("button", { hidden: true });
   const filters = h("div", { class: "trace-filters" }, fields);
   setChildren(
     view.root,
-    h("form", { class: "stack", onsubmit }, heading("Trace", state, toggle), filters),
+    h("form", { class: "stack", onsubmit }, defaultButton, heading("Trace", state, toggle), filters),
     notices,
     hint,
     results,
