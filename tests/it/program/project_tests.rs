@@ -57,6 +57,19 @@ fn a_project_test_reads_the_env_file_but_check_does_not() {
 }
 
 #[test]
+fn an_error_in_the_env_file_shows_no_value() {
+    let dir = site()
+        .file(".env", "SECOND=hunter2\nTHIRD=\"hunter3\n")
+        .file(
+            "a.test.ts",
+            &test_file("await gateway({ project: '.' }).fetch('/');"),
+        );
+    let output = assert_exit_code(dir.run(&["module", "test"]), 1);
+    assert!(output.stdout.contains(".env:2:1: "), "{output:?}");
+    assert!(!output.stdout.contains("hunter"), "{output:?}");
+}
+
+#[test]
 fn all_missing_variables_are_named_at_once() {
     let dir = TestDir::new()
         .file("site.yaml", SITE)

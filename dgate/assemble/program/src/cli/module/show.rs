@@ -131,8 +131,17 @@ fn shortest_path(path: &Path) -> PathBuf {
     relative().unwrap_or_else(|| path.to_owned())
 }
 
-/// Renders a source excerpt with a caret at the given position.
+/// Whether a file is `.env`, `.dev.vars` or one of their variants, which contain secrets.
+pub(super) fn is_variables_file(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.starts_with(".dev.vars") || name.starts_with(".env")
+}
+
+/// Renders a source excerpt with a caret at the given position, unless it could show a secret.
 fn source_excerpt(path: &Path, line: u32, column: u32) -> Option<String> {
+    if is_variables_file(path) {
+        return None;
+    }
     let text = dgate_model::config::text::read(path).ok()?;
     // The file may have become shorter in the meantime.
     if line as usize > text.split('\n').count() {

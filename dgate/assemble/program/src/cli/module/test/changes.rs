@@ -5,6 +5,7 @@
 
 use super::discovery::walk;
 use super::results::FileResult;
+use crate::cli::module::show::is_variables_file;
 use dgate_cli::bundler::extension;
 use dgate_js::ModuleFile;
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,8 +97,5 @@ fn is_code(path: &Path) -> bool {
 }
 
 fn is_settings(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    matches!(extension(path), "json" | "jsonc" | "toml" | "yaml" | "yml")
-        || name.starts_with(".dev.vars")
-        || name.starts_with(".env")
+    matches!(extension(path), "json" | "jsonc" | "toml" | "yaml" | "yml") || is_variables_file(path)
 }
