@@ -101,6 +101,7 @@ pub use findings::has_own_writes;
 pub use imports::references_among;
 #[cfg(feature = "js")]
 pub use modules::ModuleStores;
+pub use paired_secrets::check_kept_secrets;
 pub use plugins::PluginRecords;
 pub use rollout::RolloutStatsMap;
 pub use service_load::ServiceLoad;

@@ -1,15 +1,18 @@
-//! Finds the secrets that an undo or a rollback must restore.
+//! Finds the secrets that an undo or a rollback must restore, and that a restore cannot keep.
 //!
 //! An old value normally stays replaced, because it may have leaked. But if one revision changed a
 //! secret together with the place that it is sent to, reverting only that place would send the new
 //! provider's token to the old provider.
 
-use super::{Ledger, LedgerError, Revision};
+use super::{Ledger, LedgerError, Rejection, Revision};
 use dgate_ledger::{Ownership, references, secrets, secrets_used_by};
-use dgate_model::resource::{Key, Kind, Spec, State};
+use dgate_model::resource::{Bundle, Identity, Key, Kind, Spec, State};
 use serde_json::Value as Json;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The kinds of resources that can send a secret.
+const SENDING_KINDS: [Kind; 4] = [Kind::Namespace, Kind::Service, Kind::Module, Kind::Route];
 
 /// The spec and owner to restore for each resource. `None` deletes the resource.
 pub(super) type Restored = BTreeMap<Key, Option<(Spec, Ownership)>>;
@@ -21,23 +24,76 @@ pub(super) struct PairedSecret {
     pub(super) revision: u64,
 }
 
-/// Returns the secrets that belong to the `restored` resources. `reverted` is in ascending order.
+/// Checks that a restore can keep the secrets that are newer than the backup. Blocks the thread.
+///
+/// # Errors
+/// [`Rejection::Precondition`] if the backup's resources would send one to an earlier destination.
+pub fn check_kept_secrets(
+    ledger: &Ledger,
+    bundle: &Bundle,
+    identity: Option<&Identity>,
+    may_read: &dyn Fn(&Key) -> bool,
+) -> Result<(), Rejection> {
+    let current = ledger.committed();
+    let mut replaced = BTreeSet::new();
+    let mut resources = Vec::new();
+    for (spec, _) in bundle {
+        let key = spec.key();
+        if SENDING_KINDS.contains(&key.kind) {
+            resources.push(spec);
+        } else if key.kind == Kind::Secret
+            && may_read(&key)
+            && current
+                .get(&key)
+                .is_some_and(|live| live.spec.sensitive() != spec.sensitive())
+        {
+            replaced.insert(key);
+        }
+    }
+    if replaced.is_empty() {
+        return Ok(());
+    }
+    let restored: Restored = resources
+        .into_iter()
+        .map(|spec| (spec.key(), Some((spec.clone(), Ownership::default()))))
+        .collect();
+    let is_after_backup = |revision: &Revision, key: &Key| {
+        let written = identity.and_then(|identity| identity.authorship(key));
+        replaced.contains(key)
+            && written.is_none_or(|written| written.updated_at < revision.created_at)
+    };
+    let history = ledger.revisions_after(0, usize::MAX)?;
+    let paired = find(ledger, &current, &history, &restored, &is_after_backup)?;
+    match paired.iter().min_by_key(|(_, secret)| secret.revision) {
+        None => Ok(()),
+        Some((key, secret)) => Err(Rejection::Precondition(format!(
+            "revision {} changed {key} together with the resources that send it, so keeping it would send the new value to the backup's destination: run `dgate rollback {}` first, which restores both and keeps customers and documents",
+            secret.revision,
+            secret.revision - 1
+        ))),
+    }
+}
+
+/// Returns the secrets that belong to the `restored` resources. `reverted` is in ascending order, and
+/// `is_considered` selects its changes of secrets.
 pub(super) fn find(
     ledger: &Ledger,
     current: &State,
     reverted: &[Revision],
     restored: &Restored,
+    is_considered: &dyn Fn(&Revision, &Key) -> bool,
 ) -> Result<BTreeMap<Key, PairedSecret>, LedgerError> {
     let dependents = LazyCell::new(|| Dependents::new(current, restored));
     let mut paired = BTreeMap::new();
     for revision in reverted {
         let keys = revision.changes.iter().map(|change| &change.key);
-        if !keys.clone().any(|key| key.kind == Kind::Secret) {
+        let is_secret = |key: &Key| key.kind == Kind::Secret && is_considered(revision, key);
+        if !keys.clone().any(is_secret) {
             continue;
         }
         let moved = keys.filter(|key| changes_destination(key, current, restored));
         let affected = dependents.including(moved.cloned().collect());
-        for changed in ledger.changes_where(revision, &|key| key.kind == Kind::Secret)? {
+        for changed in ledger.changes_where(revision, &is_secret)? {
             let key = changed.change.key;
             let (Some(before), Some(after)) = (changed.before, changed.after) else {
                 continue;
@@ -119,8 +175,9 @@ struct Dependents(BTreeMap<Key, Vec<Key>>);
 
 impl Dependents {
     fn new(current: &State, restored: &Restored) -> Self {
-        let kinds = [Kind::Namespace, Kind::Service, Kind::Module, Kind::Route];
-        let stored = kinds.into_iter().flat_map(|kind| current.of_kind(kind));
+        let stored = SENDING_KINDS
+            .into_iter()
+            .flat_map(|kind| current.of_kind(kind));
         let unchanged = stored
             .filter(|(key, _)| !restored.contains_key(*key))
             .map(|(_, stored)| &stored.spec);

@@ -111,7 +111,8 @@ impl Control {
                 Target::To(to) => self.ledger().revisions_after(to, usize::MAX)?,
                 Target::Undo(id) => Vec::from_iter(self.ledger().revision(id)?),
             };
-            let secrets = paired_secrets::find(self.ledger(), &current, &reverted, &restored)?;
+            let secrets =
+                paired_secrets::find(self.ledger(), &current, &reverted, &restored, &|_, _| true)?;
             restored.retain(|key, _| !secrets.contains_key(key));
             let warnings = remove_sensitive(&mut restored, &revoked, &current);
             let mut ops = self.restoring_ops(&current, restored, &mut options);

@@ -81,3 +81,22 @@ async fn restore_withholds_unpromoted_file_change() {
         .await;
     }
 }
+
+#[tokio::test]
+async fn restore_does_not_keep_a_newer_secret_for_an_older_destination() {
+    let provider = |name: &str| {
+        json!({
+            "secrets": [{"name": "token", "data": format!("token-for-{name}")}],
+            "routes": [mock_route("a", &format!("{name} ${{secret:token}}"))],
+        })
+    };
+    let gateway = Process::start(json!({}));
+    apply(&gateway, provider("old")).await;
+    let dir = operator(&gateway).file("backup", &back_up(&gateway));
+    apply(&gateway, provider("new")).await;
+
+    let restore = ["restore", "backup", "--keep-newer"];
+    assert_fails(&dir, &restore, 1, &["default/token", "dgate rollback 1"]);
+    assert_succeeds(&dir, &["rollback", "1"]);
+    assert_succeeds(&dir, &restore);
+}

@@ -120,7 +120,7 @@ async fn global_of_an_unchanged_module_holds_the_secret_of_its_version() {
     let files = |name: &str| {
         let resources = json!({
             "modules": [{"name": "m", "source": source, "limits": {"cpu": "1s"}, "permissions": {"secrets": ["token"]}}],
-            "routes": [{"name": "all", "paths": ["/**"], "modules": ["m"], "module_env": {"m": {"PROVIDER": name}}}],
+            "routes": [{"name": "all", "paths": ["/**"], "modules": [{"name": "m", "env": {"PROVIDER": name}}]}],
         });
         with_fields(provider(name), &resources)
     };
@@ -145,7 +145,7 @@ async fn module_does_not_cache_a_new_secret_from_its_route_for_the_live_version(
         }";
     for fields in [
         json!({"plugins": [{"name": "module/m", "config": {"token": "${secret:token}"}}]}),
-        json!({"modules": ["m"], "module_env": {"m": {"TOKEN": {"secret": "token"}}}}),
+        json!({"modules": [{"name": "m", "env": {"TOKEN": {"secret": "token"}}}]}),
     ] {
         let resources = json!({
             "modules": [{"name": "m", "source": source, "limits": {"cpu": "1s"}}],

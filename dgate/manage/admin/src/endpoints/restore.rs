@@ -93,6 +93,9 @@ impl Restore {
         caller: &Caller,
     ) -> Result<(Self, Bundle), Rejection> {
         let may_read = |key: &Key| caller.can_read(key);
+        if on_newer == OnNewer::Keep {
+            dgate_control::check_kept_secrets(ledger, &bundle, identity.as_ref(), &may_read)?;
+        }
         let compared = ledger.compare_with_backup(
             &mut bundle,
             identity.as_mut(),
