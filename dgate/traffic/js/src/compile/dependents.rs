@@ -5,17 +5,22 @@ use super::Modules;
 use super::imports::{find_module, specifiers};
 use crate::engine::revertible::RolloutResult;
 use dgate_core::hook::HookSet;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 impl Modules {
     /// Returns a module and the modules that import it, directly or indirectly.
     pub fn with_importers<'a>(&'a self, name: &'a str) -> BTreeSet<&'a str> {
+        let mut importers = HashMap::<&str, Vec<&str>>::new();
+        for importer in self.0.prepared.keys() {
+            for imported in self.imports_of(importer) {
+                importers.entry(imported).or_default().push(importer);
+            }
+        }
         let mut found = BTreeSet::new();
         let mut pending = vec![name];
         while let Some(imported) = pending.pop() {
             if found.insert(imported) {
-                let names = self.0.prepared.keys().map(String::as_str);
-                pending.extend(names.filter(|name| self.imports_of(name).any(|n| n == imported)));
+                pending.extend(importers.remove(imported).unwrap_or_default());
             }
         }
         found

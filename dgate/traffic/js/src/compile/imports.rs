@@ -1,13 +1,13 @@
 //! Checks the imports and exports of the modules in a namespace. The engine would report errors
 //! only when it links a module.
 
-use super::{Fault, PreparedModule, engine_name};
+use super::{Fault, PreparedModule};
 use crate::builtins;
 use crate::engine::code::HOOKS;
 use crate::engine::code::sibling;
 use dgate_model::input::DiagnosticKind;
 use dgate_typescript::{DefaultExport, ExportFrom, Import, ImportKind, Imported, Transpiled};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 /// Similarity scores, from 0 to 1, above which a name is offered in a "did you mean" hint.
@@ -44,24 +44,19 @@ pub(super) fn find_module<'a>(
     modules.get(key.strip_prefix("./")?)
 }
 
-/// A module and the members of `group` that it imports, directly or indirectly.
+/// A module and those of `modules` that it imports, directly or indirectly.
 pub(super) fn with_imports<'a>(
     member: &'a PreparedModule,
-    group: &'a [Arc<PreparedModule>],
+    modules: &'a PreparedModules,
 ) -> Vec<&'a PreparedModule> {
     let mut reachable = vec![member];
+    let mut visited = HashSet::from([member.module.name.as_str()]);
     let mut next = 0;
     while let Some(&importer) = reachable.get(next) {
         next += 1;
-        for other in group {
-            let name = engine_name(&other.module.name);
-            let mut imports = specifiers(&importer.transpiled);
-            if imports.any(|import| sibling(import, |found| found == name).is_some())
-                && !reachable
-                    .iter()
-                    .any(|visited| std::ptr::eq(*visited, &**other))
-            {
-                reachable.push(other);
+        for imported in specifiers(&importer.transpiled).filter_map(|s| find_module(s, modules)) {
+            if visited.insert(imported.module.name.as_str()) {
+                reachable.push(imported);
             }
         }
     }
@@ -89,8 +84,11 @@ pub(super) fn check_imports(
         };
         let exported = match legacy_exports.or_else(|| builtins::exports(specifier, test)) {
             Some(names) => Some(names.clone()),
-            None => find_module(specifier, modules)
-                .map(|to| exported_names(to, modules, &mut BTreeSet::new())),
+            // `export *` names nothing, and its target may re-export a long chain of modules.
+            None if import.names.is_empty() => {
+                find_module(specifier, modules).map(|_| BTreeSet::new())
+            }
+            None => find_module(specifier, modules).map(|to| exported_names(to, modules)),
         };
         let Some(exported) = exported else {
             let mut fault = prepared.fault(import.position, not_found_message(specifier, modules));
@@ -218,26 +216,21 @@ fn not_found_message(specifier: &str, modules: &PreparedModules) -> String {
 }
 
 /// Returns a module's exported names, including names re-exported with `export *`.
-fn exported_names(
-    prepared: &PreparedModule,
-    modules: &PreparedModules,
-    seen: &mut BTreeSet<String>,
-) -> BTreeSet<String> {
-    let mut names: BTreeSet<String> = prepared
-        .transpiled
-        .exports
-        .iter()
-        .map(|e| e.name.clone())
-        .collect();
-    if !seen.insert(prepared.module.name.clone()) {
-        return names;
-    }
-    for import in &prepared.transpiled.imports {
-        if import.kind == ImportKind::Star
-            && let Some(target) = find_module(&import.specifier, modules)
-        {
-            let reexported = exported_names(target, modules, seen);
-            names.extend(reexported.into_iter().filter(|n| n != "default"));
+fn exported_names(prepared: &PreparedModule, modules: &PreparedModules) -> BTreeSet<String> {
+    let exports = prepared.transpiled.exports.iter();
+    let mut names: BTreeSet<String> = exports.map(|export| export.name.clone()).collect();
+    let mut visited = HashSet::from([prepared.module.name.as_str()]);
+    let mut pending = vec![prepared];
+    while let Some(exporter) = pending.pop() {
+        for import in &exporter.transpiled.imports {
+            if import.kind == ImportKind::Star
+                && let Some(target) = find_module(&import.specifier, modules)
+                && visited.insert(target.module.name.as_str())
+            {
+                let reexported = target.transpiled.exports.iter().map(|export| &export.name);
+                names.extend(reexported.filter(|name| *name != "default").cloned());
+                pending.push(target);
+            }
         }
     }
     names
@@ -248,25 +241,28 @@ pub(super) fn groups(modules: &PreparedModules) -> Vec<Vec<String>> {
     // Union-find: the modules of a group have the same root.
     let mut parents: HashMap<&str, &str> =
         modules.keys().map(|n| (n.as_str(), n.as_str())).collect();
-    fn root<'a>(parents: &HashMap<&'a str, &'a str>, mut name: &'a str) -> &'a str {
-        while let Some(parent) = parents.get(name)
-            && *parent != name
+    fn root<'a>(parents: &mut HashMap<&'a str, &'a str>, mut name: &'a str) -> &'a str {
+        while let Some(&parent) = parents.get(name)
+            && parent != name
         {
-            name = parent;
+            // Halve the path, so that a long chain of imports is not followed again.
+            let grandparent = parents.get(parent).copied().unwrap_or(parent);
+            parents.insert(name, grandparent);
+            name = grandparent;
         }
         name
     }
     for (name, prepared) in modules {
         for target in specifiers(&prepared.transpiled).filter_map(|s| find_module(s, modules)) {
-            let a = root(&parents, name);
-            let b = root(&parents, target.module.name.as_str());
+            let a = root(&mut parents, name);
+            let b = root(&mut parents, target.module.name.as_str());
             parents.insert(a, b);
         }
     }
     let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for name in modules.keys() {
         groups
-            .entry(root(&parents, name))
+            .entry(root(&mut parents, name))
             .or_default()
             .push(name.clone());
     }

@@ -50,7 +50,8 @@ impl Modules {
         if specifiers(&member.transpiled).all(|import| !import.starts_with("./")) {
             return predicate(member);
         }
-        let all: Vec<_> = self.0.prepared.values().cloned().collect();
-        with_imports(member, &all).into_iter().any(predicate)
+        with_imports(member, &self.0.prepared)
+            .into_iter()
+            .any(predicate)
     }
 }

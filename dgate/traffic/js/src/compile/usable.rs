@@ -11,6 +11,9 @@ use std::sync::Arc;
 
 const AUTHENTICATE: &str = "authenticate";
 
+/// Up to this many modules are loaded one at a time to find the one that fails.
+const MAX_LINEAR_SEARCH: usize = 8;
+
 /// The modules for which no error has been found so far.
 pub(super) struct UsableModules {
     pub(super) modules: PreparedModules,
@@ -50,10 +53,13 @@ impl UsableModules {
             let before = previous.0.prepared.get(&member.module.name);
             before.is_some_and(|before| std::ptr::eq(&**before, member))
         };
-        let all: Vec<_> = self.modules.values().cloned().collect();
         let faults = previous.0.faults.iter().filter(|fault| {
             let member = self.modules.get(&fault.module);
-            member.is_some_and(|member| with_imports(member, &all).into_iter().all(is_unchanged))
+            member.is_some_and(|member| {
+                with_imports(member, &self.modules)
+                    .into_iter()
+                    .all(is_unchanged)
+            })
         });
         faults.cloned().collect()
     }
@@ -74,16 +80,32 @@ pub(super) fn find_failing_member(
     members: &[Arc<PreparedModule>],
     mut load: impl FnMut(&[Arc<PreparedModule>]) -> Arc<LoadResult>,
 ) -> Option<Vec<Fault>> {
-    let mut subsets = Vec::new();
-    for member in members {
-        let needed = with_imports(member, members);
+    let by_name = |member: &Arc<PreparedModule>| (member.module.name.clone(), member.clone());
+    let group: PreparedModules = members.iter().map(by_name).collect();
+    let mut candidates: Vec<&Arc<PreparedModule>> = members.iter().collect();
+    candidates.sort_by_cached_key(|member| with_imports(member, &group).len());
+    let mut load_with_imports = |roots: &[&Arc<PreparedModule>]| {
+        let mut needed = BTreeSet::new();
+        for root in roots.iter().rev() {
+            if !needed.contains(&root.module.name) {
+                let imports = with_imports(root, &group).into_iter();
+                needed.extend(imports.map(|module| module.module.name.clone()));
+            }
+        }
         let mut subset = members.to_vec();
-        subset.retain(|other| needed.iter().any(|module| std::ptr::eq(*module, &**other)));
-        subsets.push((&member.module.name, subset));
+        subset.retain(|member| needed.contains(&member.module.name));
+        load(&subset)
+    };
+    // Loading each member of a large group would take quadratic time, so bisect first.
+    let mut remaining = candidates.as_slice();
+    while remaining.len() > MAX_LINEAR_SEARCH {
+        let (first, second) = remaining.split_at(remaining.len() / 2);
+        let has_failed = load_with_imports(first).result.is_err();
+        remaining = if has_failed { first } else { second };
     }
-    subsets.sort_by_key(|(_, subset)| subset.len());
-    subsets.into_iter().find_map(|(name, subset)| {
-        let loaded = load(&subset);
+    remaining.iter().find_map(|&member| {
+        let name = &member.module.name;
+        let loaded = load_with_imports(&[member]);
         let faults = &loaded.result.as_ref().err()?.faults;
         Some(faults.iter().map(|fault| fault.moved_to(name)).collect())
     })
@@ -159,9 +181,10 @@ impl Modules {
     }
 
     fn code_with_imports<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        let all = self.0.prepared.iter();
-        let imported = all.filter(move |(other, _)| self.with_importers(other).contains(name));
-        imported.map(|(_, member)| member.module.code())
+        let all = &self.0.prepared;
+        let member = all.get(name).into_iter();
+        let imported = member.flat_map(move |member| with_imports(member, all));
+        imported.map(|member| member.module.code())
     }
 
     /// Whether one of `members` has failed here with the same source.
