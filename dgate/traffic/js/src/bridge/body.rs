@@ -14,7 +14,7 @@ use super::read_failure::read_failure;
 use super::read_to_end::{ReadAs, collect, outcome};
 use super::slow_upload;
 use super::streams::{self, Sink, StreamSource, start_read};
-use crate::engine::channel::Channel;
+use crate::engine::channel::{BodyReceiver, Channel};
 use crate::engine::glue::Glue;
 use crate::engine::grpc_trailers::BodyTrailers;
 use crate::engine::operation::{OperationError, Outcome, throw_dom};
@@ -34,8 +34,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 
-/// Minimum size of a body that is charged to the memory limit. A smaller body is about the size of
-/// its JavaScript wrapper object, which is already charged.
+/// Minimum size of a body that is charged to the memory limit. The charge for its `Request` or
+/// `Response` covers a smaller body.
 const MIN_COUNTED_SIZE: usize = 1024;
 
 /// The `Symbol.for` key of the method that returns `[bytes, content type]`. See `blob.ts`.
@@ -583,7 +583,7 @@ impl<'js> OutgoingBody<'js> {
             _ => None,
         };
         let is_upload = matches!(&self, Self::Native(cursor) | Self::Decoded(cursor) if cursor.source().is_upload());
-        let mut body = self.into_body(ctx, vm)?;
+        let mut body = self.into_body(ctx, vm, BodyReceiver::Fetch)?;
         if is_upload && bytes.is_none() {
             body = slow_upload::fetching(vm.call(ctx, "fetch")?, body);
         }
@@ -591,7 +591,12 @@ impl<'js> OutgoingBody<'js> {
     }
 
     /// Converts to a Rust body. The invocation pumps a JavaScript stream into it in the background.
-    pub(crate) fn into_body(self, ctx: &Ctx<'js>, vm: &Vm<'js>) -> Result<Body> {
+    pub(crate) fn into_body(
+        self,
+        ctx: &Ctx<'js>,
+        vm: &Vm<'js>,
+        receiver: BodyReceiver,
+    ) -> Result<Body> {
         let with_idle_timeout = |source, body| match source {
             BodySource::Fetched => super::idle::with_idle_timeout(vm, body),
             _ => body,
@@ -603,7 +608,7 @@ impl<'js> OutgoingBody<'js> {
             Self::Decoded(cursor) => Ok(with_idle_timeout(cursor.source(), cursor.into_decoded())),
             Self::Stream(stream) => {
                 let call = vm.call(ctx, "sending a stream")?;
-                let (channel, received) = Channel::new();
+                let (channel, received) = Channel::new(receiver);
                 let body = super::sized::stream_body(&stream, received)?;
                 call.add_stream(channel.clone());
                 let sink = Class::instance(

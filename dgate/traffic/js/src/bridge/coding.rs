@@ -8,8 +8,11 @@
 
 use super::budget::BufferBudget;
 use super::framing::set_header;
+use async_compression::Level;
+use async_compression::brotli::EncoderParams;
 use async_compression::tokio::bufread::{
-    BrotliDecoder, DeflateDecoder, GzipDecoder, ZlibDecoder, ZstdDecoder,
+    BrotliDecoder, BrotliEncoder, DeflateDecoder, GzipDecoder, GzipEncoder, ZlibDecoder,
+    ZstdDecoder,
 };
 use async_compression::zstd::DParameter;
 use bytes::BytesMut;
@@ -20,7 +23,7 @@ use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderValue};
 use smallvec::SmallVec;
 use std::io;
 use std::pin::Pin;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio_util::io::{ReaderStream, StreamReader};
 
 /// Maximum number of codings of one body. Each needs a decoder with its own window.
@@ -31,6 +34,19 @@ const CHUNK_BYTES: usize = 32 * 1024;
 
 /// HTTP limits the zstd window to 8 MiB (RFC 9659).
 pub(crate) const ZSTD_WINDOW_LOG: u32 = 23;
+
+/// The settings for compressing a Worker's response. Higher ones cost far more time and memory.
+const ENCODER_LEVEL: Level = Level::Precise(4);
+const BROTLI_WINDOW_LOG: i32 = 18;
+
+/// Who compresses the body of a Worker's response to match its `Content-Encoding`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EncodeBody {
+    /// The gateway.
+    Automatic,
+    /// The Worker.
+    Manual,
+}
 
 type BoxBufRead = Pin<Box<dyn AsyncBufRead + Send>>;
 
@@ -167,6 +183,42 @@ impl Coding {
     /// Whether this `Accept-Encoding` lists the coding.
     pub(super) fn is_accepted(&self, accept_encoding: Option<&HeaderValue>) -> bool {
         accept_encoding.is_some_and(|list| self.0.iter().all(|f| formats(list).any(|a| a == *f)))
+    }
+
+    /// Whether Cloudflare applies this coding to a Worker's response. For any other, it sends the
+    /// body unchanged.
+    pub(super) fn is_automatic(&self) -> bool {
+        matches!(*self.0, [Format::Gzip | Format::Brotli])
+    }
+
+    /// Compresses a streaming body with an [automatic](Self::is_automatic) coding. The encoder
+    /// flushes whenever its input pauses, so events are not delayed.
+    pub(super) fn encode(&self, body: Body) -> Body {
+        let input = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
+        // Yield to other requests between the pieces of a large chunk.
+        let pieces = ReaderStream::with_capacity(input, CHUNK_BYTES).and_then(|piece| async move {
+            if piece.len() >= CHUNK_BYTES {
+                tokio::task::yield_now().await;
+            }
+            Ok(piece)
+        });
+        let input: BoxBufRead = Box::pin(StreamReader::new(pieces));
+        let encoder: Pin<Box<dyn AsyncRead + Send>> = if self.0.contains(&Format::Brotli) {
+            let params = EncoderParams::default().quality(ENCODER_LEVEL);
+            Box::pin(BrotliEncoder::with_params(
+                input,
+                params.window_size(BROTLI_WINDOW_LOG),
+            ))
+        } else {
+            Box::pin(GzipEncoder::with_quality(input, ENCODER_LEVEL))
+        };
+        let chunks = ReaderStream::with_capacity(encoder, CHUNK_BYTES);
+        Body::from_stream(chunks.map_err(|error: io::Error| {
+            match error.downcast::<axum_core::Error>() {
+                Ok(body_error) => Error::classify(body_error.into()),
+                Err(error) => Error::new(ErrorKind::Internal).with_cause(error),
+            }
+        }))
     }
 
     /// Decompresses a streaming body. Corrupt data causes an error of kind `error_kind`, and

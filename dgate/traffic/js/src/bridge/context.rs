@@ -1,6 +1,7 @@
 //! The `ctx` object that is passed to every hook. Its properties are created lazily.
 
 use super::class::instance;
+use super::headers::{READ_BUFFER_BYTES, map_size};
 use super::incoming::Incoming;
 use super::message::Negotiation;
 use super::prototype::Prototype;
@@ -9,6 +10,7 @@ use super::response::Response;
 use super::state::HookState;
 use super::{context_info, env, log_fields, next, side_call};
 use crate::engine::call::Call;
+use crate::engine::message_memory::MessageMemory;
 use crate::engine::operation::{rejected, throw_dom};
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::vm::{Vm, vm};
@@ -20,6 +22,9 @@ use rquickjs::{
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+
+/// The estimated memory of a `ctx` with its call and exchange, without the request.
+const CONTEXT_BYTES: usize = 4 * 1024;
 
 /// The native class behind `ctx`.
 #[derive(Trace, JsLifetime)]
@@ -46,6 +51,9 @@ pub struct Context<'js> {
     /// Whether the hook has returned or thrown. Its module may still use the context.
     #[qjs(skip_trace)]
     has_ended: bool,
+    /// The memory of this object and the incoming request.
+    #[qjs(skip_trace)]
+    memory: Option<MessageMemory>,
 }
 
 /// The `ctx` properties that are created on first access and then cached.
@@ -75,16 +83,26 @@ impl<'js> Context<'js> {
             cached: None,
             has_forwarded: false,
             has_ended: false,
+            memory: None,
         }
     }
 
     /// Creates the JavaScript object.
     #[inline]
-    pub(crate) fn into_object(self, vm: &Vm<'js>) -> Result<Class<'js, Self>> {
+    pub(crate) fn into_object(mut self, vm: &Vm<'js>) -> Result<Class<'js, Self>> {
         let prototype = match &self.call.module.plugin {
             Some(entry) => vm.entry_prototypes.get(entry, &*vm.glue()?)?,
             None => vm.glue()?.context.clone(),
         };
+        let request_size = self.incoming.as_ref().map_or(0, |incoming| {
+            let head = &incoming.head;
+            let target = head
+                .uri
+                .path_and_query()
+                .map_or(0, |target| target.as_str().len());
+            READ_BUFFER_BYTES + target + map_size(&head.headers)
+        });
+        self.memory = Some(vm.charge_message(prototype.ctx(), CONTEXT_BYTES + request_size)?);
         Class::instance_proto(self, prototype)
     }
 
@@ -100,7 +118,8 @@ impl<'js> Context<'js> {
     #[inline]
     pub(crate) fn create_request(&mut self, vm: &Vm<'js>) -> Result<()> {
         if let Some(incoming) = self.incoming.take() {
-            let request = Request::from_incoming(incoming, self.call().exchange().downgrade());
+            let mut request = Request::from_incoming(incoming, self.call().exchange().downgrade());
+            request.set_memory(self.memory.clone());
             self.original_request = Some(instance(vm, |glue| &glue.request, request)?);
         }
         Ok(())

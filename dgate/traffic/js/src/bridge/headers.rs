@@ -8,6 +8,7 @@ use super::framing::is_framing;
 use super::prototype::Prototype;
 use super::shared_headers::{CowHeaderMap, Framing, SharedHeaders};
 use crate::engine::grpc_trailers::BodyTrailers;
+use crate::engine::message_memory::MessageMemory;
 use crate::engine::raw::light::{FirstItems, OwnedJsValue};
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::raw::{self, with_bytes};
@@ -22,6 +23,33 @@ use rquickjs::{
 };
 use std::borrow::Cow;
 use std::sync::Arc;
+
+/// The estimated memory of a `Headers` object without its entries, and of each entry without its
+/// name and value.
+const OBJECT_BYTES: usize = 256;
+const ENTRY_BYTES: usize = 128;
+
+/// The estimated memory of a `Request` or `Response` without its headers, including a small body.
+pub(super) const MESSAGE_BYTES: usize = 1024;
+
+/// The values of received headers refer to their connection's read buffer, and keep it allocated.
+pub(super) const READ_BUFFER_BYTES: usize = 8 * 1024;
+
+/// How much a `Headers` object may grow, at least, before it is measured again.
+const MIN_GROWTH_BYTES: usize = 1024;
+
+/// Estimates the memory of a map's entries.
+#[inline]
+pub(super) fn map_size(map: &HeaderMap) -> usize {
+    map.iter()
+        .map(|(name, value)| entry_size(name, value))
+        .sum()
+}
+
+#[inline]
+fn entry_size(name: &HeaderName, value: &HeaderValue) -> usize {
+    ENTRY_BYTES + name.as_str().len() + value.len()
+}
 
 /// The global class `Headers`.
 #[derive(Default, Trace, JsLifetime)]
@@ -45,6 +73,15 @@ pub struct Headers {
     /// The trailers that receive each change, if this object is a `response.trailers`.
     #[qjs(skip_trace)]
     pub(super) edited_trailers: Option<Arc<BodyTrailers>>,
+    /// The memory of these headers and their message.
+    #[qjs(skip_trace)]
+    memory: Option<MessageMemory>,
+    /// The memory of the entries that were added later.
+    #[qjs(skip_trace)]
+    growth: Option<MessageMemory>,
+    /// The bytes that were assigned since the map was last measured.
+    #[qjs(skip_trace)]
+    unmeasured: usize,
 }
 
 /// Returns the trailers that belong to `init`, if it is the `Headers` of a gRPC response.
@@ -69,6 +106,24 @@ impl Headers {
             self.original = Some(Box::new(HeaderMap::clone(&self.map)));
         }
         Ok(self.prepare_change(name))
+    }
+
+    /// Accounts for an assignment of `size` bytes. It may have replaced a value, so the map is
+    /// measured again, but rarely enough that the total cost stays linear.
+    #[inline]
+    fn charge_assignment(&mut self, ctx: &Ctx<'_>, size: usize) -> Result<()> {
+        self.unmeasured += size;
+        if self.unmeasured < MIN_GROWTH_BYTES.max(self.map.len() * ENTRY_BYTES / 4) {
+            return Ok(());
+        }
+        self.unmeasured = 0;
+        drop(self.growth.take());
+        let initial = self.memory.as_ref().map_or(0, MessageMemory::size);
+        let added = map_size(&self.map).saturating_sub(initial);
+        if added > 0 {
+            self.growth = Some(vm(ctx)?.charge_message(ctx, added)?);
+        }
+        Ok(())
     }
 
     /// Returns a copy of `name` if its change must be passed to [`Self::update_trailers`].
@@ -118,12 +173,14 @@ impl Headers {
         let value = header_value(call.ctx(), &value)?;
         let mut this = this.try_borrow_mut()?;
         let trailer = this.trailer_name(&name);
+        let size = entry_size(&name, &value);
         append(
             call.ctx(),
             this.prepare_assignment(call.ctx(), &name)?,
             name,
             value,
         )?;
+        this.charge_assignment(call.ctx(), size)?;
         this.update_trailers(call.ctx(), trailer)?;
         Ok(NativeReturn::UNDEFINED)
     }
@@ -136,10 +193,12 @@ impl Headers {
         let value = header_value(call.ctx(), &value)?;
         let mut this = this.try_borrow_mut()?;
         let trailer = this.trailer_name(&name);
+        let size = entry_size(&name, &value);
         let map = this.prepare_assignment(call.ctx(), &name)?;
         if map.try_insert(name, value).is_err() {
             return Err(Exception::throw_range(call.ctx(), "too many headers"));
         }
+        this.charge_assignment(call.ctx(), size)?;
         this.update_trailers(call.ctx(), trailer)?;
         Ok(NativeReturn::UNDEFINED)
     }
@@ -179,7 +238,9 @@ impl Headers {
 
 /// Creates a `Headers` object.
 pub(crate) fn headers_object<'js>(ctx: &Ctx<'js>, map: HeaderMap) -> Result<Class<'js, Headers>> {
-    HeadersCell::new(map).object(ctx).cloned()
+    let mut cell = HeadersCell::new(map);
+    cell.charge(ctx, 0)?;
+    cell.object(ctx).cloned()
 }
 
 /// Overwrites a map that is usually empty after `mem::take`. Such a map owns no memory, so this
@@ -201,13 +262,13 @@ impl Headers {
         let init = init.0.filter(|init| !init.is_undefined());
         let trailers = init.as_ref().and_then(trailers_of);
         let map = init.map(|init| to_header_map(&ctx, &init)).transpose()?;
+        let map = map.unwrap_or_default();
+        let memory = vm(&ctx)?.charge_message(&ctx, OBJECT_BYTES + map_size(&map))?;
         Ok(Self {
-            map: CowHeaderMap::Owned(map.unwrap_or_default()),
-            framing: None,
-            original: None,
-            version: 0,
+            map: CowHeaderMap::Owned(map),
             trailers,
-            edited_trailers: None,
+            memory: Some(memory),
+            ..Self::default()
         })
     }
 
@@ -489,27 +550,52 @@ fn framing(map: &HeaderMap) -> Framing {
 /// Request or response headers, which stay a plain map until JavaScript accesses them.
 #[derive(Trace, JsLifetime)]
 pub(super) enum HeadersCell<'js> {
-    Map(#[qjs(skip_trace)] CowHeaderMap),
+    Map(
+        #[qjs(skip_trace)] CowHeaderMap,
+        #[qjs(skip_trace)] Option<MessageMemory>,
+    ),
     Object(Class<'js, Headers>),
 }
 
 impl<'js> HeadersCell<'js> {
     #[inline]
     pub(super) fn new(map: HeaderMap) -> Self {
-        Self::Map(CowHeaderMap::Owned(map))
+        Self::Map(CowHeaderMap::Owned(map), None)
+    }
+
+    /// Charges the headers, and `message_size` bytes for the rest of their message, to the memory
+    /// limit. Call this before JavaScript gets the message.
+    #[inline]
+    pub(super) fn charge(&mut self, ctx: &Ctx<'js>, message_size: usize) -> Result<()> {
+        let size = message_size + OBJECT_BYTES + self.with(map_size);
+        self.set_memory(Some(vm(ctx)?.charge_message(ctx, size)?));
+        Ok(())
+    }
+
+    /// Like [`Self::charge`], for a message that has already been measured.
+    #[inline]
+    pub(super) fn set_memory(&mut self, memory: Option<MessageMemory>) {
+        match self {
+            Self::Map(_, current) => *current = memory,
+            Self::Object(object) => object.borrow_mut().memory = memory,
+        }
     }
 
     /// Returns the `Headers` object, creating it on first access.
     #[inline]
     pub(super) fn object(&mut self, ctx: &Ctx<'js>) -> Result<&Class<'js, Headers>> {
-        if let Self::Map(map) = self {
-            let object = instance(&*vm(ctx)?, |glue| &glue.headers, Headers::default())?;
+        if let Self::Map(map, memory) = self {
+            let headers = Headers {
+                memory: memory.take(),
+                ..Headers::default()
+            };
+            let object = instance(&*vm(ctx)?, |glue| &glue.headers, headers)?;
             std::mem::swap(map, &mut object.borrow_mut().map);
             *self = Self::Object(object);
         }
         match self {
             Self::Object(object) => Ok(object),
-            Self::Map(_) => Err(rquickjs::Error::Unknown),
+            Self::Map(..) => Err(rquickjs::Error::Unknown),
         }
     }
 
@@ -528,7 +614,7 @@ impl<'js> HeadersCell<'js> {
     #[inline]
     pub(super) fn share_with_framing(&mut self, has_original_encoding: bool) -> SharedHeaders {
         let (map, framing) = match self {
-            Self::Map(map) => (map.share(), None),
+            Self::Map(map, _) => (map.share(), None),
             Self::Object(object) => {
                 let mut object = object.borrow_mut();
                 (object.map.share(), object.framing.take())
@@ -567,7 +653,7 @@ impl<'js> HeadersCell<'js> {
 
     pub(super) fn with<R>(&self, read: impl FnOnce(&HeaderMap) -> R) -> R {
         match self {
-            Self::Map(map) => read(map),
+            Self::Map(map, _) => read(map),
             Self::Object(object) => read(&object.borrow().map),
         }
     }
@@ -575,7 +661,7 @@ impl<'js> HeadersCell<'js> {
     #[inline]
     fn with_mut<R>(&mut self, change: impl FnOnce(&mut CowHeaderMap) -> R) -> R {
         match self {
-            Self::Map(map) => change(map),
+            Self::Map(map, _) => change(map),
             Self::Object(object) => change(&mut object.borrow_mut().map),
         }
     }

@@ -6,6 +6,7 @@ use super::next::service_name;
 use super::operation::{self, FetchResponse, SideResponse};
 use super::request::Request;
 use crate::engine::call::Call;
+use crate::engine::channel::BodyReceiver;
 use crate::engine::links::JobServices;
 use crate::engine::operation::Outcome;
 use crate::engine::vm::Vm;
@@ -66,7 +67,7 @@ fn to_native<'js>(
             "ctx.next: the URL has no valid host or path",
         ));
     };
-    let body = outgoing.body.into_body(ctx, vm)?;
+    let body = outgoing.body.into_body(ctx, vm, BodyReceiver::Service)?;
     let mut headers = outgoing.headers;
     set_header(&mut headers, HOST, outgoing.host.unwrap_or(host));
     if let Some(length @ 1..) = body.size_hint().exact() {

@@ -5,11 +5,12 @@
 
 use super::body::OutgoingBody;
 use super::body_buffer::BodySource;
-use super::coding::{Coding, has_original_encoding, set_original_encoding_flag};
+use super::coding::{Coding, EncodeBody, has_original_encoding, set_original_encoding_flag};
 use super::framing::{is_framing, remove_framing, set_header, upgrade};
 use super::headers::replace_map;
 use super::validators::{Validators, if_none_match_contains};
 use crate::engine::call::Call;
+use crate::engine::channel::BodyReceiver;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::vm::Vm;
 use dgate_core::internal::ExchangeInternals;
@@ -423,6 +424,30 @@ fn vary_by_coding(headers: &mut HeaderMap) {
     }
 }
 
+/// Returns the coding that a Worker has declared for an uncompressed body. The header is removed
+/// instead if the client does not accept the coding, or if the body is only a range.
+fn automatic_coding(
+    negotiation: &Negotiation,
+    status: StatusCode,
+    headers: &mut HeaderMap,
+    body: &OutgoingBody<'_>,
+) -> Option<Coding> {
+    let coding = Coding::from_headers(headers).filter(Coding::is_automatic)?;
+    match body {
+        OutgoingBody::Empty => return None,
+        OutgoingBody::Native(cursor) if cursor.coding().is_some() => return None,
+        _ => {}
+    }
+    vary_by_coding(headers);
+    if status == StatusCode::PARTIAL_CONTENT
+        || !coding.is_accepted(negotiation.accept_encoding.as_ref())
+    {
+        headers.remove(CONTENT_ENCODING);
+        return None;
+    }
+    Some(coding)
+}
+
 /// If this is the unchanged body of a `ctx.next` call, records that and returns the call's status.
 fn note_returned_body(vm: &Vm<'_>, body: &OutgoingBody<'_>) -> Option<StatusCode> {
     let OutgoingBody::Native(cursor) = body else {
@@ -450,6 +475,7 @@ pub(super) fn response<'js>(
     mut status: StatusCode,
     mut headers: HeaderMap,
     mut body: OutgoingBody<'js>,
+    encode_body: EncodeBody,
 ) -> Result<Response> {
     let source_status = note_returned_body(vm, &body);
     let client_has_body = match &body {
@@ -503,7 +529,14 @@ pub(super) fn response<'js>(
     {
         request_full_response(&call.exchange());
     }
-    let mut response = Response::new(body.into_body(ctx, vm)?);
+    let may_encode =
+        encode_body == EncodeBody::Automatic && !describes_get && vm.runs_worker() == Some(true);
+    let coding = may_encode.then(|| automatic_coding(negotiation, status, &mut headers, &body));
+    let mut body = body.into_body(ctx, vm, BodyReceiver::Client)?;
+    if let Some(coding) = coding.flatten() {
+        body = coding.encode(body);
+    }
+    let mut response = Response::new(body);
     *response.status_mut() = status;
     replace_map(response.headers_mut(), headers);
     Ok(response)

@@ -6,12 +6,14 @@ use super::budget::BufferBudget;
 use super::class::{FastThis, Init, RequireNew, downcast};
 use super::coding::{Coding, set_original_encoding_flag};
 use super::framing::{self, remove_framing};
-use super::headers::{HeadersCell, to_header_map};
+use super::headers::{HeadersCell, MESSAGE_BYTES, to_header_map};
 use super::incoming::{Incoming, RequestHead, absolute_url};
 use super::prototype::Prototype;
 use super::read_to_end::ReadAs;
 use super::shared_headers::SharedHeaders;
 use super::{cf, dropped_headers, message, signal};
+use crate::engine::channel::BodyReceiver;
+use crate::engine::message_memory::MessageMemory;
 use crate::engine::raw;
 use crate::engine::raw::native::{NativeCall, NativeReturn};
 use crate::engine::text::coerced;
@@ -150,6 +152,24 @@ impl<'js> Request<'js> {
             origin_handler: None,
             inherits_identity: false,
         }
+    }
+
+    /// Charges a request that JavaScript has created to the memory limit.
+    fn charged(mut self, ctx: &Ctx<'js>) -> Result<Self> {
+        let url_size = match &self.url {
+            RequestUrl::Text(text) => text.len(),
+            RequestUrl::Url(url) => url.as_str().len(),
+            RequestUrl::Origin { .. } => 0,
+        };
+        let size = MESSAGE_BYTES + self.method.as_str().len() + url_size;
+        self.headers.charge(ctx, size)?;
+        Ok(self)
+    }
+
+    /// Shares the charge of the `ctx` that the client's request comes from.
+    #[inline]
+    pub(super) fn set_memory(&mut self, memory: Option<MessageMemory>) {
+        self.headers.set_memory(memory);
     }
 
     /// Associates the request with the `fetch` handler that has this invocation ID.
@@ -389,7 +409,10 @@ impl<'js> Request<'js> {
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
     ) -> Result<(SharedHeaders, Body)> {
-        let body = self.body.take(ctx)?.into_body(ctx, vm)?;
+        let body = self
+            .body
+            .take(ctx)?
+            .into_body(ctx, vm, BodyReceiver::Service)?;
         self.headers.compare_with_snapshot(|original, headers| {
             dropped_headers::check_request(vm, original, headers)
         });
@@ -489,7 +512,7 @@ impl<'js> Request<'js> {
         }
         let body = message::request(&mut headers, new.body);
         inspect(&body);
-        let body = body.into_body(ctx, vm)?;
+        let body = body.into_body(ctx, vm, BodyReceiver::Service)?;
         framing::restore_length(&mut headers, length, &body);
         declare_empty_body(&new.method, &mut headers, &body);
         Ok(ReplacementRequest {
@@ -579,7 +602,7 @@ impl<'js> Request<'js> {
         input: Value<'js>,
         init: Opt<Value<'js>>,
     ) -> Result<Self> {
-        Self::construct(&ctx, input, init.0)
+        Self::construct(&ctx, input, init.0)?.charged(&ctx)
     }
 
     /// `bodyUsed`
@@ -653,7 +676,7 @@ impl<'js> Request<'js> {
     pub fn duplicate(&mut self, ctx: Ctx<'js>) -> Result<Self> {
         let mut copy = self.copy(RequestUrl::Text(self.href()));
         copy.body = self.body.tee(&ctx)?;
-        Ok(copy)
+        copy.charged(&ctx)
     }
 }
 

@@ -3,9 +3,11 @@
 use super::body::{BodyCell, OutgoingBody};
 use super::body_buffer::{BodyCursor, BodySource};
 use super::class::{Init, RequireNew, downcast, instance};
-use super::coding::Coding;
+use super::coding::{Coding, EncodeBody};
 use super::framing::remove_framing;
-use super::headers::{HeadersCell, headers_object, to_header_map, trailers_of};
+use super::headers::{
+    HeadersCell, MESSAGE_BYTES, READ_BUFFER_BYTES, headers_object, to_header_map, trailers_of,
+};
 use super::json::to_json;
 use super::message::{self, Negotiation, ReceivedResponses, is_bodiless};
 use super::prototype::Prototype;
@@ -13,6 +15,7 @@ use super::read_to_end::ReadAs;
 use super::request::invalid_url_message;
 use super::shared_headers::SharedHeaders;
 use super::{dropped_headers, grpc};
+use crate::engine::channel::BodyReceiver;
 use crate::engine::forwarding::ForwardingProgress;
 use crate::engine::grpc_trailers::{BodyProgress, BodyTrailers};
 use crate::engine::raw;
@@ -58,6 +61,9 @@ pub struct Response<'js> {
     /// The number of the `ctx.next` call whose response this one is, or was created from.
     #[qjs(skip_trace)]
     call_number: Option<u32>,
+    /// The option `encodeBody`, which only applies to Workers.
+    #[qjs(skip_trace)]
+    encode_body: EncodeBody,
 }
 
 /// The origin of a response.
@@ -96,6 +102,20 @@ impl<'js> Response<'js> {
                 BodyCell::from_received(body, coding),
             )
         }
+    }
+
+    /// Charges a response that JavaScript is about to get to the memory limit.
+    #[inline]
+    pub(crate) fn charged(mut self, ctx: &Ctx<'js>) -> Result<Self> {
+        let received_size = match &self.kind {
+            ResponseKind::Fetched { url, .. } => READ_BUFFER_BYTES + url.len(),
+            ResponseKind::Original => READ_BUFFER_BYTES,
+            ResponseKind::Constructed | ResponseKind::Error => 0,
+        };
+        let reason_size = self.reason.as_ref().map_or(0, String::len);
+        self.headers
+            .charge(ctx, MESSAGE_BYTES + received_size + reason_size)?;
+        Ok(self)
     }
 
     /// Whether this is the original `ctx.response`.
@@ -149,7 +169,10 @@ impl<'js> Response<'js> {
     pub(super) fn undecoded(response: dgate_core::Response) -> Self {
         let (parts, body) = response.into_parts();
         let body = BodyCell::from_received(BodyCursor::fetched(body, BodySource::Fetched), None);
-        Self::from_parts(parts.status.as_u16(), parts.headers, body)
+        Self {
+            encode_body: EncodeBody::Manual,
+            ..Self::from_parts(parts.status.as_u16(), parts.headers, body)
+        }
     }
 
     /// Returns the gateway's response to Rust.
@@ -175,7 +198,9 @@ impl<'js> Response<'js> {
         let mut body = if bodiless {
             Body::empty()
         } else {
-            self.body.take(ctx)?.into_body(ctx, vm)?
+            self.body
+                .take(ctx)?
+                .into_body(ctx, vm, BodyReceiver::Client)?
         };
         grpc::apply_edits(self.trailers.as_deref(), &mut body);
         Ok((status, headers, body))
@@ -206,12 +231,14 @@ impl<'js> Response<'js> {
         let body = response.body.take(ctx)?;
         let headers = response.headers.share();
         let trailers = response.trailers.take();
+        let encode_body = response.encode_body;
         drop(response);
         drop(this);
         let headers = Arc::unwrap_or_clone(headers);
         dropped_headers::check_new_response(vm, status, &headers);
         let is_new_body = !matches!(body, OutgoingBody::Native(_) | OutgoingBody::Decoded(_));
-        let mut native_response = message::response(ctx, vm, negotiation, status, headers, body)?;
+        let mut native_response =
+            message::response(ctx, vm, negotiation, status, headers, body, encode_body)?;
         if !is_new_body {
             grpc::apply_edits(trailers.as_deref(), native_response.body_mut());
         } else if let Some(call) = &*vm.current.borrow() {
@@ -296,6 +323,7 @@ impl<'js> Response<'js> {
             has_original_encoding: false,
             trailers: None,
             call_number: None,
+            encode_body: EncodeBody::Automatic,
         }
     }
 
@@ -352,7 +380,21 @@ impl<'js> Response<'js> {
             response.trailers = trailers_of(&headers);
         }
         if let Some(source) = init.0.as_ref().and_then(downcast::<Response<'js>>) {
-            response.call_number = source.try_borrow()?.call_number;
+            let source = source.try_borrow()?;
+            response.call_number = source.call_number;
+            response.encode_body = source.encode_body;
+        } else if init.0.is_some()
+            && vm(ctx)?.runs_worker() != Some(false)
+            && let Some(value) = init.get("encodeBody")?
+        {
+            response.encode_body = match coerced(ctx, &value)?.as_str() {
+                "automatic" => EncodeBody::Automatic,
+                "manual" => EncodeBody::Manual,
+                _ => {
+                    let message = "encodeBody must be `automatic` or `manual`";
+                    return Err(Exception::throw_type(ctx, message));
+                }
+            };
         }
         Ok(response)
     }
@@ -445,7 +487,7 @@ impl<'js> Response<'js> {
         let mut response = Self::init(ctx, Opt(init))?;
         let body = BodyCell::bytes(ctx, Bytes::from(json))?;
         response.set_body(ctx, body, Some(JSON))?;
-        let response = instance(&*vm(ctx)?, |glue| &glue.response, response)?;
+        let response = instance(&*vm(ctx)?, |glue| &glue.response, response.charged(ctx)?)?;
         Ok(NativeReturn::shared(&response))
     }
 
@@ -533,7 +575,7 @@ impl<'js> Response<'js> {
         if let Some(options) = &init.0 {
             response.inherit_trailers(options);
         }
-        Ok(response)
+        response.charged(&ctx)
     }
 
     /// `Response.redirect(url, status)`
@@ -559,16 +601,17 @@ impl<'js> Response<'js> {
         let location = HeaderValue::from_bytes(location.as_bytes())
             .map_err(|_| Exception::throw_type(&ctx, "the URL is not a valid header value"))?;
         headers.insert(LOCATION, location);
-        Ok(Self::from_parts(status, headers, BodyCell::default()))
+        Self::from_parts(status, headers, BodyCell::default()).charged(&ctx)
     }
 
     /// `Response.error()`
     #[qjs(static, rename = "error")]
-    pub fn network_error() -> Self {
-        Self {
+    pub fn network_error(ctx: Ctx<'js>) -> Result<Self> {
+        let response = Self {
             kind: ResponseKind::Error,
             ..Self::from_parts(0, HeaderMap::new(), BodyCell::default())
-        }
+        };
+        response.charged(&ctx)
     }
 
     /// `type`
@@ -681,8 +724,9 @@ impl<'js> Response<'js> {
             kind => (self.reason.clone(), kind.clone()),
         };
         self.follow_trailers();
-        Ok(Self {
+        let copy = Self {
             reason,
+            encode_body: self.encode_body,
             kind,
             trailers: self.trailers.clone(),
             call_number: self.call_number,
@@ -691,7 +735,8 @@ impl<'js> Response<'js> {
                 self.headers.with(Clone::clone),
                 self.body.tee(&ctx)?,
             )
-        })
+        };
+        copy.charged(&ctx)
     }
 }
 
@@ -726,6 +771,11 @@ pub(crate) fn from_value<'js>(
         .headers_mut()
         .insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     Ok(response)
+}
+
+/// Whether a response was created with `encodeBody: "manual"`.
+pub(crate) fn is_encoded_manually<'js>(response: Class<'js, Response<'js>>) -> Result<bool> {
+    Ok(response.try_borrow()?.encode_body == EncodeBody::Manual)
 }
 
 /// Downcasts a value to a `Response`.

@@ -8,8 +8,10 @@ use super::PreparedModule;
 use super::imports::specifiers;
 use crate::engine::code::{TopLevel, sibling};
 use crate::engine::env::Env;
+use dgate_model::resource::ModuleApi;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The prefix of a marker's name, which is followed by the module's index.
@@ -17,21 +19,28 @@ const MARKER: &str = "dgate:begin/";
 
 /// Returns the environment for each module's top-level code.
 pub(super) fn collect(members: &[Arc<PreparedModule>]) -> Vec<TopLevel> {
+    let key = |member: &Arc<PreparedModule>| super::engine_name(&member.module.name);
+    let keys: BTreeSet<String> = members.iter().map(key).collect();
+    let imported: BTreeSet<String> = members
+        .iter()
+        .flat_map(|member| specifiers(&member.transpiled))
+        .filter_map(|import| sibling(import, |found| keys.contains(found)))
+        .collect();
+    let library_env = OnceCell::new();
     let top_level = |member: &Arc<PreparedModule>| {
-        let key = super::engine_name(&member.module.name);
-        let mut imports = members
-            .iter()
-            .flat_map(|other| specifiers(&other.transpiled));
-        let is_imported = imports.any(|import| sibling(import, |found| found == key).is_some());
+        let is_imported = imported.contains(&key(member));
         TopLevel {
             namespace: member.module.namespace.clone(),
             env: if is_imported && member.env.values.is_empty() {
-                common_env(&member.module.namespace, members)
+                Arc::clone(
+                    library_env.get_or_init(|| common_env(&member.module.namespace, members)),
+                )
             } else {
                 member.env.clone()
             },
             is_script: member.transpiled.exports.is_empty(),
             hides_webassembly: member.has_fallback_for_webassembly(),
+            is_worker: member.module.api == ModuleApi::Workers,
             legacy: member
                 .is_v1()
                 .then(|| super::legacy::detect_usage(member, members)),

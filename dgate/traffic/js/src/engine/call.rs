@@ -12,6 +12,7 @@ use super::forwarding::Forwarding;
 use super::gateway_link::GatewayLink;
 use super::grpc_trailers::FallbackTrailers;
 use super::hook::Hook;
+use super::message_memory::DeferredCharges;
 use super::metrics::CALLBACK;
 use super::module_info::ModuleInfo;
 use super::operation::StartedOperation;
@@ -66,6 +67,7 @@ pub(crate) struct Call {
     /// Whether the invocation has ended, so that no new operations may start.
     pub(crate) closed: AtomicBool,
     pub(crate) bodies: CallBodies,
+    pub(crate) deferred_charges: DeferredCharges,
     /// Set if the client's upload was too large to be read.
     pub(crate) oversized_upload: Mutex<Option<Error>>,
     /// Number of background operations after the response: `waitUntil` and streams that are being
@@ -192,6 +194,7 @@ impl Call {
             interrupted: OnceLock::new(),
             closed: AtomicBool::new(false),
             bodies: CallBodies::default(),
+            deferred_charges: DeferredCharges::default(),
             oversized_upload: Mutex::default(),
             background: AtomicU32::new(0),
             has_wait_until: AtomicBool::new(false),
@@ -459,6 +462,15 @@ impl Call {
         streams.iter().filter(|stream| !stream.is_closed()).count()
     }
 
+    /// Whether a stream that is being sent [waits for a peer](Channel::waits_for_peer).
+    pub(crate) fn has_stream_waiting_for_peer(&self) -> bool {
+        let waits_for_upload = self.waits.has(WaitKind::Upload);
+        let streams = self.streams.lock();
+        streams
+            .iter()
+            .any(|stream| stream.waits_for_peer(waits_for_upload))
+    }
+
     /// Whether `waitUntil` work is pending, or a stream still has its receiver.
     pub(crate) fn has_wanted_work(&self) -> bool {
         let streams = self.streams.lock();
@@ -495,6 +507,13 @@ impl Call {
     pub(crate) fn abort_streams(&self) {
         for stream in self.streams.lock().drain(..) {
             stream.end(Err(self.stream_error()));
+        }
+    }
+
+    /// Ends all unfinished streams with an error that the module has not caused.
+    pub(crate) fn fail_streams(&self, error: &Error) {
+        for stream in self.streams.lock().iter() {
+            stream.end(Err(error.duplicate()));
         }
     }
 

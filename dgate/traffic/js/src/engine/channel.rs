@@ -13,8 +13,21 @@ use std::task::{Context, Poll, Waker};
 #[derive(Default)]
 pub(crate) struct Channel(Mutex<ChannelState>);
 
+/// Who reads a body.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum BodyReceiver {
+    /// The receiver of a response. The client's idle timeout limits its pauses.
+    #[default]
+    Client,
+    /// The rest of the route. The service's timeouts limit its pauses.
+    Service,
+    /// The server of a `fetch`. Only `limits.wall` limits its pauses.
+    Fetch,
+}
+
 #[derive(Default)]
 struct ChannelState {
+    read_by: BodyReceiver,
     chunk: Option<Bytes>,
     /// How the body ended. The first result wins.
     end: Option<Result<(), Error>>,
@@ -31,15 +44,19 @@ struct ChannelState {
 
 impl Channel {
     /// Creates the sending and receiving halves.
-    pub(crate) fn new() -> (Arc<Self>, ChannelBody) {
-        let channel = Arc::new(Self::default());
+    pub(crate) fn new(read_by: BodyReceiver) -> (Arc<Self>, ChannelBody) {
+        let state = ChannelState {
+            read_by,
+            ..ChannelState::default()
+        };
+        let channel = Arc::new(Self(Mutex::new(state)));
         (channel.clone(), ChannelBody(channel))
     }
 
     /// Creates a channel that represents a client's WebSocket, which counts as open until the
     /// receiver is dropped.
     pub(crate) fn for_socket() -> (Arc<Self>, ChannelBody) {
-        let (channel, receiver) = Self::new();
+        let (channel, receiver) = Self::new(BodyReceiver::Client);
         channel.0.lock().is_socket = true;
         (channel, receiver)
     }
@@ -84,6 +101,20 @@ impl Channel {
         wake(&mut state.receiver);
         wake(&mut state.sender);
         wake(&mut state.watcher);
+    }
+
+    /// Whether the body waits for a peer whose pauses have their own timeout: for its receiver, or
+    /// for the upload that it passes to a service.
+    pub(crate) fn waits_for_peer(&self, waits_for_upload: bool) -> bool {
+        let state = self.0.lock();
+        if state.receiver_dropped || state.end.is_some() {
+            return false;
+        }
+        match state.read_by {
+            BodyReceiver::Client => state.chunk.is_some(),
+            BodyReceiver::Service => state.chunk.is_some() || waits_for_upload,
+            BodyReceiver::Fetch => false,
+        }
     }
 
     /// Whether the receiver was dropped, and the stream has not finished its cancellation.

@@ -71,6 +71,8 @@ pub(crate) struct TopLevel {
     pub(crate) is_script: bool,
     /// Whether the global `WebAssembly` must not exist.
     pub(crate) hides_webassembly: bool,
+    /// Whether the module has `api: workers`.
+    pub(crate) is_worker: bool,
     /// Set for `api: v1`.
     pub(crate) legacy: Option<LegacyUsage>,
     /// The unsupported locales that have already caused a warning.

@@ -57,6 +57,7 @@ pub(super) mod links;
 pub(super) mod long_calls;
 pub(super) mod memory_state;
 pub(super) mod memory_usage;
+pub(super) mod message_memory;
 pub(super) mod metrics;
 mod missing_members;
 pub(super) mod module_info;

@@ -63,7 +63,8 @@ impl Arguments {
                 ExtraArgument::Nothing => (None, None),
                 ExtraArgument::Response(original) => {
                     let response =
-                        Response::original(original.status, original.headers, original.body);
+                        Response::original(original.status, original.headers, original.body)
+                            .charged(ctx)?;
                     (Some(instance(vm, |glue| &glue.response, response)?), None)
                 }
                 ExtraArgument::Error(error) => (None, Some(error.into_value(ctx)?)),

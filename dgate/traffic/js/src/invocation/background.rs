@@ -223,6 +223,10 @@ impl Invocation {
 
     pub(super) fn report_background(&self, ended: Result<(), Failure>) {
         let Err(failure) = ended else { return };
+        // A stalled upload is not the module's failure.
+        if matches!(&failure, Failure::Thrown(thrown) if thrown.gateway_error.is_some()) {
+            return;
+        }
         // An engine-owned call has already reported the exceeded limit.
         let is_reported =
             self.call.role != Role::Hook && !matches!(failure, Failure::Limit(Limit::Wall));
@@ -254,7 +258,7 @@ impl Invocation {
             // No later hook can use the bodies of a scheduled job.
             self.call.bodies.take_open().for_each(drop);
         }
-        close(&self.call);
+        close(&self.engine, &self.call);
         if self.engine.resources.socket_lifetime == SocketLifetime::PerRequest {
             self.engine.resources.close_sockets_opened_by(&self.call);
         }

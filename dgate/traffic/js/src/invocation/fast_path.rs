@@ -84,7 +84,7 @@ impl FirstEntry {
     #[inline]
     pub(crate) fn close(self) {
         self.engine.remove_awaited();
-        close(&self.call);
+        close(&self.engine, &self.call);
     }
 
     /// Converts to a full invocation. The start time defaults to the start of the entry that just

@@ -306,8 +306,8 @@ impl Invocation {
                 && !self.needs_stuck_check()
             {
                 ready!(self.poll_wall(cx));
-                // A WebSocket has its own idle timeout.
-                if self.call.serves_socket() {
+                // A WebSocket has its own idle timeout, and so has the peer of a stream.
+                if self.call.serves_socket() || self.waits_for_peer() {
                     self.call.restart_limits(self.age());
                     continue;
                 }
@@ -422,8 +422,9 @@ fn first_entry(
 
 /// Closes the call and notifies the host environment.
 #[inline]
-fn close(call: &Call) {
+fn close(engine: &EngineInstance, call: &Call) {
     call.close();
+    call.deferred_charges.settle(&engine.memory);
     if let Some(host_environment) = &call.module.services.host_environment {
         host_environment.hook_ended();
     }

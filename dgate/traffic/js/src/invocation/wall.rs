@@ -38,11 +38,20 @@ impl Invocation {
         wall.as_mut().poll(cx)
     }
 
-    /// Returns the failure for an expired limit. A hook that is still waiting for the request body
+    /// Whether a finished hook cannot continue its stream until the client or a service does.
+    #[cold]
+    pub(super) fn waits_for_peer(&self) -> bool {
+        self.finished_hook.is_some()
+            && self.renews_limits
+            && self.call.has_stream_waiting_for_peer()
+            && !self.call.exchange().has_ended()
+    }
+
+    /// Returns the failure for an expired limit. Code that is still waiting for the request body
     /// fails with 408, so that slow clients cannot cause module errors.
     #[cold]
     pub(super) fn wall_failure(&self) -> Failure {
-        if self.stage != Stage::Running || !self.call.waits.has(WaitKind::Upload) {
+        if !self.call.waits.has(WaitKind::Upload) {
             return Failure::Limit(Limit::Wall);
         }
         let module = &self.call.module;
@@ -51,6 +60,7 @@ impl Invocation {
             module.limits.wall, module.name
         );
         let error = Error::new(ErrorKind::RequestTimeout).with_cause(message.clone());
+        self.call.fail_streams(&error);
         Failure::Thrown(Box::new(Thrown {
             name: "TimeoutError".to_owned(),
             message,

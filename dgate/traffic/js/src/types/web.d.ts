@@ -87,6 +87,11 @@ interface ResponseInit {
   /** The reason phrase, which is not sent over HTTP/2. */
   statusText?: string;
   headers?: HeadersInit;
+  /**
+   * With `api: workers`, `manual` means that the body is already compressed as `Content-Encoding` says. Default
+   * `automatic`: the gateway compresses it.
+   */
+  encodeBody?: "automatic" | "manual";
 }
 
 interface Response extends Body {

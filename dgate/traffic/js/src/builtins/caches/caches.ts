@@ -13,6 +13,7 @@ const native = natives<{
   get(key: string): Uint8Array | undefined;
   set(key: string, entry: Uint8Array, seconds: number): void;
   remove(key: string): boolean;
+  isEncodedManually(response: Response): boolean;
 }>("dgate:caches/caches");
 
 /** Maximum size of an entry's metadata line. */
@@ -26,6 +27,7 @@ interface ResponseMetadata {
   statusText: string;
   headers: [string, string][];
   hasBody: boolean;
+  encodeBody: "automatic" | "manual";
   /** The time at which `Age` was 0. */
   createdAt: number;
 }
@@ -107,11 +109,11 @@ export class Cache {
     let entry = read(this.#key(request));
     if (entry && "vary" in entry.head) entry = read(variantKey(this.#key(request), entry.head, request.headers));
     if (!entry || "vary" in entry.head) return;
-    const { status, statusText, hasBody, createdAt } = entry.head;
+    const { status, statusText, hasBody, encodeBody, createdAt } = entry.head;
     const headers = new Headers(entry.head.headers);
     headers.set("age", `${Math.max(0, Math.floor((Date.now() - createdAt) / 1000))}`);
     headers.set("cf-cache-status", "HIT");
-    return respondFromCache(request.headers, { status, statusText, headers }, hasBody ? entry.body : null);
+    return respondFromCache(request.headers, { status, statusText, headers, encodeBody }, hasBody ? entry.body : null);
   }
 
   async put(key: Key, response: Response): Promise<void> {
@@ -138,7 +140,9 @@ export class Cache {
     // Copy the headers, because the caller may modify the request while the body is being read.
     const requestHeaders = new Headers(vary.length > 0 ? request.headers : undefined);
     const { status, statusText, body } = response;
-    const metadata = { status, statusText, headers, hasBody: body !== null, createdAt: Date.now() - fresh.age * 1000 };
+    const encodeBody = native.isEncodedManually(response) ? "manual" : "automatic";
+    const createdAt = Date.now() - fresh.age * 1000;
+    const metadata: ResponseMetadata = { status, statusText, headers, hasBody: body !== null, encodeBody, createdAt };
     const expires = Date.now() + fresh.ttl * 1000;
 
     const chunks = await readChunks(body);

@@ -5,6 +5,7 @@
 
 use super::builtin::Builtin;
 use super::cache::{MAX_VALUE_SIZE, readable, writable};
+use crate::bridge::response::is_encoded_manually;
 use crate::engine::cache::Key;
 use crate::engine::raw;
 use crate::engine::text::Text;
@@ -22,6 +23,7 @@ pub(super) const MODULES: &[Builtin] = &[
 
 fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("largest", MAX_VALUE_SIZE)?;
+    native.set("isEncodedManually", Func::from(is_encoded_manually))?;
     native.set("get", Func::from(get))?;
     native.set("set", Func::from(set))?;
     native.set("remove", Func::from(remove))

@@ -85,7 +85,7 @@ function requestedRange(requestHeaders: Headers, headers: Headers, length: numbe
 /** Builds a response from a cache entry, honouring conditional and range headers. */
 export function respondFromCache(
   requestHeaders: Headers,
-  cached: { status: number; statusText: string; headers: Headers },
+  cached: { status: number; statusText: string; headers: Headers; encodeBody: "automatic" | "manual" },
   body: Uint8Array | null,
 ): Response {
   const { status, headers } = cached;
@@ -100,5 +100,5 @@ export function respondFromCache(
   if (start >= end) return new Response(null, { status: 416, headers: { "content-range": `bytes */${body.length}` } });
   headers.set("content-range", `bytes ${start}-${end - 1}/${body.length}`);
   headers.set("content-length", `${end - start}`);
-  return new Response(body.subarray(start, end), { status: 206, headers });
+  return new Response(body.subarray(start, end), { ...cached, status: 206, statusText: "" });
 }

@@ -1,8 +1,11 @@
 // Fixes how `Date` converts local time to a timestamp. Only loaded if the system time zone observes daylight saving
-// time (DST).
+// time (DST), or if `utc.ts` has replaced that zone.
 //
 // QuickJS looks up the offset as if the local time were UTC, so its result is wrong by one hour for several hours
 // around each DST transition.
+import { natives } from "dgate:idl";
+
+const { usesUtc } = natives<{ usesUtc: boolean }>("dgate:language/local_time");
 
 const NativeDate = Date;
 const { prototype, parse: engineParse, UTC } = NativeDate;
@@ -30,14 +33,14 @@ const ZONE = /(?<![a-z])(?:Z|UTC?|GMT|[ECMP][SD]T|[CEW]ES?T)(?![a-z])|:\d\d(?:\.
 function parse(input: unknown): number {
   const text = `${input}`;
   const time = engineParse(text);
-  const isNearTransition = !Number.isNaN(time) && offsetAt(time - DAY) !== offsetAt(time + DAY);
-  if (!isNearTransition || ISO_DATE.test(text) || ZONE.test(text)) return time;
+  const mayBeWrong = !Number.isNaN(time) && (usesUtc || offsetAt(time - DAY) !== offsetAt(time + DAY));
+  if (!mayBeWrong || ISO_DATE.test(text) || ZONE.test(text)) return time;
   const local = engineParse(ISO_TIME.test(text) ? `${text}Z` : `${text} UTC`);
   return Number.isNaN(local) ? time : toTimestamp(local);
 }
 
 function LocalDate(...args: unknown[]) {
-  if (new.target === undefined) return NativeDate();
+  if (new.target === undefined) return new NativeDate().toString();
   if (args.length > 1)
     return Reflect.construct(NativeDate, [toTimestamp(Reflect.apply(UTC, NativeDate, args))], new.target);
   return Reflect.construct(NativeDate, typeof args[0] === "string" ? [parse(args[0])] : args, new.target);
@@ -63,5 +66,3 @@ Object.defineProperties(LocalDate, Object.getOwnPropertyDescriptors(NativeDate))
 replace(LocalDate, "parse", parse);
 replace(prototype, "constructor", LocalDate);
 replace(globalThis, "Date", LocalDate);
-
-export {};

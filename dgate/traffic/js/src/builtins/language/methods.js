@@ -47,7 +47,10 @@ String.prototype.localeCompare = overrides.localeCompare;
 // These two patches slow down `RegExp` and `Date`, so they are only loaded when needed.
 if (native.readsLastMatch()) load("dgate:language/last_match");
 
-const offsetIn = (month) => new Date(Date.UTC(new Date().getUTCFullYear(), month)).getTimezoneOffset();
-if (offsetIn(0) !== offsetIn(6)) load("dgate:language/local_time");
+const offsetIn = (month, year = new Date().getUTCFullYear()) => new Date(Date.UTC(year, month)).getTimezoneOffset();
+// Some zones equal UTC only today.
+const needsUtc = native.usesUtc && [offsetIn(0), offsetIn(6), offsetIn(0, 1800)].some((offset) => offset !== 0);
+if (needsUtc) load("dgate:language/utc");
+if (needsUtc || offsetIn(0) !== offsetIn(6)) load("dgate:language/local_time");
 
 if (native.hasFakeClock) load("dgate:test/clock");

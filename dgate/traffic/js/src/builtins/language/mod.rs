@@ -15,12 +15,18 @@ pub(super) const MODULES: &[Builtin] = &[
     part!("language/collation").natives(&[collation::install]).hints(&["localeCompare"]),
     part!("language/functions").natives(&[install]),
     part!("language/last_match").natives(&[install_for_last_match]),
-    part!("language/local_time"),
-    module!("dgate:language/methods", "language/methods.js").natives(&[install_for_methods]),
+    part!("language/local_time").natives(&[install_for_time]),
+    module!("dgate:language/methods", "language/methods.js").natives(&[install_for_methods, install_for_time]),
+    part!("language/utc"),
 ];
 
 fn install_for_methods<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("readsLastMatch", Func::from(reads_last_match))
+}
+
+fn install_for_time<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    let has_worker = vm(ctx)?.top_level.iter().any(|module| module.is_worker);
+    native.set("usesUtc", has_worker)
 }
 
 fn reads_last_match(ctx: Ctx<'_>) -> Result<bool> {

@@ -12,7 +12,7 @@ mod long_lived;
 mod owners;
 pub(crate) mod stuck;
 
-use super::call::Call;
+use super::call::{Call, Role};
 use super::call_site::CallSite;
 use super::clock::Clock;
 use super::code::{Hook, TopLevel};
@@ -21,6 +21,7 @@ use super::header_strings::HeaderStringCache;
 use super::host_environment::HostEnvironment;
 use super::json::Parser;
 use super::keys::KeyCache;
+use super::message_memory::MessageMemory;
 use super::missing_members::MissingMembers;
 use super::operation::{Outcome, Resolvers, StartedOperation, dom_exception, throw_dom};
 use super::plugin_entry::EntryPrototypes;
@@ -318,6 +319,26 @@ impl<'js> Vm<'js> {
         MemoryCharge::new(&self.memory, size).ok_or_else(|| {
             Exception::throw_range(ctx, "the memory limit of the module is exceeded")
         })
+    }
+
+    /// Like [`Self::charge`], for a message. See `message_memory.rs`.
+    #[inline]
+    pub(crate) fn charge_message(&self, ctx: &Ctx<'js>, size: usize) -> Result<MessageMemory> {
+        if let Some(call) = &*self.current.borrow()
+            && call.role == Role::Hook
+            && !call.closed.load(Relaxed)
+            && let Some(memory) = call.deferred_charges.defer(size)
+        {
+            return Ok(memory);
+        }
+        Ok(MessageMemory::charged(size, self.charge(ctx, size)?))
+    }
+
+    /// Whether the running hook's module has `api: workers`. `None` while the modules are loading.
+    pub(crate) fn runs_worker(&self) -> Option<bool> {
+        let index = self.current.borrow().as_ref()?.module.index;
+        let module = self.top_level.get(index);
+        Some(module.is_some_and(|module| module.is_worker))
     }
 
     /// Charges the running function in a profile with time that another thread has used for it.
