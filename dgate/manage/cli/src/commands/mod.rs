@@ -130,7 +130,7 @@ pub enum Command {
     },
     /// Apply files as one atomic change
     ///
-    /// For example: dgate apply -f gateway --overlay production.yaml --owner shop-orders --wait 60s
+    /// For example: dgate apply -f gateway --overlay production.yaml --owner git --rollout --watch
     ///
     /// A file can also be the output of `dgate export` or `dgate get`, or a backup from
     /// `dgate backup`.

@@ -239,13 +239,22 @@ impl Attempt<'_> {
         let current = &dry_run.state;
         let next = dry_run.resulting_state();
         let stream_services = services_for_streams(&self.files.bundle);
+        // An owner's first deployment has no live routes, so clients outside the rollout would get 404.
+        let served: BTreeSet<String> = current
+            .of_kind(Kind::Route)
+            .map(|(route, _)| route.namespace.clone())
+            .collect();
+        let has_owner = self.files.owner.is_some();
+        let is_first_deployment = |key: &Key| has_owner && !served.contains(&key.namespace);
         let can_roll_out = |key: &Key| {
             let serves_streams = current.serves_streams(key) || stream_services.contains(key);
             supports_rollout(key.kind)
                 && has_two_versions(dry_run, &key.namespace)
                 && !serves_streams
+                && !is_first_deployment(key)
         };
-        let secrets = secrets::for_candidates(self.control, dry_run, &can_roll_out)?;
+        let mut secrets = secrets::for_candidates(self.control, dry_run, &can_roll_out)?;
+        secrets.retain(|key| !is_first_deployment(key));
         let changed: BTreeSet<_> = dry_run.changes.iter().map(|change| &change.key).collect();
         let mut direct = Vec::new();
         let mut edits = BTreeMap::<_, NamespaceChanges>::new();
