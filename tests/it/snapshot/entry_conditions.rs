@@ -40,11 +40,20 @@ impl Site {
         namespace["plugins"] = namespace_plugins;
         let tier = "export const requestHandler = (ctx) => new Response(ctx.request.headers.get('x-tier') ?? 'none', { headers: { 'cache-control': 'max-age=60' } });";
         let guard = "export const requestHandler = (ctx) => ctx.request.headers.has('x-token') ? ctx.next() : new Response(null, { status: 403 });";
+        let health = "export const requestModifier = (ctx) => ctx.url.pathname === '/health' ? new Response('up') : undefined;";
+        let rewrite = "export function requestModifier(ctx) { ctx.request = new Request(new URL('/health', ctx.url), ctx.request); }";
+        let login = "export const authenticate = (ctx) => ctx.request.headers.has('x-token') ? { name: 'ann' } : null;";
         json!({
             "namespaces": [namespace],
             "services": [{"name": "app", "urls": [self.upstream.url()]}],
             "routes": [route],
-            "modules": [{"name": "tier", "source": tier}, {"name": "guard", "source": guard}],
+            "modules": [
+                {"name": "tier", "source": tier},
+                {"name": "guard", "source": guard},
+                {"name": "health", "source": health},
+                {"name": "rewrite", "source": rewrite},
+                {"name": "login", "source": login},
+            ],
             "consumers": [
                 {"name": "ann", "groups": ["staff"], "credentials": [{"key": STAFF.1}]},
                 {"name": "bob", "credentials": [{"key": VISITOR.1}]},
@@ -91,6 +100,81 @@ async fn groups_move_an_entry_after_authentication() {
     for (key, status) in [(STAFF, 200), (VISITOR, 200), (VISITOR, 429), (STAFF, 200)] {
         assert_eq!(site.get("/", &[key]).await.status, status);
     }
+}
+
+#[tokio::test]
+async fn a_later_entry_cannot_exempt_a_request_from_a_moved_entry() {
+    let unless = json!({"paths": ["/health"]});
+    let acl = json!({"name": "acl", "config": {"allow": ["staff"]}, "unless": unless});
+    let route = json!({"plugins": ["module/rewrite", "key-auth"]});
+    let site = Site::with_lists(json!([acl]), route).await;
+    assert_eq!(site.get("/data", &[VISITOR]).await.status, 403);
+    assert_eq!(site.get("/data", &[STAFF]).await.status, 200);
+    assert_eq!(site.get("/health", &[VISITOR]).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_skipped_authentication_removes_its_identity_headers() {
+    let auth_service = TestUpstream::echo();
+    let config = json!({"address": auth_service.url(), "upstream_headers": ["Remote-User"]});
+    let unless = json!({"paths": ["/public"]});
+    let forward_auth = json!({"name": "forward-auth", "config": config, "unless": unless});
+    let module = json!({"name": "module/login", "unless": unless});
+    let site = Site::with(json!([forward_auth, module])).await;
+    let forged = [
+        ("remote-user", "forged"),
+        ("remote_user", "forged"),
+        ("x-consumer-username", "forged"),
+        ("x-other", "ordinary"),
+    ];
+    let received = site.get("/public", &forged).await.text();
+    assert!(received.contains("ordinary"), "{received}");
+    assert!(!received.contains("forged"), "{received}");
+}
+
+#[tokio::test]
+async fn a_new_condition_keeps_the_counts() {
+    for config in [
+        json!({"limit": 1, "window": "1h"}),
+        json!({"limit": 1, "period": "month"}),
+    ] {
+        let mut limit = json!({"name": "rate-limit", "config": config});
+        let site = Site::with(json!(["key-auth", limit])).await;
+        assert_eq!(site.get("/", &[STAFF]).await.status, 200);
+        for exempt in ["/a", "/b"] {
+            limit["unless"] = json!({"paths": [exempt]});
+            let bundle = site.bundle(json!([]), json!({"plugins": ["key-auth", limit]}));
+            site.gateway.apply(bundle).await;
+            assert_eq!(site.get("/", &[STAFF]).await.status, 429, "{limit}");
+            assert_eq!(site.get(exempt, &[STAFF]).await.status, 200, "{limit}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn groups_are_rejected_on_an_entry_that_replaces_another() {
+    let site = Site::with(json!([])).await;
+    for name in ["cache", "compress"] {
+        let entry = json!({"name": name, "when": {"groups": ["staff"]}});
+        let route = json!({"plugins": ["key-auth", entry]});
+        let bundle = Some(site.bundle(json!([name]), route.clone()));
+        let reply = site.gateway.admin("POST", "/api/v1/apply", bundle).await;
+        assert_eq!(reply.status, 422, "{}", reply.text());
+        site.gateway.apply(site.bundle(json!([]), route)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_guard_keeps_its_position_if_the_later_authentication_is_skipped() {
+    let auth = json!({"name": "key-auth", "unless": {"paths": ["/health", "/public"]}});
+    let site = Site::with(json!(["module/guard", "module/health", auth])).await;
+    let token = [("x-token", "1")];
+    for path in ["/health", "/public"] {
+        assert_eq!(site.get(path, &[]).await.status, 403, "{path}");
+        assert_eq!(site.get(path, &token).await.status, 200, "{path}");
+    }
+    assert_eq!(site.get("/", &token).await.status, 401);
+    assert_eq!(site.get("/", &[STAFF]).await.status, 403);
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
 //! Lets a plugin that a rollout reconfigures share state, such as rate limit counters, with its
-//! live instance.
+//! live instance. An entry whose `when` or `unless` is edited gets its previous state in the same way.
 //!
 //! During a rollout, the live configuration and the new one (the *candidate*) both serve traffic.
 //! Plugin entries have no IDs, so this module matches each new instance to the live instance that
@@ -7,6 +7,7 @@
 //! *owner* is the route or service that lists a plugin.
 
 use super::Compilation;
+use super::plugins::PluginArtifact;
 use dgate_core::handover::Handover;
 use dgate_model::config::PluginUse;
 use dgate_model::resource::{Key, Kind, Spec};
@@ -18,10 +19,10 @@ impl Compilation<'_> {
     ///
     /// The replaced plugin has the same name and is no longer listed in the candidate. The most
     /// similar one on the same resource is preferred, followed by one that moved between a route
-    /// and its service. Outside a rollout, the handover is empty.
+    /// and its service.
     pub(super) fn handover(&mut self, owner: Option<&Key>, usage: &PluginUse) -> Handover {
         let Some(live) = self.live else {
-            return Handover::default();
+            return self.handover_for_new_condition(owner, usage);
         };
         let Some(owner) = owner else {
             return Handover::default();
@@ -50,12 +51,34 @@ impl Compilation<'_> {
         Handover::for_candidate(&artifact.handover)
     }
 
-    /// Returns the plugin entries that `owner` lists in the candidate.
+    /// Continues the state of a replaced entry that differs from `usage` only in its condition. The
+    /// instance itself cannot be reused, because routes recognize a changed entry by its instance.
+    fn handover_for_new_condition(&mut self, owner: Option<&Key>, usage: &PluginUse) -> Handover {
+        let Some(old) = self.old else {
+            return Handover::default();
+        };
+        let listed: &[PluginUse] = match owner {
+            Some(owner) => self.listed_plugins(owner),
+            None => &self.compiler.globals.plugins,
+        };
+        let found = old.plugins.all_of(owner).find(|(position, artifact)| {
+            artifact.usage.name == usage.name
+                && artifact.usage.config == usage.config
+                && !self.paired.contains(*position)
+                && !listed.iter().any(|entry| may_declare(entry, artifact))
+        });
+        let Some((position, artifact)) = found else {
+            return Handover::default();
+        };
+        self.paired.insert(position.clone());
+        Handover::for_candidate(&artifact.handover)
+    }
+
+    /// Returns the plugin entries that `owner` lists in the new version.
     fn listed_plugins(&self, owner: &Key) -> &[PluginUse] {
-        match self.state.get(owner).map(|stored| &stored.spec) {
-            Some(Spec::Route(route)) => &route.plugins,
-            Some(Spec::Service(service)) => &service.plugins,
-            _ => &[],
+        match self.state.get(owner) {
+            Some(stored) => stored.spec.plugins(),
+            None => &[],
         }
     }
 
@@ -78,6 +101,15 @@ impl Compilation<'_> {
             .map(|(key, _)| key.clone())
             .collect()
     }
+}
+
+/// Whether `artifact` may have been created from `entry`, whose secrets are not resolved.
+fn may_declare(entry: &PluginUse, artifact: &PluginArtifact) -> bool {
+    let usage = &artifact.usage;
+    entry.name == usage.name
+        && entry.when == usage.when
+        && entry.unless == usage.unless
+        && (entry.config == usage.config || !artifact.secret_fields.is_empty())
 }
 
 /// The number of fields that differ between two configurations.

@@ -5,6 +5,7 @@
 //! skip withholds the response from them.
 
 use super::{CacheEffect, EntryCondition, Subject, Verdict};
+use crate::on_request::on_request;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::live_trace;
 use dgate_core::pipeline::Answer;
@@ -41,6 +42,10 @@ struct OuterCall {
     /// The result that bypasses the layers.
     withheld: Option<Result<Response, BoxError>>,
 }
+
+/// For each moved entry, the request as it has passed the entry's listed position.
+#[derive(Clone, Default)]
+struct ListedRequests(Vec<(Arc<EntryCondition>, Arc<http::Request<()>>)>);
 
 impl Decisions {
     fn get(&self, condition: &Arc<EntryCondition>) -> Option<&Decision> {
@@ -124,11 +129,9 @@ impl Gate {
             let Some(condition) = &gate.condition else {
                 return running.answer_in(ctx, req);
             };
-            let subject = Subject::new(&ctx, &req);
-            let verdict = condition.verdict(&subject);
-            if matches!(verdict, Verdict::Uncertain) && condition.is_evaded_by(subject.path) {
+            let Some(verdict) = condition.verdict_for_call(&ctx, &req) else {
                 return Box::pin(ready(Err(condition.evasion_error().into())));
-            }
+            };
             if let Verdict::Skipped(reason) = verdict {
                 live_trace::trace_skipped(&ctx, &condition.name, &reason);
             }
@@ -189,18 +192,69 @@ pub(crate) fn depending_on_any<'a>(
     if gates.iter().any(Gate::is_always_open) {
         return stack(true);
     }
-    let running = stack(true);
-    let skipping = stack(false);
+    depending_on(
+        move |ctx, _| gates.iter().any(|gate| gate.may_run(ctx)),
+        stack(true),
+        stack(false),
+    )
+}
+
+/// Sends the calls that satisfy `predicate` to `matching`, and all others to `other`.
+pub(crate) fn depending_on(
+    predicate: impl Fn(&Exchange, &Request) -> bool + Send + Sync + 'static,
+    matching: Pipeline,
+    other: Pipeline,
+) -> Pipeline {
     from_fn(move |ctx, req| {
-        if gates.iter().any(|gate| gate.may_run(&ctx)) {
-            running.answer_in(ctx, req)
+        if predicate(&ctx, &req) {
+            matching.answer_in(ctx, req)
         } else {
-            skipping.answer_in(ctx, req)
+            other.answer_in(ctx, req)
         }
     })
 }
 
 impl EntryCondition {
+    /// Returns a layer for the listed position of an entry that runs later. The entries that it is
+    /// moved behind may belong to a team, which must not be able to exempt a request by modifying it.
+    pub(crate) fn at_listed_position(self: &Arc<Self>) -> PipelineLayer {
+        let condition = self.clone();
+        on_request(move |ctx, req| {
+            let listed = (condition.clone(), Arc::new(copy_head(req)));
+            let mut locals = ctx.locals();
+            let all = locals.get_or_insert_default::<ListedRequests>();
+            all.0.push(listed);
+        })
+    }
+
+    fn listed_request(self: &Arc<Self>, ctx: &Exchange) -> Option<Arc<http::Request<()>>> {
+        let all = ctx.call_var::<ListedRequests>()?;
+        let (_, head) = all.0.iter().rfind(|(own, _)| Arc::ptr_eq(own, self))?;
+        Some(head.clone())
+    }
+
+    /// A moved entry is skipped only if it is also skipped at its listed position. Returns `None` if
+    /// the path [evades](Self::is_evaded_by) the condition.
+    fn verdict_for_call<'a>(
+        self: &'a Arc<Self>,
+        ctx: &Exchange,
+        req: &Request,
+    ) -> Option<Verdict<'a>> {
+        let verdict = self.verdict_unless_evaded(&Subject::new(ctx, req))?;
+        if verdict.is_skipped()
+            && let Some(head) = self.listed_request(ctx)
+        {
+            return self.verdict_unless_evaded(&Subject::new(ctx, &*head));
+        }
+        Some(verdict)
+    }
+
+    fn verdict_unless_evaded(&self, subject: &Subject<'_>) -> Option<Verdict<'_>> {
+        let verdict = self.verdict(subject);
+        let is_evaded = matches!(verdict, Verdict::Uncertain) && self.is_evaded_by(subject.path);
+        (!is_evaded).then_some(verdict)
+    }
+
     /// The error for a path that [evades](Self::is_evaded_by) the condition.
     pub(crate) fn evasion_error(&self) -> Error {
         let reason = format!(
@@ -295,8 +349,9 @@ impl EntryCondition {
             let stack = before.layer(inner);
             let condition = condition.clone();
             from_fn(move |ctx, req| {
+                let verdict = condition.verdict_for_call(&ctx, &req);
                 let decision = Decision {
-                    runs: Some(!condition.verdict(&Subject::new(&ctx, &req)).is_skipped()),
+                    runs: Some(!verdict.is_some_and(Verdict::is_skipped)),
                     outer: stored(&ctx, &condition).and_then(|decision| decision.outer),
                     condition: condition.clone(),
                 };

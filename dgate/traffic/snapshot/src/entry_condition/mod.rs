@@ -6,7 +6,7 @@
 
 mod gate;
 
-pub(crate) use gate::{Gate, depending_on_any};
+pub(crate) use gate::{Gate, depending_on, depending_on_any};
 
 use crate::router::{Audience, Methods};
 use dgate_core::authenticate::{omits_claim, original_path};
@@ -284,6 +284,26 @@ impl EntryCondition {
     pub(crate) fn path_patterns(&self) -> impl Iterator<Item = &str> {
         let all = self.alternatives().flat_map(|one| &one.path_patterns);
         all.map(String::as_str)
+    }
+
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = &DomainPattern> {
+        self.alternatives().flat_map(|one| &one.hosts)
+    }
+
+    pub(crate) fn methods(&self) -> impl Iterator<Item = Method> {
+        let names = self.alternatives().flat_map(|one| one.methods.names());
+        names.filter_map(|name| name.parse::<Method>().ok())
+    }
+
+    /// Whether another entry can change the result by modifying the request.
+    pub(crate) fn reads_request(&self) -> bool {
+        self.alternatives().any(|one| {
+            one.paths.is_some()
+                || !one.hosts.is_empty()
+                || !one.methods.is_all()
+                || !one.matchers.headers.is_empty()
+                || !one.matchers.query.is_empty()
+        })
     }
 
     pub(crate) fn reads_groups(&self) -> bool {

@@ -223,6 +223,8 @@ pub(crate) struct Plan {
     /// Empty without a responder.
     reach: Box<[Reach]>,
     order_dependent: Box<[String]>,
+    /// The entries that request handlers wait for, because they control access.
+    access_control: Box<[usize]>,
 }
 
 /// Where a request handler runs.
@@ -254,7 +256,14 @@ impl Plan {
             reach: responder.map_or_else(Box::default, |at| chain.reach(&slots, at)),
             responder,
             order_dependent,
+            access_control: (0..entries.len())
+                .filter(|at| entries[*at].controls_access)
+                .collect(),
         }
+    }
+
+    pub(super) fn access_control(&self) -> &[usize] {
+        &self.access_control
     }
 
     pub(crate) fn stages(&self) -> &[Stage] {

@@ -100,6 +100,7 @@ pub(crate) fn find_plugin_problems(
         }
         let earlier = &active_plugins[..position];
         problems.extend(check_unseen_rejections(earlier, member));
+        problems.extend(check_override_by_groups(earlier, member));
         if !has_app_layers {
             problems.extend(check_unknown_groups(active_plugins, member));
         }
@@ -162,6 +163,23 @@ fn check_unknown_groups(
         is_acceptable_on_some_routes: !is_error,
         ..PluginProblem::new(member, "", detail).defeating_protection(is_error)
     })
+}
+
+/// Detects `groups` on an entry that replaces an earlier one, as a second `cache` does. Its outer
+/// layer takes over the request before the consumer is known, and its guard hook continues that work.
+fn check_override_by_groups(
+    earlier: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
+) -> Option<PluginProblem> {
+    let replaces_earlier = member.is_built_in
+        && !member.declared.outer.is_empty()
+        && member.plugged.hooks.points().contains(HookSet::GUARD)
+        && earlier.iter().any(|other| other.name() == member.name());
+    if !replaces_earlier || !member.has_groups_condition() {
+        return None;
+    }
+    let detail = "it replaces another entry of this plugin before the consumer is known, so it cannot depend on `groups`: keep only one of the entries, or remove `groups`";
+    Some(PluginProblem::new(member, "", detail).defeating_protection(true))
 }
 
 fn denies_groups(member: &ChainMember<'_>) -> bool {

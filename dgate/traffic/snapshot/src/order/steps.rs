@@ -1,9 +1,12 @@
 //! Turns each stage of a [`Plan`](super::plan::Plan) into a tower layer.
 
 use super::PluginOrder;
-use super::plan::{Part, Stage};
-use crate::entry_condition::{FixedResponse, Gate, depending_on_any};
+use super::plan::{Move, Part, Stage};
+use crate::entry_condition::{
+    EntryCondition, FixedResponse, Gate, Subject, depending_on, depending_on_any,
+};
 use crate::identity_headers::remove_unverified;
+use crate::on_request::on_request;
 use dgate_core::hook::{Handlers, HookSet, Hooks, Position};
 use dgate_core::internal::hook::{
     HandlerLayer, ModuleLayer, admitting, overtaken, overtaking, plugin_with_whole_responses,
@@ -13,7 +16,7 @@ use dgate_core::internal::pipeline::{Neighbors, nest_layers};
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::{AuthenticationObserver, PluginInstance};
 use dgate_core::{
-    BoxError, BoxFuture, Error, ErrorKind, Pipeline, PipelineLayer, Request, Response,
+    BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
 };
 use dgate_model::resource::HandlerOrder;
 use std::sync::Arc;
@@ -24,6 +27,10 @@ static OPEN: Gate = Gate {
     condition: None,
     overridden_by: Vec::new(),
 };
+
+/// The moved guards that a call has already passed, by the address of their hooks.
+#[derive(Clone, Default)]
+struct PassedGuards(Vec<usize>);
 
 /// A stage and the gateway's layers around it.
 pub(crate) struct Step<'a> {
@@ -65,6 +72,23 @@ impl PluginOrder {
 
     fn listed_at(&self, entry: usize) -> usize {
         self.listed_at.get(entry).copied().unwrap_or(entry)
+    }
+
+    /// The conditions of the moved entries that are listed directly before the hooks of `entry`.
+    fn conditions_listed_before(&self, entry: usize) -> Vec<&Arc<EntryCondition>> {
+        let mut found = Vec::new();
+        for (moved, gate) in self.gates.iter().enumerate().skip(entry + 1) {
+            let Some(condition) = gate.condition.as_ref().filter(|own| own.reads_request()) else {
+                continue;
+            };
+            let first_listed_later = self.plan.stages().iter().find(|stage| {
+                !stage.is_handler() && self.listed_at(stage.entry) > self.listed_at(moved)
+            });
+            if first_listed_later.is_some_and(|stage| stage.entry == entry) {
+                found.push(condition);
+            }
+        }
+        found
     }
 
     fn all_steps(&self) -> Vec<Step<'_>> {
@@ -148,6 +172,21 @@ fn prepare_ranges<'a>(hooks: &mut [Step<'a>], handlers: &mut [Step<'a>]) {
     }
 }
 
+/// Runs moved guards before `stack`, for the calls that skip the access control that moved them.
+fn with_unmoved_guards(mut guards: Vec<Step<'_>>, stack: Pipeline) -> Pipeline {
+    prepare_ranges(&mut [], &mut guards);
+    nest_layers(guards.into_iter(), stack, |guard, inner| {
+        let address = guard.hooks_address();
+        let record = on_request(move |ctx, _| {
+            let passed = ctx.call_var::<PassedGuards>().unwrap_or_default();
+            let mut passed = Arc::unwrap_or_clone(passed);
+            passed.0.push(address);
+            ctx.set_call_var(passed);
+        });
+        guard.layer(record.layer(inner))
+    })
+}
+
 impl Layer<Pipeline> for Step<'_> {
     type Service = Pipeline;
 
@@ -160,6 +199,11 @@ impl Layer<Pipeline> for Step<'_> {
             (Part::Handler { .. }, _) if self.order.gates.is_empty() => self.with_wrappers(inner),
             (Part::Handler { .. }, _) => self.conditional_handler(&inner),
         };
+        if !self.stage.is_handler() {
+            for condition in self.order.conditions_listed_before(self.stage.entry) {
+                stack = condition.at_listed_position().layer(stack);
+            }
+        }
         if self.leads_to_guard {
             stack = admitting(stack);
         }
@@ -197,13 +241,44 @@ impl Step<'_> {
         let gates = guards
             .iter()
             .map(|guard| self.order.gate_or_open(Some(guard.stage.entry)));
-        depending_on_any(gates, |has_guard| {
+        let moved = depending_on_any(gates, |has_guard| {
             if has_guard {
                 self.behind_guard(guard, stack.clone())
             } else {
                 stack.clone()
             }
-        })
+        });
+        let Some(awaited) = self.awaited_conditions(&guards) else {
+            return moved;
+        };
+        let skips_all = move |ctx: &Exchange, req: &Request| {
+            let subject = Subject::new(ctx, req).before_authentication();
+            awaited.iter().all(|own| own.verdict(&subject).is_skipped())
+        };
+        depending_on(skips_all, with_unmoved_guards(guards, stack), moved)
+    }
+
+    /// The conditions of the access control that keeps `guards` behind this entry. Returns `None` if
+    /// a request that skips it would still find the guards there.
+    fn awaited_conditions(&self, guards: &[Step<'_>]) -> Option<Vec<Arc<EntryCondition>>> {
+        let plan = &self.order.plan;
+        for guard in guards {
+            let reason = plan.moved_handler(guard.stage.entry)?.reason;
+            if !matches!(reason, Move::AfterAccessControl | Move::FollowsGuard) {
+                return None;
+            }
+        }
+        let mut conditions = Vec::new();
+        for &entry in plan.access_control() {
+            if entry >= self.stage.entry {
+                conditions.push(self.order.gate(entry)?.condition.clone()?);
+            }
+        }
+        (!conditions.is_empty()).then_some(conditions)
+    }
+
+    fn hooks_address(&self) -> usize {
+        Arc::as_ptr(self.hooks()).cast::<()>().addr()
     }
 
     /// Builds the stage that decides whether a call runs the entry.
@@ -261,7 +336,16 @@ impl Step<'_> {
             })
         };
         let stack = unless_skipped(self.stage.watched, self.with_running_neighbors(inner));
-        unless_skipped(Some(self.stage.entry), stack)
+        let stack = unless_skipped(Some(self.stage.entry), stack);
+        if !self.is_overtaken() {
+            return stack;
+        }
+        let address = self.hooks_address();
+        let has_passed = move |ctx: &Exchange, _: &Request| {
+            let passed = ctx.call_var::<PassedGuards>();
+            passed.is_some_and(|passed| passed.0.contains(&address))
+        };
+        depending_on(has_passed, admitting(inner.clone()), stack)
     }
 
     /// Builds a handler stage whose [`Neighbors`] leave out the stages that the call skips.

@@ -1,11 +1,13 @@
-//! Compares the router with a slow matcher that tries every route, for random routes and paths.
+//! Compares the router with a slow matcher that tries every route, and with `PathSet`, for random
+//! routes and paths.
 
 use std::cmp::Reverse;
 
+use dgate_pattern::path_set::{PathMatch, PathSet};
 use http::HeaderValue;
 
 use super::super::*;
-use super::{TestRoute, entry, router};
+use super::{TestRoute, entry, lookup, router, test_route};
 
 /// A segment's precedence: its kind, negated literal length, parameter count and shape. Lower ranks
 /// match first.
@@ -259,4 +261,50 @@ fn agrees_with_a_matcher_that_tries_every_route() {
         routed > 10_000 && rejected > 500 && conflicting > 20,
         "{routed} {rejected} {conflicting}"
     );
+}
+
+#[test]
+fn a_path_set_matches_the_same_plain_paths_as_routes() {
+    let mut random = Lcg(2027);
+    let mut matched = 0;
+    for _ in 0..300 {
+        let mut patterns = Vec::new();
+        for _ in 0..3 {
+            let mut pattern = String::new();
+            for at in 0..1 + random.below(2) {
+                let part = random.pick(&["a", "b", "ab", "A", "{P}", "a{P}", "{P:[ab]}", "*"]);
+                pattern.push('/');
+                pattern.push_str(&part.replace('P', &format!("p{at}")));
+            }
+            pattern.push_str(random.pick(&["", "", "/", "/**", "/{*rest}"]));
+            patterns.push(pattern);
+        }
+        let set = PathSet::new(patterns.iter().map(|text| Pattern::parse(text).unwrap()));
+        // One router for each pattern, because equal patterns would conflict.
+        let routers: Vec<_> = patterns
+            .iter()
+            .map(|pattern| router(&[test_route("found", pattern)]))
+            .collect();
+        let is_routed = |path: &str| {
+            let mut all = routers.iter();
+            all.any(|router| lookup(router, "GET", path, &[]) == "found")
+        };
+        for _ in 0..20 {
+            let mut path = String::new();
+            for _ in 0..1 + random.below(3) {
+                path.push('/');
+                path.push_str(random.pick(&["a", "b", "ab", "A", "c"]));
+            }
+            path.push_str(random.pick(&["", "", "/"]));
+            let result = set.matches(&path);
+            let context = format!("{path} of {patterns:?}");
+            assert_eq!(result == PathMatch::Yes, is_routed(&path), "{context}");
+            if result == PathMatch::No {
+                let lenient = path.trim_end_matches('/').to_lowercase();
+                assert!(!is_routed(&lenient), "{context}");
+            }
+            matched += usize::from(result == PathMatch::Yes);
+        }
+    }
+    assert!(matched > 300, "{matched}");
 }
