@@ -208,7 +208,7 @@ async function update(config: Config, baseUrl: string, stored: Document<Status> 
   const id = `${baseUrl}#status`;
   const previous: Status = stored?.data ?? { attempted_at: 0 };
   const started = { ...previous, attempted_at: now(), updating: true };
-  const lease = await statuses.put(id, started, { if_version: stored?.version ?? 0 });
+  const lease = await statuses.put(id, started, { if_version: stored?.version ?? 0, ttl: STATUS_TTL });
 
   const mayHaveLostChanges = previous.updating || previous.error !== undefined;
   const isComplete = mayHaveLostChanges || now() - (previous.downloaded_at ?? 0) >= DOWNLOAD_INTERVAL_MS;
@@ -228,7 +228,7 @@ async function update(config: Config, baseUrl: string, stored: Document<Status> 
   } catch (error) {
     next = { ...previous, attempted_at: now(), updating: false, error: `cannot update from ${baseUrl}: ${error}` };
   }
-  await statuses.put(id, next, { if_version: lease.version });
+  await statuses.put(id, next, { if_version: lease.version, ttl: STATUS_TTL });
 }
 
 interface Change extends Decision {
@@ -335,6 +335,8 @@ async function writeShard(id: string, shard: Shard): Promise<void> {
 
 /** Ten years. A permanent ban in CrowdSec can be longer than the longest `ttl`. */
 const MAX_TTL_SECONDS = 315_360_000;
+/** Only a document that expires is working data, which is not exported and does not prevent a rollback. */
+const STATUS_TTL = `${MAX_TTL_SECONDS}s` as const;
 /** The API reports the remaining time, so the computed expiry of one decision varies slightly. */
 const EXPIRY_TOLERANCE_MS = 60_000;
 

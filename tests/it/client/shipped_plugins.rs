@@ -99,10 +99,28 @@ async fn one_command_enables_a_plugin_in_one_revision() {
     let set = ["plugin", "set", "route", "all", "ip-ban", "max_failures=9"];
     assert_succeeds(&dir, &set);
     assert_succeeds(&dir, &["plugin", "remove", "route", "all", "ip-ban"]);
-    // A rollback deletes no collection that has documents.
-    assert_succeeds(&dir, &["delete", "document", "ip-ban-list/127.0.0.1"]);
     assert_succeeds(&dir, &["rollback", "2"]);
     assert!(module_names(&dir).is_empty());
+}
+
+#[test]
+fn only_bans_without_an_expiry_are_exported_and_prevent_a_rollback() {
+    let gateway = gateway();
+    let bans = "documents:
+  - { collection: ip-ban-list, id: 192.0.2.1, data: {}, ttl: 1h }
+  - { collection: ip-ban-list, id: 192.0.2.2, data: {} }
+";
+    let dir = client(&gateway).file("bans.yaml", bans);
+    assert_succeeds(&dir, &["plugin", "add", "route", "all", "ip-ban"]);
+    assert_succeeds(&dir, &["apply", "-f", "bans.yaml"]);
+    let exported = assert_succeeds(&dir, &["export"]);
+    assert!(!exported.contains("192.0.2.1"), "{exported}");
+    assert!(exported.contains("192.0.2.2"), "{exported}");
+
+    assert_fails(&dir, &["rollback", "1"], 1, &["192.0.2.2"]);
+    assert_succeeds(&dir, &["delete", "document", "ip-ban-list/192.0.2.2"]);
+    assert_succeeds(&dir, &["rollback", "1"]);
+    assert_exit_code(dir.run(&["get", "collection", "ip-ban-list"]), 1);
 }
 
 #[test]
@@ -188,11 +206,15 @@ fn a_rollout_commits_the_collections_of_a_plugin_and_tries_its_module() {
         assert_succeeds(&dir, &[&add[..], &["--dry-run"]].concat());
         assert_exit_code(dir.run(&collection), 1);
 
+        assert_succeeds(&dir, command);
+        assert_succeeds(&dir, &["rollout", "abort", "1"]);
+        assert_exit_code(dir.run(&collection), 1);
+
         let started = assert_exit_code(dir.run(command), 0);
         assert!(!started.stderr.contains("dgate/cache"), "{started:?}");
         assert_succeeds(&dir, &collection);
         assert!(module_names(&dir).is_empty());
-        assert_succeeds(&dir, &["rollout", "promote", "1"]);
+        assert_succeeds(&dir, &["rollout", "promote", "2"]);
         assert_eq!(module_names(&dir), ["ip-ban"]);
     }
 }

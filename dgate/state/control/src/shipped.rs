@@ -8,6 +8,7 @@
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
 use dgate_ledger::Entry;
 use dgate_model::config::{Node, PluginUse};
+use dgate_model::resource::rollout::Rollout;
 use dgate_model::resource::{Bundle, Key, Kind, Spec, State};
 use dgate_model::shipped::{self, ShippedPlugin};
 use serde_json::Value as Json;
@@ -83,6 +84,46 @@ impl Control {
             expansion.expand_entries(spec, pointer)?;
         }
         Ok(expansion.additions)
+    }
+
+    /// Deletes the collections that were committed for the shipped plugins of a discarded candidate.
+    /// Those of an owner stay until the owner applies files without the plugin.
+    pub(super) fn delete_collections_created_for(&self, rollout: &Rollout, author: &str) {
+        let state = self.committed();
+        let was_created_for_rollout = |key: &Key, declared: Json| {
+            state.get(key).is_some_and(|stored| {
+                stored.revision == rollout.base_revision
+                    && stored.file.is_none()
+                    && stored.owner.is_none()
+                    && read(key, declared).is_ok_and(|spec| spec == stored.spec)
+            })
+        };
+        let mut ops = Vec::new();
+        for spec in rollout.candidate.0.iter() {
+            let Spec::Module(module) = spec else {
+                continue;
+            };
+            let Some(plugin) = package_of(spec).and_then(shipped::find) else {
+                continue;
+            };
+            for declared in plugin.collections() {
+                let name = declared["name"].as_str().unwrap_or_default();
+                let key = Key::new(Kind::Collection, &*module.namespace, name);
+                if was_created_for_rollout(&key, declared) {
+                    ops.push(Op::Delete(key));
+                }
+            }
+        }
+        if ops.is_empty() {
+            return;
+        }
+        let change = ChangeSet {
+            ops,
+            author: author.to_owned(),
+            message: format!("delete the collections of rollout {}", rollout.id),
+        };
+        // The planner rejects this if a collection has come into use, and all of them then stay.
+        let _ = self.apply(change, &Options::default());
     }
 
     /// Catches up first, because a lagging node could replace a module that was just created.

@@ -4,6 +4,7 @@ use super::record::DocumentRecord;
 use super::removal::RemovalBatch;
 use super::{Ledger, LedgerError, PAGE_BYTES, clock, layout};
 use dgate_model::resource::{Document, FileDigest, Key, Spec};
+use dgate_model::shipped::has_working_data;
 use serde_json::Value as Json;
 use std::sync::Arc;
 use time::OffsetDateTime;
@@ -14,6 +15,28 @@ pub const MAX_DATA: usize = 1024 * 1024;
 /// A callback that receives each document's key, metadata and raw record. Returning `false` ends
 /// the scan.
 type ScanDocuments<'a> = &'a mut dyn FnMut(Key, DocumentRecord, &[u8]) -> Result<bool, LedgerError>;
+
+/// Decides which documents prevent an entry from deleting their collection.
+#[derive(Clone, Copy)]
+pub(super) struct Retention {
+    now: OffsetDateTime,
+    /// Release 3.5 treats working data like any other document.
+    has_3_5_replicas: bool,
+}
+
+impl Retention {
+    pub(super) fn new(now: OffsetDateTime, has_3_5_replicas: bool) -> Self {
+        Self {
+            now,
+            has_3_5_replicas,
+        }
+    }
+
+    pub(super) fn keeps(self, key: &Key, record: &DocumentRecord) -> bool {
+        let is_working_data = record.head.expires_at.is_some() && has_working_data(key.place().0);
+        record.is_live(self.now) && (self.has_3_5_replicas || !is_working_data)
+    }
+}
 
 /// A document with its metadata.
 #[derive(Clone, Debug, PartialEq)]
@@ -184,22 +207,22 @@ impl Ledger {
         Ok(self.live_record(key, now)?.map(|record| record.head.file))
     }
 
-    /// Whether a collection contains a document that has not expired.
+    /// Whether a collection contains a document that prevents its deletion.
     ///
     /// # Errors
     /// The store cannot be read.
     pub(super) fn holds_documents(
         &self,
         collection: &Key,
-        now: OffsetDateTime,
+        retention: Retention,
     ) -> Result<bool, LedgerError> {
         let prefix = layout::documents(Some(&collection.namespace), Some(&collection.name));
         let mut found = false;
         self.scan_documents(
             &prefix,
             &layout::prefix_end(&prefix),
-            &mut |_, record, _| {
-                found = record.is_live(now);
+            &mut |key, record, _| {
+                found = retention.keeps(&key, &record);
                 Ok(!found)
             },
         )?;

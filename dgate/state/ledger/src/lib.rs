@@ -700,11 +700,12 @@ impl Ledger {
     /// Like [`Self::plan`], but for any state.
     pub fn plan_on(&self, current: &State, entry: Entry) -> Result<PlannedChange, Rejection> {
         let at = entry.at;
+        let retention = documents::Retention::new(at, entry.has_3_5_replicas);
         let has_documents = |key: &Key| {
             if key.kind == Kind::Document {
                 self.live_record(key, at).map(|record| record.is_some())
             } else {
-                self.holds_documents(key, at)
+                self.holds_documents(key, retention)
             }
         };
         let is_urgent = entry.is_urgent();

@@ -10,6 +10,7 @@ use super::{Ledger, LedgerError};
 use dgate_model::resource::{
     Bundle, Document, Identity, Key, Kind, OnRestore, Ownership, PLUGIN_RECORDS, Spec, State,
 };
+use dgate_model::shipped::has_working_data;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -106,7 +107,11 @@ impl RestoreRules {
             return Ok(None);
         }
         let counts = newer.entry(collection_of(&key)).or_default();
-        counts.are_kept = is_protected || self.on_newer == OnNewer::Keep;
+        counts.are_kept = match self.on_newer {
+            OnNewer::Keep => true,
+            OnNewer::Refuse => is_protected || has_working_data(&document.collection),
+            OnNewer::Overwrite => is_protected,
+        };
         let written_at = self.written_at(&key);
         let is_newer = |head: &DocumentHead| millis(head.updated_at) >= written_at;
         if let Some(DocumentRecord { head, data }) = ledger.live_record(&key, now)? {

@@ -13,6 +13,7 @@ use dgate_control::{Control, DocumentQuery, LedgerError, PAGE_BYTES, StoredDocum
 use dgate_core::BoxError;
 use dgate_model::config::{export_mark, to_yaml};
 use dgate_model::resource::{self, Key, Kind, Spec, Stored, masks};
+use dgate_model::shipped::has_working_data;
 use futures_util::stream;
 use http::header;
 use serde_json::{Value, json};
@@ -157,10 +158,14 @@ impl ExportReader {
             )?;
             self.ended = page.next.is_none();
             self.after = page.next;
-            // Skip plugin records, and documents in collections created after the state was read.
-            page.items.retain(|StoredDocument { key, .. }| {
+            // Skip plugin records, working data, and documents in collections created after the state
+            // was read.
+            page.items.retain(|document| {
+                let key = &document.key;
                 let collection = Key::new(Kind::Collection, &*key.namespace, key.place().0);
-                self.state.get(&collection).is_some()
+                let is_working_data =
+                    document.expires_at.is_some() && has_working_data(&collection.name);
+                !is_working_data && self.state.get(&collection).is_some()
             });
             if !page.items.is_empty() {
                 return Ok(Some(page.items));

@@ -149,12 +149,22 @@ impl Control {
             action,
             figures: figures.to_json(),
         };
+        // An ended rollout no longer has its candidate.
+        let before = self.committed();
+        let author = change.author.clone();
+        let is_dry_run = options.dry_run;
         let mut applied = self.command(change, command, options)?;
-        if let Some(rollout) = applied.resulting_state().rollouts().get(&id)
-            && rollout.status == Status::Completed
-        {
+        let Some(rollout) = applied.resulting_state().rollouts().get(&id) else {
+            return Ok(applied);
+        };
+        if rollout.status == Status::Completed {
             let warnings = failing_resources(rollout, figures);
             applied.warnings.extend(warnings);
+        } else if !rollout.is_active()
+            && !is_dry_run
+            && let Some(discarded) = before.rollouts().get(&id)
+        {
+            self.delete_collections_created_for(discarded, &author);
         }
         Ok(applied)
     }

@@ -9,7 +9,7 @@ mod withdrawals;
 
 use super::change::MAX_LISTED;
 use super::collection_schema::{CollectionSchema, SchemaCache};
-use super::documents::{MAX_DATA, StoredDocument};
+use super::documents::{MAX_DATA, Retention, StoredDocument};
 use super::newer_documents::{NewerByCollection, is_initial_value, keeps_newer};
 use super::plan::{DeletedContainer, DocumentOp, WriteMode, check_preconditions};
 use super::record::{DocumentHead, DocumentRecord, Versions};
@@ -483,13 +483,14 @@ impl<'a> Writes<'a> {
         let mut deleted = Vec::new();
         let mut live_keys = Vec::new();
         let mut has_more = false;
+        let retention = Retention::new(self.entry.at, self.entry.has_3_5_replicas);
         let end = layout::prefix_end(&prefix);
         self.ledger
             .scan_documents(&prefix, &end, &mut |key, record, bytes| {
                 if self.written.documents.contains_key(&key) {
                     return Ok(true);
                 }
-                if !emptied.cascade && record.is_live(self.entry.at) {
+                if !emptied.cascade && retention.keeps(&key, &record) {
                     live_keys.push(key);
                 } else if batch_size.is_full() {
                     has_more = true;

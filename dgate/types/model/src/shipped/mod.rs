@@ -66,6 +66,14 @@ static INTERFACES: LazyLock<Json> = LazyLock::new(|| {
     serde_json::from_str(include_str!("../../shipped/interfaces.json")).unwrap_or_default()
 });
 
+/// Whether the expiring documents of a collection are a plugin's *working data*, such as bans.
+/// Working data is deleted with its collection, is not exported, and does not stop a restore.
+///
+/// All nodes of a cluster must agree on these names, so the manifests do not declare them.
+pub fn has_working_data(collection: &str) -> bool {
+    matches!(collection, "crowdsec-decisions" | "ip-ban-list")
+}
+
 /// Finds a plugin by its name with [`PREFIX`].
 pub fn find(package: &str) -> Option<&'static ShippedPlugin> {
     let name = package.strip_prefix(PREFIX)?;
