@@ -164,3 +164,11 @@ describe.each([
 
   test.each([1, [2, 3]])("gets a mixed row as one argument: %s", (...args) => expect(args).toHaveLength(1));
 });
+
+test("toMatchObject matches the elements of arrays partially", () => {
+  expect([{ a: 1, b: 2 }]).toMatchObject([{ a: 1 }]);
+  expect({ items: [[{ a: 1, b: 2 }]] }).toMatchObject({ items: [[{ a: 1 }]] });
+  expect([{ a: 1, b: 2 }]).not.toMatchObject([{ a: 2 }]);
+  expect([{ a: 1 }, { a: 1 }]).not.toMatchObject([{ a: 1 }]);
+  expect({ 0: { a: 1 }, length: 1 }).not.toMatchObject([{ a: 1 }]);
+});

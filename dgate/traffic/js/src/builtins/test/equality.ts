@@ -113,8 +113,12 @@ export const equal = (value: unknown, expected: unknown) => new LooseComparison(
 
 export const strictlyEqual = (value: unknown, expected: unknown) => new StrictComparison().equal(value, expected);
 
-/** Whether a value has at least the properties of `expected`, at any depth. */
+/** Whether a value has at least the properties of `expected`, at any depth. Arrays must have the same length. */
 export function hasSubset(value: unknown, expected: unknown): boolean {
+  if (Array.isArray(expected)) {
+    if (!Array.isArray(value) || value.length !== expected.length) return false;
+    return [...expected].every((item, at) => hasSubset(value[at], item));
+  }
   const isPlain = isObject(expected) && tagOf(expected) === "[object Object]" && !isAsymmetric(expected);
   if (!isPlain) return equal(value, expected);
   if (!isObject(value)) return false;
