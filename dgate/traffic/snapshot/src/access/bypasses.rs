@@ -14,7 +14,7 @@
 //!
 //! Each `by_*` method of `RoutePair` checks one cause. It generates sample requests (`Probe`) and
 //! confirms them with the real router. A *deny route* has no upstream and rejects every request,
-//! such as a route that blocks `/.git/**`.
+//! such as a route that blocks `/.git/**`. [`shapes::may_bypass`] must allow for every cause.
 
 #[cfg(feature = "js")]
 use super::assets;
@@ -23,6 +23,7 @@ use super::findings::{Finding, Findings, is_suppressed};
 use super::paths::{self, SAMPLE_VALUES, common_examples};
 use super::route_version::{Overlap, Region, RouteVersion};
 use super::samples::PathSamples;
+use super::shapes::{self, Competitors, Side};
 use super::version::{NamespaceVersion, Probe};
 use crate::destination::Destination;
 use crate::route_index::{Protection, RewriteQuery};
@@ -74,17 +75,19 @@ pub(super) fn find_all(
     findings: &mut Findings,
     should_report: Filter<'_>,
 ) {
+    let mut competitors = Competitors::default();
     for route in version.route_versions() {
         if findings.is_full() {
             return;
         }
-        find_for_route(&route, findings, should_report);
+        find_for_route(&route, &mut competitors, findings, should_report);
     }
 }
 
 /// Finds bypasses of a route's protection or, for a public route, of its module's handler.
-pub(super) fn find_for_route(
-    route: &RouteVersion<'_>,
+pub(super) fn find_for_route<'a>(
+    route: &RouteVersion<'a>,
+    competitors: &mut Competitors<'a>,
     findings: &mut Findings,
     should_report: Filter<'_>,
 ) {
@@ -93,6 +96,7 @@ pub(super) fn find_for_route(
             Side::Protected,
             route,
             route.region(),
+            competitors,
             findings,
             should_report,
         );
@@ -110,9 +114,10 @@ pub(super) fn find_for_route(
 }
 
 /// Finds bypasses between a route and the routes that compete with it within `region`.
-pub(super) fn find_in_region(
-    route: &RouteVersion<'_>,
+pub(super) fn find_in_region<'a>(
+    route: &RouteVersion<'a>,
     region: Region<'_>,
+    competitors: &mut Competitors<'a>,
     findings: &mut Findings,
     should_report: Filter<'_>,
 ) {
@@ -121,27 +126,21 @@ pub(super) fn find_in_region(
     } else {
         Side::Public
     };
-    find_as(side, route, region, findings, should_report);
+    find_as(side, route, region, competitors, findings, should_report);
 }
 
-/// The part that a route has in a bypass. A route with a conditional check can have either.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Side {
-    Public,
-    Protected,
-}
-
-fn find_as(
+fn find_as<'a>(
     side: Side,
-    route: &RouteVersion<'_>,
+    route: &RouteVersion<'a>,
     region: Region<'_>,
+    competitors: &mut Competitors<'a>,
     findings: &mut Findings,
     should_report: Filter<'_>,
 ) {
-    if !route.version.may_have_protected_routes() {
+    if !route.version.may_have_protected_routes() || findings.is_full() {
         return;
     }
-    for neighbour in neighbours(side, route, region).into_values() {
+    for neighbour in neighbours(side, route, region, competitors).into_values() {
         let (public, protected) = match side {
             Side::Protected => (&neighbour, route),
             Side::Public => (route, &neighbour),
@@ -176,6 +175,7 @@ fn neighbours<'a>(
     side: Side,
     route: &RouteVersion<'a>,
     region: Region<'_>,
+    competitors: &mut Competitors<'a>,
 ) -> BTreeMap<&'a str, RouteVersion<'a>> {
     let version = route.version;
     let index = &version.table.index;
@@ -187,7 +187,7 @@ fn neighbours<'a>(
             other.protects_some() && route.exposed_destination(other).is_some()
         }
     };
-    let mut found = version.routes_in(region, &is_neighbour);
+    let mut found = competitors.find(side, route, region, &is_neighbour);
     if !index.has_rewriting_routes() {
         return found;
     }
@@ -247,6 +247,7 @@ fn find_between<'a>(
         || std::ptr::eq(public.route, protected.route)
         || !public.is_public_ignoring(&protected.route.order.all_modules())
         || is_suppressed(&public.spec.tags, protected.name())
+        || !shapes::may_bypass(public, protected)
     {
         return None;
     }

@@ -16,6 +16,7 @@ use super::hosts;
 use super::paths::{self, common_examples};
 use super::require_auth;
 use super::route_version::{Region, RouteVersion, all_paths};
+use super::shapes::{Competitors, wins_by_name};
 use super::streams;
 use super::version::{NamespaceVersion, Probe};
 use crate::Snapshot;
@@ -176,10 +177,11 @@ impl<'a> Change<'a> {
             bypasses::find_all(self.new, findings, &is_new);
             return;
         }
+        let competitors = &mut Competitors::default();
         for route in self.affected_routes(Some(self.new)) {
-            bypasses::find_for_route(&route, findings, &is_new);
+            bypasses::find_for_route(&route, competitors, findings, &is_new);
             if !route.level.is_protected() {
-                bypasses::find_in_region(&route, route.region(), findings, &is_new);
+                bypasses::find_in_region(&route, route.region(), competitors, findings, &is_new);
             }
         }
         if !self.new.may_have_protected_routes() {
@@ -196,10 +198,11 @@ impl<'a> Change<'a> {
                 !successor.level.is_protected() && !self.affected.contains(successor.name())
             };
             for successor in self.new.routes_in(old_region, &may_take_over).into_values() {
-                bypasses::find_for_route(&successor, findings, &is_new);
+                bypasses::find_for_route(&successor, competitors, findings, &is_new);
                 bypasses::find_in_region(
                     &successor,
                     intersect_regions(old_region, successor.region()),
+                    competitors,
                     findings,
                     &is_new,
                 );
@@ -239,8 +242,11 @@ impl<'a> Change<'a> {
             if let Some(now) = now.filter(|now| !now.level.is_protected()) {
                 report_lost_protection(protected.level, &now, findings);
             }
-            let may_take_over =
-                |public: &RouteVersion<'_>| exposes_same_destination(&protected, public);
+            let may_take_over = |public: &RouteVersion<'_>| {
+                let has_won_before =
+                    wins_by_name(public, &protected) && !self.affected.contains(public.name());
+                !has_won_before && exposes_same_destination(&protected, public)
+            };
             for public in self
                 .new
                 .routes_in(protected.region(), &may_take_over)
@@ -256,6 +262,7 @@ impl<'a> Change<'a> {
             let is_unchanged_predecessor = |protected: &RouteVersion<'_>| {
                 exposes_same_destination(protected, &public)
                     && !self.affected.contains(protected.name())
+                    && !wins_by_name(protected, &public)
             };
             for protected in old
                 .routes_in(public.region(), &is_unchanged_predecessor)
@@ -395,7 +402,7 @@ fn find_moved_request(
     let old = protected.version;
     let is_same_route =
         public.name() == protected.name() && public.version.namespace() == old.namespace();
-    if is_same_route {
+    if is_same_route || findings.is_full() {
         return;
     }
     let Some(destination) = public.exposed_destination(protected) else {

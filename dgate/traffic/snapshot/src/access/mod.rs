@@ -17,6 +17,7 @@
 //! | `paths`, `rewrites` | sample paths, and the paths that an upstream receives |
 //! | `samples`, `conditions`, `regex_samples` | samples for regexes, headers and queries |
 //! | `bypasses`, `assets`, `streams` | the kinds of bypasses |
+//! | `shapes` | the pairs of routes that cannot form a bypass |
 //! | `require_auth` | findings about a service's `require_auth` setting |
 //! | `coverage` | what the audit cannot check |
 //! | `findings` | the warnings, and the tags that suppress them |
@@ -39,6 +40,7 @@ mod require_auth;
 mod rewrites;
 mod route_version;
 mod samples;
+mod shapes;
 mod streams;
 mod version;
 
