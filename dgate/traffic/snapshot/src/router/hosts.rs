@@ -2,16 +2,18 @@
 //!
 //! Among routes of equal `priority`, the most specific host pattern wins regardless of the path:
 //! exact hosts first, then wildcards, then regexes, and finally routes without hosts. Exact hosts
-//! and patterns like `*.example.com` cost one hash lookup per label.
+//! and patterns like `*.example.com` cost one hash lookup per label, and other patterns share a
+//! [`HostSet`].
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use dgate_core::internal::buckets::Buckets;
 use http::Method;
 use smallvec::SmallVec;
 
+use super::host_set::HostSet;
 use super::ignoring_case::SearchIgnoringCase;
 use super::trie::{Edit, Route, Trie};
 use super::{Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Match, Methods, Pattern, hash};
@@ -31,8 +33,10 @@ pub(crate) struct HostRouter<T> {
     suffixes: Buckets<Arc<Host<T>>>,
     /// An upper bound on the length of the keys in `suffixes`.
     longest_suffix: usize,
-    /// Regexes and other wildcards, which are tried one by one.
-    others: Vec<Arc<Host<T>>>,
+    /// Regexes and other wildcards, keyed by their text.
+    others: Buckets<Arc<Host<T>>>,
+    /// The patterns of `others`.
+    other_patterns: HostSet,
     /// The routes without hosts.
     any_host: Trie<T>,
 }
@@ -64,6 +68,17 @@ fn hash_key(pattern: &DomainPattern) -> Option<&str> {
     }
 }
 
+/// Returns `false` only if no host matches both patterns.
+fn may_overlap(pattern: &DomainPattern, other: &DomainPattern) -> bool {
+    if matches!(other.kind, Kind::Exact) {
+        return pattern.matches_normalized(&other.text);
+    }
+    match (hash_key(pattern), hash_key(other)) {
+        (Some(end), Some(other_end)) => end.ends_with(other_end) || other_end.ends_with(end),
+        _ => true,
+    }
+}
+
 #[inline]
 fn by_name<'r, T>(hosts: &'r Buckets<Arc<Host<T>>>, name: &str) -> Option<&'r Host<T>> {
     let found = hosts.find(hash(name), |host| hash_key(&host.pattern) == Some(name));
@@ -76,7 +91,8 @@ impl<T> Default for HostRouter<T> {
             exact: Buckets::default(),
             suffixes: Buckets::default(),
             longest_suffix: 0,
-            others: Vec::new(),
+            others: Buckets::default(),
+            other_patterns: HostSet::default(),
             any_host: Trie::default(),
         }
     }
@@ -126,25 +142,27 @@ impl<T: Clone> HostRouter<T> {
             suffixes: self.suffixes.clone(),
             longest_suffix: self.longest_suffix,
             others: self.others.clone(),
+            other_patterns: self.other_patterns.clone(),
             any_host: change(&self.any_host, any_host),
         };
         let empty = Trie::default();
+        let mut removed_patterns = HashSet::new();
+        let mut added_patterns = Vec::new();
         for (pattern, edits) in by_host.into_values() {
-            let old = self.host(pattern).map_or(&empty, |host| &host.trie);
-            next.set(pattern, change(old, edits));
-        }
-        (next, conflicts)
-    }
-
-    fn host(&self, pattern: &DomainPattern) -> Option<&Host<T>> {
-        match (hash_key(pattern), &pattern.kind) {
-            (Some(name), Kind::Exact) => by_name(&self.exact, name),
-            (Some(name), _) => by_name(&self.suffixes, name),
-            (None, _) => {
-                let mut others = self.others.iter().map(|host| &**host);
-                others.find(|host| host.pattern.text == pattern.text)
+            let old = self.host(pattern);
+            let trie = change(old.map_or(&empty, |host| &host.trie), edits);
+            if hash_key(pattern).is_none() {
+                if trie.priority().is_none() {
+                    removed_patterns.insert(pattern.as_str());
+                } else if old.is_none() {
+                    added_patterns.push(pattern.clone());
+                }
             }
+            next.set(pattern, trie);
         }
+        next.other_patterns
+            .update(&removed_patterns, added_patterns);
+        (next, conflicts)
     }
 
     /// Replaces the routes of a pattern. A pattern without routes is removed.
@@ -164,14 +182,27 @@ impl<T: Clone> HostRouter<T> {
                 self.suffixes.set(hash(name), has_pattern, host);
             }
             (None, _) => {
-                self.others.retain(|known| !has_pattern(known));
-                self.others.extend(host);
+                self.others.set(hash(&pattern.text), has_pattern, host);
             }
         }
     }
 }
 
 impl<T> HostRouter<T> {
+    fn host(&self, pattern: &DomainPattern) -> Option<&Host<T>> {
+        match (hash_key(pattern), &pattern.kind) {
+            (Some(name), Kind::Exact) => by_name(&self.exact, name),
+            (Some(name), _) => by_name(&self.suffixes, name),
+            (None, _) => {
+                let text = pattern.as_str();
+                let found = self
+                    .others
+                    .find(hash(text), |host| host.pattern.text == text);
+                found.map(|host| &**host)
+            }
+        }
+    }
+
     /// Whether any route has hosts.
     pub(crate) fn reads_host(&self) -> bool {
         !(self.exact.is_empty() && self.suffixes.is_empty() && self.others.is_empty())
@@ -252,8 +283,8 @@ impl<T> HostRouter<T> {
         let suffixes =
             starts.filter_map(|at| host.get(at..).filter(|suffix| suffix.starts_with('.')));
         found.extend(suffixes.filter_map(|suffix| by_name(&self.suffixes, suffix)));
-        let others = self.others.iter().map(|other| &**other);
-        found.extend(others.filter(|other| other.pattern.matches_normalized(host)));
+        self.other_patterns
+            .visit_matching(host, |pattern| found.extend(self.host(pattern)));
         found.sort_unstable_by_key(|&host| host.order());
         found
     }
@@ -317,10 +348,8 @@ impl<T> HostRouter<T> {
                 .any(|pattern| !matches!(pattern.kind, Kind::Exact))
         {
             for host in self.all_hosts() {
-                let is_exact = matches!(host.pattern.kind, Kind::Exact);
-                let matches_host =
-                    |pattern: &DomainPattern| pattern.matches_normalized(&host.pattern.text);
-                if !is_exact || hosts.is_empty() || hosts.iter().any(matches_host) {
+                let overlaps = |pattern: &DomainPattern| may_overlap(pattern, &host.pattern);
+                if hosts.is_empty() || hosts.iter().any(overlaps) {
                     host.trie.near(path, visit);
                 }
             }
@@ -336,6 +365,6 @@ impl<T> HostRouter<T> {
 
     fn all_hosts(&self) -> impl Iterator<Item = &Host<T>> {
         let indexed = self.exact.values().chain(self.suffixes.values());
-        indexed.chain(&self.others).map(|host| &**host)
+        indexed.chain(self.others.values()).map(|host| &**host)
     }
 }

@@ -24,6 +24,7 @@
 
 mod candidates;
 mod conditions;
+mod host_set;
 mod hosts;
 mod ignoring_case;
 mod methods;
