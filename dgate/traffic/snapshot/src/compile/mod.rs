@@ -384,7 +384,8 @@ impl Compiler {
             },
             problems: Vec::new(),
             failed: HashSet::new(),
-            current_documents: HashSet::new(),
+            prepared: HashSet::new(),
+            inherited_secrets: HashMap::new(),
         })
     }
 }
@@ -430,9 +431,12 @@ struct Compilation<'a> {
     problems: Vec<Problem>,
     /// The owner and list index of each plugin that could not be created.
     failed: HashSet<(Option<Key>, usize)>,
-    /// The plugins with an OpenAPI document that are known to be up to date. A document is too
-    /// large to compare again for each route.
-    current_documents: HashSet<(Option<Key>, usize)>,
+    /// The inherited plugins that are known to be up to date. A configuration can be too large to
+    /// compare again for each route.
+    prepared: HashSet<(Option<Key>, usize)>,
+    /// The secrets that the plugins of a namespace or service reference. `None` is the key for
+    /// global plugins.
+    inherited_secrets: HashMap<Option<Key>, Vec<Arc<Stored>>>,
 }
 
 impl<'a> Compilation<'a> {

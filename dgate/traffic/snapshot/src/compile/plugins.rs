@@ -355,9 +355,11 @@ impl Compilation<'_> {
         if self.has_too_many_plugins(owner, uses.len()) {
             return Vec::new();
         }
+        let is_prepared = |index| self.prepared_plugin(&(owner.cloned(), index)).is_some();
         let mut uses = Cow::Borrowed(uses);
         if let Some(owner) = owner
             && self.state.has_older_defaults()
+            && !(0..uses.len()).all(is_prepared)
         {
             for usage in uses.to_mut() {
                 self.state.pin_plugin_defaults(&owner.namespace, usage);
@@ -371,9 +373,10 @@ impl Compilation<'_> {
             if self.failed.contains(&slot) {
                 continue;
             }
-            if self.current_documents.contains(&slot)
-                && let Some(artifact) = self.artifacts.plugins.get(&slot)
-            {
+            if let Some(artifact) = self.prepared_plugin(&slot) {
+                if let Some((name, _)) = &artifact.declared.ordinal {
+                    setup.to_mut().record_earlier_entry(name);
+                }
                 instances.push(artifact.plugged.clone());
                 continue;
             }
@@ -410,13 +413,23 @@ impl Compilation<'_> {
                     setup.to_mut().record_earlier_entry(name);
                 }
                 instances.push(artifact.plugged.clone());
-                if declared.document().is_some() {
-                    self.current_documents.insert(slot.clone());
+                if owner.is_none_or(|owner| owner.kind != Kind::Route) {
+                    self.prepared.insert(slot.clone());
                 }
                 self.artifacts.plugins.insert(slot, artifact);
             }
         }
         instances
+    }
+
+    /// Returns an inherited plugin that this compilation has already created or verified.
+    fn prepared_plugin(&self, slot: &PluginPosition) -> Option<&Arc<PluginArtifact>> {
+        if !self.prepared.contains(slot) {
+            return None;
+        }
+        let artifact = self.artifacts.plugins.get(slot)?;
+        let reusable = self.find_reusable_instance(slot, artifact)?;
+        Arc::ptr_eq(reusable, artifact).then_some(artifact)
     }
 
     /// Collects the outer layers that the global plugins and the owners' plugins declare.

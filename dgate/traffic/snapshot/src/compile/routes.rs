@@ -452,17 +452,19 @@ impl Compilation<'_> {
     }
 
     /// Returns the secrets that a route, its plugins and its services reference.
-    fn referenced_secrets(&self, key: &Key, inputs: &RouteInputs) -> Vec<Arc<Stored>> {
-        let mut names = secrets::names_in_plugins(inputs.plugins());
+    fn referenced_secrets(&mut self, key: &Key, inputs: &RouteInputs) -> Vec<Arc<Stored>> {
+        let mut names = secrets::names_in_plugins(inputs.route.spec.plugins());
         for stored in inputs.services().chain([&inputs.route]) {
             names.extend(secrets::names_in_resource(stored));
         }
-        let global = secrets::names_in_plugins(&self.compiler.globals.plugins);
-        [
-            self.find_secrets(&key.namespace, names),
-            self.find_secrets("default", global),
-        ]
-        .concat()
+        let mut found = self.find_secrets(&key.namespace, names);
+        for owner in [&inputs.namespace].into_iter().chain(&inputs.service) {
+            let plugins = owner.spec.plugins();
+            found.extend(self.inherited_secrets(Some(owner.spec.key()), &key.namespace, plugins));
+        }
+        let compiler = self.compiler;
+        found.extend(self.inherited_secrets(None, "default", &compiler.globals.plugins));
+        found
     }
 
     /// Whether the plugins of a route need the consumers.

@@ -139,6 +139,13 @@ impl ConfigWithSecrets {
             }
             Json::Array(items) => {
                 for (at, item) in items.iter_mut().enumerate() {
+                    // Long lists are mostly plain strings, which need no pointer.
+                    if item
+                        .as_str()
+                        .is_some_and(|text| !text.contains(REFERENCE_START))
+                    {
+                        continue;
+                    }
                     self.resolve_value(
                         compilation,
                         namespace,
@@ -241,6 +248,22 @@ impl Compilation<'_> {
         for (warning, _) in &mut self.artifacts.notices {
             hide(&warning.key, &mut warning.detail);
         }
+    }
+
+    /// Returns the secrets that the plugins of a namespace, a service or the gateway reference. Each
+    /// list is searched once, however many routes inherit it.
+    pub(super) fn inherited_secrets(
+        &mut self,
+        owner: Option<Key>,
+        namespace: &str,
+        plugins: &[PluginUse],
+    ) -> Vec<Arc<Stored>> {
+        if let Some(known) = self.inherited_secrets.get(&owner) {
+            return known.clone();
+        }
+        let found = self.find_secrets(namespace, names_in_plugins(plugins));
+        self.inherited_secrets.insert(owner, found.clone());
+        found
     }
 
     /// Looks up secrets by name, skipping any that do not exist.
