@@ -2,6 +2,7 @@
 //! usage.
 
 use crate::policy::ReusePolicy;
+use crate::purge_index::{Listing, Term};
 use crate::vary::CacheKey;
 use bytes::Bytes;
 use dgate_core::consumer::ConsumerStamp;
@@ -34,6 +35,8 @@ pub(crate) struct Entry {
     pub(crate) encodings: OnceLock<Arc<Encodings>>,
     pub(crate) reuse: ReusePolicy,
     pub(crate) arrived: Instant,
+    /// Set when the response is stored.
+    pub(crate) listing: OnceLock<Listing>,
 }
 
 /// A response that may be stored, without its body.
@@ -188,6 +191,15 @@ impl Entry {
             .filter_map(|(condition, name)| Some((condition, self.head.get(&name)?.clone())))
     }
 
+    /// Returns the terms by which a purge can find this response.
+    pub(crate) fn purge_terms(&self) -> Box<[Term]> {
+        let scope = self.route.upgrade();
+        let route = scope.map(|route| Term::route(&route.namespace, &route.name));
+        let paths = self.head.targets().map(Term::path);
+        let tags = split_tags(self.head.tags()).map(Term::tag);
+        paths.chain(tags).chain(route).collect()
+    }
+
     /// Estimates the memory usage in bytes, including each shared buffer's reference count.
     pub(crate) fn weight(&self) -> u64 {
         const REF_COUNT_BYTES: u64 = 32;
@@ -215,6 +227,7 @@ impl Entry {
                 .consumer
                 .as_ref()
                 .map_or(0, |stamp| allocation_size(stamp.size()))
+            + self.listing.get().map_or(0, Listing::weight)
             + encodings.unwrap_or(0)
     }
 }

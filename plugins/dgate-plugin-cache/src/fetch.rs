@@ -323,6 +323,7 @@ impl Fetch {
                         ..stale.reuse
                     },
                     arrived: Instant::now(),
+                    listing: OnceLock::new(),
                     ..*stale
                 };
                 FetchOutcome::Revalidated(Arc::new(revalidated), headers)
@@ -540,6 +541,7 @@ impl Fetch {
             encodings,
             reuse,
             arrived,
+            listing: OnceLock::new(),
         })
     }
 

@@ -39,6 +39,7 @@ mod invalidations;
 mod lookup;
 mod policy;
 mod purge;
+mod purge_index;
 mod refresh_log;
 mod review;
 mod selection;

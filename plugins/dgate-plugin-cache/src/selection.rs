@@ -1,6 +1,7 @@
 //! The filter that selects which cached responses a purge removes.
 
 use crate::entry::{Entry, split_tags};
+use crate::purge_index::{Search, Term};
 use dgate_core::FieldError;
 use percent_encoding::percent_decode;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,27 @@ impl Selection {
             ));
         }
         Ok(())
+    }
+
+    /// Returns index searches that find at least the matching entries, using the field that is
+    /// probably the most selective. Returns `None` if all entries must be read.
+    pub(crate) fn searches(&self) -> Option<Vec<Search>> {
+        let path = self.path.as_deref();
+        if let Some(path) = path.filter(|path| !path.ends_with('*')) {
+            return Some(vec![Search::Exact(Term::path(path.as_bytes()))]);
+        }
+        if let Some(tags) = &self.tag {
+            let terms = split_tags(tags.as_bytes()).map(Term::tag);
+            return Some(terms.map(Search::Exact).collect());
+        }
+        if let Some(prefix) = path.and_then(|path| path.strip_suffix('*')) {
+            return Some(vec![Search::Prefix(Term::path(prefix.as_bytes()))]);
+        }
+        let namespace = self.namespace.as_deref()?;
+        Some(vec![match &self.route {
+            Some(route) => Search::Exact(Term::route(namespace, route)),
+            None => Search::Prefix(Term::route(namespace, "")),
+        }])
     }
 
     pub(crate) fn matches(&self, entry: &Entry) -> bool {

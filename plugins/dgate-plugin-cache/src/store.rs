@@ -4,6 +4,7 @@
 use crate::custom_headers::is_synthetic_header;
 use crate::entry::Entry;
 use crate::invalidations::Invalidations;
+use crate::purge_index::PurgeIndex;
 use crate::selection::Selection;
 use crate::vary::{CacheKey, CacheKeyHasher};
 use dgate_core::metrics::Gauge;
@@ -49,6 +50,7 @@ impl Weighter<CacheKey, Variants> for ByMemory {
 
 pub(crate) struct Store {
     urls: Cache<CacheKey, Variants, ByMemory, CacheKeyHasher>,
+    index: PurgeIndex,
     invalidations: Invalidations,
     /// The number of purges that have begun.
     purges: AtomicU64,
@@ -95,6 +97,7 @@ impl Store {
                 CacheKeyHasher::default(),
                 DefaultLifecycle::default(),
             ),
+            index: PurgeIndex::default(),
             invalidations: Invalidations::new(),
             purges: AtomicU64::new(0),
             purges_ended: AtomicU64::new(0),
@@ -154,8 +157,11 @@ impl Store {
         if self.is_outdated(url, entry, before_fetch) {
             return false;
         }
+        entry
+            .listing
+            .get_or_init(|| self.index.list(url, entry.purge_terms()));
         self.update(url, Some(entry), |old| !replaces(old));
-        // A concurrent purge may have already scanned this URL.
+        // A concurrent purge may have already searched for this URL.
         if self.is_outdated(url, entry, before_fetch) {
             self.remove(url, entry);
             return false;
@@ -246,13 +252,23 @@ impl Store {
         }
     }
 
+    /// Returns the URLs that may have selected responses.
+    fn candidates(&self, selection: &Selection) -> impl Iterator<Item = (CacheKey, Variants)> {
+        let urls = match selection.searches() {
+            Some(searches) => self.index.find(&searches),
+            None => self.urls.iter().map(|(url, _)| url).collect(),
+        };
+        urls.into_iter()
+            .filter_map(|url| Some((url, self.urls.peek(&url)?)))
+    }
+
     /// The number of responses that a purge would remove.
     pub(crate) fn count(&self, selection: &Selection) -> usize {
-        let all = self.urls.iter();
+        let all = self.candidates(selection);
         all.map(|(_, variants)| variants.count(selection)).sum()
     }
 
-    /// Returns the number of removed responses. It reads all entries, and holds no lock for long.
+    /// Returns the number of removed responses. It holds no lock of the request path for long.
     pub(crate) fn purge(&self, selection: &Selection) -> usize {
         let _lock = self.purge_lock.lock();
         let mut recent_purges = self.recent_purges.write();
@@ -261,7 +277,7 @@ impl Store {
         self.purges.fetch_add(1, SeqCst);
         drop(recent_purges);
         let mut purged = 0;
-        for (url, variants) in self.urls.iter() {
+        for (url, variants) in self.candidates(selection) {
             let count = variants.count(selection);
             if count > 0 {
                 self.update(url, None, |entry| !selection.matches(entry));
