@@ -59,7 +59,10 @@ impl AclConfig {
 
 /// The `acl` plugin, which allows or denies consumers by group membership.
 #[derive(Clone, Debug)]
-pub struct Acl(GroupRule);
+pub struct Acl(
+    /// Both lists are sorted.
+    GroupRule,
+);
 
 impl Acl {
     /// Creates the plugin.
@@ -71,8 +74,24 @@ impl Acl {
             let text = "at least one group is required in `allow` or `deny`";
             return Err(FieldError::new("", text));
         }
-        let AclConfig { allow, deny } = config;
+        let AclConfig {
+            mut allow,
+            mut deny,
+        } = config;
+        allow.sort_unstable();
+        deny.sort_unstable();
         Ok(Self(GroupRule { allow, deny }))
+    }
+
+    /// Like [`GroupRule::allows`], with a binary search.
+    fn allows(&self, groups: &[String]) -> bool {
+        let GroupRule { allow, deny } = &self.0;
+        let is_in_any = |listed: &[String]| {
+            groups
+                .iter()
+                .any(|group| listed.binary_search(group).is_ok())
+        };
+        !is_in_any(deny) && (allow.is_empty() || is_in_any(allow))
     }
 }
 
@@ -87,9 +106,11 @@ impl Plugin for Acl {
         warn_about_ineffective_settings(&config, setup);
         setup.needs("", Fact::Consumer);
         setup.declare("", Behavior::RejectsWith(ErrorKind::Forbidden.status()));
-        let acl = Self::new(config)?;
-        setup.checks_groups(acl.0.clone());
-        Ok(acl)
+        setup.checks_groups(GroupRule {
+            allow: config.allow.clone(),
+            deny: config.deny.clone(),
+        });
+        Ok(Self::new(config)?)
     }
 
     fn guard(&self, ctx: &Exchange, _: &mut Request) -> Flow<Guard> {
@@ -97,7 +118,7 @@ impl Plugin for Acl {
             Some(identity) if !self.0.deny.is_empty() && has_unknown_groups(identity) => {
                 "the token omits the groups: configure the provider to include them (Entra ID includes at most 200)"
             }
-            Some(identity) if self.0.allows(&identity.groups) => return Ok(Guard::Passed),
+            Some(identity) if self.allows(&identity.groups) => return Ok(Guard::Passed),
             Some(identity) => {
                 ctx.trace_note(|| {
                     match identity
@@ -169,4 +190,32 @@ fn is_pattern(group: &str) -> bool {
 /// as `cn=staff,dc=example`, is a single group.
 fn is_comma_separated(group: &str) -> bool {
     group.contains(',') && !group.contains('=')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn agrees_with_the_declared_rule_for_unsorted_lists() {
+        let subset = |bits: u8| -> Vec<String> {
+            let names = ["c", "a", "d", "b"].into_iter().enumerate();
+            let chosen = names.filter(|(index, _)| (bits >> index) & 1 == 1);
+            chosen.map(|(_, name)| name.to_owned()).collect()
+        };
+        for lists in 1..=u8::MAX {
+            let allow = subset(lists);
+            let deny = subset(lists >> 4);
+            let config = AclConfig::default().allow(&allow).deny(&deny);
+            let acl = Acl::new(config).unwrap();
+            let rule = GroupRule { allow, deny };
+            for groups in (0..16).map(subset) {
+                assert_eq!(
+                    acl.allows(&groups),
+                    rule.allows(&groups),
+                    "{rule:?} {groups:?}"
+                );
+            }
+        }
+    }
 }
