@@ -192,3 +192,40 @@ async fn random_audits_match_real_requests() {
         assert_audit_matches_requests(seed).await;
     }
 }
+
+/// A client can repeat a header, so routes for different tenants can still bypass each other.
+#[tokio::test]
+async fn routes_for_tenants_have_the_bypasses_of_each_pair_alone() {
+    let mut rng = Rng::with_seed(1);
+    let mut public = Vec::new();
+    let mut protected = Vec::new();
+    for tenant in 0..5 {
+        for (routes, prefix) in [(&mut public, "public"), (&mut protected, "protected")] {
+            let name = format!("{prefix}-{tenant}");
+            let fields = json!({"headers": {"x-tenant": name}, "priority": rng.i32(0..2)});
+            let path = pick(&mut rng, &["/**", "/**", "/a/**"]);
+            routes.push(public_route(&name, path, fields));
+        }
+    }
+    for route in &mut protected {
+        route["plugins"] = json!(["key-auth"]);
+    }
+    // At least one pair has a bypass.
+    public[0]["paths"] = json!(["/**"]);
+    public[0]["priority"] = 1.into();
+    protected[0]["priority"] = 0.into();
+
+    let fixture = AccessFixture::new();
+    let mut expected = Vec::new();
+    for one in &public {
+        for other in &protected {
+            fixture.set_routes(json!([one, other])).await;
+            expected.extend(summarize(&fixture.bypasses()));
+        }
+    }
+    expected.sort();
+    assert!(expected.contains(&"side_door public-0 around protected-0".to_owned()));
+    public.extend(protected);
+    fixture.set_routes(json!(public)).await;
+    assert_eq!(summarize(&fixture.bypasses()), expected);
+}
