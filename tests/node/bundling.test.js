@@ -269,6 +269,30 @@ test("check --config rejects a Worker and a folder of modules", (t) => {
   }
 });
 
+test("a diff shows a package as one line with its version, and all of the module's own code", async (t) => {
+  const running = await gateway();
+  t.after(running.close);
+  const words = (version, last) =>
+    pack(
+      "@acme/words",
+      { "index.js": `export const words = [];\n${'words.push("a");\n'.repeat(300)}words.push(${last});` },
+      { version },
+    );
+  const app = project(t, { ...GREETS, ...words("1.2.3", 1), "all.yaml": `${MODULE}\n${ROUTE}` });
+  const run = (command) => String(running.run(command, "-f", join(app.root, "all.yaml")));
+  run("apply");
+  app.write({ "hello.ts": responds('import { words } from "@acme/words";', "words.length") });
+  const added = run("diff");
+  assert.match(added, /\+ +\/\/ package @acme\/words 1\.2\.3 /);
+  assert.match(added, /\+ .*words\.length/);
+  assert.doesNotMatch(added, /words\.push/);
+  run("apply");
+  app.write(words("1.2.3", 2));
+  assert.match(run("diff"), /- +\/\/ package @acme\/words 1\.2\.3 .*\n +\+ +\/\/ package @acme\/words 1\.2\.3 /);
+  app.write(words("2.0.0", 1));
+  assert.match(run("diff"), /\+ +\/\/ package @acme\/words 2\.0\.0 /);
+});
+
 test("apply, put and patch bundle all files except the modules of the gateway", async (t) => {
   const running = await gateway();
   t.after(running.close);

@@ -206,11 +206,11 @@ test("a lost route is deleted with its deployment, unless it protects a host tha
   const all = routes(...[..."abcdefg"].map((name) => `${name}.test/${name}/*`));
   run("deploy", ...all);
   run("plugin", "add", "route", "shop.7", "key-auth");
-  run("deploy", ...routes("g.test/g/*"));
+  const [, revision] = run("deploy", ...routes("g.test/g/*")).match(/revision (\d+)/);
   assert.match(await open("a.test", "/a/1"), /^404/);
   assert.match(run("deploy", ...routes("g.test/g/*")), /nothing to change/);
   assert.match(await open("g.test", "/g/1"), /^401/);
-  run("undo");
+  run("undo", revision);
   assert.equal(await open("a.test", "/a/1"), "200 1");
 
   run("deploy", ...routes("*.test/*"), "--rollout", "--steps", "0%,hold", "--preview", "x-try=1");

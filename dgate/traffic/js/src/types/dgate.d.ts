@@ -1033,13 +1033,15 @@ declare module "dgate/test" {
     services?: Record<string, Upstream | Upstream[] | ServiceOptions>;
     /** Secrets by `NAME` or `NAMESPACE/NAME`, which replace the declared ones or are added to them. */
     secrets?: Record<string, string>;
+    /** Consumers to add to the declared ones, such as the customers that sign up through the Admin API. */
+    consumers?: GatewayOptions["consumers"];
     /** Values that override the `env` of all modules. */
     env?: EnvOptions;
     /** Values that override the `limits` of all modules. */
     limits?: Limits;
     /** The client IP address for requests that do not set one. Default 127.0.0.1. */
     client?: { ip: string };
-    /** The namespace of the names in `services`, `secrets` and `collection()` that have none. */
+    /** The namespace of the names in `services`, `secrets`, `consumers` and `collection()` that have none. */
     namespace?: string;
   }
 
