@@ -118,6 +118,7 @@ test("web app manifests need no pass", async () => {
 
 test.each([
   ["POST", { "sec-fetch-site": "same-origin" }, "reload"],
+  ["POST", { "sec-fetch-site": "none", origin: "null" }, "reload"],
   ["POST", { origin: "http://shop.test" }, "reload"],
   ["POST", { "sec-fetch-site": "cross-site" }, "never"],
   ["POST", { "sec-fetch-site": "same-site" }, "never"],

@@ -231,9 +231,10 @@ function howToRepeat({ headers, method, url }: Request): Repeat {
   // Browsers send `Sec-Fetch-Site` only over HTTPS. A missing `Origin` or `Referer` proves nothing.
   const source = headers.get(method === "GET" ? "referer" : "origin") ?? "";
   const isOwnHost = URL.canParse(source) && URL.canParse(url) && new URL(source).host === new URL(url).host;
-  const isSameOrigin = site ? site === "same-origin" : isOwnHost;
-  if (method !== "GET") return isSameOrigin ? "reload" : "never";
-  return isSameOrigin || site === "same-site" || site === "none" ? "navigate" : "navigate-cross-site";
+  // `none` means that the user has caused the request, for example with a search in the address bar.
+  const isOwnRequest = site ? site === "same-origin" || site === "none" : isOwnHost;
+  if (method !== "GET") return isOwnRequest ? "reload" : "never";
+  return isOwnRequest || site === "same-site" ? "navigate" : "navigate-cross-site";
 }
 
 function challengePage(ctx: HandlerContext<Config>): Response {

@@ -147,7 +147,7 @@ function audienceProblem(claims: Claims, config: Config): string | undefined {
 }
 
 async function lookUp(token: string, { config, waitUntil }: Context<Config>): Promise<Claims> {
-  // The namespace shares the cache. Without the secret, other modules can neither find nor forge an entry.
+  // A copy of this plugin shares the namespace's cache. Without the secret, no module can find or forge an entry.
   const inputs = JSON.stringify([config.url, config.client_id, config.cache_seconds, token]);
   const key = createHmac("sha256", config.client_secret).update(inputs).digest("base64");
   const cached = cache.getSync<Claims>(key);
