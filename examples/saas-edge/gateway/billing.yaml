@@ -1,6 +1,6 @@
 # Stripe's webhooks are verified, stored, and then delivered to the billing service.
 secrets:
-  - { namespace: saas, name: stripe, data: "${STRIPE_WEBHOOK_SECRET}" }
+  - { namespace: saas, name: stripe, data: "${STRIPE_WEBHOOK_SECRET:?set it in gateway/.env or in the CI job}" }
 services:
   - namespace: saas
     name: billing

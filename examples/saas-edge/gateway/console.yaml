@@ -1,6 +1,6 @@
 # The staff's web application, behind a login.
 secrets:
-  - { namespace: saas, name: login, data: "${LOGIN_SECRET}" }
+  - { namespace: saas, name: login, data: "${LOGIN_SECRET:?set it in gateway/.env or in the CI job}" }
 services:
   - namespace: saas
     name: console
