@@ -72,6 +72,16 @@ async fn only_the_candidate_has_a_changed_secret_until_the_commit() {
 }
 
 #[tokio::test]
+async fn newer_files_replace_the_candidate_and_its_secret_without_a_warning() {
+    let site = Site::new().await;
+    site.apply(provider("old")).await;
+    site.deploy("", provider("other")).await;
+    let replaced = site.deploy("", provider("new")).await;
+    assert!(!replaced.to_string().contains("ends rollout"), "{replaced}");
+    assert_eq!(responses(&site).await, [OLD, NEW]);
+}
+
+#[tokio::test]
 async fn module_reads_the_secret_of_its_version() {
     let files = |name: &str| {
         let source = format!(

@@ -15,7 +15,7 @@ mod secrets;
 pub use outcome::Outcome;
 
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
-use dgate_ledger::rollouts::Action;
+use dgate_ledger::rollouts::{Action, ending_notice};
 use dgate_ledger::{Command, Entry, Part, RolloutCommand, Scope};
 use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::{Rollout, Settings, supports_rollout};
@@ -186,6 +186,12 @@ impl Attempt<'_> {
                 }
                 older => planned_rollouts.push(self.plan_rollout(namespace, edit, older)),
             }
+        }
+        // The dry run has warned of ending these rollouts, but the files replace them.
+        for older in planned_rollouts.iter().filter_map(|start| start.older) {
+            let outdated = ending_notice(older.id);
+            let warnings = &mut self.outcome.applied.warnings;
+            warnings.retain(|warning| warning.detail != outdated);
         }
         self.check(current, &direct, &planned_rollouts)?;
 

@@ -10,6 +10,7 @@ mod records;
 mod supersede;
 
 pub use super::command::{Action, RolloutEnding};
+pub use supersede::ending_notice;
 
 use super::command::{Command, RolloutCommand};
 use super::notifications;

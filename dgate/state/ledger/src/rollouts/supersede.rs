@@ -48,10 +48,7 @@ pub(super) fn plan(
             ended.reason = Some(format!("revision {revision} has {op}d {key}"));
             planned.warnings.push(Warning {
                 key: key.clone(),
-                detail: format!(
-                    "this change ends rollout {}, which modifies the same resource: start that rollout again if it is still needed",
-                    rollout.id
-                ),
+                detail: ending_notice(rollout.id),
             });
         }
         ended.updated_at = planned.entry.at;
@@ -59,6 +56,13 @@ pub(super) fn plan(
         next.put_rollout(ended);
     }
     Ok(planned)
+}
+
+/// Returns the warning of a change that ends rollout `id` without completing it.
+pub fn ending_notice(id: u64) -> String {
+    format!(
+        "this change ends rollout {id}, which modifies the same resource: start that rollout again if it is still needed"
+    )
 }
 
 /// Returns whether `state` already contains all of a rollout's changes.
