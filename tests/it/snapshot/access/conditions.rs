@@ -64,3 +64,29 @@ async fn the_requests_that_a_conditional_check_covers_cannot_be_bypassed() {
     site["priority"] = 1.into();
     assert!(fixture.set_routes(json!([admin, site])).await.is_empty());
 }
+
+#[tokio::test]
+async fn the_hosts_and_methods_of_a_condition_are_audited() {
+    let fixture = AccessFixture::new();
+    for (field, kept, removed) in [("hosts", "a.test", "b.test"), ("methods", "POST", "MKCOL")] {
+        fixture.reset().await;
+        let routes = |values: Value| {
+            let plugins = json!([{"name": "key-auth", "when": {field: values}}]);
+            json!([public_route("all", "/**", json!({"plugins": plugins}))])
+        };
+        fixture.set_routes(routes(json!([kept, removed]))).await;
+        let warnings = fixture.set_routes(routes(json!([kept]))).await;
+        assert_eq!(summarize(&warnings), ["opened all around all"], "{field}");
+    }
+}
+
+#[tokio::test]
+async fn a_rewrite_to_the_paths_of_a_condition_is_a_bypass() {
+    let fixture = AccessFixture::new();
+    let plugins = json!([{"name": "key-auth", "when": {"paths": ["/admin/**"]}}]);
+    let all = public_route("all", "/**", json!({"plugins": plugins}));
+    let api = public_route("api", "/v1/**", json!({"strip_path": true}));
+    let warnings = fixture.set_routes(json!([all, api])).await;
+    assert_eq!(summarize(&warnings), ["side_door api around all"]);
+    assert_eq!(fixture.send_example(&warnings[0]).await.status, 200);
+}

@@ -584,7 +584,9 @@ impl RoutePair<'_, '_> {
                 if !paths::covers(&public.forwarded, &protected.forwarded) {
                     continue;
                 }
-                for forwarded in common_examples(&protected.forwarded, &protected.forwarded) {
+                let mut examples = common_examples(&protected.forwarded, &protected.forwarded);
+                examples.extend(self.protected.forwarded_condition_paths(&protected));
+                for forwarded in examples {
                     // If both routes forward the same request to the same path, the other checks
                     // cover the case.
                     let request = public.request_for(&forwarded);

@@ -1,17 +1,20 @@
 //! The access audit's view of checks with `when` or `unless`. A route with such a check is public,
 //! but the audit still protects the requests for which the check runs.
 
+use super::hosts;
+use super::rewrites::Rewrite;
 use super::route_version::RouteVersion;
 use super::samples::PathSamples;
 use super::version::Probe;
 use crate::entry_condition::{Consumer, EntryCondition, Subject};
+use http::Method;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// The IP address of a sample request. No allowlist is meant for this multicast address.
 const UNLISTED_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(233, 252, 0, 1));
 
-/// Maximum number of paths that are taken from the conditions of a route.
-const MAX_CONDITION_PATHS: usize = 32;
+/// Maximum number of paths, and of hosts, that are taken from the conditions of a route.
+const MAX_CONDITION_SAMPLES: usize = 32;
 
 impl<'a> RouteVersion<'a> {
     /// Returns the conditions of the checks that reject unauthenticated clients when they run.
@@ -59,9 +62,27 @@ impl<'a> RouteVersion<'a> {
             .protective_conditions()
             .flat_map(EntryCondition::path_patterns);
         let samples = patterns
-            .take(MAX_CONDITION_PATHS)
+            .take(MAX_CONDITION_SAMPLES)
             .filter_map(PathSamples::new);
         samples.flat_map(|samples| samples.paths).collect()
+    }
+
+    /// Returns the upstream paths for the [samples](Self::condition_paths) that `rewrite` forwards.
+    pub(super) fn forwarded_condition_paths(&self, rewrite: &Rewrite<'_>) -> Vec<String> {
+        let paths = self.condition_paths().into_iter();
+        paths.filter_map(|path| rewrite.forward(&path)).collect()
+    }
+
+    pub(super) fn condition_hosts(&self) -> impl Iterator<Item = String> {
+        let patterns = self.protective_conditions().flat_map(EntryCondition::hosts);
+        patterns
+            .take(MAX_CONDITION_SAMPLES)
+            .filter_map(hosts::example)
+    }
+
+    pub(super) fn condition_methods(&self) -> impl Iterator<Item = Method> {
+        self.protective_conditions()
+            .flat_map(EntryCondition::methods)
     }
 
     /// Returns a request that this version's conditional checks reject, and that `newer` admits.

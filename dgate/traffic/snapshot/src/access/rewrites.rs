@@ -1,7 +1,7 @@
 //! Models `strip_path` and `upstream_path` for the access audit. Maps a route pattern to the paths
 //! that the upstream receives, and an upstream path back to a request path.
 
-use super::paths::{SAMPLE_VALUES, fill};
+use super::paths::{SAMPLE_VALUES, covers, fill};
 use crate::route_index::WHOLE_PATH;
 use dgate_model::resource::Route;
 use dgate_pattern::route::{Pattern, Rest, Segment};
@@ -66,6 +66,15 @@ impl<'a> Rewrite<'a> {
             forwarded,
             prefixes,
         })
+    }
+
+    /// Returns the upstream path for a request path, if the pattern matches it and the rewrite only
+    /// replaces a prefix.
+    pub(super) fn forward(&self, request: &str) -> Option<String> {
+        let Prefixes { removed, added } = self.prefixes.as_ref()?;
+        let rest = request.strip_prefix(*removed)?;
+        let is_match = covers(self.route_pattern, &Pattern::parse(request).ok()?);
+        is_match.then(|| format!("{}{added}{rest}", self.base_path))
     }
 
     /// Reverses the rewrite: returns a request path that is forwarded as `forwarded`, which must

@@ -485,10 +485,16 @@ impl<'a> RouteVersion<'a> {
     /// Returns sample hosts, ports, methods and conditions that match both routes. This route's
     /// namespace is publicly reachable on each host.
     pub(super) fn overlap(&self, other: &RouteVersion<'_>) -> Overlap {
+        let mut methods = COMMON_METHODS.to_vec();
+        for method in self.condition_methods().chain(other.condition_methods()) {
+            if !methods.contains(&method) {
+                methods.push(method);
+            }
+        }
         Overlap {
             hosts: self.common_hosts(other),
             ports: intersect(self.spec.ports.clone(), other.spec.ports.clone(), &[0]),
-            methods: intersect(self.methods(), other.methods(), &COMMON_METHODS),
+            methods: intersect(self.methods(), other.methods(), &methods),
             conditions: ConditionSample::for_routes(self.spec, other.spec),
         }
     }
@@ -521,6 +527,8 @@ impl<'a> RouteVersion<'a> {
         let domain_hosts = patterns.filter_map(hosts::example).filter(is_common);
         all.extend(domain_hosts.take(MAX_DOMAIN_HOSTS));
         all.extend(OTHER_HOSTS.map(str::to_owned).into_iter().filter(is_common));
+        let of_conditions = self.condition_hosts().chain(other.condition_hosts());
+        all.extend(of_conditions.filter(is_common));
         all
     }
 
