@@ -1,21 +1,57 @@
 //! Compiles transpiled modules to QuickJS bytecode in a temporary runtime, and converts engine
 //! errors to diagnostics with source positions.
 
+use super::imports::specifiers;
 use super::{Fault, PreparedModule, engine_name, top_level};
 use crate::builtins;
 use crate::engine::code::sibling;
 use crate::engine::exception::thrown;
 use crate::engine::failure::{Failure, Limit, Thrown};
 use crate::engine::imports;
-use crate::engine::raw::{self, Bytecode, Script};
+use crate::engine::raw::{self, Bytecode, Script, fiber};
 use crate::engine::source_maps::{File, SourceMaps};
 use parking_lot::Mutex;
 use rquickjs::{CaughtError, Context, Runtime};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The maximum number of modules in a group that both import and are imported. QuickJS follows
+/// imports recursively without checking its stack, and this bounds the depth even with cycles.
+const MAX_INTERMEDIATE_MODULES: usize = 2000;
 
 /// Compiles a group of modules that import each other.
 pub(super) fn bytecode(
+    members: &[Arc<PreparedModule>],
+    maps: &SourceMaps,
+) -> Result<BTreeMap<String, Bytecode>, Vec<Fault>> {
+    let count = count_intermediate_modules(members);
+    if count > MAX_INTERMEDIATE_MODULES {
+        let detail = format!(
+            "this module is connected to {count} modules that both import and are imported, and the limit is {MAX_INTERMEDIATE_MODULES}: bundle some of them with `dgate module build`"
+        );
+        return Err(vec![fault_in_first(members, detail)]);
+    }
+    fiber::on_large_stack(|| compile_group(members, maps)).unwrap_or_else(|| {
+        let detail = "the gateway is out of memory".to_owned();
+        Err(vec![fault_in_first(members, detail)])
+    })
+}
+
+fn count_intermediate_modules(members: &[Arc<PreparedModule>]) -> usize {
+    let importers: BTreeSet<String> = members
+        .iter()
+        .filter(|member| specifiers(&member.transpiled).any(|import| import.starts_with("./")))
+        .map(|member| engine_name(&member.module.name))
+        .collect();
+    let intermediate: BTreeSet<String> = members
+        .iter()
+        .flat_map(|member| specifiers(&member.transpiled))
+        .filter_map(|import| sibling(import, |name| importers.contains(name)))
+        .collect();
+    intermediate.len()
+}
+
+fn compile_group(
     members: &[Arc<PreparedModule>],
     maps: &SourceMaps,
 ) -> Result<BTreeMap<String, Bytecode>, Vec<Fault>> {
