@@ -199,3 +199,15 @@ test("with `step_up`, a call asks for the token's scopes and the most specific m
   );
   expect(server.requests.length).toBe(0);
 });
+
+test.each(["9007199254740993", "1.0", "-0", "1e3", "1E400", "0.10", "0.0000001", "0.5", "-12"])(
+  "the number %s keeps its digits as the only one in a message",
+  async (number) => {
+    const { post, server } = setUp(["support"]);
+    const message = (value: string) => `{"method":"tools/call","params":{"name":"search","arguments":${value}}}`;
+    for (const value of [`{"a": ${number}}`, `[\n${number}]`, `["a,",${number}]`]) {
+      await post(message(value));
+      expect(await server.requests.at(-1)?.text()).toBe(message(value.replace(/\s/, "")));
+    }
+  },
+);

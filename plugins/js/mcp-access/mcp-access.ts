@@ -87,12 +87,11 @@ export async function requestHandler(ctx: Context<Config | undefined>): Promise<
     return rpcError(403, undefined, INVALID_REQUEST, "Forbidden: this Origin is not in the gateway's `origins`");
   }
   const isAllowed = toolFilter(config, ctx.consumer);
-  const isListed: IsAllowed = (tool) => isAllowed(tool) || scopeToRequest(config, tool) !== undefined;
   if (request.headers.has("upgrade")) return invalidRequest(null, "WebSockets are not supported");
   if (request.method !== "POST") {
     if (request.body !== null) return invalidRequest(null, "only POST can have a body");
     // The stream of a GET can carry the response to an earlier `tools/list`.
-    return filterResponse(await ctx.next(), null, isListed);
+    return filterResponse(await ctx.next(), null, listFilter(config, isAllowed));
   }
 
   const message = await readMessage(request);
@@ -114,7 +113,7 @@ export async function requestHandler(ctx: Context<Config | undefined>): Promise<
     }
   }
   const response = await ctx.next(withBody(request, message));
-  return message.method === "tools/list" ? filterResponse(response, id, isListed) : response;
+  return message.method === "tools/list" ? filterResponse(response, id, listFilter(config, isAllowed)) : response;
 }
 
 /** In a route's `modules`, there is no `config`, so the tools come from `env`. */
@@ -127,25 +126,47 @@ function readConfig(ctx: Context<Config | undefined>): Config {
 
 function toolFilter({ tools }: Config, consumer: Context["consumer"]): IsAllowed {
   const roles = [...(consumer?.groups ?? []), ...scopesIn(consumer?.metadata).map((scope) => SCOPE_PREFIX + scope)];
-  const names = Object.entries(tools).flatMap(([role, names]) => (roles.includes(role) ? names : []));
-  return (tool) => includesTool(names, tool);
+  return filterForRoles(tools, roles);
 }
 
-function includesTool(names: string[], tool: unknown): boolean {
-  return (
-    typeof tool === "string" &&
-    names.some((name) => (name.endsWith("*") ? tool.startsWith(name.slice(0, -1)) : tool === name))
-  );
+/** With `step_up`, the tools of every scope are listed too. */
+function listFilter({ tools, step_up }: Config, isAllowed: IsAllowed): IsAllowed {
+  if (step_up === undefined) return isAllowed;
+  const hasScope = filterForRoles(tools, scopeRoles(tools));
+  return (tool) => isAllowed(tool) || hasScope(tool);
+}
+
+function scopeRoles(tools: Config["tools"]): string[] {
+  const isScope = (role: string) => role.startsWith(SCOPE_PREFIX) && VALID_SCOPE.test(role.slice(SCOPE_PREFIX.length));
+  return Object.keys(tools).filter(isScope);
+}
+
+function filterForRoles(tools: Config["tools"], roles: string[]): IsAllowed {
+  const filters = roles.filter((role) => Object.hasOwn(tools, role)).map((role) => filterForNames(tools[role]));
+  return filters.length === 1 ? filters[0] : (tool) => filters.some((isAllowed) => isAllowed(tool));
+}
+
+const filtersByNames = new WeakMap<string[], IsAllowed>();
+
+/** Returns the filter for one role's list, which is prepared only once. */
+function filterForNames(names: string[]): IsAllowed {
+  let filter = filtersByNames.get(names);
+  if (filter !== undefined) return filter;
+  const exactNames = new Set(names);
+  const prefixes = names.filter((name) => name.endsWith("*")).map((name) => name.slice(0, -1));
+  filter = (tool) =>
+    typeof tool === "string" && (exactNames.has(tool) || prefixes.some((prefix) => tool.startsWith(prefix)));
+  filtersByNames.set(names, filter);
+  return filter;
 }
 
 /** With `step_up`, returns the scope that allows a tool by the most specific name, so that a client asks for little. */
 function scopeToRequest({ tools, step_up }: Config, tool: unknown): string | undefined {
-  if (step_up === undefined) return undefined;
+  if (step_up === undefined || typeof tool !== "string") return undefined;
   const specificity = (name: string) => (name === tool ? Number.MAX_SAFE_INTEGER : name.length);
-  const [best] = Object.entries(tools)
-    .filter(([role]) => role.startsWith(SCOPE_PREFIX))
-    .flatMap(([role, names]) => names.map((name) => ({ scope: role.slice(SCOPE_PREFIX.length), name })))
-    .filter(({ scope, name }) => VALID_SCOPE.test(scope) && includesTool([name], tool))
+  const [best] = scopeRoles(tools)
+    .flatMap((role) => tools[role].map((name) => ({ scope: role.slice(SCOPE_PREFIX.length), name })))
+    .filter(({ name }) => (name.endsWith("*") ? tool.startsWith(name.slice(0, -1)) : tool === name))
     .sort((a, b) => specificity(b.name) - specificity(a.name));
   return best?.scope;
 }
@@ -220,7 +241,7 @@ async function* filterEvents(stream: AsyncIterable<ServerEvent>, isAllowed: IsAl
 
 /** Removes hidden tools and preserves the pagination cursor. Throws if `text` is not JSON. */
 function filterMessage(text: string, isAllowed: IsAllowed): string {
-  const parsed = JSON.parse(text, keepDigits);
+  const parsed = parseJson(text);
   for (const { result } of [parsed].flat()) {
     if (!Array.isArray(result?.tools)) continue;
     result.tools = result.tools.filter((tool: { name?: unknown }) => isAllowed(tool.name));
@@ -239,6 +260,17 @@ function rpcError(status: number, id: unknown, code: number, message: string): R
   return new Response(body, { status, headers: { "content-type": "application/json" } });
 }
 
+/** Finds each number that JavaScript may write differently. A match inside a string only costs time. */
+const FRAGILE_NUMBER = /(?=[-\d])(?<=[:,[]\s*)(?:-?\d+[.eE][\d.eE+-]*|-?\d{16,}|-0)/g;
+
+/** Parses JSON with `keepDigits`, but only if a number needs it, because a reviver is slow. */
+function parseJson(text: string): any {
+  for (const [source] of text.matchAll(FRAGILE_NUMBER)) {
+    if (String(Number(source)) !== source) return JSON.parse(text, keepDigits);
+  }
+  return JSON.parse(text);
+}
+
 /** Keeps each number as it was written, because JavaScript would round a 64-bit ID and shorten 1.0. */
 function keepDigits(_key: string, value: unknown, { source }: { source: string }): unknown {
   return typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value;
@@ -251,7 +283,7 @@ async function readMessage(request: Request): Promise<Message | Response> {
   }
   const text = await request.text();
   try {
-    const message = JSON.parse(text, keepDigits);
+    const message = parseJson(text);
     const isObject = text.trimStart().startsWith("{");
     return isObject ? message : invalidRequest(null, "the body must be one JSON-RPC message, not a batch");
   } catch {

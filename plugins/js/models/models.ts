@@ -185,15 +185,18 @@ function readConfig(ctx: Context<Config | undefined>): Config {
 function allowedEntry({ models }: Config, groups: readonly string[], requested: string): string | undefined {
   const isAllowed = (model: Model) =>
     model.groups === undefined || groups.some((group) => [model.groups].flat().includes(group));
-  const name = bestMatch(Object.keys(models), (pattern) => matches(pattern, requested));
+  const { patterns, namesByLowerCase } = catalogueOf(models);
+  const isExact = !requested.includes("*") && Object.hasOwn(models, requested);
+  const name = isExact ? requested : patterns.find((pattern) => matches(pattern, requested));
   if (name === undefined || !isAllowed(models[name]) || models[name].providers.length === 0) return undefined;
-  if (!name.includes("*")) return name;
+  if (isExact) return name;
 
   // The client chooses what the provider gets here. Some providers ignore case and surrounding spaces, so another
   // spelling must not evade a stricter entry.
   if (requested.length > MAX_NAME_LENGTH || !/^[!-~]+$/.test(requested)) return undefined;
   const lowerCase = requested.toLowerCase();
-  const nameInAnyCase = bestMatch(Object.keys(models), (pattern) => matches(pattern.toLowerCase(), lowerCase));
+  const nameInAnyCase =
+    namesByLowerCase.get(lowerCase) ?? patterns.find((pattern) => matches(pattern.toLowerCase(), lowerCase));
   return isAllowed(models[nameInAnyCase ?? name]) ? name : undefined;
 }
 
@@ -201,16 +204,33 @@ function modelsIn(items: unknown): string[] {
   return Array.isArray(items) ? items.map((item) => item?.model).filter((model) => typeof model === "string") : [];
 }
 
-/** The matching pattern with the most literal characters, and then with the fewest wildcards. */
-function bestMatch(patterns: string[], isMatch: (pattern: string) => boolean): string | undefined {
+/** The keys of `models`, prepared for lookups. */
+interface Catalogue {
+  /** The keys with `*`: first those with the most literal characters, and then those with the fewest wildcards. */
+  patterns: string[];
+  /** The other keys. Of several spellings, the first counts. */
+  namesByLowerCase: Map<string, string>;
+}
+
+const catalogues = new WeakMap<Config["models"], Catalogue>();
+
+function catalogueOf(models: Config["models"]): Catalogue {
+  let catalogue = catalogues.get(models);
+  if (catalogue !== undefined) return catalogue;
   const literalLength = (pattern: string) => pattern.replaceAll("*", "").length;
-  return patterns.filter(isMatch).sort((a, b) => literalLength(b) - literalLength(a) || a.length - b.length)[0];
+  const patterns = Object.keys(models).filter((key) => key.includes("*"));
+  const names = Object.keys(models).filter((key) => !key.includes("*"));
+  catalogue = {
+    patterns: patterns.sort((a, b) => literalLength(b) - literalLength(a) || a.length - b.length),
+    namesByLowerCase: new Map(names.reverse().map((name) => [name.toLowerCase(), name])),
+  };
+  catalogues.set(models, catalogue);
+  return catalogue;
 }
 
 function matches(pattern: string, name: string): boolean {
   const [start, ...middle] = pattern.split("*");
-  const end = middle.pop();
-  if (end === undefined) return pattern === name;
+  const end = middle.pop() ?? "";
   if (!name.startsWith(start)) return false;
   let position = start.length;
   for (const part of middle) {
@@ -296,6 +316,7 @@ function geminiBody({ model: _, ...body }: Record<string, any>, model: string): 
  * fails, only that provider's clients move.
  */
 function inWeightedOrder(providers: Provider[], client: string): Provider[] {
+  if (providers.length === 1) return providers;
   const score = ({ service, model, weight }: Provider) => {
     if (weight === undefined) return -1;
     const hash = createHash("sha256")
@@ -454,6 +475,17 @@ function errorResponse(status: number, code: string, message: string): Response 
 
 // Request bodies
 
+/** Finds each number that JavaScript may write differently. A match inside a string only costs time. */
+const FRAGILE_NUMBER = /(?=[-\d])(?<=[:,[]\s*)(?:-?\d+[.eE][\d.eE+-]*|-?\d{16,}|-0)/g;
+
+/** Parses JSON with `keepDigits`, but only if a number needs it, because a reviver is slow. */
+function parseJson(text: string): any {
+  for (const [source] of text.matchAll(FRAGILE_NUMBER)) {
+    if (String(Number(source)) !== source) return JSON.parse(text, keepDigits);
+  }
+  return JSON.parse(text);
+}
+
 /** Keeps each number as it was written, because JavaScript would round a 64-bit ID and shorten 1.0. */
 function keepDigits(_key: string, value: unknown, { source }: { source: string }): unknown {
   return typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value;
@@ -464,7 +496,7 @@ async function readObject(request: Request): Promise<Record<string, any> | undef
   if (!request.headers.get("content-type")?.toLowerCase().startsWith("application/json")) return undefined;
   const text = await request.text();
   try {
-    return text.trimStart().startsWith("{") ? JSON.parse(text, keepDigits) : undefined;
+    return text.trimStart().startsWith("{") ? parseJson(text) : undefined;
   } catch {
     return undefined;
   }

@@ -119,7 +119,7 @@ async function redactResponse(response: Response, isStructured: boolean): Promis
     return errorResponse(502, "invalid_answer", "The provider's response cannot be checked.");
   // Skip parsing for embeddings, which are large and contain no text.
   if (!TEXT_FIELDS.some((field) => text.includes(`"${field}"`))) return new Response(text, response);
-  const body = JSON.parse(text, keepDigits);
+  const body = parseJson(text);
   const isChanged = redactProse(body, isStructured || usesStructuredOutput(body));
   return new Response(isChanged ? JSON.stringify(body) : text, response);
 }
@@ -200,7 +200,7 @@ async function* redactStream(stream: AsyncIterable<ServerEvent>, isStructured: b
       yield { ...event, data: redact(event.data) };
       continue;
     }
-    const data = JSON.parse(event.data, keepDigits);
+    const data = parseJson(event.data);
     isStructured ||= usesStructuredOutput(data.response);
     const changed = (fields: object) => ({ event: event.event, data: JSON.stringify({ ...data, ...fields }) });
     const block = `${data.index ?? data.output_index}/`;
@@ -246,6 +246,17 @@ function errorResponse(status: number, code: string, message: string): Response 
   return Response.json({ type: "error", error: { type: "invalid_request_error", code, message } }, { status });
 }
 
+/** Finds each number that JavaScript may write differently. A match inside a string only costs time. */
+const FRAGILE_NUMBER = /(?=[-\d])(?<=[:,[]\s*)(?:-?\d+[.eE][\d.eE+-]*|-?\d{16,}|-0)/g;
+
+/** Parses JSON with `keepDigits`, but only if a number needs it, because a reviver is slow. */
+function parseJson(text: string): any {
+  for (const [source] of text.matchAll(FRAGILE_NUMBER)) {
+    if (String(Number(source)) !== source) return JSON.parse(text, keepDigits);
+  }
+  return JSON.parse(text);
+}
+
 /** Keeps each number as it was written, because JavaScript would round a 64-bit ID and shorten 1.0. */
 function keepDigits(_key: string, value: unknown, { source }: { source: string }): unknown {
   return typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value;
@@ -256,7 +267,7 @@ async function readObject(request: Request): Promise<Record<string, any> | undef
   if (!request.headers.get("content-type")?.toLowerCase().startsWith("application/json")) return undefined;
   const text = await request.text();
   try {
-    return text.trimStart().startsWith("{") ? JSON.parse(text, keepDigits) : undefined;
+    return text.trimStart().startsWith("{") ? parseJson(text) : undefined;
   } catch {
     return undefined;
   }
