@@ -7,12 +7,16 @@ use serde_json::{Value, json};
 
 /// A gateway with two workers, on a machine with this `TZ`.
 fn serve(zone: &str, source: &str) -> Process {
+    serve_with_api(zone, source, "auto")
+}
+
+fn serve_with_api(zone: &str, source: &str, api: &str) -> Process {
     let config = json!({
         "version": 1,
         "proxy": {"listen": "127.0.0.1:0", "workers": 2},
         "admin": {"listen": "127.0.0.1:0"},
         "log": {"format": "json"},
-        "resources": modules_bundle(&[("m", source, json!({"limits": {"cpu": "5s"}}))], None),
+        "resources": modules_bundle(&[("m", source, json!({"api": api, "limits": {"cpu": "5s"}}))], None),
     });
     let dir = TestDir::new().env("TZ", zone);
     dir.file("dgate.yaml", &config.to_string()).serve(&[])
@@ -95,6 +99,32 @@ async fn converts_local_times_at_daylight_saving_changes() {
         "keepsClasses": true,
     });
     assert_eq!(value_in(EASTERN, body).await, expected);
+}
+
+#[tokio::test]
+async fn uses_utc_in_worker() {
+    let source = "export default { fetch() {
+        const date = new Date(2024, 2, 10, 2, 30);
+        const set = new Date(0);
+        set.setHours(5);
+        return Response.json([date, date.getHours(), date.getTimezoneOffset(), `${date}`, date.toLocaleString(),
+            set, new Date('2024-07-01T05:00'), new Date('Jul 1 2024 05:00'), new Date('2024-07-01T05:00+02:00')]);
+    } };";
+    let expected = json!([
+        "2024-03-10T02:30:00.000Z",
+        2,
+        0,
+        "Sun Mar 10 2024 02:30:00 GMT+0000",
+        "3/10/2024, 2:30:00 AM",
+        "1970-01-01T05:00:00.000Z",
+        "2024-07-01T05:00:00.000Z",
+        "2024-07-01T05:00:00.000Z",
+        "2024-07-01T03:00:00.000Z",
+    ]);
+    for zone in [EASTERN, "JST-9"] {
+        let gateway = serve_with_api(zone, source, "workers");
+        assert_eq!(get(gateway.addr(), "/m/").await.json(), expected, "{zone}");
+    }
 }
 
 #[tokio::test]

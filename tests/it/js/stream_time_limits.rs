@@ -64,18 +64,15 @@ async fn applies_limits_to_each_chunk() {
         "return new Response(ctx.request.body.pipeThrough(new TransformStream({{ transform(x, c) {{ {busy_40_ms} c.enqueue(x); }} }})));"
     );
 
-    // A hook that is still waiting for the upload blames the client. A response stream cannot.
-    for (handler, error_after_long_pause) in [
-        (reads_upload, ErrorKind::RequestTimeout),
-        (pipes_upload, ErrorKind::ModuleLimit),
-    ] {
+    // The module is waiting for the upload, so the client is at fault.
+    for handler in [reads_upload, pipes_upload] {
         assert_eq!(
             post_ten_chunks(&handler, SHORT_PAUSE).await.unwrap(),
             "x".repeat(10),
             "{handler}"
         );
         let error = post_ten_chunks(&handler, LONG_PAUSE).await.unwrap_err();
-        assert_eq!(error.kind(), error_after_long_pause, "{handler}");
+        assert_eq!(error.kind(), ErrorKind::RequestTimeout, "{handler}");
     }
 }
 

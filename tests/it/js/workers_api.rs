@@ -2,7 +2,7 @@
 //! `scheduler`.
 
 use super::{gateway, modules_bundle};
-use dgate_tests::client::{get, poll_until};
+use dgate_tests::client::{get, poll_until, send_to_url};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -158,4 +158,46 @@ async fn scheduler_waits_until_its_signal_aborts() {
         ),
     ])
     .await;
+}
+
+#[tokio::test]
+async fn compresses_response_once_as_content_encoding_says() {
+    // The module `decode` requests the Worker through a binding, and so decodes its response.
+    let worker = "export default { async fetch(request) {
+        const [, , kind, coding] = new URL(request.url).pathname.split('/');
+        const headers = { 'content-encoding': coding, 'cache-control': 'max-age=60' };
+        const compressed = () => new Response('text').body.pipeThrough(new CompressionStream('gzip'));
+        const response = kind.startsWith('manual')
+            ? new Response(compressed(), { headers, encodeBody: 'manual' })
+            : new Response('text', { headers });
+        if (!kind.endsWith('cached')) return new Response(response.body, response);
+        await caches.default.put(request, response);
+        return caches.default.match(request);
+    } };";
+    let decode = "export default { async fetch(request, env) {
+        return new Response(await (await env.WORKER.fetch(request)).text());
+    } };";
+    let binding = json!({"env": {"WORKER": {"module": "worker"}}});
+    let modules = [
+        ("worker", worker, json!({"api": "workers"})),
+        ("decode", decode, binding),
+    ];
+    let gateway = gateway(&modules, None);
+    let accept = "Accept-Encoding: gzip, br\r\n";
+    for (kind, coding) in [
+        ("automatic", "gzip"),
+        ("automatic", "br"),
+        ("automatic-cached", "gzip"),
+        ("manual", "gzip"),
+        ("manual-cached", "gzip"),
+    ] {
+        let sent = send_to_url(gateway.addr(), &format!("/worker/{kind}/{coding}"), accept).await;
+        assert_eq!(sent.header("content-encoding"), Some(coding), "{kind}");
+        let read = send_to_url(gateway.addr(), &format!("/decode/{kind}/{coding}"), accept).await;
+        assert_eq!(read.text(), "text", "{kind} {coding}");
+    }
+
+    let plain = get(gateway.addr(), "/worker/automatic/gzip").await;
+    assert_eq!(plain.header("content-encoding"), None);
+    assert_eq!(plain.text(), "text");
 }

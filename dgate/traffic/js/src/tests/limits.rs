@@ -33,6 +33,83 @@ async fn native_buffers_count_as_memory() {
     }
 }
 
+/// Calls the handler with a cookie of 60 kB.
+async fn call_with_large_cookie(module: &crate::JsModule) -> Result<String, dgate_core::Error> {
+    let mut request = Request::new(Body::empty());
+    let cookie = "a".repeat(60_000).parse().unwrap();
+    request.headers_mut().insert(http::header::COOKIE, cookie);
+    super::text(module.request_handler(&exchange(), request).await).await
+}
+
+#[tokio::test]
+async fn kept_messages_count_as_memory() {
+    for make in [
+        "ctx",
+        "ctx.request",
+        "ctx.request.headers",
+        "ctx.request.clone()",
+        "new Headers(ctx.request.headers)",
+        "new Response(null, { headers: ctx.request.headers })",
+        "new Request(`http://a/${'a'.repeat(60_000)}`)",
+        "(headers.set('a', 'a'.repeat(60_000)), headers)",
+    ] {
+        let mut module = module(format!(
+            "const kept = [];
+            export const requestHandler = (ctx) => {{
+                const headers = new Headers();
+                kept.push({make});
+                return 'kept';
+            }};"
+        ));
+        module.limits.memory = Some(Size::mib(4));
+        let module = compiled(&module);
+        let mut failure = None;
+        for _ in 0..80 {
+            failure = failure.or(call_with_large_cookie(&module).await.err());
+        }
+        let error = failure.expect(make);
+        assert!(error.detail().contains("`memory`"), "{make}: {error:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn headers_of_pending_requests_do_not_count_as_memory() {
+    let mut module = module(
+        "import { sleep } from 'dgate';
+        export const requestHandler = async (ctx) => {
+            const copy = new Request(ctx.request);
+            await sleep(1000);
+            return copy.method;
+        };",
+    );
+    module.limits.memory = Some(Size::mib(4));
+    let module = compiled(&module);
+    let calls = (0..80).map(|_| call_with_large_cookie(&module));
+    for result in futures_util::future::join_all(calls).await {
+        assert_eq!(result.unwrap(), "GET");
+    }
+}
+
+#[test]
+fn a_chain_of_imports_loads_up_to_the_limit() {
+    let compile = |length: usize| {
+        let link = |index: usize| {
+            let next = index + 1;
+            let mut link = module(format!("import './m{next}';"));
+            if next == length {
+                link = module("export const requestHandler = () => 'end';");
+            }
+            link.name = format!("m{index}");
+            link
+        };
+        let modules: Vec<_> = (0..length).map(link).collect();
+        crate::compile_alone(&modules).map(drop)
+    };
+    assert_eq!(compile(1000), Ok(()));
+    let faults = compile(2003).unwrap_err();
+    assert!(faults[0].detail.contains("limit is 2000"), "{faults:?}");
+}
+
 #[tokio::test]
 async fn native_loops_over_module_values_count_as_cpu_time() {
     for body in [

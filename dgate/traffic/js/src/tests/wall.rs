@@ -1,8 +1,8 @@
 //! Tests which waits count towards the default `limits.wall`. Time is paused, so long delays
 //! complete immediately.
 
-use super::{compiled, module, text};
-use dgate_core::hook::Interrupt;
+use super::{compiled, exchange, module, text};
+use dgate_core::hook::{Hooks, Interrupt};
 use dgate_core::{Body, Error, ErrorKind, Exchange, HookLayer, Pipeline, Request, Response};
 use futures_util::{StreamExt, stream};
 use std::time::Duration;
@@ -68,5 +68,24 @@ async fn the_default_counts_every_other_wait() {
     ] {
         let outcome = outcome(code, None).await;
         assert_eq!(outcome, Err(ErrorKind::ModuleLimit), "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_limit_includes_waiting_for_the_client() {
+    let source = "export function requestHandler() {
+        let count = 0;
+        const pull = (out) => (++count > 5 ? out.close() : out.enqueue(new Uint8Array([97])));
+        return new Response(new ReadableStream({ pull }));
+    }";
+    for wall in [None, Some(dgate_core::units::Duration::from_secs(10))] {
+        let mut module = module(source);
+        module.limits.wall = wall;
+        let module = compiled(&module);
+        let exchange = exchange();
+        let request = Request::new(Body::empty());
+        let response = module.request_handler(&exchange, request).await;
+        tokio::time::sleep(Duration::from_secs(70)).await;
+        assert_eq!(text(response).await.unwrap(), "aaaaa");
     }
 }

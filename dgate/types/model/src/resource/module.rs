@@ -113,7 +113,8 @@ pub enum ModuleApi {
     /// requests.
     #[default]
     Auto,
-    /// The default export's `fetch` method always handles requests.
+    /// The default export's `fetch` method always handles requests. As on Cloudflare, `Date` uses
+    /// UTC, and `Content-Encoding` compresses a response.
     Workers,
     /// The hooks and imports of DGate 1 and 2.
     V1,
@@ -128,7 +129,8 @@ pub struct ModuleLimits {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Duration>,
     /// Maximum wall-clock time for a call, including waiting and work after the response: `1ms` to
-    /// `1h`. Default 30s, excluding time spent waiting for `ctx.next` or for a forwarded stream.
+    /// `1h`. Default 30s, excluding time spent waiting for `ctx.next` or for a forwarded stream. Time
+    /// in which the client does not read the response never counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wall: Option<Duration>,
     /// Maximum memory for the JavaScript engine: `4MiB` to `2GiB`. Default 128MiB.
