@@ -107,13 +107,13 @@ async fn one_command_enables_a_plugin_in_one_revision() {
 fn only_bans_without_an_expiry_are_exported_and_prevent_a_rollback() {
     let gateway = gateway();
     let bans = "documents:
-  - { collection: ip-ban-list, id: 192.0.2.1, data: {}, ttl: 1h }
+  - { collection: ip-ban-list, id: 192.0.2.1, data: {}, expires_at: 2100-01-01T00:00:00Z }
   - { collection: ip-ban-list, id: 192.0.2.2, data: {} }
 ";
     let dir = client(&gateway).file("bans.yaml", bans);
     assert_succeeds(&dir, &["plugin", "add", "route", "all", "ip-ban"]);
     assert_succeeds(&dir, &["apply", "-f", "bans.yaml"]);
-    let exported = assert_succeeds(&dir, &["export"]);
+    let exported = assert_succeeds(&dir, &["export", "--with-documents"]);
     assert!(!exported.contains("192.0.2.1"), "{exported}");
     assert!(exported.contains("192.0.2.2"), "{exported}");
 
