@@ -87,7 +87,7 @@ pub mod metrics {
     pub use crate::metrics::fault::Fault;
     pub use crate::metrics::in_flight::{EndpointLoad, MAX_LISTED_STREAMS, OpenStream};
     pub use crate::metrics::latencies::Latencies;
-    pub use crate::metrics::recent::{TrafficReader, TrafficStats};
+    pub use crate::metrics::recent::{ErrorCause, TrafficReader, TrafficStats};
     pub use crate::metrics::routes::{exemplars, exported_exemplars, token_usage};
     pub use crate::metrics::tally::{gateway_created_at, own_tally};
     pub use crate::metrics::tokens::ConsumerUsage;

@@ -172,7 +172,7 @@ impl EndpointMetrics {
 
     #[cold]
     fn record_error(&self, status: u16) {
-        recent::upstream_error();
+        recent::upstream_error(&self.names[0]);
         *self.failed_for.lock() = Owner::current();
         self.error_status.store(status, Relaxed);
         self.errors.record_failure();

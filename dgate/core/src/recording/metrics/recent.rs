@@ -13,7 +13,7 @@ use http::StatusCode;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Process-wide: the readers of all gateways. A response that has no route yet checks it before it
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 static ALL_READERS: AtomicUsize = AtomicUsize::new(0);
 static RECENT: GatewayLocal<RecentTraffic> = GatewayLocal::new(|| RecentTraffic {
     readers: AtomicUsize::new(0),
-    upstream_errors: AtomicU64::new(0),
+    upstream_errors: [const { Mutex::new(BTreeMap::new()) }; SHARDS],
     shards: [const { Shard(Mutex::new(BTreeMap::new())) }; SHARDS],
 });
 
@@ -31,7 +31,8 @@ const SHARDS: usize = 128;
 /// One gateway's statistics since they were last read.
 pub(super) struct RecentTraffic {
     readers: AtomicUsize,
-    upstream_errors: AtomicU64,
+    /// Each thread's failed attempts, by namespace.
+    upstream_errors: [Mutex<BTreeMap<Arc<str>, u64>>; SHARDS],
     shards: [Shard; SHARDS],
 }
 
@@ -51,18 +52,54 @@ struct RouteTraffic {
 
 impl RouteTraffic {
     #[inline]
-    fn count(&mut self, status: StatusCode, fault: Option<Fault>, latency: Duration) {
+    fn count(&mut self, status: StatusCode, error: Option<ErrorKind>, latency: Duration) {
         self.traffic.classes[class_of(status)] += 1;
-        match fault {
+        match Fault::from_outcome(status, error, false) {
             None => self.latencies.record(latency),
             Some(Fault::ClientError) => self.traffic.client_errors += 1,
-            Some(Fault::Error | Fault::ModuleLimit) => self.traffic.errors += 1,
+            Some(Fault::Error | Fault::ModuleLimit) => self.count_error(status, error),
         }
+    }
+
+    #[cold]
+    fn count_error(&mut self, status: StatusCode, error: Option<ErrorKind>) {
+        let cause = match error {
+            Some(kind) => ErrorCause::Error {
+                code: kind.code(),
+                title: kind.title(),
+            },
+            None => ErrorCause::Status(status.as_u16()),
+        };
+        self.traffic.errors += 1;
+        *self.traffic.causes.entry(cause).or_default() += 1;
     }
 
     fn finish(mut self) -> (Names, TrafficStats) {
         self.traffic.latency = self.latencies.into();
         (self.names, self.traffic)
+    }
+}
+
+/// Why a request counts as an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ErrorCause {
+    /// The gateway has reported an error, possibly after the response headers.
+    Error {
+        /// The [`ErrorKind::code`].
+        code: &'static str,
+        /// The [`ErrorKind::title`].
+        title: &'static str,
+    },
+    /// An upstream, a plugin or a module has responded with this status.
+    Status(u16),
+}
+
+impl std::fmt::Display for ErrorCause {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Error { code, title } => write!(f, "{title} (`{code}`)"),
+            Self::Status(status) => write!(f, "status {status}"),
+        }
     }
 }
 
@@ -73,6 +110,8 @@ pub struct TrafficStats {
     pub classes: [u64; CLASSES.len()],
     /// The number of requests with a [`Fault::Error`].
     pub errors: u64,
+    /// The number of those requests for each cause. Empty for modules.
+    pub causes: BTreeMap<ErrorCause, u64>,
     /// The number of requests with a [`Fault::ClientError`].
     pub client_errors: u64,
     /// The time to response headers, for requests that did not fail.
@@ -93,6 +132,9 @@ impl TrafficStats {
             *sum += part;
         }
         self.errors += other.errors;
+        for (cause, count) in &other.causes {
+            *self.causes.entry(*cause).or_default() += count;
+        }
         self.client_errors += other.client_errors;
         self.latency.add(&other.latency);
         self.cpu_nanos += other.cpu_nanos;
@@ -121,12 +163,12 @@ impl TrafficReader {
         routes.map(RouteTraffic::finish)
     }
 
-    /// The number of attempts that have failed since the last call.
-    pub fn upstream_errors(&self) -> u64 {
-        let sources = self.0.iter();
-        sources
-            .map(|source| source.upstream_errors.swap(0, Relaxed))
-            .sum()
+    /// Drains the number of attempts that have failed since the last call, by namespace. A
+    /// namespace may appear several times.
+    pub fn upstream_errors(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
+        self.0
+            .iter()
+            .flat_map(|source| source.take_upstream_errors())
     }
 }
 
@@ -136,7 +178,7 @@ impl Drop for TrafficReader {
         for source in &self.0 {
             if source.readers.fetch_sub(1, Relaxed) == 1 {
                 source.take_routes().for_each(drop);
-                source.upstream_errors.store(0, Relaxed);
+                source.take_upstream_errors().for_each(drop);
             }
         }
     }
@@ -196,6 +238,11 @@ impl RecentTraffic {
         shards.flat_map(|shard| std::mem::take(&mut *shard.0.lock()).into_values().flatten())
     }
 
+    fn take_upstream_errors(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
+        let shards = self.upstream_errors.iter();
+        shards.flat_map(|shard| std::mem::take(&mut *shard.lock()))
+    }
+
     /// Records a finished request for the route with this ID.
     #[inline]
     pub(super) fn record(
@@ -212,7 +259,6 @@ impl RecentTraffic {
         // If the client disconnects during the body, classify the request by the status already sent.
         let closed = ErrorKind::ClientClosed;
         let error = error.filter(|kind| *kind != closed || status == closed.status());
-        let fault = Fault::from_outcome(status, error, false);
         let latency = timing.head.latency.unwrap_or(timing.total);
         let mut shard = self.shards[super::thread() % SHARDS].0.lock();
         let services = shard.entry(id).or_default();
@@ -220,7 +266,7 @@ impl RecentTraffic {
             Some(route) => route,
             None => add_service(services, names, service),
         };
-        route.count(status, fault, latency);
+        route.count(status, error, latency);
     }
 }
 
@@ -241,10 +287,11 @@ fn add_service<'s>(
 }
 
 #[cold]
-pub(super) fn upstream_error() {
+pub(super) fn upstream_error(namespace: &Arc<str>) {
     RECENT.read(|recent| {
         if recent.has_reader() {
-            recent.upstream_errors.fetch_add(1, Relaxed);
+            let mut shard = recent.upstream_errors[super::thread() % SHARDS].lock();
+            *shard.entry(namespace.clone()).or_default() += 1;
         }
     });
 }

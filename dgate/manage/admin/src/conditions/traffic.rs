@@ -25,10 +25,14 @@ pub(super) fn check_errors(node: &Components, caller: &Caller) -> Option<Conditi
         None => format!("route {route} has errors"),
         Some(others) => format!("route {route} and {others} have errors"),
     };
-    let detail = format!(
+    let mut detail = format!(
         "{} of {} requests to {route} have failed in the last 5 minutes",
         stats.errors, stats.requests
     );
+    if let Some(cause) = &stats.main_cause {
+        detail += "; most frequent cause: ";
+        detail += cause;
+    }
     problem(
         Severity::Error,
         "traffic",

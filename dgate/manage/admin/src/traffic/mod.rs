@@ -82,7 +82,8 @@ impl TrafficHistory {
     }
 
     fn collect(&self, window: &mut Window) {
-        window.add(self.reader.requests(), self.reader.upstream_errors());
+        window.add(self.reader.requests());
+        window.add_upstream_errors(self.reader.upstream_errors());
     }
 
     fn end_step(&self) {

@@ -9,11 +9,11 @@ use dgate_api::messages::{
     HistoryStep, Percentiles, Rates, RecentFigures, ResourceFigures, RouteFigures, Shortened,
     WindowFigures,
 };
-use dgate_core::internal::metrics::{Latencies, TrafficStats};
+use dgate_core::internal::metrics::{ErrorCause, Latencies, TrafficStats};
 use dgate_core::metrics::Names;
 use dgate_model::resource::rfc3339;
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
@@ -58,7 +58,7 @@ pub(super) struct Window {
     /// The start of each period, oldest first.
     period_starts: VecDeque<Instant>,
     total: Periods,
-    upstream_errors: [u64; PERIODS],
+    upstream_errors: [UpstreamErrors; PERIODS],
     routes: HashMap<QualifiedName, Periods>,
     services: HashMap<QualifiedName, Periods>,
     modules: HashMap<QualifiedName, Periods>,
@@ -71,7 +71,28 @@ struct Step {
     traffic: TrafficStats,
     namespaces: HashMap<Arc<str>, TrafficStats>,
     resources: HashMap<Resource, TrafficStats>,
-    upstream_errors: u64,
+    upstream_errors: UpstreamErrors,
+}
+
+/// The number of failed attempts, by namespace.
+#[derive(Default)]
+struct UpstreamErrors(HashMap<Arc<str>, u64>);
+
+impl UpstreamErrors {
+    fn add(&mut self, namespace: Arc<str>, count: u64) {
+        *self.0.entry(namespace).or_default() += count;
+    }
+
+    fn total(&self) -> u64 {
+        self.0.values().sum()
+    }
+
+    fn within(&self, namespaces: &BTreeSet<String>) -> u64 {
+        let counts = namespaces
+            .iter()
+            .filter_map(|name| self.0.get(name.as_str()));
+        counts.sum()
+    }
 }
 
 /// A step of the history.
@@ -82,6 +103,7 @@ struct EndedStep {
     /// The namespaces that had requests.
     namespaces: HashMap<Arc<str>, TrafficStats>,
     resources: StepSamples,
+    upstream_errors: UpstreamErrors,
 }
 
 /// The ring buffer of per-period statistics for one resource or the whole gateway.
@@ -90,6 +112,8 @@ struct Periods {
     counts: [Counts; PERIODS],
     /// Latency histograms with their period indexes, oldest first.
     latencies: Vec<(usize, Latencies)>,
+    /// The number of errors, by period index and cause.
+    causes: BTreeMap<(usize, ErrorCause), u64>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -108,7 +132,7 @@ impl Window {
             history: VecDeque::new(),
             period_starts: [now].into(),
             total: Periods::default(),
-            upstream_errors: [0; PERIODS],
+            upstream_errors: Default::default(),
             routes: HashMap::new(),
             services: HashMap::new(),
             modules: HashMap::new(),
@@ -125,11 +149,7 @@ impl Window {
         self.steps / STEPS_IN_PERIOD % PERIODS
     }
 
-    pub(super) fn add(
-        &mut self,
-        requests: impl Iterator<Item = (Names, TrafficStats)>,
-        upstream_errors: u64,
-    ) {
+    pub(super) fn add(&mut self, requests: impl Iterator<Item = (Names, TrafficStats)>) {
         let period = self.period();
         let mut sum = TrafficStats::default();
         for ([namespace, name, service], traffic) in requests {
@@ -144,9 +164,15 @@ impl Window {
             }
         }
         self.step.traffic.add(&sum);
-        self.step.upstream_errors += upstream_errors;
         self.total.add(period, &sum);
-        self.upstream_errors[period] += upstream_errors;
+    }
+
+    pub(super) fn add_upstream_errors(&mut self, errors: impl Iterator<Item = (Arc<str>, u64)>) {
+        let period = self.period();
+        for (namespace, count) in errors {
+            self.step.upstream_errors.add(namespace.clone(), count);
+            self.upstream_errors[period].add(namespace, count);
+        }
     }
 
     /// Adds the calls of modules. The totals exclude them, because their requests count for routes.
@@ -193,7 +219,7 @@ impl Window {
         self.period_starts.push_back(now);
         let period = self.period();
         self.total.clear(period);
-        self.upstream_errors[period] = 0;
+        self.upstream_errors[period] = UpstreamErrors::default();
         for all in [&mut self.routes, &mut self.services, &mut self.modules] {
             all.retain(|_, periods| {
                 periods.clear(period);
@@ -249,15 +275,14 @@ impl Window {
 
     pub(super) fn report(&self, now: Instant) -> Report {
         let total = WindowFigures {
-            upstream_errors: Some(self.upstream_errors.iter().sum()),
+            upstream_errors: Some(self.upstream_errors.iter().map(UpstreamErrors::total).sum()),
             ..self.total.stats(self.length(now))
         };
         let history = self.history.iter().map(|step| step.stats.clone()).collect();
         self.report_with(&sums(&self.routes), total, history, now)
     }
 
-    /// Builds a report for specific namespaces. It omits upstream errors, which are counted only
-    /// for the entire gateway.
+    /// Builds a report for specific namespaces.
     pub(super) fn report_for_namespaces(
         &self,
         namespaces: &BTreeSet<String>,
@@ -271,13 +296,24 @@ impl Window {
                 sums.push((route, periods.sum()));
                 total.counts[0].add(periods.sum());
                 total.latencies.extend_from_slice(&periods.latencies);
+                for (key, count) in &periods.causes {
+                    *total.causes.entry(*key).or_default() += count;
+                }
             }
         }
         let steps = self.history.iter();
         let history = steps
             .map(|step| step.stats_for_namespaces(namespaces))
             .collect();
-        self.report_with(&sums, total.stats(self.length(now)), history, now)
+        let upstream_errors = self
+            .upstream_errors
+            .iter()
+            .map(|period| period.within(namespaces));
+        let total = WindowFigures {
+            upstream_errors: Some(upstream_errors.sum()),
+            ..total.stats(self.length(now))
+        };
+        self.report_with(&sums, total, history, now)
     }
 
     fn report_with(
@@ -378,7 +414,7 @@ impl Step {
             traffic: TrafficStats::default(),
             namespaces: HashMap::new(),
             resources: HashMap::new(),
-            upstream_errors: 0,
+            upstream_errors: UpstreamErrors::default(),
         }
     }
 
@@ -391,7 +427,7 @@ impl Step {
         let length = end.duration_since(self.start);
         let stats = HistoryStep {
             time: rfc3339(time),
-            per_second: rates(&self.traffic, self.upstream_errors, length),
+            per_second: rates(&self.traffic, self.upstream_errors.total(), length),
             cpu_ms_per_second: None,
             latency: percentiles(&self.traffic.latency),
         };
@@ -399,6 +435,7 @@ impl Step {
             stats,
             length,
             namespaces: self.namespaces,
+            upstream_errors: self.upstream_errors,
             resources: StepSamples::new(self.resources, viewed, |traffic| sample(traffic, length)),
         }
     }
@@ -414,7 +451,7 @@ impl EndedStep {
         }
         HistoryStep {
             time: self.stats.time.clone(),
-            per_second: rates(&sum, 0, self.length),
+            per_second: rates(&sum, self.upstream_errors.within(namespaces), self.length),
             cpu_ms_per_second: None,
             latency: percentiles(&sum.latency),
         }
@@ -467,6 +504,9 @@ impl Periods {
             client_errors: traffic.client_errors,
             cpu_nanos: traffic.cpu_nanos,
         });
+        for (cause, count) in &traffic.causes {
+            *self.causes.entry((period, *cause)).or_default() += count;
+        }
         match self.latencies.last_mut() {
             Some((last, latencies)) if *last == period => latencies.add(&traffic.latency),
             _ => self.latencies.push((period, traffic.latency.clone())),
@@ -476,6 +516,16 @@ impl Periods {
     fn clear(&mut self, period: usize) {
         self.counts[period] = Counts::default();
         self.latencies.retain(|(index, _)| *index != period);
+        self.causes.retain(|(index, _), _| *index != period);
+    }
+
+    fn main_cause(&self) -> Option<ErrorCause> {
+        let mut sums: BTreeMap<ErrorCause, u64> = BTreeMap::new();
+        for ((_, cause), count) in &self.causes {
+            *sums.entry(*cause).or_default() += count;
+        }
+        let (cause, _) = sums.into_iter().max_by_key(|(_, count)| *count)?;
+        Some(cause)
     }
 
     fn sum(&self) -> Counts {
@@ -507,6 +557,7 @@ impl Periods {
             errors: sum.errors,
             client_errors: sum.client_errors,
             error_rate: (sum.requests > 0).then(|| sum.errors as f64 / sum.requests as f64),
+            main_cause: self.main_cause().map(|cause| cause.to_string()),
             upstream_errors: None,
             cpu_ms: None,
             latency: percentiles(&latencies),
@@ -551,6 +602,7 @@ mod tests {
         let mut traffic = TrafficStats::default();
         traffic.classes[5] = count;
         traffic.errors = count;
+        traffic.causes.insert(ErrorCause::Status(503), count);
         traffic.latency.record(Duration::from_millis(1));
         (["shop".into(), route.into(), "".into()], traffic)
     }
@@ -572,7 +624,7 @@ mod tests {
         for (names, _) in &mut requests {
             names[2] = "cart".into();
         }
-        window.add(requests.into_iter(), 0);
+        window.add(requests.into_iter());
         let now = start + STEP * 2;
         window.end_step(start + STEP, OffsetDateTime::UNIX_EPOCH);
         window.end_step(now, OffsetDateTime::UNIX_EPOCH);
@@ -587,7 +639,7 @@ mod tests {
         let start = Instant::now();
         let mut window = Window::new(start);
         let run_step = |window: &mut Window, step: u32| {
-            window.add((1..=10_000).map(|n| failures(&n.to_string(), n)), 0);
+            window.add((1..=10_000).map(|n| failures(&n.to_string(), n)));
             window.end_step(start + STEP * step, OffsetDateTime::UNIX_EPOCH);
         };
         run_step(&mut window, 1);
@@ -610,7 +662,8 @@ mod tests {
     fn errors_leave_the_window_after_five_minutes_and_the_history_after_fifteen() {
         let start = Instant::now();
         let mut window = Window::new(start);
-        window.add([failures("cart", 10)].into_iter(), 10);
+        window.add([failures("cart", 10)].into_iter());
+        window.add_upstream_errors([("shop".into(), 10)].into_iter());
         for step in 1..=200 {
             let now = start + STEP * step;
             window.end_step(now, OffsetDateTime::UNIX_EPOCH);
@@ -621,6 +674,14 @@ mod tests {
             let errors = if step < 60 { 10 } else { 0 };
             assert_eq!(stats.total.errors, errors);
             assert_eq!(stats.total.upstream_errors, Some(errors));
+            assert_eq!(
+                stats.total.main_cause.as_deref(),
+                (step < 60).then_some("status 503")
+            );
+            for (namespace, expected) in [("shop", errors), ("other", 0)] {
+                let report = window.report_for_namespaces(&[namespace.to_owned()].into(), now);
+                assert_eq!(report.stats.total.upstream_errors, Some(expected));
+            }
             assert_eq!(unhealthy_routes.items.len(), usize::from(step < 60));
             assert!(stats.total.seconds <= 300.0);
             let first = stats.history[0].per_second.server_error;
@@ -633,7 +694,7 @@ mod tests {
     fn many_routes_keep_their_counts_and_few_keep_their_latencies() {
         let now = Instant::now();
         let mut window = Window::new(now);
-        window.add((1..=10_000).map(|n| failures(&n.to_string(), n)), 0);
+        window.add((1..=10_000).map(|n| failures(&n.to_string(), n)));
         window.end_step(now, OffsetDateTime::UNIX_EPOCH);
         let with_histograms = window.routes.values().filter(|r| !r.latencies.is_empty());
         assert_eq!(with_histograms.count(), MAX_ROUTE_HISTOGRAMS);

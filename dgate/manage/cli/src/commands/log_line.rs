@@ -12,7 +12,7 @@ const LEADING_FIELDS: [&str; 4] = ["time", "level", "kind", "message"];
 const ACCESS_FIELDS: [&str; 5] = ["method", "host", "path", "status", "latency_ms"];
 
 /// The fields that a compact line omits from the record of a request.
-const REQUEST_DETAILS: [&str; 13] = [
+const REQUEST_DETAILS: [&str; 14] = [
     "bytes",
     "error_source",
     "host",
@@ -21,6 +21,7 @@ const REQUEST_DETAILS: [&str; 13] = [
     "referer",
     "request_bytes",
     "revision",
+    "scheme",
     "service",
     "span_id",
     "trace_id",

@@ -1,8 +1,9 @@
-//! `dgate logs --top`: ranks clients, consumers or paths by their requests in the log buffer.
+//! `dgate logs --top`: ranks the values of an access log field by their requests in the log buffer.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use dgate_api::messages::{host_name, parse_log_field_name};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -10,21 +11,21 @@ use super::failure::Failure;
 use super::output::{Output, note};
 use super::table::{Table, milliseconds, time};
 
-/// The access log field by which requests are grouped.
-#[derive(Clone, Copy, clap::ValueEnum)]
-pub(super) enum Grouping {
-    #[value(aliases = ["clients", "ip"])]
-    Client,
-    #[value(alias = "consumers")]
-    Consumer,
-    #[value(alias = "paths")]
-    Path,
+/// Parses the name of the access log field by which requests are grouped.
+pub(super) fn parse_field(text: &str) -> Result<String, &'static str> {
+    parse_log_field_name(match text {
+        "clients" | "ip" => "client",
+        "consumers" => "consumer",
+        "hosts" => "host",
+        "paths" => "path",
+        name => name,
+    })
 }
 
 #[derive(Default, Serialize)]
-struct Group<'a> {
+struct Group {
     /// `None` for requests without the field, such as those without a consumer.
-    value: Option<&'a str>,
+    value: Option<String>,
     requests: usize,
     client_errors: usize,
     server_errors: usize,
@@ -34,20 +35,20 @@ struct Group<'a> {
 /// Prints the `limit` largest groups. `lines` must be ordered newest first.
 pub(super) fn show(
     lines: &[Value],
-    grouping: Grouping,
+    field: &str,
     limit: usize,
     output: &Output,
 ) -> Result<(), Failure> {
-    let field = match grouping {
-        Grouping::Client => "client",
-        Grouping::Consumer => "consumer",
-        Grouping::Path => "path",
-    };
     let requests: Vec<_> = lines
         .iter()
         .filter(|line| line["kind"] == "access")
         .collect();
     let mut groups = rank(&requests, field);
+    if matches!(&groups[..], [Group { value: None, .. }]) && output.is_human_readable() {
+        note(&format!(
+            "logs: no request has the field `{field}`\nhint: `dgate logs -n 1 -o json` shows the fields of a line"
+        ));
+    }
     groups.truncate(limit);
     let total = requests.len();
     let since = requests.last().and_then(|oldest| oldest["time"].as_str());
@@ -65,11 +66,20 @@ pub(super) fn show(
     Ok(())
 }
 
-fn rank<'a>(requests: &[&'a Value], field: &str) -> Vec<Group<'a>> {
-    let mut groups: BTreeMap<Option<&str>, Group<'a>> = BTreeMap::new();
+fn field_value(request: &Value, field: &str) -> Option<String> {
+    match &request[field] {
+        Value::Null => None,
+        Value::String(host) if field == "host" => Some(host_name(host).to_ascii_lowercase()),
+        Value::String(text) => Some(text.clone()),
+        other => Some(other.to_string()),
+    }
+}
+
+fn rank(requests: &[&Value], field: &str) -> Vec<Group> {
+    let mut groups: BTreeMap<Option<String>, Group> = BTreeMap::new();
     for &request in requests {
-        let value = request[field].as_str();
-        let group = groups.entry(value).or_default();
+        let value = field_value(request, field);
+        let group = groups.entry(value.clone()).or_default();
         group.value = value;
         group.requests += 1;
         match request["status"].as_u64() {
@@ -85,14 +95,14 @@ fn rank<'a>(requests: &[&'a Value], field: &str) -> Vec<Group<'a>> {
     groups
 }
 
-fn table(groups: &[Group<'_>], field: &'static str, total: usize) -> String {
+fn table(groups: &[Group], field: &str, total: usize) -> String {
     if groups.is_empty() {
         return String::new();
     }
     let mut table = Table::new(vec![field, "requests", "share", "4xx", "5xx", "slowest"]);
     for group in groups {
         table.row(vec![
-            group.value.unwrap_or("(none)").to_owned(),
+            group.value.as_deref().unwrap_or("(none)").to_owned(),
             group.requests.to_string(),
             format!("{:.1}%", group.requests as f64 * 100.0 / total as f64),
             group.client_errors.to_string(),

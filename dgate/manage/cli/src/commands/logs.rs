@@ -9,13 +9,13 @@ use super::events::{Event, Events, exit_on_interrupt_or_closed_stdout};
 use super::failure::Failure;
 use super::http::Api;
 use super::log_line;
-use super::log_ranking::{self, Grouping};
+use super::log_ranking;
 use super::output::{Colors, OutputFormat, format_record, note, print};
 use super::pages::pages;
 use super::table::{optional, time};
 use dgate_api::endpoints::{LIST_RESOURCES, LOGS};
 use dgate_api::messages::{
-    ClientNetwork, LogCoverage, LogQuery, LostEvents, MAX_LIMIT, StatusPattern,
+    ClientNetwork, LogCoverage, LogFieldFilter, LogQuery, LostEvents, MAX_LIMIT, StatusPattern,
 };
 
 /// Arguments of `dgate logs`.
@@ -27,14 +27,23 @@ pub struct Logs {
     /// Number of recent lines to show [default: 100; 10 with --follow or --top; all with --since]
     #[arg(short = 'n', long, aliases = ["tail", "limit"], value_name = "COUNT")]
     lines: Option<usize>,
-    /// Rank the matching requests by client IP address, consumer or path
-    #[arg(long, value_name = "FIELD", value_enum, conflicts_with = "follow")]
-    top: Option<Grouping>,
+    /// Rank the matching requests by a field, such as client, consumer, host, path or one that a module sets on ctx.log
+    #[arg(long, value_name = "FIELD", value_parser = log_ranking::parse_field, conflicts_with = "follow")]
+    top: Option<String>,
     /// Show lines newer than a duration such as 10m, or a time such as 2026-01-31T12:00:00Z
     #[arg(long, value_name = "WHEN")]
     since: Option<String>,
     #[command(flatten)]
     filters: RequestFilters,
+    /// Filter by the request's host, such as shop.example.com
+    #[arg(long, value_name = "HOST")]
+    host: Option<String>,
+    /// Filter by a field of the access record, such as tenant=acme for ctx.log.tenant
+    #[arg(long, value_name = "NAME=VALUE", value_parser = |text: &str| LogFieldFilter::try_from(text.to_owned()))]
+    field: Option<LogFieldFilter>,
+    /// Show only failed requests: 5xx responses, and responses that broke off
+    #[arg(long)]
+    failed: bool,
     /// Minimum log level to show
     #[arg(long, value_name = "LEVEL", ignore_case = true, value_parser = ["trace", "debug", "info", "warn", "error"])]
     level: Option<String>,
@@ -119,6 +128,9 @@ impl Logs {
             .map(|level| Value::from(level.to_lowercase()));
         let query = LogQuery {
             since: self.since.clone(),
+            host: self.host.clone(),
+            field: self.field.clone(),
+            failed: self.failed,
             level: level.and_then(|level| serde_json::from_value(level).ok()),
             ..self.filters.query("logs")?
         };
@@ -126,8 +138,8 @@ impl Logs {
         if self.follow {
             return self.follow(&api, query);
         }
-        if let Some(grouping) = self.top {
-            return self.rank(&api, query, grouping);
+        if let Some(field) = &self.top {
+            return self.rank(&api, query, field);
         }
         let default_limit = self.since.is_none().then_some(100);
         let limit = self.lines.or(default_limit);
@@ -145,7 +157,7 @@ impl Logs {
         Ok(())
     }
 
-    fn rank(&self, api: &Api, mut query: LogQuery, grouping: Grouping) -> Result<(), Failure> {
+    fn rank(&self, api: &Api, mut query: LogQuery, field: &str) -> Result<(), Failure> {
         warn_if_unknown_name(api, &query, "logs");
         let coverage = fetch_coverage(api, &query);
         if self.since.is_some() {
@@ -154,12 +166,7 @@ impl Logs {
         // Failed and slow requests are kept for longer, so older lines would distort the shares.
         query.since = coverage.complete_since.or(query.since);
         let lines: Vec<Value> = pages(api, &LOGS.line_with_query(&query), None, "logs")?;
-        log_ranking::show(
-            &lines,
-            grouping,
-            self.lines.unwrap_or(10),
-            &self.client.output,
-        )
+        log_ranking::show(&lines, field, self.lines.unwrap_or(10), &self.client.output)
     }
 
     fn follow(&self, api: &Api, mut query: LogQuery) -> Result<(), Failure> {

@@ -33,7 +33,7 @@ const ACCESS_TARGET: &str = "dgate::access";
 #[rustfmt::skip]
 const OMITTED_FIELDS: &[&str] = &[
     "attempt", "attempts", "bytes", "client", "error.source", "exchange.id", "host", "protocol", "request_bytes",
-    "revision", "trace_id", "user_agent",
+    "revision", "scheme", "trace_id", "user_agent",
 ];
 
 /// Maximum length of an exception line, because a message may quote an entire response.

@@ -112,6 +112,7 @@ fn ecs_field<'a>(
         "referer" => ("http.request.referrer", text),
         "protocol" => ("http.version", text.strip_prefix("HTTP/")?),
         "host" if is_request => ("url.domain", without_port(text)),
+        "scheme" if is_request => ("url.scheme", text),
         "path" if is_request => ("url.path", text),
         "user_agent" => ("user_agent.original", text),
         "consumer" => ("user.name", text),

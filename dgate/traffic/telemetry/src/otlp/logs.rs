@@ -180,6 +180,7 @@ impl RecordEncoder {
     fn add_request_field(&mut self, name: &str, value: Field<'_>) {
         let (key, value) = match (name, value) {
             ("method", _) => ("http.request.method", value),
+            ("scheme", _) => ("url.scheme", value),
             ("path", _) => ("url.path", value),
             ("status", _) => ("http.response.status_code", value),
             ("bytes", _) => ("http.response.body.size", value),

@@ -87,10 +87,12 @@ impl RetentionClass {
         let allows_fast = filter.min_latency.is_none_or(|min| min < SLOW_THRESHOLD);
         let [_namespace, _route, module, ..] = &filter.strings;
         match self {
+            Self::Message | Self::Event if !filter.request.is_empty() => false,
             Self::Message => true,
             _ if filter.level > Level::Info || module.is_some() => false,
             Self::Event => filter.status.is_none() && filter.min_latency.is_none(),
             Self::ServerError => true,
+            _ if filter.request.only_failed => false,
             Self::SlowRequest => allows_status(100..500),
             Self::ClientError => allows_fast && allows_status(400..500),
             Self::Request => allows_fast && allows_status(100..400),

@@ -11,6 +11,7 @@ mod fields;
 mod json;
 #[cfg(feature = "logging")]
 mod layer;
+mod request_filter;
 
 #[cfg(feature = "logging")]
 pub use layer::LogLayer;
@@ -21,6 +22,7 @@ use dgate_api::messages::{ClientNetwork, Level, LogQuery, StatusPattern};
 #[cfg(feature = "logging")]
 use dgate_core::layer::trace::access::{AccessRecord, Text};
 use parking_lot::Mutex;
+use request_filter::RequestFilter;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -158,6 +160,7 @@ pub struct Filter {
     min_latency: Option<Duration>,
     client: Option<ClientNetwork>,
     path_prefix: Option<FilterValue>,
+    request: RequestFilter,
     level: Level,
     since: Option<SystemTime>,
     /// The namespaces that the reader is restricted to. Lines without a namespace are then hidden,
@@ -201,6 +204,7 @@ impl Filter {
             client: query.client,
             path_prefix: query.path.as_deref().map(FilterValue::new),
             min_latency: query.min_latency.map(|latency| latency.get()),
+            request: RequestFilter::new(query),
             level: query.level.unwrap_or(Level::Trace),
             since: None,
             visible: None,
@@ -229,9 +233,14 @@ impl Filter {
             return false;
         }
         match &line.content {
-            Content::Json(fields, positions) => self.matches_json(fields, positions),
+            Content::Json(fields, positions) => {
+                self.matches_json(fields, positions)
+                    && self.request.matches_json(line.source, fields)
+            }
             #[cfg(feature = "logging")]
-            Content::Access(record) => self.matches_access(record),
+            Content::Access(record) => {
+                self.matches_access(record) && self.request.matches_access(record)
+            }
         }
     }
 
@@ -572,6 +581,32 @@ mod tests {
         assert!(tails.iter().all(Option::is_some) && ring.follow(all(), 0).is_none());
         drop(tails);
         assert!(ring.follow(all(), 0).is_some());
+    }
+
+    #[test]
+    fn filters_access_records_of_an_application_by_host_field_and_failure() {
+        let ring = LogRing::default();
+        let fields = r#""host":"A.test:81","status":200,"error_kind":"upstream_reset","fields":"{\"seats\":3}""#;
+        for source in [Origin::Access, Origin::Module] {
+            ring.push(Line::new(
+                Level::Info,
+                source,
+                fields.to_owned(),
+                FieldPositions::default(),
+            ));
+        }
+        for (query, expected) in [
+            (
+                r#"{"host": "a.test", "field": "seats=3", "failed": "true"}"#,
+                1,
+            ),
+            (r#"{"field": "error.kind=upstream_reset"}"#, 1),
+            (r#"{"host": "b.test"}"#, 0),
+            (r#"{"field": "seats=4"}"#, 0),
+        ] {
+            let filter = Filter::new(&serde_json::from_str(query).unwrap());
+            assert_eq!(ring.newest(&filter, 9, None).0.len(), expected, "{query}");
+        }
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub struct RecentFigures {
     /// The time between two items of `history`.
     pub step_seconds: u64,
     /// Up to 15 minutes of traffic, oldest first. Callers restricted to `namespaces` see only their
-    /// own routes, and `upstream_errors` is 0.
+    /// own routes and services.
     pub history: Vec<HistoryStep>,
     /// The routes with the most requests in the last five minutes.
     pub busiest: Shortened<RouteFigures>,
@@ -101,8 +101,11 @@ pub struct WindowFigures {
     pub client_errors: u64,
     /// The fraction of requests counted in `errors`, from 0 to 1. Null if there were no requests.
     pub error_rate: Option<f64>,
+    /// A description of the most frequent cause of `errors`. Not reported for a module.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub main_cause: Option<String>,
     /// The number of attempts with a 5xx, missing or broken response, even if a retry succeeded.
-    /// Reported only for the whole gateway.
+    /// Not reported for a single resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream_errors: Option<u64>,
     /// The CPU time in milliseconds. Reported only for a module.

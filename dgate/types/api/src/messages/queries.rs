@@ -1,5 +1,6 @@
 //! Query parameter types for the Admin API. All endpoints under `/api/v1` also accept `consistent`.
 
+use super::logs::LogFieldFilter;
 use crate::flag::flag;
 use dgate_core::internal::timeline::live::ClientNetwork;
 use schemars::JsonSchema;
@@ -289,6 +290,16 @@ pub struct LogQuery {
     pub client: Option<ClientNetwork>,
     /// Filter by the start of the request path.
     pub path: Option<String>,
+    /// Only requests for this host. The port and the case are ignored.
+    pub host: Option<String>,
+    /// Only requests whose access record has a field with this value, such as `tenant=acme` for
+    /// `ctx.log.tenant`.
+    #[schemars(with = "Option<String>", extend("pattern" = "^[A-Za-z0-9_.]+="))]
+    pub field: Option<LogFieldFilter>,
+    /// Only requests that failed at the gateway or the upstream: 5xx responses, and responses that
+    /// broke off.
+    #[serde(default, deserialize_with = "flag")]
+    pub failed: bool,
     /// Minimum level: `trace`, `debug`, `info`, `warn` or `error`.
     pub level: Option<Level>,
     /// Page size: 100 by default, at most 1000. 0 counts as 1.

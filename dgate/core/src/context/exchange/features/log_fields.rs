@@ -12,7 +12,7 @@ const MAX_NAME_BYTES: usize = 64;
 const MAX_TEXT_BYTES: usize = 1024;
 
 /// The built-in log field names, with `.` replaced by `_` as in the output of `dgate logs`.
-const RESERVED: [&str; 48] = [
+const RESERVED: [&str; 49] = [
     "attempt",
     "bytes",
     "cache",
@@ -45,6 +45,7 @@ const RESERVED: [&str; 48] = [
     "revision",
     "rollout",
     "route",
+    "scheme",
     "service",
     "severity",
     "span_id",

@@ -82,6 +82,8 @@ pub struct AccessRecord {
     ranges: [(u32, u32); TEXT_COUNT],
     client: Option<IpAddr>,
     version: Option<Version>,
+    /// `None` for a TCP connection.
+    is_https: Option<bool>,
     attempt: u32,
     revision: u64,
     request_bytes: u64,
@@ -303,6 +305,7 @@ impl AccessRecord {
         drop(log);
         self.request_bytes = self.request_size.bytes();
         self.client = ctx.client_ip().and_then(policy::mask_ip);
+        self.is_https = Some(ctx.client().is_https());
         self.attempt = ctx.last_attempt_number();
         self.revision = ctx.revision();
         self.cache = ctx.cache_result();
@@ -383,6 +386,7 @@ impl AccessRecord {
             responded_by = text(Text::Responder).as_deref(),
             cause = text(Text::Cause).as_deref(),
             request_bytes = self.request_bytes,
+            scheme = self.scheme(),
             protocol = self.protocol(),
             user_agent = text(Text::UserAgent).as_deref(),
             referer = text(Text::Referer).as_deref(),
@@ -451,6 +455,7 @@ impl AccessRecord {
             "responded_by" Text self.raw(Text::Responder);
             "cause" Text self.raw(Text::Cause);
             "request_bytes" Number Some(self.request_bytes);
+            "scheme" Text self.scheme().map(str::as_bytes);
             "protocol" Text self.protocol().map(str::as_bytes);
             "user_agent" Text self.raw(Text::UserAgent);
             "referer" Text self.raw(Text::Referer);
@@ -522,6 +527,12 @@ impl AccessRecord {
     #[inline]
     pub fn cache(&self) -> Option<&'static str> {
         self.cache.map(CacheResult::as_str)
+    }
+
+    /// Returns the scheme that the client used, which a trusted proxy may have reported.
+    #[inline]
+    fn scheme(&self) -> Option<&'static str> {
+        Some(if self.is_https? { "https" } else { "http" })
     }
 
     /// Returns the HTTP version in the format that nginx and Apache log.
