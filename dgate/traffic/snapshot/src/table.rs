@@ -199,8 +199,13 @@ impl Table {
         path: &'p str,
     ) -> Result<RouteMatch<'t, 'p>, Methods> {
         let predicate = |conditions: Option<&Conditions>, _: &_| request.meets(conditions);
-        self.router
-            .search(request.host, request.method, path, &predicate)
+        self.router.search_with_headers(
+            request.host,
+            request.method,
+            path,
+            Some(request.headers),
+            &predicate,
+        )
     }
 
     /// Whether a route matches a request, even if another one takes precedence.

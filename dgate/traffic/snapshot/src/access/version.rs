@@ -72,7 +72,13 @@ impl Probe {
             conditions.is_none_or(|all| self.meets(all) && all.audience.allows_any_client())
         };
         let router = &table.router;
-        let Ok(selected) = router.search(&self.host, &self.method, &path, &applies) else {
+        let Ok(selected) = router.search_with_headers(
+            &self.host,
+            &self.method,
+            &path,
+            Some(&self.conditions.headers),
+            &applies,
+        ) else {
             return false;
         };
         let is_stricter = |conditions: Option<&Conditions>, other: &Arc<CompiledRoute>| {
@@ -143,9 +149,13 @@ impl Probe {
         predicate: &dyn Fn(Option<&Conditions>, &Arc<CompiledRoute>) -> bool,
     ) -> Option<&'t CompiledRoute> {
         let path = dgate_pattern::path::normalize(&self.path);
-        let found = table
-            .router
-            .search(&self.host, &self.method, &path, &predicate);
+        let found = table.router.search_with_headers(
+            &self.host,
+            &self.method,
+            &path,
+            Some(&self.conditions.headers),
+            &predicate,
+        );
         Some(found.ok()?.value())
     }
 }

@@ -43,7 +43,7 @@ impl<T> Trie<T> {
         host: Option<(&'r str, bool)>,
     ) -> Vec<Candidate<'r, T>> {
         let visited = RefCell::new(Vec::new());
-        let _ = self.search(&Method::GET, path, |route| {
+        let _ = self.search(&Method::GET, path, None, |route| {
             visited.borrow_mut().push(route);
             false
         });

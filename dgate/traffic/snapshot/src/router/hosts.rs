@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use dgate_core::internal::buckets::Buckets;
-use http::Method;
+use http::{HeaderMap, Method};
 use smallvec::SmallVec;
 
 use super::host_set::HostSet;
@@ -208,7 +208,7 @@ impl<T> HostRouter<T> {
         !(self.exact.is_empty() && self.suffixes.is_empty() && self.others.is_empty())
     }
 
-    /// Like [`Trie::search`]. The host may have a port and any case.
+    /// Like [`Self::search_with_headers`], for a predicate that may ignore header conditions.
     #[inline]
     pub(crate) fn search<'r, 'p>(
         &'r self,
@@ -217,11 +217,24 @@ impl<T> HostRouter<T> {
         path: &'p str,
         predicate: &impl Fn(Option<&Conditions>, &T) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
+        self.search_with_headers(host, method, path, None, predicate)
+    }
+
+    /// Like [`Trie::search`]. The host may have a port and any case.
+    #[inline]
+    pub(crate) fn search_with_headers<'r, 'p>(
+        &'r self,
+        host: &str,
+        method: &Method,
+        path: &'p str,
+        headers: Option<&HeaderMap>,
+        predicate: &impl Fn(Option<&Conditions>, &T) -> bool,
+    ) -> Result<Match<'r, 'p, T>, Methods> {
         let predicate = &|route: &Route<T>| predicate(route.conditions.as_deref(), &route.value);
         if !self.reads_host() {
-            return self.any_host.search(method, path, predicate);
+            return self.any_host.search(method, path, headers, predicate);
         }
-        self.search_hosts(host, method, path, predicate)
+        self.search_hosts(host, method, path, headers, predicate)
     }
 
     /// Searches the tries of all patterns that match the host.
@@ -231,6 +244,7 @@ impl<T> HostRouter<T> {
         host: &str,
         method: &Method,
         path: &'p str,
+        headers: Option<&HeaderMap>,
         predicate: &impl Fn(&Route<T>) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
         let mut best = None::<Match<'r, 'p, T>>;
@@ -244,7 +258,7 @@ impl<T> HostRouter<T> {
             if trie.priority() <= best_priority {
                 continue;
             }
-            match trie.search(method, path, predicate) {
+            match trie.search(method, path, headers, predicate) {
                 Ok(found) if Some(found.route.priority) > best_priority => best = Some(found),
                 Ok(_) => {}
                 Err(methods) => allow.extend_from(&methods),

@@ -20,10 +20,12 @@
 //! branches whose priority is too low. Static segments cost one hash each, so usually the time
 //! depends on the number of segments and not on the number of routes. The time is linear only in
 //! the number of mixed segments (`{a}-{b}`) below one node, and in the number of routes for the
-//! same path that differ only in conditions or methods. All `~regex` paths share one automaton.
+//! same path that differ only in conditions or methods, unless the exact value of one header tells
+//! them apart. All `~regex` paths share one automaton.
 
 mod candidates;
 mod conditions;
+mod header_index;
 mod host_set;
 mod hosts;
 mod ignoring_case;
@@ -218,7 +220,11 @@ impl<T> Router<T> {
                 conditions.matchers.matches(request.headers, request.query)
             })
         };
-        match self.trie.search(request.method, request.path, predicate) {
+        let headers = Some(request.headers);
+        match self
+            .trie
+            .search(request.method, request.path, headers, predicate)
+        {
             Ok(found) => Found::Route {
                 value: &self.values[*found.value()],
                 params: found.params().collect(),

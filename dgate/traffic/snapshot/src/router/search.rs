@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use http::Method;
+use http::{HeaderMap, Method};
 use smallvec::SmallVec;
 
+use super::header_index::HeaderIndex;
 use super::trie::{Node, Route, Trie};
 use super::{Match, Methods, Values};
 use dgate_pattern::path_regex::{PathRegex, RegexInput};
@@ -12,7 +13,8 @@ use dgate_pattern::route::Rest;
 
 impl<T> Trie<T> {
     /// Returns the highest-precedence route that matches the path, the method and the `predicate`
-    /// filter.
+    /// filter. If `headers` is set, the filter must reject the routes whose header conditions it
+    /// does not meet, so the search can skip them.
     ///
     /// # Errors
     /// Returns the allowed methods of the routes that match everything except the method.
@@ -21,6 +23,7 @@ impl<T> Trie<T> {
         &'r self,
         method: &Method,
         path: &'p str,
+        headers: Option<&HeaderMap>,
         predicate: impl Fn(&'r Route<T>) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
         // `OPTIONS *` applies to the server and not to a route.
@@ -30,6 +33,7 @@ impl<T> Trie<T> {
         let mut search = Search {
             trie: self,
             method,
+            headers,
             predicate,
             values: SmallVec::new(),
             found: None,
@@ -47,6 +51,7 @@ impl<T> Trie<T> {
 struct Search<'r, 'p, 's, T, A> {
     trie: &'r Trie<T>,
     method: &'s Method,
+    headers: Option<&'s HeaderMap>,
     predicate: A,
     /// The values of the parameters above the current node.
     values: Values<'p>,
@@ -75,10 +80,14 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         match remaining {
             Some(path) if node.has_children() => self.walk_children(node, path),
             Some(_) => {}
-            None => self.try_routes(&node.terminal_routes, None),
+            None => self.try_list(&node.terminal_routes, node.terminal_index.as_deref(), None),
         }
         if !node.catch_all_routes.is_empty() {
-            self.try_routes(&node.catch_all_routes, remaining);
+            self.try_list(
+                &node.catch_all_routes,
+                node.catch_all_index.as_deref(),
+                remaining,
+            );
         }
     }
 
@@ -110,9 +119,29 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         }
     }
 
+    #[inline]
+    fn try_list(
+        &mut self,
+        routes: &'r [Arc<Route<T>>],
+        index: Option<&HeaderIndex>,
+        tail: Option<&'p str>,
+    ) {
+        match (index, self.headers) {
+            (Some(index), Some(headers)) => {
+                let positions = index.positions(headers);
+                self.try_routes(positions.iter().filter_map(|at| routes.get(*at)), tail);
+            }
+            _ => self.try_routes(routes.iter(), tail),
+        }
+    }
+
     /// Selects the first matching route that outranks the current result. `tail` is the value for a
     /// catch-all parameter.
-    fn try_routes(&mut self, routes: &'r [Arc<Route<T>>], tail: Option<&'p str>) {
+    fn try_routes(
+        &mut self,
+        routes: impl Iterator<Item = &'r Arc<Route<T>>>,
+        tail: Option<&'p str>,
+    ) {
         for route in routes {
             let route = &**route;
             if !self.can_win(Some(route.priority)) {

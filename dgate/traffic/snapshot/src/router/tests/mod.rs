@@ -635,3 +635,57 @@ fn matches_among_ten_thousand_routes() {
     }
     assert_eq!(lookup(&router, "GET", "/group1/item2/x", &[]), "404");
 }
+
+#[test]
+fn many_header_conditions_select_the_same_route_as_a_scan() {
+    let names: Vec<_> = (0..40).map(|number| format!("r{number:02}")).collect();
+    let values: Vec<_> = (0..40)
+        .map(|number| format!("t{}", number * 7 % 23))
+        .collect();
+    let mut conditions: Vec<_> = values
+        .iter()
+        .map(|value| [("x-tenant", value.as_str())])
+        .collect();
+    conditions[10] = [("x-tenant", "/^t2/")];
+    conditions[30] = [("x-other", "t1")];
+    let requested: Vec<_> = (0..25).map(|number| format!("t{number}")).collect();
+    for path in ["/a", "/**"] {
+        let routes: Vec<_> = names
+            .iter()
+            .zip(&conditions)
+            .map(|(name, headers)| TestRoute {
+                headers,
+                // Routes with the same condition need different priorities.
+                priority: i32::from(name.as_str() >= "r23"),
+                ..test_route(name, path)
+            })
+            .collect();
+        let router = router(&routes);
+        for first in &requested {
+            for second in &requested {
+                let headers = [
+                    ("x-tenant", first.as_str()),
+                    ("x-tenant", second.as_str()),
+                    ("x-other", second.as_str()),
+                ];
+                let matches = |route: &&TestRoute<'_>| {
+                    let (name, condition) = route.headers[0];
+                    let mut sent = headers.iter().filter(|(other, _)| *other == name);
+                    sent.any(|(_, value)| {
+                        *value == condition || condition == "/^t2/" && value.starts_with("t2")
+                    })
+                };
+                let best = routes
+                    .iter()
+                    .filter(matches)
+                    .min_by_key(|route| (-route.priority, route.name));
+                let expected = best.map_or("404", |route| route.name);
+                assert_eq!(
+                    lookup(&router, "GET", "/a", &headers),
+                    expected,
+                    "{headers:?}"
+                );
+            }
+        }
+    }
+}
