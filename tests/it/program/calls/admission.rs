@@ -478,8 +478,10 @@ async fn a_conditional_entry_behaves_as_if_it_were_listed_or_absent() {
         configure(Some(with_condition(plugin_entry(conditional), &mut rng))).await;
         for (prefix, expected) in [("on", listed), ("off", absent)] {
             let found = outcome(format!("/{prefix}/{seed}")).await;
-            // A condition undoes no move, so a guard may be overtaken in only one of the chains.
-            let has_move = ACCESS_CONTROL.iter().any(|name| chain.contains(name));
+            // Other access control may move a guard in only one of the chains.
+            let has_move = ACCESS_CONTROL
+                .iter()
+                .any(|name| chain.contains(name) && (*name != conditional || prefix == "on"));
             let is_overtaken = [found.0, expected.0]
                 .iter()
                 .any(|status| [302, 500].contains(status));
