@@ -45,6 +45,7 @@ pub(super) const FILES: &[(&str, &str)] = files![
     "index.html",
     "login.ts",
     "logs/lines.ts",
+    "logs/ranking.ts",
     "logs/request.ts",
     "logs/view.ts",
     "main.ts",

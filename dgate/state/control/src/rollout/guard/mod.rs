@@ -308,7 +308,7 @@ impl StepContext<'_> {
             }
             missing if self.is_sticky && candidate.requests == 0 && live.requests >= missing => {
                 format!(
-                    "{missing} requests on the candidate, which has no clients yet; with few clients, use `--sticky none`"
+                    "{missing} requests on the candidate, which has no clients yet; with few clients, start the rollout with `sticky` set to `none`"
                 )
             }
             missing => format!("{missing} more requests on the candidate"),

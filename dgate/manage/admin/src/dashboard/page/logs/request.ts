@@ -1,17 +1,16 @@
 // The request details page, which shows one request's access log record, timings and other log lines.
 
-import { get, type Page } from "../api.ts";
 import { type Child, h, setChildren, svg } from "../dom.ts";
-import { formatMillis, timeElement } from "../format.ts";
-import type { Status } from "../overview/status.ts";
+import { formatMillis, plural, timeElement } from "../format.ts";
 import { href, resourceHref, type View } from "../router.ts";
-import { descriptionList, emptyMessage, heading, panel, statusBadge, table, withInlineCode } from "../ui.ts";
-import { type LogLine, logRow, logTable, traceSimilar } from "./lines.ts";
+import { descriptionList, emptyMessage, heading, panel, table, withInlineCode } from "../ui.ts";
+import { fetchAllLines, type LogLine, logRow, logTable, outcomeBadge, traceSimilar } from "./lines.ts";
 
 /** The fields of an access record with their labels. */
 const FIELD_LABELS = {
   Request: {
     time: "Time",
+    scheme: "Scheme",
     host: "Host",
     client: "Client",
     consumer: "Consumer",
@@ -45,6 +44,10 @@ const FIELD_LABELS = {
   },
 };
 
+/** The fields of an access record that the page shows outside its lists, or omits. */
+const UNLISTED_FIELDS = /^(level|kind|message|method|path|cause|timing|span_id)$/;
+const MAX_LINES = 500;
+
 /** Renders a `Server-Timing` header as bars scaled to the longest entry. */
 function timingPanel(header: string): HTMLElement {
   const entries = [...header.matchAll(/([\w-]+)(?:;desc="((?:[^"\\]|\\.)*)")?;dur=([\d.]+)/g)];
@@ -66,7 +69,7 @@ function detailPanels(line: LogLine): HTMLElement {
   const renderValue = (name: string, text: string): Child => {
     if (name === "route" || name === "service") return link(resourceHref(name, `${line.namespace}/${text}`), text);
     if ((name === "revision" && text !== "0") || name === "rollout") return link(href([`${name}s`, text]), text);
-    if (name === "trace_id" || name === "consumer") return link(href(["logs"], { [name]: text }), text);
+    if (["trace_id", "consumer", "host"].includes(name)) return link(href(["logs"], { [name]: text }), text);
     if (name === "time") return timeElement(text);
     if (name === "attempt") return Number(text) + 1;
     return name.endsWith("_ms") ? formatMillis(Number(text)) : text;
@@ -76,37 +79,77 @@ function detailPanels(line: LogLine): HTMLElement {
     const list = descriptionList(populated.map(([name, label]) => [label, renderValue(name, String(line[name]))]));
     return populated.length > 0 && panel(title, h("div", { class: "body" }, list));
   });
-  return h("div", { class: "panels parts" }, parts);
+  const isLabelled = (name: string) => Object.values(FIELD_LABELS).some((labels) => Object.hasOwn(labels, name));
+  const others = Object.entries(line)
+    .filter(([name]) => !isLabelled(name) && !UNLISTED_FIELDS.test(name))
+    .map(
+      ([name, value]) => [name, link(href(["logs"], { field: `${name}=${value}` }), String(value) || '""')] as const,
+    );
+  const otherPanel = others.length > 0 && panel("Other fields", h("div", { class: "body" }, descriptionList(others)));
+  return h("div", { class: "panels parts" }, parts, otherPanel);
 }
 
-/** Builds the link to the Explain view. The scheme is inferred from the listeners, because it is not logged. */
-async function explainHref(line: LogLine, signal: AbortSignal): Promise<string> {
-  const status = await get<Status>("status", {}, signal);
-  const proxies = status.listeners.filter(({ role }) => role === "proxy");
-  const port = /:\d+$/.exec(String(line.host))?.[0] ?? ":443";
-  const isTls = proxies.find(({ address }) => address.endsWith(port))?.tls ?? proxies.every(({ tls }) => tls);
-  const url = `${isTls ? "https" : "http"}://${line.host ?? "localhost"}${line.path}`;
+function explainHref({ method, scheme, host, path, client }: LogLine): string {
+  const url = `${scheme}://${host ?? "localhost"}${path}`;
   // With `log.client: network`, the client is a CIDR range.
-  return href(["explain"], { method: line.method, url, client_ip: String(line.client ?? "").split("/")[0] });
+  return href(["explain"], { method, url, client_ip: String(client ?? "").split("/")[0] });
+}
+
+/** Pads a timestamp's fraction, so that timestamps compare as strings with their full precision. */
+function sortable(time: string): string {
+  const [seconds, fraction = ""] = time.replace("Z", "").split(".");
+  return `${seconds}.${fraction.padEnd(9, "0")}`;
+}
+
+/**
+ * Selects one request's lines among those with the same request ID, oldest first: the request that has a line at the
+ * time `at`, or else the next to end, or else the latest.
+ */
+function selectRequest(lines: LogLine[], at: string | null): LogLine[] {
+  const requests = [...Map.groupBy(lines, (line) => line.trace_id).values()].flatMap(splitAtAccessRecords);
+  const end = (request: LogLine[]) => sortable(request.at(-1)?.time ?? "");
+  requests.sort((a, b) => (end(a) < end(b) ? -1 : 1));
+  const exact = requests.find((request) => request.some(({ time }) => time === at));
+  return exact ?? requests.find((request) => at && end(request) >= sortable(at)) ?? requests.at(-1) ?? [];
+}
+
+/** Separates the requests of one trace. Each ends with its access record, and only the last gets later lines. */
+function splitAtAccessRecords(lines: LogLine[]): LogLine[][] {
+  const requests: LogLine[][] = [];
+  let start = 0;
+  for (const [index, { kind }] of lines.entries()) {
+    if (kind !== "access") continue;
+    requests.push(lines.slice(start, index + 1));
+    start = index + 1;
+  }
+  const last = requests.pop() ?? [];
+  return [...requests, [...last, ...lines.slice(start)]];
 }
 
 export async function showRequest(view: View, id: string): Promise<void> {
   view.title("Request");
-  // Limit the result, because a client can reuse one ID for all its requests.
-  const lines = (await get<Page<LogLine>>("logs", { exchange_id: id, limit: 500 }, view.signal)).items;
+  const all = await fetchAllLines({ exchange_id: id }, view.signal);
+  // Workers hand over their lines in batches, so the gateway's order is not always that of the times.
+  all
+    .reverse()
+    .sort((a, b) => Number(sortable(a.time) > sortable(b.time)) - Number(sortable(a.time) < sortable(b.time)));
+  const lines = selectRequest(all, view.query.get("at"));
   const access = lines.find(({ kind }) => kind === "access");
   const request = access ?? lines.find(({ method, path }) => method && path);
-  const explain = request?.path && (await explainHref(request, view.signal));
+  const explain = access?.scheme && access.path && explainHref(access);
+  const otherCount = all.filter((line) => line.kind === "access" && line !== access).length;
+  const others = h("a", { href: href(["logs"], { exchange_id: id }) }, plural(otherCount, "other request"));
   const title = request?.path ? `${request.method} ${request.path}` : "Request";
   const causes = lines.filter((line) => line.error && /warn|error/.test(line.level)).slice(0, 3);
-  const rows = lines.toReversed().map((line) => logRow(line, false));
+  const rows = lines.slice(-MAX_LINES).map((line) => logRow(line, false));
   setChildren(
     view.root,
     heading(
-      [request?.status && statusBadge(request.status), " ", title],
+      [request?.status && outcomeBadge(request), " ", title],
       request && traceSimilar(request, "Trace similar requests"),
       explain && h("a", { class: "button primary", href: explain }, "Explain this request"),
     ),
+    otherCount > 0 && h("p", { class: "notice info" }, "This request ID is also used by ", others, "."),
     !!access?.cause && h("p", { class: "notice" }, h("strong", {}, "Cause: "), withInlineCode(String(access.cause))),
     causes.map(({ error }) => h("pre", { class: "notice bad cause" }, String(error))),
     access && detailPanels(access),

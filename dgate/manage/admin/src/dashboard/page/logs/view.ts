@@ -4,9 +4,10 @@
 import { get, isAbort, type Page, poll } from "../api.ts";
 import { h, setChildren } from "../dom.ts";
 import { formatTimeOfDay, plural } from "../format.ts";
-import type { View } from "../router.ts";
+import { href, type View } from "../router.ts";
 import { button, emptyMessage, errorNotice, field, heading, select } from "../ui.ts";
-import { type LogLine, logRow, logTable } from "./lines.ts";
+import { fetchAllLines, type LogLine, logRow, logTable } from "./lines.ts";
+import { renderRanking } from "./ranking.ts";
 import { showRequest } from "./request.ts";
 
 /** The server-side filters. `q`, `from` and `to` are applied in the browser. */
@@ -18,10 +19,15 @@ const FILTERS = [
   "level",
   "status",
   "consumer",
+  "host",
+  "field",
+  "exchange_id",
   "trace_id",
   "since",
   "min_latency",
 ];
+/** The suggestions for "Group by", which accepts any field. */
+const GROUPINGS = ["host", "client", "consumer", "path", "route", "endpoint", "error_kind"];
 const PAGE_SIZE = 100;
 /** Maximum number of rows in live mode, above which the oldest rows are dropped. */
 const MAX_LIVE_ROWS = 300;
@@ -50,6 +56,8 @@ export async function show(view: View): Promise<void> {
     if (live) return restartPolling();
   });
 
+  const refreshButton = button("Refresh", restartPolling);
+
   function setLive(value: boolean): void {
     live = value;
     setChildren(toggle, live ? "Pause" : "Resume");
@@ -76,6 +84,8 @@ export async function show(view: View): Promise<void> {
     const to = Date.parse(queryParam("to"));
     const filtersInBrowser = words.length > 0 || from > 0 || to > 0;
     const filters = Object.fromEntries(FILTERS.map((name) => [name, queryParam(name)]));
+    if (filters.status === "failed") Object.assign(filters, { status: "", failed: "true" });
+    const groupField = queryParam("group").replaceAll(".", "_");
     const query = { ...filters, limit: filtersInBrowser ? 1000 : PAGE_SIZE };
     const matches = (line: LogLine) => {
       const time = Date.parse(line.time);
@@ -153,6 +163,21 @@ export async function show(view: View): Promise<void> {
       updateFooter();
     }
 
+    async function showRanking(): Promise<void> {
+      // Failed and slow requests are kept for longer, so older lines would distort the shares.
+      const { complete_since } = await get<LogPage>("logs", { ...filters, limit: 1 }, signal);
+      const lines = await fetchAllLines({ ...filters, since: complete_since ?? filters.since }, signal);
+      const requests = lines.filter((line) => line.kind === "access" && matches(line));
+      const linkTo = (value: string) => {
+        const hasOwnFilter = ["host", "consumer", "route", "service", "namespace"].includes(groupField);
+        const filter = hasOwnFilter ? { [groupField]: value } : { field: `${groupField}=${value}` };
+        return href(["logs"], { ...Object.fromEntries(view.query), ...filter, group: undefined });
+      };
+      table.hidden = true;
+      setChildren(body);
+      setChildren(footer, renderRanking(requests, groupField, linkTo));
+    }
+
     const filterChip = (label: string, ...names: string[]) =>
       names.some(queryParam) &&
       button(`${label} ×`, () => setFilters(Object.fromEntries(names.map((name) => [name, undefined]))));
@@ -164,13 +189,17 @@ export async function show(view: View): Promise<void> {
         "to",
       ),
       filterChip(`Consumer ${queryParam("consumer")}`, "consumer"),
+      filterChip(`Request ID ${queryParam("exchange_id")}`, "exchange_id"),
       filterChip(`Trace ID ${queryParam("trace_id")}`, "trace_id"),
     );
     // Disable live updates for a range with an end time, because no new line can match.
     setLive(!(to > 0));
     setChildren(notes);
+    // A ranking reads the whole buffer, which is too costly to poll.
+    toggle.hidden = liveStatus.hidden = !!groupField;
+    refreshButton.hidden = !groupField;
     try {
-      await poll(signal, 2000, refresh);
+      await (groupField ? showRanking() : poll(signal, 2000, refresh));
     } catch (error) {
       if (isAbort(error)) return;
       setChildren(body);
@@ -184,17 +213,17 @@ export async function show(view: View): Promise<void> {
     return restartPolling();
   }
 
-  function textFilter(name: string, label: string): HTMLElement {
+  function textFilter(name: string, label: string, hints?: { placeholder: string; list?: string }): HTMLElement {
     let timer: number | undefined;
     const oninput = () => {
       clearTimeout(timer);
       timer = setTimeout(() => setFilters({ [name]: element.value.trim() }), 250);
     };
-    const element = h("input", { type: "search", value: queryParam(name), spellcheck: "false", oninput });
+    const element = h("input", { type: "search", value: queryParam(name), spellcheck: "false", oninput, ...hints });
     return field(label, element);
   }
 
-  const selectFilter = (name: string, label: string, options: string[]) =>
+  const selectFilter = (name: string, label: string, options: (string | [value: string, label: string])[]) =>
     field(
       label,
       select([["", "All"], ...options], queryParam(name), (value) => setFilters({ [name]: value })),
@@ -208,14 +237,22 @@ export async function show(view: View): Promise<void> {
     textFilter("route", "Route"),
     textFilter("service", "Service"),
     textFilter("module", "Module"),
+    textFilter("host", "Host"),
+    textFilter("field", "Field", { placeholder: "tenant=acme" }),
     selectFilter("level", "Minimum level", ["debug", "info", "warn", "error"]),
-    selectFilter("status", "Status", ["2xx", "3xx", "4xx", "5xx"]),
+    selectFilter("status", "Status", ["2xx", "3xx", "4xx", "5xx", ["failed", "Failed"]]),
     selectFilter("min_latency", "Minimum latency", ["50ms", "100ms", "250ms", "500ms", "1s", "5s"]),
     selectFilter("since", "In the last", ["1m", "5m", "15m", "1h"]),
+    textFilter("group", "Group by", { placeholder: "host, tenant…", list: "log-groupings" }),
+    h(
+      "datalist",
+      { id: "log-groupings" },
+      GROUPINGS.map((value) => h("option", { value })),
+    ),
   );
   table.hidden = true;
   view.root.append(
-    heading("Logs", liveStatus, toggle),
+    heading("Logs", liveStatus, toggle, refreshButton),
     filters,
     chips,
     notes,

@@ -3,7 +3,7 @@
 import { get, isAbort, onThisNode, path, poll } from "../api.ts";
 import { type Child, h, patchChildren, setChildren } from "../dom.ts";
 import { formatAge, plural, timeElement } from "../format.ts";
-import { href } from "../router.ts";
+import { requestHref } from "../logs/lines.ts";
 import { badge, descriptionList, errorNotice, panel, qualified } from "../ui.ts";
 import { formatLocation, locationLink, type OpenModule, type SourceLocation } from "./location.ts";
 
@@ -41,16 +41,17 @@ function locationCell(group: ExceptionGroup, open: OpenModule): Child {
 }
 
 /** Resolves once the exceptions have loaded. The panel is hidden while there are none. */
-export async function exceptionsPanel(open: OpenModule, signal: AbortSignal): Promise<HTMLElement> {
+export async function exceptionsPanel(open: OpenModule, signal: AbortSignal) {
   const title = qualified("Latest exceptions", `by source line, since startup${onThisNode()}`);
   const element = h("div", { class: "live" });
   const expanded = new Set<string>();
+  let liveGroups: ExceptionGroup[] = [];
 
   function item(group: ExceptionGroup): HTMLElement {
     const key = keyOf(group);
     const ontoggle = ({ target }: Event) =>
       (target as HTMLDetailsElement).open ? expanded.add(key) : expanded.delete(key);
-    const request = h("a", { href: href(["logs"], { request: group.exchange_id }) }, group.exchange_id);
+    const request = h("a", { href: requestHref(group.exchange_id, group.last_at) }, group.exchange_id);
     return h(
       "li",
       { "data-key": `${key} ${group.is_live}` },
@@ -76,10 +77,22 @@ export async function exceptionsPanel(open: OpenModule, signal: AbortSignal): Pr
   await poll(signal, 5000, async () => {
     const endpoint = path("module", open.namespace, open.module, "exceptions");
     const { items } = await get<{ items: ExceptionGroup[] }>(endpoint, {}, signal);
+    const live = items.filter(({ is_live }) => is_live);
+    if (live.some((group) => !liveGroups.some((known) => keyOf(known) === keyOf(group)))) await open.checkSource();
+    liveGroups = live;
     // Sorting by the latest occurrence would move the rows at every poll.
     items.sort((a, b) => Number(b.is_live) - Number(a.is_live) || b.first_at.localeCompare(a.first_at));
     const list = h("ul", { class: "exceptions", "aria-label": "Latest exceptions" }, items.map(item));
     patchChildren(element, items.length > 0 && panel(title, list));
   }).catch((error) => isAbort(error) || setChildren(element, panel(title, errorNotice(error))));
-  return element;
+  return {
+    element,
+    /** Returns the exception that the live version has thrown at a line of its own source. */
+    thrownAt(file: string, line: number): string | undefined {
+      const group = liveGroups.find(
+        ({ location: at }) => at?.module === open.module && at.file === file && at.line === line,
+      );
+      return group && headline(group);
+    },
+  };
 }

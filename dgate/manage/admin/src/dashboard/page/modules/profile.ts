@@ -79,7 +79,9 @@ export function profiler(open: OpenModule, signal: AbortSignal): { button: HTMLE
     const json = { namespace: open.namespace, module: open.module, duration: `${SECONDS}s` };
     try {
       const options = { json, signal: AbortSignal.any([signal, controller.signal]) };
-      show(renderRecording((await request<Recording>("POST", "profile", options)).data, open));
+      const { data } = await request<Recording>("POST", "profile", options);
+      await open.checkSource();
+      show(renderRecording(data, open));
     } catch (error) {
       if (isAbort(error)) setChildren(element);
       else show(errorNotice(error));

@@ -145,7 +145,9 @@ export async function show(view: View): Promise<void> {
     source.mark([...validationDiagnostics, ...runtimeDiagnostics]);
   };
 
-  const isSourceEdited = () => draft.parts.source !== draft.base.parts.source;
+  const openedSource = normalizeNewlines(stored?.resource.source);
+  let liveSource = openedSource;
+  const isSourceEdited = () => draft.parts.source !== openedSource;
 
   function reveal({ file, line, column }: { file: string; line: number; column?: number }, exception?: string): void {
     if (files?.show(file, line)) return;
@@ -154,11 +156,21 @@ export async function show(view: View): Promise<void> {
     source.goTo(line, column);
   }
 
-  const open: OpenModule = { namespace, module, reveal: isShipped ? undefined : reveal };
+  const open: OpenModule = {
+    namespace,
+    module,
+    reveal: isShipped ? undefined : reveal,
+    isOutdated: () => liveSource !== openedSource,
+    async checkSource() {
+      const latest = await fetchResource("module", `${namespace}/${module}`, view.signal);
+      liveSource = normalizeNewlines(latest?.resource.source);
+    },
+  };
   const filter = { namespace, module };
   const profile = stored && canWrite ? profiler(open, view.signal) : undefined;
-  const activity =
-    stored && (await Promise.all([trafficSection(filter, view.signal), exceptionsPanel(open, view.signal)]));
+  const [traffic, exceptions] = stored
+    ? await Promise.all([trafficSection(filter, view.signal), exceptionsPanel(open, view.signal)])
+    : [];
   const isUnused = references?.used_by_count === 0 && !stored?.resource.schedule;
   const newRoute = href(["resources", "new"], { kind: "route", namespace, module });
   const addRouteNotice = h(
@@ -179,7 +191,8 @@ export async function show(view: View): Promise<void> {
     canWrite && references?.from_file && h("p", { class: "notice info" }, FROM_FILE_NOTICE),
     canWrite && isUnused && addRouteNotice,
     profile?.element,
-    activity,
+    traffic,
+    exceptions?.element,
     h(
       "div",
       { class: "workbench module" },
@@ -215,5 +228,6 @@ export async function show(view: View): Promise<void> {
   // The files are those of the stored source, so an unsaved edit opens in the editor.
   if (isSourceEdited()) files?.show("");
   const line = Number(view.query.get("line"));
-  if (line > 0) reveal({ file: view.query.get("file") ?? "", line });
+  const file = view.query.get("file") ?? "";
+  if (line > 0) reveal({ file, line }, exceptions?.thrownAt(file, line));
 }

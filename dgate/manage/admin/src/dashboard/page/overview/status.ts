@@ -68,7 +68,7 @@ export interface Status extends SessionInfo {
 
 /** Follow-up links by problem code or subject. */
 const FOLLOW_UP_LINKS: Record<string, [text: string, target: string]> = {
-  traffic: ["Show the failed requests", href(["logs"], { status: "5xx" })],
+  traffic: ["Show the failed requests", href(["logs"], { status: "failed" })],
   rollouts: ["Show the rollouts", href(["rollouts"])],
   plugins: ["Show the warnings", href(["logs"], { level: "warn" })],
   side_door: ["Show the routes", href(["routes"])],

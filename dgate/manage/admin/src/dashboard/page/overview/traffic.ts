@@ -11,6 +11,8 @@ export interface RequestStats extends Latencies {
   requests: number;
   requests_per_second: number;
   errors: number;
+  /** The most frequent cause of the errors. */
+  main_cause?: string;
   client_errors: number;
   error_rate: number | null;
   /** Only modules have a CPU time. */
@@ -34,6 +36,12 @@ function logsHref(point: Point, step: number, filter: TrafficFilter & { status?:
   const end = Date.parse(point.time);
   const [from, to] = [end - step * 1000 - 1000, end + 1000].map((time) => new Date(time).toISOString());
   return href(["logs"], { ...filter, from, to });
+}
+
+/** Returns the log's status filter for a point's errors. A response that broke off is an error with any status. */
+function errorFilter({ per_second }: Point): string | undefined {
+  if (per_second.errors > per_second["5xx"]) return "failed";
+  return per_second["5xx"] ? "5xx" : undefined;
 }
 
 const latency = (percentile: 50 | 95 | 99, tone: string): Series<Point> => ({
@@ -76,8 +84,7 @@ export function trafficCharts(signal: AbortSignal, filter?: TrafficFilter) {
     href: href(["logs"], { ...filter, status: name }),
   });
   const allLogs = (point: Point, step: number) => logsHref(point, step, { ...filter });
-  const errorLogs = (point: Point, step: number) =>
-    logsHref(point, step, { ...filter, status: point.per_second["5xx"] ? "5xx" : undefined });
+  const errorLogs = (point: Point, step: number) => logsHref(point, step, { ...filter, status: errorFilter(point) });
   const rateChart = (title: string, series: Series<Point>[]) =>
     chart({ title, kind: "bars", series, format: formatRate, details: errorLogs }, signal);
   const statuses = [status("5xx", "red"), status("4xx", "amber"), status("3xx", "grey"), status("2xx", "pale")];
@@ -99,7 +106,7 @@ export function trafficCharts(signal: AbortSignal, filter?: TrafficFilter) {
       },
       signal,
     ),
-    // Failed attempts are counted only for the whole gateway.
+    // Failed attempts are not counted for a single resource.
     filter ? rateChart("Errors per second", [requests]) : rateChart("Upstream errors per second", [attempts]),
   ];
 }

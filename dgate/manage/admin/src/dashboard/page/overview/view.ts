@@ -5,7 +5,7 @@ import { type Child, h, patchChildren, setChildren } from "../dom.ts";
 import { formatCount, formatMillis, formatPercent, formatRate } from "../format.ts";
 import { href, type View } from "../router.ts";
 import { quotaPanel } from "../state/quotas.ts";
-import { button, emptyMessage, heading, panel, statTile, table } from "../ui.ts";
+import { button, emptyMessage, heading, panel, statTile, table, withInlineCode } from "../ui.ts";
 import {
   alertPanels,
   gatewayPanel,
@@ -49,7 +49,10 @@ function renderTotals({ total }: Traffic): Child {
 function routeTable(title: string, items: Route[], emptyText: string, status?: string): HTMLElement {
   const numbers = ["Req/s", "Errors", "Rate", "p99"].map((title) => ({ title, number: true as const }));
   const rows = items.map(({ namespace, route, figures }) => [
-    qualifiedLink(href(["logs"], { namespace, route, status }), namespace, route),
+    [
+      qualifiedLink(href(["logs"], { namespace, route, status }), namespace, route),
+      status && figures.main_cause && h("div", { class: "muted" }, withInlineCode(figures.main_cause)),
+    ],
     formatRate(figures.requests_per_second),
     formatCount(figures.errors),
     h("span", { class: figures.errors ? "bad" : "muted" }, formatPercent(figures.error_rate)),
@@ -67,11 +70,11 @@ function failingPanel({ items, omitted }: TruncatedList<Route>, isExpanded: bool
   const more =
     shown.length < items.length
       ? button(`Show ${formatCount(hiddenCount)} more`, expand)
-      : h("a", { href: href(["logs"], { status: "5xx" }) }, `and ${formatCount(hiddenCount)} more in the log`);
+      : h("a", { href: href(["logs"], { status: "failed" }) }, `and ${formatCount(hiddenCount)} more in the log`);
   const title = "Failing routes";
   return panel(
     title,
-    routeTable(title, shown, "No route has failed", "5xx"),
+    routeTable(title, shown, "No route has failed", "failed"),
     hiddenCount > 0 && h("div", { class: "body" }, more),
   );
 }

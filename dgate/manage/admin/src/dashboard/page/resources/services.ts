@@ -21,7 +21,7 @@ function trafficCells({ key, namespace, name, state }: SearchHit): Child[] {
   const stats = state.service_traffic[key];
   if (!stats?.requests) return [muted("No requests"), muted("–"), muted("–")];
   const logs = (status?: string) => href(["logs"], { namespace, service: name, status });
-  const errors = h("a", { class: "bad", href: logs("5xx") }, formatPercent(stats.error_rate));
+  const errors = h("a", { class: "bad", href: logs("failed") }, formatPercent(stats.error_rate));
   return [
     [h("a", { href: logs() }, plural(stats.requests, "request")), detail(`${formatRate(stats.requests_per_second)}/s`)],
     stats.errors > 0 ? [errors, detail(plural(stats.errors, "error"))] : muted("0%"),

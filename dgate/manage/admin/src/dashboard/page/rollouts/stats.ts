@@ -7,7 +7,7 @@
 import { type Child, h } from "../dom.ts";
 import { formatCount, formatMillis, formatPercent } from "../format.ts";
 import { href } from "../router.ts";
-import { badge, emptyMessage, panel, type Tone, table } from "../ui.ts";
+import { badge, emptyMessage, panel, type Tone, table, withInlineCode } from "../ui.ts";
 
 interface RequestStats {
   requests: number;
@@ -36,6 +36,8 @@ interface Evidence {
   name: string;
   url: string | null;
   state: "succeeded" | "degraded" | "failing" | "not_tried" | "unused";
+  /** The hook, endpoint or route with the errors. */
+  failing_part?: string | null;
   live: Uses;
   candidate: Uses;
 }
@@ -99,9 +101,12 @@ function describeEvidence(state: Evidence["state"], candidate: Uses, isActive: b
 /** Shows what requests have shown about each changed resource, in all steps so far. */
 export function evidencePanel({ candidate: { resources = [] } }: Versions, isActive: boolean): Child {
   if (resources.length === 0) return;
-  const rows = resources.map(({ kind, name, url, state, live, candidate }) => [
+  const rows = resources.map(({ kind, name, url, state, failing_part, live, candidate }) => [
     url ? `endpoint ${url} of ${name}` : `${kind} ${name}`,
-    badge(describeEvidence(state, candidate, isActive), EVIDENCE_TONES[state]),
+    [
+      badge(describeEvidence(state, candidate, isActive), EVIDENCE_TONES[state]),
+      failing_part && h("div", { class: "muted" }, withInlineCode(failing_part)),
+    ],
     formatCount(candidate.uses),
     h("span", { class: candidate.errors > 0 && "bad" }, formatCount(candidate.errors)),
     formatCount(live.uses),

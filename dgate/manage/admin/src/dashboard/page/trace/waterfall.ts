@@ -2,6 +2,7 @@
 
 import { type Child, h, svg } from "../dom.ts";
 import { formatMillis, formatTimeOfDay } from "../format.ts";
+import { requestHref } from "../logs/lines.ts";
 import { href, resourceHref } from "../router.ts";
 import { badge, descriptionList, statusBadge, withInlineCode } from "../ui.ts";
 
@@ -166,7 +167,7 @@ export function waterfall(traced: TracedRequest, isOpen: boolean): HTMLElement {
     ["Node", traced.node],
     ["Responded by", traced.responded_by],
     ["Cause", traced.cause && withInlineCode(traced.cause)],
-    ["Request ID", h("a", { href: href(["logs"], { request: traced.request_id }) }, traced.request_id)],
+    ["Request ID", h("a", { href: requestHref(traced.request_id, traced.time) }, traced.request_id)],
   ]);
   const failure = traced.error && [
     h("code", {}, traced.error),
