@@ -158,7 +158,7 @@ test("two people who edit one resource get the difference", async (t) => {
   await replace(await yaml(page), "priority: 2", "priority: 3");
   await gateway.api("PATCH", "route/default/users", { priority: 4 });
   await press(page, "Save…");
-  await see(page, "both changed the same lines");
+  await see(dialog(page, "Somebody").getByRole("listitem"), "priority");
   await press(dialog(page, "Somebody"), "Cancel");
   await gateway.api("DELETE", "route/default/users");
   await press(page, "Save…");

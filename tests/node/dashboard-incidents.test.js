@@ -45,6 +45,8 @@ test("a route, a log line and a consumer each start a trace of their requests", 
   assert.match(await row(page, "Steps", "module/tenant").innerText(), /\+ x-tenant: .*onerror.*tenant found/s);
   await shows(row(page, "Steps", "attempt 1"), `${upstream.url}/orders/7`);
   assert.ok(!(await page.content()).includes(KEY));
+  await page.getByLabel("Path prefix").press("Enter");
+  await shows(page, "Waiting for 3 requests");
   await press(page, "Stop");
   await shows(page, "Traced 2 requests");
   await assertNoMarkup(page);
@@ -73,8 +75,11 @@ test("a route, a log line and a consumer each start a trace of their requests", 
   await press(page, "Start trace");
   await shows(page.getByRole("alert"), "nowhere");
   await page.getByLabel("Client IP").clear();
-  await press(page, "Start trace");
+  await page.getByLabel("Client IP").press("Enter");
   await shows(page, "Waiting for 5 requests");
+  await page.getByLabel("Requests").selectOption("20");
+  await page.getByLabel("Client IP").press("Enter");
+  await shows(page, "Waiting for 20 requests");
   await gateway.stop();
   await shows(page.getByRole("alert"), "which ended the trace");
 });
@@ -83,7 +88,10 @@ test("draining waits for requests in flight, and never overwrites a concurrent c
   const slow = await listen();
   const standby = await listen((_, response) => response.end("standby"));
   for (const server of [slow, standby]) t.after(server.close);
-  const urls = [`${slow.url}/`, { url: standby.url, backup: true }];
+  const urls = [
+    { url: `${slow.url}/`, weight: 3 },
+    { url: standby.url, backup: true },
+  ];
   const bundle = { services: [{ name: "api", urls }], routes: [{ name: "all", paths: ["/**"], service: "api" }] };
   const { gateway, page } = await dashboard(t, { prepare: (gateway) => gateway.api("POST", "apply", bundle) });
   const send = async () => (await fetch(gateway.proxy)).text();
@@ -118,7 +126,7 @@ test("draining waits for requests in flight, and never overwrites a concurrent c
   await press(dialog, "Cancel");
 
   await press(slowRow, "Restore…");
-  await dialog.getByLabel("Weight").fill("3");
+  assert.equal(await dialog.getByLabel("Weight").inputValue(), "3");
   await press(dialog, "Restore");
   await slowRow.getByText("Drain…").waitFor();
   const service = await gateway.api("GET", "service/default/api");
@@ -144,6 +152,24 @@ test("draining the only endpoint that responds needs a second look", async (t) =
   await shows(dialog.getByRole("alert"), broken.url);
   await press(dialog, "Drain anyway");
   await shows(row(page, "Endpoints", working.url), "drained");
+  await follow(page, "Services");
+  await shows(row(page, "Services", "api"), "1 of 2 drained");
+});
+
+test("the overview lists every failing route, and a held rollout points to its button", async (t) => {
+  const plugins = [{ name: "mock", config: { status: 500 } }];
+  const routes = Array.from({ length: 12 }, (_, n) => ({ name: `r${n}`, paths: [`/${n}`], plugins }));
+  async function prepare(gateway) {
+    await gateway.api("POST", "apply", { routes });
+    for (const { paths } of routes) await (await fetch(gateway.proxy + paths[0])).text();
+    const changes = { routes: [{ name: "new", paths: ["/new"], plugins: ["mock"] }] };
+    await gateway.api("POST", "rollout", { steps: ["hold", "10%"], changes });
+  }
+  const { page } = await dashboard(t, { prepare });
+  await press(page, "Show 2 more");
+  assert.equal(await row(page, "Failing routes", "default/r").count(), 12);
+  await follow(page, "Rollout 1");
+  await shows(page, "waits for a click on Next step");
 });
 
 test("a read-only dashboard shows conditions, but can neither trace nor drain", async (t) => {

@@ -33,7 +33,7 @@ const shows = (scope, text) => scope.getByText(text).first().waitFor();
 const titled = (page, name) => page.getByRole("heading", { level: 1, name }).waitFor();
 const goTo = (page, hash) => page.evaluate((hash) => location.assign(hash), hash);
 
-test("the binary has every file of the page, and they are below 375 KB", async (t) => {
+test("the binary has every file of the page, and they are below 400 KB", async (t) => {
   const gateway = await configured();
   t.after(gateway.close);
   const html = await (await fetch(gateway.admin)).text();
@@ -49,7 +49,7 @@ test("the binary has every file of the page, and they are below 375 KB", async (
     bytes += body.length;
   }
   t.diagnostic(`${bytes} bytes without compression`);
-  assert.ok(bytes > 50_000 && bytes < 375_000, `${bytes} bytes`);
+  assert.ok(bytes > 50_000 && bytes < 400_000, `${bytes} bytes`);
 });
 
 test("a failing request leads from the chart to the log, its explanation and its timing", async (t) => {

@@ -246,7 +246,8 @@ function describeRecovery(kind: string, preview?: WriteResult): Child {
   if (secrets?.length === 0)
     return h("p", {}, "An undo can restore the namespace and its resources, but no documents.");
   const loss = `Its documents and secrets${secrets ? ` (${secrets.join(", ")})` : ""} are deleted permanently.`;
-  const consequence = "While a resource needs one of these secrets, an undo or a rollback of the deletion fails.";
+  const consequence =
+    "If a resource uses such a secret, Undo fails, and Roll back works only after you create the secret again.";
   return notice(withInlineCode(`${loss} ${consequence}`));
 }
 
