@@ -95,7 +95,7 @@ async function followModels(t, { block, folder, open, run, serve, stop }) {
   addReleasePackages(folder);
   await run(block("npm install"));
   const ageLimit = "- { name: module/model-prices, config: { max_age_days: 1 } }";
-  const config = block("hide_client").replace(/^( *)- name: module\/models$/m, `$1${ageLimit}\n$&`);
+  const config = block("hide_client").replace(/^( *)- name: dgate\/models$/m, `$1${ageLimit}\n$&`);
   folder.write({ "dgate.yaml": config.replaceAll(/https:\/\/[\w.]+\.com/g, provider) });
   const keys = await run(`${block("openssl")} echo "export ANN_KEY=$ANN_KEY BOB_KEY=$BOB_KEY"`);
   const variables = `${keys} export OPENAI_KEY=for-openai ANTHROPIC_KEY=for-anthropic GEMINI_KEY=for-gemini\n`;

@@ -1,4 +1,4 @@
-// The `webhook-relay` template, deployed as its README says, with events signed by the providers' libraries.
+// The `webhook-relay` template, deployed as the manual says, with events signed by the providers' libraries.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";

@@ -16,4 +16,4 @@ routes:
     paths: [/webhooks/stripe]
     methods: [POST]
     max_body: 700KiB
-    plugins: [module/webhook-relay]
+    plugins: [dgate/webhook-relay]

@@ -29,7 +29,7 @@ export const configSchema = {
     by: {
       enum: ["client_ip", "consumer", "request", "route"],
       description:
-        "The key whose downloads share the limit: by default, consumer if limit_from is set, and otherwise client_ip. Requests without a consumer are limited by IP address.",
+        "The key whose downloads share the limit: by default, `consumer` if `limit_from` is set, and otherwise `client_ip` (the /64 network for IPv6). Requests without a consumer are limited by IP address.",
     },
     limit_from: {
       type: "string",
@@ -40,7 +40,8 @@ export const configSchema = {
       type: "string",
       minLength: 1,
       maxLength: 64,
-      description: "Routes in a namespace share the limit if their zone and other settings are the same.",
+      description:
+        "Routes in a namespace share the limit if their zone and other settings are the same. Without a zone, each route has its own limit.",
     },
   },
   required: ["limit"],

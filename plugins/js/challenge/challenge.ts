@@ -20,14 +20,16 @@ export const configSchema = {
       type: "string",
       minLength: 32,
       writeOnly: true,
-      description: "A random string of at least 32 characters that signs the cookie.",
+      description:
+        "A random string of at least 32 characters that signs the cookie. Gateways with the same secret accept each other's cookies, and changing it invalidates all cookies.",
     },
     difficulty: {
       type: "integer",
       minimum: 1,
       maximum: 24,
       default: 18,
-      description: "The leading zero bits of a solution. Each additional bit doubles the work.",
+      description:
+        "The leading zero bits of a solution's SHA-256 hash, up to 24. Each additional bit doubles the work.",
     },
     ttl: {
       type: "string",
@@ -41,7 +43,8 @@ export const configSchema = {
       type: "array",
       items: { type: "string", format: "dgate-network" },
       default: [],
-      description: "IP addresses and CIDR ranges that are never challenged, such as 10.0.0.0/8.",
+      description:
+        "IP addresses and CIDR ranges that are never challenged, such as the published ranges of a search engine.",
     },
     exempt_paths: {
       type: "array",
@@ -55,15 +58,24 @@ export const configSchema = {
         anyOf: [{ format: "dgate-path" }, { pattern: "^[^{]*$" }],
       },
       default: [],
-      description: "Paths that are never challenged. `*` matches within a segment, and `**` across segments.",
+      description:
+        "Up to 2,000 paths that are never challenged, as in a route but without regular expressions. In a path without parameters, `*` (within a segment) and `**` (across segments) can be anywhere.",
     },
     exempt_feeds: {
       type: "boolean",
       default: true,
-      description: "Exempts the usual paths of feeds and sitemaps: /feed, /rss, /*.atom, /*.rss and /*.xml.",
+      description: "Exempts the usual paths of feeds and sitemaps: `/feed`, `/rss`, `/*.atom`, `/*.rss` and `/*.xml`.",
     },
-    exempt_groups: { ...names, description: "Consumer groups that are never challenged." },
-    exempt_user_agents: { ...names, description: "Exempts requests whose User-Agent contains one of these strings." },
+    exempt_groups: {
+      ...names,
+      description:
+        "Consumer groups that are never challenged. The authentication plugin needs `anonymous` to let browsers through.",
+    },
+    exempt_user_agents: {
+      ...names,
+      description:
+        "Exempts requests whose `User-Agent` contains one of these strings, in any case. Any crawler can send them too.",
+    },
     title: { type: "string", maxLength: 200, default: "Checking your browser", description: "The page's heading." },
     message: {
       type: "string",

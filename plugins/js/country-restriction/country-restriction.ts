@@ -26,9 +26,17 @@ export const configSchema = {
   description: "Allows or denies clients by country.",
   type: "object",
   properties: {
-    allow: { ...countries, description: "The only countries that are allowed, as ISO 3166-1 codes such as GB." },
-    deny: { ...countries, description: "The countries that are denied." },
-    allow_unknown: { type: "boolean", default: false, description: "Whether clients without a country are allowed." },
+    allow: {
+      ...countries,
+      description:
+        "The only countries that are allowed, as upper-case ISO 3166-1 codes such as `GB`. At least one of `allow` and `deny` is required.",
+    },
+    deny: { ...countries, description: "The countries that are denied. Takes precedence over `allow`." },
+    allow_unknown: {
+      type: "boolean",
+      default: false,
+      description: "Whether IP addresses without a country, such as private ones, are allowed.",
+    },
   },
   anyOf: [{ required: ["allow"] }, { required: ["deny"] }],
   additionalProperties: false,

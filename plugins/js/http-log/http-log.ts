@@ -18,7 +18,8 @@ export const configSchema = {
       format: "uri",
       pattern: "^https?://",
       "x-expect": "an http:// or https:// URL",
-      description: "The collector's endpoint.",
+      description:
+        "The collector's endpoint, which receives POST requests. A private address must be in the module's `permissions.net`.",
     },
     auth_header: {
       type: "string",
@@ -35,13 +36,19 @@ export const configSchema = {
       description: "The credential for the collector, such as `Bearer TOKEN`.",
     },
     format: { enum: ["json", "ndjson"], default: "json", description: "A JSON array, or one record per line." },
-    batch_size: { type: "integer", minimum: 1, maximum: 10000, default: 100, description: "Records per batch." },
+    batch_size: {
+      type: "integer",
+      minimum: 1,
+      maximum: 10000,
+      default: 100,
+      description: "The maximum number of records per batch. A batch is also sent when it reaches about 256 KiB.",
+    },
     flush_ms: {
       type: "integer",
       minimum: 1,
       maximum: 5000,
       default: 1000,
-      description: "How long a batch waits for more records.",
+      description: "How long a batch waits for more records, at most 5000.",
     },
     max_pending_batches: {
       type: "integer",
@@ -50,7 +57,13 @@ export const configSchema = {
       default: 16,
       description: "Concurrent deliveries per worker. Further batches are dropped.",
     },
-    retries: { type: "integer", minimum: 0, maximum: 2, default: 2, description: "Retries of a failed delivery." },
+    retries: {
+      type: "integer",
+      minimum: 0,
+      maximum: 2,
+      default: 2,
+      description: "Retries after a network error, a timeout of 5 s, 408, 429 or 5xx. At most 2.",
+    },
   },
   required: ["url"],
   additionalProperties: false,

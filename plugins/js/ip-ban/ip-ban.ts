@@ -16,8 +16,18 @@ export const configSchema = {
   type: "object",
   properties: {
     max_failures: { type: "integer", minimum: 1, default: 10, description: "The failures that cause a ban." },
-    window_seconds: { type: "integer", minimum: 1, default: 60, description: "The window for counting failures." },
-    ban_seconds: { type: "integer", minimum: 1, default: 600, description: "The duration of a ban." },
+    window_seconds: {
+      type: "integer",
+      minimum: 1,
+      default: 60,
+      description: "The window for counting failures, starting at the first one.",
+    },
+    ban_seconds: {
+      type: "integer",
+      minimum: 1,
+      default: 600,
+      description: "The duration of a ban, up to 100 years. Requests during a ban do not extend it.",
+    },
     statuses: {
       type: "array",
       items: { type: "integer", minimum: 400, maximum: 599 },
@@ -40,7 +50,13 @@ export const configSchema = {
       default: ["apikey", "x-api-key"],
       description: "Headers, query parameters and cookies that contain a credential, besides Authorization.",
     },
-    group: { type: "string", maxLength: 64, default: "default", description: "Entries of a group share their bans." },
+    group: {
+      type: "string",
+      maxLength: 64,
+      default: "default",
+      description:
+        "Entries with the same namespace and group share counters and bans. Changing the group lifts all bans.",
+    },
   },
   additionalProperties: false,
 };

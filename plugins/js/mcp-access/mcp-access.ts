@@ -18,7 +18,8 @@ export const configSchema = {
   properties: {
     tools: {
       type: "object",
-      description: "The allowed tools for each consumer group, or for each OAuth scope as scope:NAME.",
+      description:
+        "The allowed tools for each consumer group, or for each OAuth scope as `scope:NAME`. A name that ends with `*` is a prefix.",
       additionalProperties: {
         type: "array",
         items: { type: "string", pattern: "^[^*]*[*]?$", "x-expect": "a tool's name, or a prefix followed by *" },
@@ -32,7 +33,8 @@ export const configSchema = {
         "x-expect": "an origin in lower case without a path, such as https://app.example.com",
       },
       default: [],
-      description: "The web pages that may call the server. Clients that send no Origin header are not affected.",
+      description:
+        "The web pages that may call the server, such as `https://app.example.com`. Clients that send no `Origin` header are not affected.",
     },
     step_up: {
       type: "object",
@@ -42,6 +44,7 @@ export const configSchema = {
           type: "string",
           pattern: "^https?://[!#-Z_a-z~]+$",
           "x-expect": "the URL of the protected resource metadata, as in the jwt plugin",
+          description: "The URL of the protected resource metadata, as in `jwt`.",
         },
       },
       required: ["resource_metadata"],

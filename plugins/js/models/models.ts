@@ -18,8 +18,16 @@ import { count } from "dgate/metrics";
 const providerSchema = {
   type: "object",
   properties: {
-    service: { type: "string", minLength: 1, description: "The service that receives the request." },
-    model: { type: "string", minLength: 1, description: "The provider's name for the model. Default: as requested." },
+    service: {
+      type: "string",
+      minLength: 1,
+      description: "The service that receives the request, through its own plugins.",
+    },
+    model: {
+      type: "string",
+      minLength: 1,
+      description: "The provider's name for the model. By default, the requested name.",
+    },
     weight: {
       type: "number",
       minimum: 0,
@@ -29,7 +37,7 @@ const providerSchema = {
       type: "string",
       pattern: "^(/[^/?#]+)*/?$",
       "x-expect": "a path such as /v1beta/openai",
-      description: "Replaces /v1 in the path.",
+      description: "Replaces `/v1` in the path.",
     },
   },
   required: ["service"],
@@ -42,7 +50,7 @@ export const configSchema = {
   properties: {
     models: {
       type: "object",
-      description: "The models that clients may request. Names can contain *, and the longest match wins.",
+      description: "The models that clients may request. Names can contain `*`, and the longest match wins.",
       minProperties: 1,
       additionalProperties: {
         type: "object",
@@ -50,9 +58,16 @@ export const configSchema = {
           groups: {
             type: "array",
             items: { type: "string" },
-            description: "The consumer groups that may use the model. Default: everyone.",
+            description:
+              "The consumer groups that may use the model: by default, everyone. Other consumers get 404, even if a shorter name matches too.",
           },
-          providers: { type: "array", items: providerSchema, minItems: 1, maxItems: 50 },
+          providers: {
+            type: "array",
+            items: providerSchema,
+            minItems: 1,
+            maxItems: 50,
+            description: "The providers of the model.",
+          },
         },
         required: ["providers"],
         additionalProperties: false,
@@ -78,7 +93,7 @@ export const configSchema = {
         "x-expect": "a path such as /v1/images/generations",
       },
       default: [],
-      description: "Further paths that accept a POST with `model` in a JSON body.",
+      description: "Further paths that accept a POST with `model` in a JSON body, such as `/v1/images/generations`.",
     },
   },
   required: ["models"],

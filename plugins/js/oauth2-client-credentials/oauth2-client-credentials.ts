@@ -16,14 +16,14 @@ export const configSchema = {
       type: "string",
       pattern: "^https?://",
       "x-expect": "an http:// or https:// URL",
-      description: "The provider's token endpoint.",
+      description: "The provider's token endpoint. A private address must be in the module's `permissions.net`.",
     },
     client_id: { type: "string", description: "The gateway's client ID at the provider." },
     client_secret: { type: "string", writeOnly: true, description: "The gateway's client secret." },
     auth_method: {
       enum: ["client_secret_basic", "client_secret_post"],
       default: "client_secret_basic",
-      description: "How the credentials are sent to the provider.",
+      description: "How the credentials are sent to the provider: with HTTP Basic authentication, or in the form.",
     },
     scopes: { type: "array", items: { type: "string" }, default: [], description: "The scopes to request." },
     parameters: {

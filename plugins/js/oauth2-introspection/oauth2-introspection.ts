@@ -17,11 +17,20 @@ export const configSchema = {
       type: "string",
       pattern: "^https?://",
       "x-expect": "an http:// or https:// URL",
-      description: "The provider's introspection endpoint.",
+      description:
+        "The provider's introspection endpoint. A private address must be in the module's `permissions.net`.",
     },
     client_id: { type: "string", description: "The gateway's client ID at the provider." },
-    client_secret: { type: "string", writeOnly: true, description: "The gateway's client secret." },
-    audience: { type: "string", minLength: 1, description: "A value that the token's `aud` must contain." },
+    client_secret: {
+      type: "string",
+      writeOnly: true,
+      description: "The gateway's client secret, which is sent with HTTP Basic authentication.",
+    },
+    audience: {
+      type: "string",
+      minLength: 1,
+      description: "A value that the token's `aud` must contain. Required, unless `allow_missing_audience` is set.",
+    },
     allow_missing_audience: {
       type: "boolean",
       default: false,
@@ -34,9 +43,19 @@ export const configSchema = {
       description: "Clock skew allowed for `nbf` and `exp`.",
     },
     scopes: { type: "array", items: { type: "string" }, default: [], description: "Scopes that are all required." },
-    cache_seconds: { type: "integer", minimum: 0, default: 60, description: "How long an active token is cached." },
+    cache_seconds: {
+      type: "integer",
+      minimum: 0,
+      default: 60,
+      description:
+        "How long each node caches an active token, but never beyond `exp`. A revoked token works for up to this time.",
+    },
     timeout_ms: { type: "integer", minimum: 1, default: 3000, description: "Timeout of a call to the provider." },
-    forward_token: { type: "boolean", default: false, description: "Whether the upstream receives the token." },
+    forward_token: {
+      type: "boolean",
+      default: false,
+      description: "Whether the upstream receives the `Authorization` header.",
+    },
   },
   required: ["url", "client_id", "client_secret"],
   if: { properties: { allow_missing_audience: { const: true } }, required: ["allow_missing_audience"] },

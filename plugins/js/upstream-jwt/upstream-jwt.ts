@@ -15,20 +15,29 @@ export const configSchema = {
   description: "Sends the consumer's identity to the upstream as a signed JWT.",
   type: "object",
   properties: {
-    secret: { ...secret, description: "A random string of at least 32 characters, from which the keys are derived." },
+    secret: {
+      ...secret,
+      description:
+        "A random string of at least 32 characters, from which the keys are derived. Anyone who knows it can sign tokens.",
+    },
     standby_secret: {
       ...secret,
       description: "The next or previous `secret`. Its keys are published, but sign nothing.",
     },
     issuer: { type: "string", minLength: 1, default: "dgate", description: "The `iss` claim." },
-    audience: { type: "string", minLength: 1, description: "The `aud` claim. By default, the name of the service." },
+    audience: {
+      type: "string",
+      minLength: 1,
+      description:
+        "The `aud` claim: by default, the name of the service. Verify it, so that one backend cannot use its tokens at another.",
+    },
     ttl: {
       type: "string",
       format: "dgate-duration",
       pattern: "^([1-9][0-9]{1,3}s|[1-9][0-9]{0,2}m|([1-9]|1[0-9])h)$",
       "x-expect": "a duration with one unit, from `10s` to `19h`",
       default: "5m",
-      description: "The lifetime of a token.",
+      description: "The lifetime of a token, from `10s` to `19h`. A token is reused for up to a fifth of it.",
     },
     metadata: {
       type: "array",
@@ -48,7 +57,8 @@ export const configSchema = {
       pattern: "^/[A-Za-z0-9._~/-]*$",
       "x-expect": "a path such as `/jwks.json`",
       default: "/.well-known/dgate/jwks.json",
-      description: "The path at which the plugin responds with the public keys.",
+      description:
+        "The path at which the plugin responds with the public keys. Authentication that is listed earlier applies to it.",
     },
   },
   required: ["secret"],

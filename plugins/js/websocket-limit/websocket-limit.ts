@@ -18,8 +18,15 @@ export const configSchema = {
   description: "Limits the size and rate of WebSocket messages.",
   type: "object",
   properties: {
-    max_message_bytes: { ...size, default: "1MiB", description: "The maximum size of a client's message." },
-    max_upstream_message_bytes: { ...size, description: "The maximum size of the upstream's message." },
+    max_message_bytes: {
+      ...size,
+      default: "1MiB",
+      description: "The maximum size of a client's message, with all its fragments.",
+    },
+    max_upstream_message_bytes: {
+      ...size,
+      description: "The maximum size of the upstream's message, after decompression.",
+    },
     limit: {
       type: "integer",
       minimum: 1,

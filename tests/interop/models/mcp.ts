@@ -82,17 +82,15 @@ async function protectedServer(workspace: Workspace, issuer: string): Promise<Ca
     instances.push(await workspace.serve(name, (port) => ["node", "applications/mcp-server.ts", String(port)]));
   }
   const reader = new Reader(workspace, "mcp", PAGE);
-  await reader.run("dgate module new mcp-access --template mcp-access");
   const hashing = /load_balancer: .*/.exec(reader.block("load_balancer"))?.[0];
   const resources = reader
     .block("resource_metadata")
     .replace(/urls: .*/, `urls: ${JSON.stringify(instances)}\n    ${hashing}`)
     .replace("ping: 15s", "ping: 50ms")
-    .replace(/(?=^ {2}- name: mcp-metadata)/m, indent(reader.block("module/mcp-access"), 6))
+    .replace(/(?=^ {2}- name: mcp-metadata)/m, indent(reader.block("dgate/mcp-access"), 6))
     .replaceAll("https://login.example.com", issuer)
     .replaceAll("https://mcp.example.com", "GATEWAY");
-  const modules = "modules: [{ name: mcp-access, source_file: mcp-access.ts }]\n";
-  const url = `${await reader.serve(asConfig(resources + modules))}/mcp`;
+  const url = `${await reader.serve(asConfig(resources))}/mcp`;
   const withScope = (scope: string, aud = url) => signToken({ iss: issuer, aud, scope });
   const asksForScope = { url, tool: "search", expected: { asksFor: "tickets:read" } };
   const reading = { url, token: withScope("tickets:read") };

@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use dgate::DGate;
 use dgate::resource::Kind;
 use dgate_model::config::{Config, schema_of};
-use serde_json::{Map, Value};
+use dgate_model::shipped;
+use serde_json::{Map, Value, json};
 
 /// The sections of the configuration file that have their own table. A nested section comes before
 /// its parent, because the first matching section takes a row.
@@ -58,20 +59,18 @@ fn field_tables_match_the_schemas() {
 
 #[tokio::test]
 async fn plugin_pages_match_the_schemas() {
-    let gateway = DGate::builder().build().await.unwrap();
-    let registry = dgate_program::inner_gateway(&gateway).control().registry();
-    for plugin in registry.names().filter_map(|name| registry.get(name)) {
-        let name = plugin.name();
+    for plugin in built_in_plugins().await {
+        let name = plugin.page.as_str();
         let hooks: Vec<_> = plugin
-            .hooks()
-            .names()
+            .hooks
+            .iter()
             .map(|hook| format!("`{hook}`"))
             .collect();
         let hooks = match hooks.as_slice() {
             [] => "This plugin is a layer and has no hooks.".to_owned(),
             hooks => format!("Hooks: {}.", hooks.join(", ")),
         };
-        let fields = table(plugin.schema());
+        let fields = table(&plugin.schema);
         let (import_rows, regular_rows): (Vec<_>, Vec<_>) = fields.lines().partition(|row| {
             let field_name = row.split('`').nth(1).unwrap_or_default();
             NGINX_IMPORT_FIELDS.contains(&(name, field_name))
@@ -86,31 +85,81 @@ async fn plugin_pages_match_the_schemas() {
 
 #[tokio::test]
 async fn plugin_index_lists_every_plugin() {
-    let gateway = DGate::builder().build().await.unwrap();
-    let registry = dgate_program::inner_gateway(&gateway).control().registry();
     let mut index = "| Plugin | Purpose |\n| --- | --- |\n".to_owned();
-    for plugin in registry.names().filter_map(|name| registry.get(name)) {
-        let name = plugin.name();
-        let summary = plugin.schema()["description"]
+    for plugin in built_in_plugins().await {
+        let BuiltInPlugin { name, page, .. } = &plugin;
+        let summary = plugin.schema["description"]
             .as_str()
             .unwrap()
             .replace('\n', " ");
-        writeln!(index, "| [`{name}`](plugins/{name}.md) | {summary} |").unwrap();
+        writeln!(index, "| [`{name}`](plugins/{page}.md) | {summary} |").unwrap();
     }
     check_generated("plugins.md", &[("plugins", index.trim_end().to_owned())]);
 }
 
 #[tokio::test]
 async fn table_of_contents_lists_every_plugin() {
+    let contents = fs::read_to_string(docs().join("SUMMARY.md")).unwrap();
+    for BuiltInPlugin { page, .. } in built_in_plugins().await {
+        assert!(
+            contents.contains(&format!("(plugins/{page}.md)")),
+            "docs/SUMMARY.md does not list plugins/{page}.md"
+        );
+    }
+}
+
+/// A native or a shipped plugin.
+struct BuiltInPlugin {
+    /// The name in a `plugins` list.
+    name: String,
+    /// The file name in `docs/plugins`, without its extension.
+    page: String,
+    hooks: Vec<String>,
+    schema: Value,
+}
+
+/// The plugins that the binary contains, sorted by their pages.
+async fn built_in_plugins() -> Vec<BuiltInPlugin> {
     let gateway = DGate::builder().build().await.unwrap();
     let registry = dgate_program::inner_gateway(&gateway).control().registry();
-    let contents = fs::read_to_string(docs().join("SUMMARY.md")).unwrap();
+    let mut plugins = Vec::new();
     for plugin in registry.names().filter_map(|name| registry.get(name)) {
-        let name = plugin.name();
-        assert!(
-            contents.contains(&format!("(plugins/{name}.md)")),
-            "docs/SUMMARY.md does not list plugins/{name}.md"
-        );
+        plugins.push(BuiltInPlugin {
+            name: plugin.name().to_owned(),
+            page: plugin.name().to_owned(),
+            hooks: plugin.hooks().names().map(str::to_owned).collect(),
+            schema: json!(plugin.schema()),
+        });
+    }
+    for plugin in shipped::PLUGINS {
+        let mut schema = plugin.schema().clone();
+        add_null_defaults(&mut schema);
+        plugins.push(BuiltInPlugin {
+            name: plugin.package(),
+            page: plugin.name.to_owned(),
+            hooks: plugin.hooks(),
+            schema,
+        });
+    }
+    plugins.sort_by(|a, b| a.page.cmp(&b.page));
+    plugins
+}
+
+/// Gives each field without a `default` the default `null`. In a module, an omitted field is unset,
+/// whereas in Rust it has the default of its type.
+fn add_null_defaults(schema: &mut Value) {
+    if let Some(Value::Object(fields)) = schema.get_mut("properties") {
+        for field in fields.values_mut() {
+            if field.get("default").is_none() {
+                field["default"] = Value::Null;
+            }
+            add_null_defaults(field);
+        }
+    }
+    for keyword in ["items", "additionalProperties"] {
+        if let Some(nested) = schema.get_mut(keyword) {
+            add_null_defaults(nested);
+        }
     }
 }
 
@@ -188,6 +237,8 @@ fn write_field_rows(root: &Value, object: &Value, prefix: &str, rows: &mut Strin
         let item = resolve(root, &resolved["items"]);
         if !is_plugin(item) {
             write_field_rows(root, resolved, &format!("{path}."), rows);
+            let map_value = &resolved["additionalProperties"];
+            write_field_rows(root, map_value, &format!("{path}.*."), rows);
             let objects = choices(item).filter(|c| resolve(root, c)["properties"].is_object());
             let has_alternatives = objects.count() > 1;
             for alternative in choices(item).chain([item]) {
@@ -312,6 +363,7 @@ fn shape_name(root: &Value, shape: &Value) -> String {
         .find(|kind| *kind != "null");
     match kind {
         Some("string") => "string".to_owned(),
+        Some("integer") if kinds.contains(&json!("string")) => "integer or string".to_owned(),
         Some("boolean") => "boolean".to_owned(),
         Some("array") if is_plugin(resolve(root, &shape["items"])) => {
             "list of [plugins](../plugins.md)".to_owned()

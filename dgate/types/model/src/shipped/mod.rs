@@ -174,10 +174,9 @@ impl ShippedPlugin {
 
     /// Tells the user how to enable the plugin.
     pub fn usage_hint(&self) -> String {
+        let package = self.package();
         format!(
-            "list the shipped plugin as `{}`, or run `dgate plugin add route NAME {}`",
-            self.package(),
-            self.name
+            "list the shipped plugin as `{package}`, or run `dgate plugin add route NAME {package}`"
         )
     }
 
