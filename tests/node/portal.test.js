@@ -156,11 +156,20 @@ test("a customer reads the reference, creates a key, reaches the quota and revok
   assert.match(await (await fetch(`${site}/portal/openapi.json`)).text(), /List All Teas/);
 
   await run("node_modules/.bin/dgate-portal");
-  folder.write({ "portal-pages/4-paging.md": "# Paging", "portal-pages/logo.svg": "<svg/>" });
+  folder.write({
+    "portal-pages/4-paging.md": "# Paging",
+    "portal-pages/billing/1-invoices.md": "# Invoices",
+    "portal-pages/terms.html": "<h1>Terms</h1>",
+    "portal-pages/logo.svg": "<svg/>",
+  });
   await run("node_modules/.bin/dgate-portal");
+  // A failed build leaves the previous site intact.
+  folder.write({ "portal-pages/draft.md": "No title" });
+  assert.match(await run("node_modules/.bin/dgate-portal", 1), /^cannot build the portal: draft.md has no title.*\n$/);
   await run(`sed -i 's#node_modules/@dgate/developer-portal/public#portal-build/public#' portal.yaml`);
   await run(block("npm install").replace(/^(curl|npm|cp) .*/gm, ""));
-  for (const path of ["paging", "logo.svg", "scalar.js"]) assert.ok((await fetch(`${site}/portal/${path}`)).ok, path);
+  for (const path of ["paging", "billing/invoices", "terms", "logo.svg", "scalar.js"])
+    assert.ok((await fetch(`${site}/portal/${path}`)).ok, path);
 
   // Revision 2 precedes the sign-up, the revocation and the suspension.
   await run(`${block("suspended:=")}dgate rollback 2`);

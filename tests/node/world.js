@@ -88,14 +88,16 @@ export async function gateway(...args) {
   };
 }
 
-/** The Chromium of the system. It can reach only this machine. */
-export function browser(...flags) {
-  return chromium.launch({
+/** The launch options for the Chromium of the system. It can reach only this machine. */
+export function browserOptions(...flags) {
+  return {
     executablePath: execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim(),
     args: [
       "--no-proxy-server",
       "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1",
       ...flags,
     ],
-  });
+  };
 }
+
+export const browser = (...flags) => chromium.launch(browserOptions(...flags));

@@ -127,9 +127,9 @@ export async function authenticate(ctx: Context<Config>): Promise<Authentication
   const stored = customer?.data.keys?.find((candidate) => candidate.hash === hash);
   const status = stored ? await keyStatuses.get(stored.id) : null;
   if (!customer || !stored || isRevoked(stored, status)) {
-    throw unauthorized("the API key is unknown or has been revoked");
+    throw invalidKey("the API key is unknown or has been revoked");
   }
-  if (stored.expires && Date.parse(stored.expires) <= now()) throw unauthorized("the API key has expired");
+  if (stored.expires && Date.parse(stored.expires) <= now()) throw invalidKey("the API key has expired");
   if (customer.data.suspended) {
     throw new HttpError(403, { detail: "your access is suspended", reason: `${customer.id} is suspended` });
   }
@@ -173,4 +173,9 @@ async function recordUse(customer: string, key: ApiKey, status: Document<KeyStat
 
 function unauthorized(detail: string): HttpError {
   return new HttpError(401, { detail, headers: { "www-authenticate": 'Key realm="api"' } });
+}
+
+/** The challenge lets the request console distinguish this response from the application's own 401. */
+function invalidKey(detail: string): HttpError {
+  return new HttpError(401, { detail, headers: { "www-authenticate": 'Key realm="api", error="invalid_key"' } });
 }

@@ -96,6 +96,7 @@ async function showAccount(login: Login, env: object): Promise<Response> {
   if (version === 0) await updateCustomer(login, env, () => {});
   const plan = planOf(data, env);
   const account = {
+    id: login.subject,
     name: login.email ?? login.subject,
     plan: plan.name,
     suspended: data.suspended ?? false,
@@ -115,7 +116,15 @@ async function readUsage(login: Login, plan: { name: string; limits?: object }):
   const source = "module/developer-portal-keys";
   const all = await quotas({ source, name: login.subject, groups: [plan.name], metadata: plan.limits });
   const relevant = all.filter((quota) => quota.hasPlans || quota.limitFrom !== null || quota.used > 0);
-  return relevant.map(({ count, period, used, limit, resetsAt }) => ({ count, period, used, limit, resetsAt }));
+  return relevant.map(({ budget, count, period, used, limit, enforced, resetsAt }) => ({
+    budget,
+    count,
+    period,
+    used,
+    limit,
+    enforced,
+    resetsAt,
+  }));
 }
 
 async function createKey(login: Login, env: object, { name, expires }: KeyRequest): Promise<Response> {

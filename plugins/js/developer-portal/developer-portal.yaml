@@ -1,5 +1,5 @@
-# Deploy with `dgate apply -f developer-portal.yaml`. Register https://YOUR-HOST/oidc/callback as
-# the redirect URI with your OpenID provider.
+# Deploy with `dgate apply -f developer-portal.yaml`. With your OpenID provider, register https://YOUR-HOST/oidc/callback
+# as the redirect URI, and https://YOUR-HOST/developer-portal/ as the post-logout redirect URI.
 
 secrets:
   - { name: developer-portal-login, data: "${OIDC_CLIENT_SECRET:?the client secret from your OpenID provider}" }
@@ -35,6 +35,7 @@ collections:
         last_used: { type: string }
         revoked: { type: boolean }
   - name: developer-portal-key-owners
+    on_restore: keep_newer
 
 modules:
   - name: developer-portal
@@ -76,5 +77,6 @@ routes:
           issuer: "${OIDC_ISSUER:?the URL of your OpenID provider}"
           client_id: "${OIDC_CLIENT_ID:?the client ID from your OpenID provider}"
           client_secret: "${secret:developer-portal-login}"
+          after_logout: /developer-portal/
       - { name: rate-limit, config: { limit: 60, window: 1m, by: consumer } }
       - module/developer-portal
