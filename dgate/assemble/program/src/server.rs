@@ -11,7 +11,11 @@ use std::time::Duration;
 /// [`Server::shutdown`] for a graceful shutdown.
 ///
 /// It serves only plain HTTP. Prefer `Builder::start`, which includes TLS and the Admin API.
-pub struct Server(dgate_server::Server);
+pub struct Server {
+    workers: dgate_server::Server,
+    /// Saves its counts when it is dropped, so it must outlive the requests.
+    gateway: DGate,
+}
 
 impl Server {
     /// Binds addresses for plain HTTP and starts the workers. 0 workers means one per core. Port 0
@@ -28,24 +32,29 @@ impl Server {
         let listen = listen.collect::<Result<Vec<_>, _>>()?;
         let server = gateway
             .0
+            .gateway
             .listen(listen, workers, &mut InheritedListeners::none())?;
-        Ok(Self(server))
+        Ok(Self {
+            workers: server,
+            gateway: gateway.clone(),
+        })
     }
 
     /// Returns the bound addresses in the order they were given. A Unix socket is reported as
     /// `127.0.0.1:0`.
     pub fn addresses(&self) -> &[SocketAddr] {
-        self.0.addresses()
+        self.workers.addresses()
     }
 
     /// Number of open connections.
     pub fn connections(&self) -> usize {
-        self.0.connections()
+        self.workers.connections()
     }
 
     /// Shuts down gracefully: stops accepting connections, waits up to `limit` for in-flight
     /// requests and their `waitUntil` work, and then closes the remaining connections.
     pub async fn shutdown(self, limit: Duration) {
-        drain_server(self.0, limit).await;
+        drain_server(self.workers, limit).await;
+        drop(self.gateway);
     }
 }

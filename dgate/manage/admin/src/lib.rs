@@ -90,7 +90,7 @@ use arc_swap::ArcSwap;
 use dgate_core::Registry;
 use dgate_gateway::Gateway;
 use dgate_model::StartError;
-use dgate_model::config::{AdminAuth, AdminConfig, AdminTlsConfig, ConfigError, ListenAddr};
+use dgate_model::config::{AdminConfig, AdminTlsConfig, ConfigError, ListenAddr};
 use dgate_server::acceptor::Listener;
 use dgate_server::{InheritedListeners, Listen};
 use dgate_telemetry::metrics::Metrics;
@@ -173,12 +173,6 @@ impl Admin {
         let source = self.source.as_deref();
         Policy::new(self.config.clone(), None, source)?;
         certificate(&self.config, source).map(drop)
-    }
-
-    /// Returns the listen address, or `None` if the Admin API requires authentication.
-    pub fn unauthenticated_address(&self) -> Option<std::net::SocketAddr> {
-        let address: ListenAddr = self.address.parse().ok()?;
-        (self.config.auth == AdminAuth::None).then_some(address.get())
     }
 
     /// The address to listen on.

@@ -1,10 +1,11 @@
 //! The gateway builder, used both by applications that embed DGate and by the `dgate` binary.
 
+use super::overrides::{Call, Overrides};
 use super::route_match::RouteMatch;
 use super::run_on_detached_thread;
 use super::signals::ShutdownFuture;
 use super::streams::{self, CustomStream};
-use crate::gateway::DGate;
+use crate::gateway::{Built, DGate};
 use crate::start::open_storage;
 use dgate_control::{Control, StreamPorts};
 use dgate_core::factory::{Factory, Mode};
@@ -72,14 +73,9 @@ pub struct Builder {
     /// The folder for relative paths in the configuration.
     pub(super) base_dir: PathBuf,
     pub(super) file: Option<ConfigFile>,
-    /// Only `run` opens the listeners, joins the cluster and exports telemetry.
+    /// Whether the gateway will open listeners, unlike that of `build` or of a check.
     pub(super) is_started_by_run: bool,
-    /// Whether the gateway leaves the process to the application. See [`Self::start_embedded`].
-    #[cfg_attr(
-        not(feature = "cli"),
-        allow(dead_code, reason = "always so without `cli`")
-    )]
-    pub(super) is_embedded: bool,
+    pub(super) call: Call,
     #[cfg(feature = "cli")]
     pub(super) demo: bool,
     /// Whether a file without `storage` has storage, as it does for the `serve` command.
@@ -102,7 +98,7 @@ pub struct Builder {
     #[cfg(feature = "js")]
     pub(super) rehearsed_engine: Option<dgate_js::Engine>,
     #[cfg(feature = "admin")]
-    pub(super) admin: Option<dgate_admin::Admin>,
+    pub(super) admin: Option<crate::admin::Admin>,
 }
 
 /// What separates the gateway of a project's test from the network.
@@ -149,9 +145,9 @@ pub(super) enum ConfigFile {
     /// A named or searched file, with the command line's defaults: storage, and the values that are
     /// keyed by JSON pointer.
     WithDefaults(Option<PathBuf>, Vec<(&'static str, serde_json::Value)>),
-    /// Another source, with the streams defined in code added to its resources.
+    /// Another source, with what the application has set in code.
     #[cfg(feature = "cli")]
-    WithStreams(Box<ConfigFile>, Vec<CustomStream>),
+    WithOverrides(Box<ConfigFile>, Box<Overrides>),
 }
 
 impl ConfigFile {
@@ -177,9 +173,9 @@ impl ConfigFile {
                 config::load_with_defaults(path.as_deref(), &environment, Path::new(""), defaults)
             }
             #[cfg(feature = "cli")]
-            Self::WithStreams(file, streams) => {
+            Self::WithOverrides(file, overrides) => {
                 let mut loaded = file.load()?;
-                streams::declare(streams, &mut loaded.resources);
+                overrides.apply(&mut loaded)?;
                 Ok(loaded)
             }
         }
@@ -201,8 +197,8 @@ impl ConfigFile {
         match (self, source) {
             (Self::Searched, Some(source)) => Self::Named(source),
             (Self::WithDefaults(None, defaults), source) => Self::WithDefaults(source, defaults),
-            (Self::WithStreams(file, streams), source) => {
-                Self::WithStreams(file.pinned_to(source).into(), streams)
+            (Self::WithOverrides(file, overrides), source) => {
+                Self::WithOverrides(file.pinned_to(source).into(), overrides)
             }
             (other, _) => other,
         }
@@ -520,6 +516,20 @@ impl Builder {
         }))
     }
 
+    /// Moves the streams into the result, so that they are declared only once.
+    pub(super) fn take_overrides(&mut self) -> Result<Overrides, StartError> {
+        #[cfg(feature = "admin")]
+        if let Some(admin) = &self.admin {
+            admin.check()?;
+        }
+        Ok(Overrides {
+            call: self.call,
+            streams: std::mem::take(&mut self.streams),
+            #[cfg(feature = "admin")]
+            admin: self.admin.clone(),
+        })
+    }
+
     /// Returns the configuration to use when the application provides none.
     pub(super) fn default_config(&self) -> Loaded {
         let mut config = Config::default();
@@ -594,10 +604,11 @@ impl Builder {
         self
     }
 
-    /// Adds an Admin API that starts with the gateway, overriding the one in the configuration.
+    /// Starts the Admin API with the gateway. What `admin` sets overrides the configuration's
+    /// `admin` section, and the rest of that section applies.
     #[cfg(feature = "admin")]
     pub fn admin(mut self, admin: crate::admin::Admin) -> Self {
-        self.admin = Some(admin.0);
+        self.admin = Some(admin);
         self
     }
 
@@ -607,7 +618,8 @@ impl Builder {
     /// The result is a tower service. To open the listeners and the Admin API too, use `start`.
     ///
     /// # Errors
-    /// Returns every error found in the configuration, resources and routes.
+    /// Returns every error found in the configuration, resources and routes. A setting that only
+    /// a running process can apply, such as `backups`, is an error too.
     pub async fn build(self) -> Result<DGate, StartError> {
         let has_listeners = !self.listeners.is_empty();
         #[cfg(feature = "admin")]
@@ -616,18 +628,48 @@ impl Builder {
             let detail = "`build()` opens nothing for `listen`, `listen_tls`, `stream` or `admin`: use `start()` or `serve(…)`";
             warn_developer("listeners are ignored", detail);
         }
-        self.build_service().await
-    }
-
-    pub(super) async fn build_service(self) -> Result<DGate, StartError> {
-        let gateway = if self.has_factories {
-            self.in_thread(Self::build_now).await
+        self.reject_process_options()?;
+        let mut builder = self.load()?;
+        let config = builder.config.get_or_insert_default();
+        Call::Build.check(config, builder.source.as_deref())?;
+        #[cfg(feature = "admin")]
+        let admin = config.admin.clone();
+        #[cfg(feature = "admin")]
+        let base_dir = builder.base_dir.clone();
+        #[cfg(feature = "admin")]
+        let source = builder.source.clone();
+        let gateway = if builder.has_factories {
+            builder.in_thread(Self::build_now).await
         } else {
-            self.build_now()
+            builder.build_now()
         }?;
         #[cfg(feature = "js")]
         gateway.control().run_schedules();
-        Ok(DGate(gateway))
+        Ok(DGate(Arc::new(Built {
+            gateway,
+            #[cfg(feature = "admin")]
+            admin,
+            #[cfg(feature = "admin")]
+            base_dir,
+            #[cfg(feature = "admin")]
+            source,
+        })))
+    }
+
+    /// Fails if the application has called a method that would have no effect with `build`.
+    fn reject_process_options(&self) -> Result<(), ConfigError> {
+        let options = [
+            self.shutdown.is_some().then_some("with_graceful_shutdown"),
+            #[cfg(feature = "cli")]
+            self.site.is_some().then_some("site"),
+            #[cfg(feature = "cli")]
+            self.demo.then_some("demo"),
+        ];
+        let Some(method) = options.into_iter().flatten().next() else {
+            return Ok(());
+        };
+        let detail = format!("`build()` cannot apply `{method}(…)`: use `run()` or `start()`");
+        Err(ConfigError::at(None, "", detail))
     }
 
     /// Builds without blocking the caller's runtime.
@@ -662,7 +704,10 @@ impl Builder {
         // The first call sets the time.
         dgate_core::internal::metrics::gateway_created_at();
         self = self.load()?;
-        let config = self.resolve_config()?;
+        let config = self.resolve_config();
+        if let Some(max) = config.metrics.max_routes {
+            dgate_core::metrics::set_max_routes(max as usize);
+        }
         let settings = Settings::read(&config, &self.base_dir, self.source.as_deref())?;
         let stream_ports = self.stream_ports(&config)?;
         let mut storage = config.storage.clone();
@@ -708,24 +753,14 @@ impl Builder {
     }
 
     /// Takes the configuration, and completes it and the plugin registry.
-    pub(super) fn resolve_config(&mut self) -> Result<Config, StartError> {
+    pub(super) fn resolve_config(&mut self) -> Config {
         let mut config = self.config.take().unwrap_or_default();
         config.log_variable_warnings(self.source.as_deref());
-        if config.cluster.is_some() && !self.is_started_by_run {
-            let detail = "only `start()`, `run()` and `cli()` take part in a cluster: use one of them, or remove `cluster`";
-            return Err(ConfigError::at(self.source.as_deref(), "/cluster", detail).into());
-        }
-        if config.telemetry.is_some() && !(self.is_started_by_run && cfg!(feature = "telemetry")) {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "`telemetry` has no effect: only `start()`, `run()` and `cli()` export it, in a build with feature `telemetry`"
-            );
-        }
         // Tables with an entry per worker are created with the routes, so the count comes first.
         dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
         self.registry.add_defaults(crate::built_in_plugins());
         config.coerce_plugin_variables(self.resources.as_mut(), &self.registry);
-        Ok(config)
+        config
     }
 
     /// Takes a ledger to "ready to serve": applies the declared resources, and compiles the result.

@@ -1,9 +1,11 @@
 //! Builds a gateway and runs it as a process: listeners, Admin API, reloads and signals.
 //!
-//! `shutdown.rs` defines the shutdown sequence for both `run` and `serve`. Storage is always opened
-//! from the configuration (`storage.rs`), even in embedding applications, because its directory,
-//! key, history and lock belong together and `dgate storage rotate-key` must locate them in the
-//! same way.
+//! Every call that opens listeners starts in `running.rs`, and ends in `shutdown.rs`. `overrides.rs`
+//! contains the differences between the calls.
+//!
+//! Storage is always opened from the configuration (`storage.rs`), even in embedding applications,
+//! because its directory, key, history and lock belong together and `dgate storage rotate-key` must
+//! locate them in the same way.
 
 mod builder;
 #[cfg(feature = "cli")]
@@ -23,6 +25,7 @@ mod optional_parts;
 mod orphans;
 #[cfg(feature = "cli")]
 mod out_of_service;
+mod overrides;
 #[cfg(feature = "cli")]
 pub(crate) mod prepare;
 #[cfg(feature = "tls")]
@@ -45,7 +48,6 @@ mod run;
 #[cfg(any(test, not(feature = "cli")))]
 mod run_without_cli;
 mod running;
-mod serve;
 #[cfg(feature = "cli")]
 mod serving;
 pub(crate) mod shutdown;

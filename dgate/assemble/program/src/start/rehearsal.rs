@@ -9,7 +9,6 @@ use super::builder::{Builder, StartKind};
 use super::listeners::{configured_admin, listeners};
 use super::prepare::Prepared;
 use super::storage::open_scratch;
-use dgate_admin::Admin;
 use dgate_gateway::Settings;
 use dgate_model::StartError;
 use dgate_model::config::{ConfigError, Loaded};
@@ -25,7 +24,6 @@ pub(super) fn try_addresses(
     loaded: &Loaded,
     prepared: &Prepared,
     custom_listeners: &[Listen],
-    custom_admin: Option<&Admin>,
     inherited: &InheritedListeners,
     predecessor: u32,
 ) -> Result<(), StartError> {
@@ -33,8 +31,7 @@ pub(super) fn try_addresses(
     let certificate = prepared.certificate.clone();
     let mut all = listeners(config, &loaded.base_dir, certificate, &State::default())?;
     all.extend_from_slice(custom_listeners);
-    let configured = configured_admin(config, &loaded.base_dir, None);
-    if let Some(admin) = custom_admin.or(configured.as_ref()) {
+    if let Some(admin) = configured_admin(config, &loaded.base_dir, None) {
         all.push(admin.listen()?);
     }
     let cluster = config.cluster.as_ref().map(|cluster| cluster.listen);
@@ -65,7 +62,7 @@ pub(super) fn rehearse(mut builder: Builder) -> Result<Builder, StartError> {
 }
 
 fn run(trial: &mut Builder) -> Result<(), StartError> {
-    let config = trial.resolve_config()?;
+    let config = trial.resolve_config();
     let source = trial.source.clone();
     let base_dir = trial.base_dir.clone();
     Settings::read(&config, &base_dir, source.as_deref())?;

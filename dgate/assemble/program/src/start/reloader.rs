@@ -31,8 +31,6 @@ pub(super) struct Reloader<'a> {
     pub(super) startup_config: &'a Config,
     pub(super) gateway: &'a Gateway,
     pub(super) server: &'a Server,
-    /// The Admin API. `None` if it was configured in code, because the file must not override its
-    /// authentication.
     pub(super) admin: Option<&'a Running>,
     pub(super) status: &'a Status,
     pub(super) service_manager: &'a ServiceManager,

@@ -1,23 +1,20 @@
 //! Runs a gateway as `dgate serve` does: loads the configuration, starts everything in order, and
 //! handles signals.
 
-use super::builder::{ConfigFile, warn_developer};
+use super::builder::ConfigFile;
 #[cfg(feature = "cluster")]
 use super::cluster::PendingFile;
+use super::overrides::{Call, Overrides};
 use super::prepare::prepare;
 use super::rehearsal::{rehearse, try_addresses};
 use super::reloader::start_watch;
-use super::running::StartReport;
+use super::running::{BLOCKING_THREADS_TIMEOUT, Caller};
 use super::serving::{ReloadSettings, StartConfig, StartPlan};
-use super::signals::Signals;
 use super::site::{self, Site};
 use super::status_endpoints::StatusEndpoints;
 use super::successor_report::ReportChannel;
 use super::watch::Watch;
-use super::{
-    Builder, control_runtime, demo, in_scoped_thread, orphans, run_on_detached_thread, warnings,
-};
-use dgate_core::internal::gateway::GatewayContext;
+use super::{Builder, control_runtime, demo, in_scoped_thread, warnings};
 use dgate_gateway::{DeclaredBundle, Gateway, apply_bundle};
 use dgate_model::StartError;
 use dgate_model::config::settings::ServerSettings;
@@ -26,17 +23,17 @@ use dgate_server::InheritedListeners;
 use dgate_telemetry::logging;
 use dgate_telemetry::ring::LogRing;
 use std::sync::mpsc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 use tokio::runtime::Runtime;
-use tokio::sync::oneshot;
 
 const LOG_TARGET: &str = "dgate::start::run";
 
-/// The channels between a gateway and the code that has started it.
-struct Caller {
-    /// Closes when the caller drops its future.
-    future_dropped: oneshot::Receiver<()>,
-    started: Option<oneshot::Sender<StartReport>>,
+/// The configuration at startup, and what loads it again.
+struct Sources {
+    loaded: Loaded,
+    overrides: Overrides,
+    file: Option<ConfigFile>,
+    watch: Option<Watch>,
 }
 
 impl Builder {
@@ -60,41 +57,32 @@ impl Builder {
     /// ```
     ///
     /// # Errors
-    /// Fails if [`Self::build`] fails or a listener cannot be opened.
+    /// Fails if the configuration or a route is invalid, or a listener cannot be opened.
     pub async fn run(self) -> Result<(), StartError> {
         self.run_in_thread(None).await
     }
 
-    pub(super) async fn run_in_thread(
-        self,
-        started: Option<oneshot::Sender<StartReport>>,
-    ) -> Result<(), StartError> {
-        // Nothing is sent. The channel closes when the caller drops this future.
-        let (_held_by_future, future_dropped) = oneshot::channel();
-        let caller = Caller {
-            future_dropped,
-            started,
-        };
-        // A reload blocks its thread, so it must not run on the application's runtime.
-        let run = move || {
-            GatewayContext::for_new_gateway().enter_thread();
-            let runtime = control_runtime()?;
-            let report = self.predecessor().and_then(|pid| {
-                let _entered = runtime.enter();
-                ReportChannel::connect(pid).ok()
-            });
-            let result = self.run_blocking(runtime, caller);
-            if let (Some(report), Err(error)) = (report, &result) {
-                report.send(error);
-            }
-            result
-        };
-        run_on_detached_thread("dgate-run", run).await?
+    /// Runs the gateway on the current thread until it has shut down.
+    pub(super) fn run_with_cli(self, caller: Caller) -> Result<(), StartError> {
+        let runtime = control_runtime()?;
+        let report = self.predecessor().and_then(|pid| {
+            let _entered = runtime.enter();
+            ReportChannel::connect(pid).ok()
+        });
+        let result = self.run_blocking(runtime, caller);
+        if let (Some(report), Err(error)) = (report, &result) {
+            report.send(error);
+        }
+        result
+    }
+
+    fn is_embedded(&self) -> bool {
+        self.call == Call::StartEmbedded
     }
 
     /// The process that has started this one for `dgate reload --replace`.
     fn predecessor(&self) -> Option<u32> {
-        dgate_server::predecessor().filter(|_| !self.is_embedded)
+        dgate_server::predecessor().filter(|_| !self.is_embedded())
     }
 
     fn run_blocking(mut self, runtime: Runtime, caller: Caller) -> Result<(), StartError> {
@@ -102,17 +90,18 @@ impl Builder {
         if self.stores_by_default {
             self.file = self.file.take().map(ConfigFile::with_default_storage);
         }
-        // Startup, the cluster and every reload must declare the same resources.
-        let streams = std::mem::take(&mut self.streams);
+        // Startup, the cluster and every reload must see the same configuration.
+        let overrides = self.take_overrides()?;
         let file = self.file.clone().filter(ConfigFile::is_on_disk);
-        let file = file.map(|file| ConfigFile::WithStreams(file.into(), streams.clone()));
+        let file =
+            file.map(|file| ConfigFile::WithOverrides(file.into(), overrides.clone().into()));
         let load_began = SystemTime::now();
         // Parse the file on a temporary thread. Otherwise, the allocator would retain the freed
         // syntax tree's memory for this mostly idle thread.
         let loaded = in_scoped_thread("dgate-load", || self.take_config())??;
         let mut loaded = loaded.unwrap_or_else(|| self.default_config());
-        super::streams::declare(&streams, &mut loaded.resources);
         let (log, log_ring) = self.set_up_process(&loaded.config)?;
+        overrides.apply_at_start(&mut loaded, &self.custom_listeners()?)?;
         let watch = if file.is_some() {
             start_watch(&loaded, load_began)
         } else {
@@ -121,7 +110,13 @@ impl Builder {
         // `config.resources` duplicates `loaded.resources` and was only needed to start the
         // file watcher, so free the memory.
         loaded.config.resources = None;
-        let running = self.run_until_stopped(loaded, file, watch, site, log_ring, caller);
+        let sources = Sources {
+            loaded,
+            overrides,
+            file,
+            watch,
+        };
+        let running = self.run_until_stopped(sources, site, log_ring, caller);
         let result = runtime.block_on(running);
         runtime.shutdown_timeout(BLOCKING_THREADS_TIMEOUT);
         if let (Some(log), Ok(Some(deadline))) = (log, &result) {
@@ -135,11 +130,7 @@ impl Builder {
         &self,
         config: &Config,
     ) -> Result<(Option<logging::Guard>, LogRing), StartError> {
-        if self.is_embedded {
-            if config.log != Config::default().log {
-                let detail = "`log` has no effect with `start_embedded()`: configure your `tracing` subscriber, or use `start()`";
-                warn_developer("a setting is ignored", detail);
-            }
+        if self.is_embedded() {
             return Ok((None, LogRing::default()));
         }
         let (log, log_ring) = logging::init(&config.log)?;
@@ -199,26 +190,23 @@ impl Builder {
     /// down. Returns the process exit deadline, if any.
     async fn run_until_stopped(
         mut self,
-        mut loaded: Loaded,
-        file: Option<ConfigFile>,
-        watch: Option<Watch>,
+        sources: Sources,
         site: Option<Site>,
         log_ring: LogRing,
         caller: Caller,
     ) -> Result<Option<Instant>, StartError> {
+        let Sources {
+            mut loaded,
+            overrides,
+            file,
+            watch,
+        } = sources;
         let executable = super::replace::executable();
         let mut future_dropped = caller.future_dropped;
         let custom_listeners = self.custom_listeners()?;
-        let custom_admin = self.admin.take();
+        let admin_logs = self.admin.take().and_then(|admin| admin.logs);
         let is_demo = self.demo;
-        let has_custom_admin = custom_admin.is_some();
-        let mut signals = match self.shutdown.take() {
-            Some(future) => Signals::from_future(future),
-            None => {
-                orphans::reap().map_err(StartError::io("signal handlers"))?;
-                Signals::new().map_err(StartError::io("signal handlers"))?
-            }
-        };
+        let mut signals = self.take_signals()?;
         if is_demo {
             remove_storage_for_demo(&mut loaded);
         }
@@ -237,13 +225,7 @@ impl Builder {
             return Err(site::invalid(detail.to_owned()));
         }
         let mut prepared = prepare(&loaded, &Environment::from_env())?;
-        if let Some(admin) = &custom_admin {
-            admin.check()?;
-        }
-        self.open_admin = match &custom_admin {
-            Some(admin) => admin.unauthenticated_address(),
-            None => config.admin.unauthenticated_address(),
-        };
+        self.open_admin = config.admin.unauthenticated_address();
         if config.storage.is_none() && prepared.acme.take().is_some() {
             tracing::warn!(target: LOG_TARGET, "no certificates are ordered, because storage is disabled");
         }
@@ -257,7 +239,7 @@ impl Builder {
         {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
-        let is_embedded = self.is_embedded;
+        let is_embedded = self.is_embedded();
         let mut inherited = if is_embedded {
             InheritedListeners::none()
         } else {
@@ -265,15 +247,7 @@ impl Builder {
         };
         let predecessor = self.predecessor();
         if let Some(pid) = predecessor {
-            let admin = custom_admin.as_ref();
-            try_addresses(
-                &loaded,
-                &prepared,
-                &custom_listeners,
-                admin,
-                &inherited,
-                pid,
-            )?;
+            try_addresses(&loaded, &prepared, &custom_listeners, &inherited, pid)?;
         }
         let status_endpoints = StatusEndpoints::open_if_free(config, &inherited);
         let build = async {
@@ -296,12 +270,7 @@ impl Builder {
             settings.flags.insert("--demo".to_owned(), String::new());
             settings.exclude("storage");
         }
-        if has_custom_admin {
-            settings.exclude("admin");
-        }
-        if is_embedded {
-            settings.exclude("log");
-        }
+        overrides.exclude_from(&mut settings);
         gateway.set_server_settings(settings);
         if is_demo {
             start_demo(&gateway).await?;
@@ -312,7 +281,7 @@ impl Builder {
         let plan = StartPlan {
             is_embedded,
             custom_listeners,
-            custom_admin,
+            admin_logs,
             status_endpoints,
             prepared,
             executable,
@@ -327,7 +296,6 @@ impl Builder {
         let reload_settings = ReloadSettings {
             file,
             watch,
-            has_custom_admin,
             #[cfg(feature = "cluster")]
             pending_file,
         };
@@ -341,9 +309,6 @@ impl Builder {
         Ok(stopped.await)
     }
 }
-
-/// How long shutdown waits for blocked threads, for example in a DNS lookup.
-const BLOCKING_THREADS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Flushes the log, giving up at `deadline` if the log's reader is too slow.
 fn flush_until(log: logging::Guard, deadline: Instant) {

@@ -1,15 +1,42 @@
-//! Starts a gateway in the background, and returns the handle that controls it.
+//! The calls that start a gateway on its own thread, and the handle that controls it.
 
-use super::Builder;
-use super::signals::Trigger;
+use super::overrides::Call;
+use super::signals::{Signals, Trigger};
+use super::{Builder, run_on_detached_thread};
 use crate::control::Control;
+use dgate_core::internal::gateway::GatewayContext;
 use dgate_model::StartError;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+/// How long shutdown waits for blocked threads, for example in a DNS lookup.
+pub(super) const BLOCKING_THREADS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The channels between a gateway and the code that has started it.
+pub(super) struct Caller {
+    /// Closes when the caller drops its future.
+    pub(super) future_dropped: oneshot::Receiver<()>,
+    pub(super) started: Option<oneshot::Sender<StartReport>>,
+}
+
 impl Builder {
+    /// Starts what [`Self::start`] starts, and serves until SIGTERM or SIGINT, or until the future
+    /// is dropped. Requests in flight then finish, unless a further SIGINT ends them.
+    /// [`Self::with_graceful_shutdown`] replaces the signals.
+    ///
+    /// It listens on `address` and on the builder's other addresses. Those of the configuration's
+    /// `proxy` and `admin` sections are logged but not opened. Use `run` to open them.
+    ///
+    /// # Errors
+    /// Fails as [`Self::start`] does, and if the configuration contains `proxy.tls.acme`.
+    pub async fn serve(mut self, address: impl AsRef<str>) -> Result<(), StartError> {
+        self.call = Call::Serve;
+        self.listen(address).run_in_thread(None).await
+    }
+
     /// Starts the gateway as one part of your application, and returns a handle once the listeners
     /// accept connections.
     ///
@@ -34,9 +61,9 @@ impl Builder {
     /// ```
     ///
     /// # Errors
-    /// Fails as [`Self::start`] does.
+    /// Fails as [`Self::start`] does, and if the configuration contains `log`.
     pub async fn start_embedded(mut self) -> Result<RunningGateway, StartError> {
-        self.is_embedded = true;
+        self.call = Call::StartEmbedded;
         self.start().await
     }
 
@@ -53,8 +80,8 @@ impl Builder {
     /// unless you have installed a `tracing` subscriber. All gateways in a process share one log,
     /// which starts with the first gateway's `log` settings.
     ///
-    /// Without that feature, logging is left to your application. `cluster` and `proxy.tls.acme`
-    /// are then errors, and other settings that need the feature cause a warning.
+    /// Without that feature, logging is left to your application, and a setting that needs the
+    /// feature is an error.
     ///
     /// ```no_run
     /// # use dgate_program as dgate;
@@ -71,7 +98,8 @@ impl Builder {
     /// ```
     ///
     /// # Errors
-    /// Fails if [`Self::build`] fails, a listener cannot be opened, or the shutdown begins first.
+    /// Fails if the configuration or a route is invalid, a listener cannot be opened, or the
+    /// shutdown begins first.
     pub async fn start(mut self) -> Result<RunningGateway, StartError> {
         let (keep_running, handle_dropped) = oneshot::channel();
         let mut signal = self.shutdown.take().map_or(Trigger::Never, Trigger::Future);
@@ -82,10 +110,7 @@ impl Builder {
             }
         });
         let (started, report) = oneshot::channel();
-        #[cfg(feature = "cli")]
         let task = tokio::spawn(builder.run_in_thread(Some(started)));
-        #[cfg(not(feature = "cli"))]
-        let task = tokio::spawn(builder.run_without_cli(started));
         let Ok(report) = report.await else {
             join(task).await?;
             let cause = std::io::Error::other("the shutdown began before startup was complete");
@@ -96,6 +121,41 @@ impl Builder {
             keep_running,
             task,
         })
+    }
+
+    /// Runs the gateway until it has shut down. It has its own thread and runtime, because a reload
+    /// blocks its thread, and the shutdown may outlast the application's runtime.
+    pub(super) async fn run_in_thread(
+        self,
+        started: Option<oneshot::Sender<StartReport>>,
+    ) -> Result<(), StartError> {
+        // Nothing is sent. The channel closes when the caller drops this future.
+        let (_held_by_future, future_dropped) = oneshot::channel();
+        let caller = Caller {
+            future_dropped,
+            started,
+        };
+        let run = move || {
+            GatewayContext::for_new_gateway().enter_thread();
+            #[cfg(feature = "cli")]
+            return self.run_with_cli(caller);
+            #[cfg(not(feature = "cli"))]
+            self.run_without_cli(caller)
+        };
+        run_on_detached_thread("dgate-run", run).await?
+    }
+
+    /// Installs the signal handlers of the final call, unless a future replaces them.
+    pub(super) fn take_signals(&mut self) -> Result<Signals, StartError> {
+        if let Some(future) = self.shutdown.take() {
+            return Ok(Signals::from_future(future));
+        }
+        #[cfg(feature = "cli")]
+        if self.call == Call::Run {
+            super::orphans::reap().map_err(StartError::io("signal handlers"))?;
+            return Signals::new().map_err(StartError::io("signal handlers"));
+        }
+        Signals::without_reload().map_err(StartError::io("signal handlers"))
     }
 }
 

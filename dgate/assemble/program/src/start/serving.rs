@@ -52,7 +52,8 @@ pub(super) struct StartPlan {
     /// Whether the process ID and the service manager belong to the application.
     pub(super) is_embedded: bool,
     pub(super) custom_listeners: Vec<Listen>,
-    pub(super) custom_admin: Option<Admin>,
+    /// The argument of `Admin::logs`.
+    pub(super) admin_logs: Option<LogRing>,
     pub(super) status_endpoints: Option<StatusEndpoints>,
     pub(super) prepared: Prepared,
     /// The binary that `--replace` starts.
@@ -86,16 +87,11 @@ impl StartPlan {
         if let Some(endpoints) = &mut self.status_endpoints {
             endpoints.require_socket(inherited)?;
         }
-        let admin = self
-            .custom_admin
-            .or_else(|| configured_admin(config, base_dir, path.as_deref()));
-        let admin = match admin {
-            Some(admin) => Some(BoundAdmin::new(admin, self.log_ring.clone(), inherited)?),
+        let admin_logs = self.admin_logs.unwrap_or_else(|| self.log_ring.clone());
+        let admin = match configured_admin(config, base_dir, path.as_deref()) {
+            Some(admin) => Some(BoundAdmin::new(admin, admin_logs, inherited)?),
             None => None,
         };
-        if let Some(max) = config.metrics.max_routes {
-            dgate_core::metrics::set_max_routes(max as usize);
-        }
         // Install the recorder now, because a route registers its metrics on its first request and
         // they would otherwise be no-ops.
         if admin.is_some() || self.status_endpoints.is_some() {
@@ -213,8 +209,6 @@ impl StartPlan {
 pub(super) struct ReloadSettings {
     pub(super) file: Option<ConfigFile>,
     pub(super) watch: Option<Watch>,
-    /// Whether the Admin API was configured in code, in which case reloads must not change it.
-    pub(super) has_custom_admin: bool,
     #[cfg(feature = "cluster")]
     pub(super) pending_file: PendingFile,
 }
@@ -303,11 +297,7 @@ impl RunningServers {
             startup_config: config,
             gateway: &gateway,
             server: &self.server,
-            admin: if reload.has_custom_admin {
-                None
-            } else {
-                self.admin.as_ref()
-            },
+            admin: self.admin.as_ref(),
             status: &self.status,
             service_manager: &self.service_manager,
             auto_certificates: self.auto_certificates,

@@ -59,7 +59,8 @@ pub(super) fn warn_if_no_certificate(config: &Config, state: &State) {
     let has_cert = |spec: &Spec| matches!(spec, Spec::Domain(domain) if domain.cert.is_some());
     let mut domains = state.of_kind(Kind::Domain);
     // Cluster nodes are exempt, because their state may not have been replicated yet.
-    if tls.cert_file.is_none()
+    if !tls.listen.is_empty()
+        && tls.cert_file.is_none()
         && !tls.self_signed
         && tls.acme.is_none()
         && config.cluster.is_none()
