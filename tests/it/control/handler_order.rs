@@ -16,7 +16,8 @@ use super::{Storage, change_set, expect_status, stop};
 const PROTECTED: u16 = 403;
 const OPEN: u16 = 200;
 
-const FUNCTION: &str = "export const requestHandler = () => 'only for members';";
+/// It passes some requests on, because a check after it would otherwise be an error in new input.
+const FUNCTION: &str = "export const requestHandler = (ctx) => ctx.request.headers.has('x-live') ? ctx.next() : 'only for members';";
 const MODIFIER: &str = "export const requestModifier = () => {};";
 const CHECK: &str = "export const requestModifier = () => new Response('no', { status: 403 });";
 

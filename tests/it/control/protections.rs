@@ -10,6 +10,7 @@ use super::{Storage, condition, expect_status};
 const URL: &str = "http://127.0.0.1:9";
 const STAMP: &str = "export function responseModifier() {}";
 const GUARD: &str = "export const requestHandler = (ctx) => ctx.next();";
+const CHECK: &str = "export const requestModifier = () => new Response(null, { status: 403 });";
 const FUNCTION: &str = "export const requestHandler = () => 'own';";
 
 fn plugin(name: &str, config: Value) -> Value {
@@ -57,6 +58,14 @@ fn with_module(source: &str, route: Value) -> Value {
 fn with_function_and(source: &str, plugins: Value) -> Value {
     let mut bundle = with_module(FUNCTION, json!({"plugins": plugins}));
     let other = json!({"name": "other", "source": source});
+    bundle["modules"].as_array_mut().unwrap().push(other);
+    bundle
+}
+
+/// A route with these fields, where `m` is a function and `other` checks requests in a modifier.
+fn with_function_and_check(route: Value) -> Value {
+    let mut bundle = with_module(FUNCTION, route);
+    let other = json!({"name": "other", "source": CHECK});
     bundle["modules"].as_array_mut().unwrap().push(other);
     bundle
 }
@@ -170,6 +179,18 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
         (
             "handler never runs",
             with_function_and(GUARD, json!(["module/m", "module/other"])),
+        ),
+        (
+            "it never runs",
+            with_function_and_check(json!({"plugins": ["module/m", "module/other"]})),
+        ),
+        (
+            "it never runs",
+            with_function_and_check(json!({"modules": ["m", "other"]})),
+        ),
+        (
+            "it never runs",
+            with_function_and_check(json!({"plugins": ["module/m"], "modules": ["other"]})),
         ),
         ("too early", early_denylist),
         ("white space", deny("a ")),
@@ -303,6 +324,9 @@ async fn similar_values_that_work_are_accepted() {
         with_plugins(json!([maintenance, allowlist()])),
         with_function_and(GUARD, json!(["module/other", "module/m"])),
         with_function_and(FUNCTION, json!(["module/m", "module/other"])),
+        with_function_and_check(json!({"plugins": ["module/other", "module/m"]})),
+        with_function_and_check(json!({"modules": ["other", "m"]})),
+        with_function_and_check(json!({"modules": ["m", "other"], "request_handlers": "last"})),
         with_module(FUNCTION, json!({"plugins": ["module/m", allowlist()]})),
         with_module(
             FUNCTION,

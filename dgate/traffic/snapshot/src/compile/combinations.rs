@@ -75,6 +75,10 @@ impl Compilation<'_> {
             if let Some(problem) = self.check_changed_body(key) {
                 self.report_outdated(problem);
             }
+            #[cfg(feature = "js")]
+            if let Some(problem) = self.check_module_after_function(key) {
+                self.report_outdated(problem);
+            }
             match self.find_route_problems(key) {
                 Some(problems) => self
                     .artifacts
@@ -178,6 +182,50 @@ impl Compilation<'_> {
             other: Some(service),
             ..Problem::invalid(key, "/service", detail)
         })
+    }
+
+    /// Detects a request modifier in a route's `modules` that never runs, because the route lists an
+    /// earlier request handler that passes no request on.
+    #[cfg(feature = "js")]
+    fn check_module_after_function(&self, key: &Key) -> Option<Problem> {
+        use dgate_core::HookSet;
+
+        let artifact = self.artifacts.routes.get(&key.namespace)?.get(&*key.name)?;
+        let order = &artifact.route.order;
+        if order.modules().is_empty() {
+            return None;
+        }
+        let compiled = &self.artifacts.modules.get(&key.namespace)?.compiled;
+        let listed = self.artifacts.plugins_for([key.clone()].into_iter());
+        let members = self.members(&key.namespace, &listed);
+        let function_at = |entry: usize| {
+            let Some(plugin) = order.plugins().get(entry) else {
+                let name = order.modules().get(entry - order.plugins().len())?;
+                return (!compiled.handler_may_forward(name)).then_some(name.as_str());
+            };
+            let member = members
+                .iter()
+                .find(|member| Arc::ptr_eq(&member.plugged.hooks, &plugin.hooks))?;
+            let is_function =
+                member.listing.owner == Some(Kind::Route) && member.settings.handler_never_forwards;
+            member.module_name().filter(|_| is_function)
+        };
+        let mut stages = order.plan().stages().iter();
+        let function =
+            stages.find_map(|stage| function_at(stage.entry).filter(|_| stage.is_handler()))?;
+        let index = stages
+            .filter(|stage| !stage.is_handler())
+            .filter_map(|stage| stage.entry.checked_sub(order.plugins().len()))
+            .find(|index| {
+                let name = &order.modules()[*index];
+                let hooks = self.artifacts.javascript_hooks(&key.namespace, name);
+                hooks.contains(HookSet::REQUEST_MODIFIER)
+            })?;
+        let name = &order.modules()[index];
+        let detail = format!(
+            "module `{name}`: it never runs, because the request handler of module `{function}` responds first: list it before `{function}`, or set `request_handlers: last`"
+        );
+        Some(Problem::invalid(key, format!("/modules/{index}"), detail))
     }
 
     /// Groups the problems of all routes into warnings, each with a JSON pointer.

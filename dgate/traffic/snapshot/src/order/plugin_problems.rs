@@ -427,12 +427,14 @@ fn check_plugins_after_function(
         .filter(|it| !guards_in_handler(it))
         // An outer layer wraps all plugins, and a plugin such as `cache` only prepares its handler.
         .filter(|it| {
-            it.declared.outer.is_empty() && it.plugged.hooks.handler_position() == Position::Listed
+            let is_listed = it.plugged.hooks.handler_position() == Position::Listed;
+            it.declared.outer.is_empty() && (is_listed || exports_modifier(it))
         });
     for member in skipped {
-        // Users cannot interleave lists, and custom code may be no guard at all.
+        // Users cannot interleave lists.
         let is_same_list = member.listing.owner == function.listing.owner;
-        let is_error = is_same_list && member.protects() && !member.may_reject;
+        let is_guard = member.protects() && (member.has_request_hook || !member.may_reject);
+        let is_error = is_same_list && is_guard;
         problems.push(PluginProblem {
             is_acceptable_on_some_routes: !is_error,
             defeats_protection: is_error,
@@ -440,6 +442,14 @@ fn check_plugins_after_function(
         });
     }
     problems
+}
+
+/// Returns whether a plugin is a module with a request or response modifier. These hooks run where
+/// the module is listed, whatever the position of its request handler.
+fn exports_modifier(member: &ChainMember<'_>) -> bool {
+    member.settings.module_hooks.is_some_and(|hooks| {
+        hooks.contains(HookSet::REQUEST_MODIFIER) || hooks.contains(HookSet::RESPONSE_MODIFIER)
+    })
 }
 
 /// Returns whether a plugin's own request handler may reject some requests and pass others on.
