@@ -247,7 +247,8 @@ fn reports_the_invalid_field() {
 
 #[tokio::test]
 async fn a_quota_charges_any_response_of_a_tower_service() {
-    let config = serde_json::from_value(json!({"limit": 1, "period": "month"})).unwrap();
+    let config =
+        serde_json::from_value(json!({"limit": 1, "period": "month", "zone": "a"})).unwrap();
     let service = Pipeline::handler(|_: Exchange| async { http::StatusCode::NOT_FOUND });
     let stack = RateLimitLayer::new(config).unwrap().layer(service);
     for is_admitted in [true, false] {
@@ -262,7 +263,8 @@ async fn a_quota_charges_any_response_of_a_tower_service() {
 #[tokio::test]
 async fn layers_outside_a_gateway_have_separate_counts() {
     let layer = |size: u32| {
-        let config = serde_json::json!({"limit": size, "window": "1h", "by": "consumer"});
+        let config =
+            serde_json::json!({"limit": size, "window": "1h", "by": "consumer", "zone": "a"});
         RateLimitLayer::new(serde_json::from_value(config).unwrap()).unwrap()
     };
     let stack = Pipeline::builder()

@@ -3,6 +3,7 @@
 use crate::body::BoxError;
 use crate::factory::{Factory, Mode};
 use crate::hook::HookSet;
+use crate::plugin::sensitive::with_resolved_secrets;
 use crate::plugin::{CacheRole, Placement, Plugin, PluginInstance, Position, Setup};
 use serde_json::Value;
 use std::any::TypeId;
@@ -65,10 +66,11 @@ fn schema<P: Plugin>() -> Value {
 }
 
 fn parse<P: Plugin>(config: Value) -> serde_json::Result<P::Config> {
-    serde_json::from_value(match config {
+    let config = match config {
         Value::Object(fields) if fields.is_empty() && has_no_config::<P>() => Value::Null,
         config => config,
-    })
+    };
+    with_resolved_secrets(|| serde_json::from_value(config))
 }
 
 impl Registry {

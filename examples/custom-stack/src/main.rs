@@ -32,7 +32,6 @@ async fn main() -> Result<(), BoxError> {
     println!("try: curl -i http://{LISTEN}/orders/7");
     DGate::builder()
         .layer(tower_http::compression::CompressionLayer::new())
-        .global_plugins(true)
         .route("/orders/**", orders)
         .serve(LISTEN)
         .await?;

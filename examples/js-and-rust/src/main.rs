@@ -59,7 +59,6 @@ async fn main() -> Result<(), BoxError> {
     let orders = orders(&upstream).await?;
     println!("try: curl -i -H 'X-Customer: Ann' http://{LISTEN}/orders/7");
     DGate::builder()
-        .global_plugins(true)
         .route("/orders/{id}", orders)
         .serve(LISTEN)
         .await?;

@@ -21,7 +21,6 @@ async fn main() -> Result<(), BoxError> {
     println!("{LISTEN} proxies to {upstream}; try: curl http://{LISTEN}/hello");
     // Listens on all cores until SIGTERM or Ctrl-C. Requests in flight finish.
     DGate::builder()
-        .global_plugins(true)
         .proxy("/**", upstream)
         .serve(LISTEN)
         .await?;

@@ -45,7 +45,6 @@ async fn main() -> Result<(), BoxError> {
         .config_yaml(CONFIG, &[("UPSTREAM", &upstream), ("DATA", DATA)])
         .plugin::<Greeting>() // `request-id` is already registered
         .layer(tower_http::compression::CompressionLayer::new()) // any tower-http layer
-        .global_plugins(true) // `proxy.plugins` also cover the next three routes
         .route("/orders/**", orders(&upstream).await?) // a route with its own stack
         .route("/visits", visits().await?)
         .proxy("/raw/**", &*upstream)

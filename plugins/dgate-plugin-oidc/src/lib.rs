@@ -90,6 +90,11 @@ impl Plugin for Oidc {
     type Config = OidcConfig;
 
     fn new(config: OidcConfig, setup: &Setup) -> Result<Self, BoxError> {
+        if setup.is_layer()
+            && let Some(secret) = &config.client_secret
+        {
+            dgate_core::plugin::reject_secret_reference("/client_secret", secret)?;
+        }
         let mut credentials = vec![Fact::header(header::COOKIE)];
         if !config.bearer_audiences.is_empty() {
             credentials.push(Fact::header(header::AUTHORIZATION));

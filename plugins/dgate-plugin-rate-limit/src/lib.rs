@@ -52,6 +52,9 @@ use tower_layer::Layer;
 use versions::OtherVersions;
 use zones::Zones;
 
+/// Starts a layer's `zone` that continues the counts which DGate 3.5 stored under the layer's place.
+const PLACE_PREFIX: &str = "place:";
+
 /// Limits the request rate. Use it as a tower layer or as the `rate-limit` plugin. Clones share one
 /// limit.
 #[derive(Clone, Debug)]
@@ -91,8 +94,8 @@ impl RateLimitLayer {
     /// storage and counters, as [`plugin::new`] describes.
     ///
     /// # Errors
-    /// Fails if the rate exceeds 1,000,000 requests per second, the window is zero, or the status
-    /// is not an error status.
+    /// Fails if the rate exceeds 1,000,000 requests per second, the window is zero, the status is
+    /// not an error status, or stored or shared counts have no `zone`.
     pub fn new(config: RateLimitConfig) -> Result<Self, FieldError> {
         if config.settings_for_gateway().is_empty() {
             return Self::with_setup(config, &Setup::default());
@@ -224,14 +227,28 @@ impl Plugin for RateLimitLayer {
         for (pointer, consequence) in &settings {
             setup.needs_gateway(pointer, consequence);
         }
-        if !setup.has_stable_place() && config.zone.is_none() && !settings.is_empty() {
-            let detail = "this layer has no stable name, so its counts can be lost or mixed up after a restart or on other replicas: name it with `zone`";
-            setup.warn("/zone", detail);
+        if let Some((pointer, _)) = settings.first()
+            && config.zone.is_none()
+            && !setup.has_stable_place()
+        {
+            let detail = format!(
+                "with this `{}`, the counts are stored or shared, so a layer needs a name for them: set `zone`, or list the plugin in the route's `plugins` with `RouteMatch::plugin`. To keep the counts of DGate 3.5, use `{PLACE_PREFIX}` and the layer's former place, such as `{PLACE_PREFIX}route//api/**`",
+                pointer.trim_start_matches('/')
+            );
+            return Err(FieldError::new("/zone", detail).into());
         }
         match config.count {
             Count::Requests => {}
             Count::Tokens => setup.reads_later("/count", Fact::TokenUsage),
             Count::Cost => setup.reads_later("/count", Fact::TokenCost),
+        }
+        let zone = config.zone.as_deref().filter(|_| setup.is_layer());
+        if let Some(place) = zone.and_then(|zone| zone.strip_prefix(PLACE_PREFIX)) {
+            let mut setup = setup.clone();
+            place.clone_into(&mut setup.place);
+            let mut config = config;
+            config.zone = None;
+            return Ok(Self::with_setup(config, &setup)?);
         }
         Ok(Self::with_setup(config, setup)?)
     }

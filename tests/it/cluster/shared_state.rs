@@ -173,30 +173,3 @@ async fn shares_rate_limit_per_key() {
         assert_eq!(passed, 40, "key {key}");
     }
 }
-
-#[tokio::test]
-async fn module_layer_writes_to_undeclared_collection_without_a_leader() {
-    let source = r#"
-        import { collection } from "dgate/state";
-        export const requestHandler = async () => new Response(String(await collection("visits").increment("all")));
-    "#;
-    let module = serde_json::from_value(json!({"name": "m", "source": source})).unwrap();
-    let layer = dgate::js::JsModule::compile("m", &[module]).unwrap();
-    let end = dgate::Pipeline::handler(async |_: dgate::Exchange| "end");
-    let leader = start_first_node();
-    let address = free_address();
-    let dir = with_node_config(TestDir::new(), 2, &address, json!({}));
-    let builder = dgate::DGate::builder()
-        .config_file(dir.path().join("dgate.yaml"))
-        .route("/visits", end.layer(layer));
-    let learner = builder.start_embedded().await.unwrap();
-    change_membership(&leader, "add", json!({"id": 2, "address": address})).await;
-    let visit = async || get(learner.addresses()[0], "/visits").await.text();
-    poll_until(2 * DEADLINE, "the first visit", async || {
-        visit().await == "1"
-    })
-    .await;
-
-    drop(leader);
-    assert_eq!(visit().await, "2");
-}

@@ -56,7 +56,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
     ("Only makes IDs or keys unique.", &[
         "consumer/found.rs NEXT", "jwt/key.rs NEXT", "metrics/mod.rs NEXT", "metrics/routes.rs NEXT",
         "client/pool.rs IDS", "sticky.rs PROCESS_KEY", "engine/call.rs NEXT", "engine/env.rs NEXT_ID",
-        "engine/threads.rs NEXT_WAKE_UP", "layer_host.rs CREATED",
+        "engine/threads.rs NEXT_WAKE_UP",
         "lineage.rs NEXT", "references.rs NEXT_VERSION",
         "snapshot/src/consumers.rs NEXT", "logging/queue.rs THREADS", "metrics/recorder.rs NEXT",
     ]),
@@ -102,7 +102,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
     ]),
     ("Describes the thread, or the task or call that it is running.", &[
         "interim.rs RUNNING_STREAM HAS_QUEUED_HINTS QUEUED_HINTS", "trace/shutdown.rs IS_FORCED", "lost.rs TRACKED",
-        "clones.rs IS_OBSERVING FOUND", "recovery.rs ORIGINAL", "metrics/mod.rs THREAD_NUMBER", "client/workers.rs WORKER POOL_INDEX LAST_RUNTIME",
+        "clones.rs IS_OBSERVING FOUND", "sensitive.rs IS_RESOLVED", "recovery.rs ORIGINAL", "metrics/mod.rs THREAD_NUMBER", "client/workers.rs WORKER POOL_INDEX LAST_RUNTIME",
         "write_batching/mod.rs BATCH FLUSH_IMMEDIATELY", "auth/mod.rs CALLER", "acme/src/transport.rs LAST_RETRY_AFTER",
         "engine/clock.rs LAST_CPU_READING", "host_environment.rs QUIET", "engine/queue.rs IS_WORKER", "fiber.rs RUNNING",
         "raw/mod.rs IS_LIMIT_SUSPENDED", "client_disconnect.rs IS_FORWARDED", "upload/mod.rs DEFERRED_WAKE",

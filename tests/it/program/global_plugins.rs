@@ -1,4 +1,4 @@
-//! Tests of routes defined in code, with and without the configuration's global plugins.
+//! Tests of routes defined in code, with global plugins and with their own.
 
 use super::end;
 use axum::extract::Path;
@@ -39,14 +39,13 @@ fn start_with_global_auth(upstream: &TestUpstream) -> TestGateway {
     let health = RouteMatch::path("/healthz").global_plugins(false);
     let builder = with_plugins(json!(["key-auth"]))
         .proxy("/api/**", upstream.url())
-        .global_plugins(true)
         .route("/users/{id}", get(async |Path(id): Path<String>| id))
         .route_matching(health, end());
     TestGateway::serving(builder)
 }
 
 #[tokio::test]
-async fn global_auth_protects_opted_in_routes() {
+async fn global_auth_protects_routes_by_default() {
     let upstream = TestUpstream::echo();
     let gateway = start_with_global_auth(&upstream);
     assert_eq!(status(&gateway, "/api/a").await, 401);
@@ -90,34 +89,100 @@ async fn explains_global_auth_of_code_routes() {
     }
 }
 
-/// Of the two routes, only `/inside` opts in to these global plugins.
-fn with_one_opted_in_route(plugins: Value) -> Builder {
+#[tokio::test]
+async fn route_can_opt_in_when_the_builder_opts_out() {
     let inside = RouteMatch::path("/inside").global_plugins(true);
-    with_plugins(plugins)
+    let builder = with_plugins(json!(["key-auth"]))
+        .global_plugins(false)
         .route("/open", end())
-        .route_matching(inside, end())
+        .route_matching(inside, end());
+    let gateway = TestGateway::serving(builder);
+    assert_eq!(status(&gateway, "/open").await, 200);
+    assert_eq!(status(&gateway, "/inside").await, 401);
+}
+
+fn orders(entry: Value) -> RouteMatch {
+    RouteMatch::path("/orders/**").name("orders").plugin(entry)
 }
 
 #[tokio::test]
-async fn routes_skip_global_plugins_unless_opted_in() {
-    let by_default = with_one_opted_in_route(json!(["key-auth"]));
-    let by_choice = by_default.clone().global_plugins(false);
-    for (case, builder) in [("default", by_default), ("explicit", by_choice)] {
-        let gateway = TestGateway::serving(builder);
-        assert_eq!(status(&gateway, "/open").await, 200, "{case}");
-        assert_eq!(status(&gateway, "/inside").await, 401, "{case}");
+async fn own_entry_has_its_condition_and_appears_in_the_audit() {
+    let entry = json!({"name": "key-auth", "unless": {"paths": ["/orders/status"]}});
+    let builder = with_plugins(json!([]))
+        .route_matching(orders(entry), end())
+        .route("/open", end());
+    let gateway = TestGateway::serving(builder);
+    assert_eq!(status(&gateway, "/orders/7").await, 401);
+    assert_eq!(get_with_key(&gateway, "/orders/7", KEY).await.status, 200);
+    assert_eq!(status(&gateway, "/orders/status").await, 200);
+    assert_eq!(status(&gateway, "/open").await, 200);
+
+    let audit = gateway.admin("GET", "/api/v1/access", None).await.json();
+    let mut items = audit["items"].as_array().unwrap().iter();
+    let item = items.find(|item| item["key"] == "default/orders").unwrap();
+    assert_eq!(item["checks"][0]["name"], "key-auth");
+    assert_eq!(item["checks"][0]["origin"], "route");
+}
+
+#[tokio::test]
+async fn exempt_route_keeps_its_own_entries() {
+    let route = orders(json!("key-auth")).global_plugins(false);
+    let deny_all = json!([{"name": "ip-restriction", "config": {"allow": ["10.0.0.0/8"]}}]);
+    let gateway = TestGateway::serving(with_plugins(deny_all).route_matching(route, end()));
+    assert_eq!(status(&gateway, "/orders/7").await, 401);
+    assert_eq!(get_with_key(&gateway, "/orders/7", KEY).await.status, 200);
+}
+
+#[tokio::test]
+async fn own_entry_waits_for_its_secret_and_then_keeps_it() {
+    let entry = json!({"name": "key-auth", "config": {"key_names": ["${secret:name}"]}});
+    let gateway =
+        TestGateway::serving(with_plugins(json!([])).route_matching(orders(entry), end()));
+    assert_eq!(status(&gateway, "/orders/7").await, 503);
+    gateway
+        .apply(json!({"secrets": [{"name": "name", "data": "apikey"}]}))
+        .await;
+    assert_eq!(get_with_key(&gateway, "/orders/7", KEY).await.status, 200);
+
+    let deletion = gateway
+        .admin("DELETE", "/api/v1/secret/default/name", None)
+        .await;
+    assert!(deletion.status >= 400, "{}", deletion.status);
+    assert_eq!(get_with_key(&gateway, "/orders/7", KEY).await.status, 200);
+}
+
+#[tokio::test]
+async fn invalid_name_or_entry_prevents_startup() {
+    for (route, expected) in [
+        (RouteMatch::path("/a").plugin("key-auth"), "needs a name"),
+        (RouteMatch::path("/a").name("A B"), "invalid name"),
+        (
+            orders(json!({"name": "cors", "confg": {}})),
+            "unknown field `confg`",
+        ),
+        (orders(json!("no-such-plugin")), "unknown plugin"),
+    ] {
+        let builder = DGate::builder().route_matching(route, end());
+        let error = builder.build().await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
     }
 }
 
 #[tokio::test]
-async fn warns_only_when_routes_skip_global_plugins_by_default() {
-    let builder = with_one_opted_in_route(json!(["key-auth"]));
-    let messages = warnings(&TestGateway::serving(builder.clone()));
-    assert_eq!(messages.len(), 1, "{messages:?}");
-    assert!(messages[0].starts_with("application route `/open` skips `key-auth`"));
-
-    let intended = TestGateway::serving(builder.global_plugins(false));
-    assert_eq!(warnings(&intended), NO_WARNINGS);
+async fn removes_identity_headers_that_another_route_gives() {
+    let upstream = TestUpstream::echo();
+    let config = json!({"address": upstream.url(), "upstream_headers": ["Remote-User"]});
+    let route = orders(json!({"name": "forward-auth", "config": config}));
+    let builder = with_plugins(json!([]))
+        .route_matching(route, end())
+        .proxy("/open", upstream.url());
+    let gateway = TestGateway::serving(builder);
+    let request = "GET /open HTTP/1.1\r\nHost: h\r\nRemote-User: ann\r\n\r\n";
+    assert_eq!(send_raw(gateway.addr(), request).await.status, 200);
+    assert_eq!(
+        upstream.requests().pop().unwrap().header("remote-user"),
+        None
+    );
 }
 
 fn namespace_with_auth() -> Value {
@@ -126,27 +191,15 @@ fn namespace_with_auth() -> Value {
 
 #[tokio::test]
 async fn applies_namespace_auth_added_later() {
-    let gateway = TestGateway::serving(with_one_opted_in_route(json!([])));
+    let gateway = TestGateway::serving(with_plugins(json!([])).route("/inside", end()));
     assert_eq!(status(&gateway, "/inside").await, 200);
     gateway.apply(namespace_with_auth()).await;
     assert_eq!(status(&gateway, "/inside").await, 401);
 }
 
 #[tokio::test]
-async fn warns_when_route_skips_namespace_auth_added_later() {
-    let gateway = TestGateway::serving(with_one_opted_in_route(json!([])));
-    assert_eq!(warnings(&gateway), NO_WARNINGS);
-    let applied = gateway.apply(namespace_with_auth()).await;
-    let message = applied["warnings"].to_string();
-    assert!(
-        message.contains("application route `/open` skips"),
-        "{message}"
-    );
-}
-
-#[tokio::test]
 async fn namespace_auth_follows_consumer_changes() {
-    let inside = RouteMatch::path("/inside").global_plugins(true);
+    let inside = RouteMatch::path("/inside");
     let gateway = TestGateway::serving(with_plugins(json!([])).route_matching(inside, end()));
     gateway.apply(namespace_with_auth()).await;
 
@@ -176,7 +229,7 @@ async fn blocks_route_while_auth_dependency_is_missing() {
             200,
         ),
     ] {
-        let builder = with_plugins(json!([plugin])).global_plugins(true);
+        let builder = with_plugins(json!([plugin]));
         let gateway = TestGateway::serving(builder.route("/**", end()));
         assert_eq!(status(&gateway, "/").await, 503);
         assert!(warnings(&gateway)[0].contains("responds with 503"));
@@ -190,7 +243,7 @@ async fn blocks_route_while_auth_dependency_is_missing() {
 async fn global_cache_survives_unrelated_changes() {
     let upstream = TestUpstream::echo();
     let cache = json!([{"name": "cache", "config": {"ttl": "1h"}}]);
-    let builder = with_plugins(cache).global_plugins(true);
+    let builder = with_plugins(cache);
     let gateway = TestGateway::serving(builder.proxy("/**", upstream.url()));
     assert_eq!(status(&gateway, "/a").await, 200);
     let other = json!({"routes": [{"name": "other", "paths": ["/other"], "plugins": ["mock"]}]});
@@ -209,7 +262,7 @@ async fn global_cors_handles_preflight() {
         {"name": "oidc", "config": oidc},
         {"name": "cors", "config": {"allow_origins": ["https://shop.test"]}},
     ]);
-    let builder = with_plugins(plugins).global_plugins(true);
+    let builder = with_plugins(plugins);
     let gateway = TestGateway::serving(builder.route("/orders", end()));
     let preflight = "OPTIONS /orders HTTP/1.1\r\nHost: h\r\nOrigin: https://shop.test\r\n\
         Access-Control-Request-Method: GET\r\n\r\n";
@@ -223,7 +276,7 @@ async fn global_plugin_serves_its_own_path() {
     let provider = TestUpstream::echo();
     let oidc = json!({"issuer": provider.url(), "client_id": "shop"});
     let plugins = json!([{"name": "oidc", "config": oidc}]);
-    let builder = with_plugins(plugins).global_plugins(true);
+    let builder = with_plugins(plugins);
     let gateway = TestGateway::serving(builder.route("/orders", end()));
     let body = Some(json!({"url": "/oidc/callback"}));
     let report = gateway.admin("POST", "/api/v1/explain", body).await;
@@ -268,7 +321,6 @@ async fn namespace_auth_module_runs_before_short_circuiting_middleware() {
         .service(end());
     let builder = DGate::builder()
         .loaded(loaded(bundle, json!({})))
-        .global_plugins(true)
         .route("/report", stack)
         .route("/users/{id}", get(async |Path(id): Path<String>| id));
     let gateway = TestGateway::serving(builder);

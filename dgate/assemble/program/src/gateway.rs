@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// ```no_run
 /// # use dgate_program as dgate;
 /// # async fn run() -> dgate::Result<()> {
-/// dgate::DGate::builder().global_plugins(true).proxy("/**", "http://127.0.0.1:9000").serve("0.0.0.0:8080").await
+/// dgate::DGate::builder().proxy("/**", "http://127.0.0.1:9000").serve("0.0.0.0:8080").await
 /// # }
 /// ```
 #[derive(Clone)]

@@ -2,23 +2,19 @@
 //!
 //! `plugin::new` must report errors before a gateway exists, so it creates a *stand-in*, which
 //! also serves requests outside a gateway. Each gateway then creates its own instance from a copy
-//! of the configuration, as it does for a configured entry. If the configuration cannot be copied,
-//! the stand-in is connected to one gateway instead.
+//! of the configuration, as it does for a configured entry.
 //!
 //! A gateway binds the layers that it can see at startup ([`bind_layers`]). A layer that a
 //! third-party service hides, or that the application creates later, is bound by its first request.
 
-use super::layer_host::{HostedPlugin, LayerHost, PerGateway, next_number};
+use super::layer_host::{HostedPlugin, LayerHost, PerGateway};
 use super::setup::{Declarations, PluginWarning, Setup};
 use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::condition::ConditionWatch;
 use crate::error::catch_panic;
 use crate::exchange::{Exchange, InAttempt};
 use crate::pipeline::outline::warn_developer;
 use crate::pipeline::requirements::RequiredPlugin;
 use crate::pipeline::{Answer, Pipeline, PipelineLayer};
-use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::fmt::Arguments;
 use std::sync::{Arc, Once, Weak};
 use tower_layer::Layer;
@@ -33,33 +29,44 @@ pub(super) type Recreate =
 /// The plugin of a layer and its clones, if the plugin uses its gateway.
 pub(super) struct LayerPlugin {
     name: &'static str,
-    /// See [`next_number`].
-    number: u64,
-    stand_in: Setup,
     /// What the stand-in has declared.
     declared: Arc<Declarations>,
-    /// The gateway that the stand-in is connected to.
-    stand_in_host: Mutex<Weak<LayerHost>>,
-    /// `None` if the configuration cannot be copied.
-    recreate: Option<Recreate>,
+    recreate: Recreate,
     bindings: PerGateway<Arc<Binding>>,
     missing_gateway_warning: Once,
 }
 
 /// The instance that serves one gateway's requests.
 struct Binding {
-    /// `None` for the stand-in.
+    /// `None` if the plugin could not be created, so that the stand-in serves instead.
     layer: Option<PipelineLayer>,
     _listed: Arc<HostedPlugin>,
-    _conditions: Option<ConditionWatch>,
 }
 
-/// Where a layer is in its gateway. Plugins name their stored and shared state after it.
+/// Where a layer is in its gateway. It labels the plugin's metrics and conditions.
 struct Position {
     namespace: &'static str,
     place: String,
-    /// See [`Setup::has_stable_place`].
-    is_stable: bool,
+}
+
+impl Position {
+    /// The position of a layer that the gateway did not see at startup. It does not name the
+    /// request's route, because other routes may use the layer too.
+    fn hidden(ctx: &Exchange, req: &Request) -> Self {
+        // A layer around each attempt may serve the routes of all namespaces.
+        let is_on_code_route = req.extensions().get::<InAttempt>().is_none()
+            && ctx
+                .route()
+                .is_some_and(|route| route.internals.extractors.is_some());
+        Self {
+            namespace: if is_on_code_route {
+                ROUTE_NAMESPACE
+            } else {
+                ""
+            },
+            place: "layer".to_owned(),
+        }
+    }
 }
 
 /// Binds the visible layers of a route's stack or, without a `route`, those around the router.
@@ -68,26 +75,11 @@ pub fn bind_layers(host: &Arc<LayerHost>, stack: &Pipeline, route: Option<&str>)
         Some(route) => (ROUTE_NAMESPACE, format!("route/{route}")),
         None => ("", "application".to_owned()),
     };
-    let required = stack.requirements().plugins.iter();
-    let mut plugins: Vec<Arc<LayerPlugin>> = required
-        .filter_map(|plugin| plugin.0.clone().downcast().ok())
-        .collect();
-    // A service may hold its stacks in a hash map, whose order changes with each restart.
-    plugins.sort_by_key(|plugin| plugin.number);
-    let mut counts = HashMap::<&str, u32>::new();
-    for plugin in plugins {
-        let count = counts.entry(plugin.name).or_default();
-        *count += 1;
-        let place = match *count {
-            1 => place.clone(),
-            count => format!("{place}#{count}"),
-        };
-        let position = Position {
-            namespace,
-            place,
-            is_stable: true,
-        };
-        plugin.bind(host, position);
+    for required in &stack.requirements().plugins {
+        if let Some(plugin) = required.0.downcast_ref::<LayerPlugin>() {
+            let place = place.clone();
+            plugin.bind(host, Position { namespace, place });
+        }
     }
 }
 
@@ -99,19 +91,14 @@ pub(super) fn log_notice(plugin: &str, notice: &PluginWarning) {
 }
 
 impl LayerPlugin {
-    /// `stand_in` is the setup with which the stand-in was created.
     pub(super) fn new(
         name: &'static str,
-        stand_in: Setup,
         declared: Arc<Declarations>,
-        recreate: Option<Recreate>,
+        recreate: Recreate,
     ) -> Arc<Self> {
         Arc::new(Self {
             name,
-            number: next_number(name),
-            stand_in,
             declared,
-            stand_in_host: Mutex::default(),
             recreate,
             bindings: PerGateway::new(),
             missing_gateway_warning: Once::new(),
@@ -139,13 +126,9 @@ impl LayerPlugin {
     fn bind(&self, host: &Arc<LayerHost>, position: Position) -> Arc<Binding> {
         self.bindings.get_or_create(host, || {
             let namespace = position.namespace;
-            let mut conditions = None;
             let (layer, declared) = match host.context.run(|| self.create(host, position)) {
                 Some((layer, declared)) => (Some(layer), declared),
-                None => {
-                    conditions = self.connect_stand_in(host);
-                    (None, self.declared.clone())
-                }
+                None => (None, self.declared.clone()),
             };
             let listed = Arc::new(HostedPlugin {
                 name: self.name,
@@ -156,7 +139,6 @@ impl LayerPlugin {
             Arc::new(Binding {
                 layer,
                 _listed: listed,
-                _conditions: conditions,
             })
         })
     }
@@ -166,16 +148,16 @@ impl LayerPlugin {
         host: &LayerHost,
         position: Position,
     ) -> Option<(PipelineLayer, Arc<Declarations>)> {
-        let recreate = self.recreate.as_ref()?;
         let setup = Setup::new(position.namespace, position.place);
-        let mut setup = setup.for_layer(self.name, &host.plugins, position.is_stable);
+        let mut setup = setup.for_layer(self.name, &host.plugins);
         setup.quota = host.quota.clone();
-        let created = catch_panic(|| recreate(&setup)).unwrap_or_else(|panic| Err(panic.into()));
+        let created =
+            catch_panic(|| (self.recreate)(&setup)).unwrap_or_else(|panic| Err(panic.into()));
         let (layer, declared) = match created {
             Ok(instance) => instance,
             Err(error) => {
                 self.warn(format_args!(
-                    "cannot be created for this gateway, which therefore uses the instance of `plugin::new`: {error}"
+                    "cannot be created for this gateway, so it runs without the gateway's records and counts: {error}"
                 ));
                 return None;
             }
@@ -191,56 +173,6 @@ impl LayerPlugin {
             }
         }
         Some((layer, declared))
-    }
-
-    fn connect_stand_in(&self, host: &Arc<LayerHost>) -> Option<ConditionWatch> {
-        const ADVICE: &str = "derive `Clone` for the plugin's configuration";
-        let mut connected = self.stand_in_host.lock();
-        if connected.strong_count() > 0 {
-            self.warn(format_args!(
-                "is a layer in two gateways, and uses the records, keys and conditions of the first: create a layer for each gateway, or {ADVICE}"
-            ));
-            return None;
-        }
-        *connected = Arc::downgrade(host);
-        if self.recreate.is_none() && self.stand_in.has_own_state() {
-            self.warn(format_args!(
-                "does not share `Setup::shared` and `Setup::quota` with its gateway: {ADVICE}"
-            ));
-        }
-        let connected = self.stand_in.connect(&host.plugins);
-        connected
-            .inspect_err(|error| self.warn(format_args!("cannot read its records: {error}")))
-            .ok()
-    }
-
-    /// The position of a layer that the gateway did not see at startup. It does not name the
-    /// request's route, because another route may use the layer first after a restart.
-    fn hidden_position(&self, host: &LayerHost, ctx: &Exchange, req: &Request) -> Position {
-        // A layer around each attempt may serve the routes of all namespaces.
-        let is_on_code_route = req.extensions().get::<InAttempt>().is_none()
-            && ctx
-                .route()
-                .is_some_and(|route| route.internals.extractors.is_some());
-        let earlier_layers = host.earlier_layers(self.name);
-        // Later layers are created in no fixed order. With a number, one tenant's layer could
-        // inherit the stored counts of another's.
-        let is_late = self.number > earlier_layers;
-        let place = if is_late {
-            format!("layer/{:016x}", fastrand::u64(..))
-        } else {
-            format!("layer/{}", self.number)
-        };
-        Position {
-            namespace: if is_on_code_route {
-                ROUTE_NAMESPACE
-            } else {
-                ""
-            },
-            place,
-            // Several hidden layers are often created from data, whose order can change.
-            is_stable: !is_late && earlier_layers == 1,
-        }
     }
 
     fn warn_about_missing_gateway(&self) {
@@ -294,7 +226,7 @@ impl Answer for Arc<Dispatcher> {
         if let Some(binding) = bindings.get(&host) {
             return self.stack(&host, &binding).answer_in(ctx, req);
         }
-        let position = self.plugin.hidden_position(&host, &ctx, &req);
+        let position = Position::hidden(&ctx, &req);
         let this = Self::clone(self);
         let bind = move || this.stack(&host, &this.plugin.bind(&host, position));
         Box::pin(async move {

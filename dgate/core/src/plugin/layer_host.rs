@@ -12,22 +12,10 @@ use crate::sharing::gateway_local::{GatewayLocal, Owner};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 static CURRENT: GatewayLocal<ArcSwapOption<Weak<LayerHost>>> =
     GatewayLocal::new(ArcSwapOption::empty);
-
-/// Process-wide: how many layers the application has created of each plugin.
-static CREATED: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
-
-/// Numbers the layers of a plugin in the order of their creation, starting at 1.
-pub(super) fn next_number(plugin: &'static str) -> u64 {
-    let mut created = CREATED.lock();
-    let count = created.entry(plugin).or_default();
-    *count += 1;
-    *count
-}
 
 /// What a gateway provides to the layers that run in it.
 pub struct LayerHost {
@@ -36,8 +24,6 @@ pub struct LayerHost {
     /// The services of the module engine, whose type only `dgate-js` knows.
     modules: Option<Arc<dyn Any + Send + Sync>>,
     pub(super) context: Owner,
-    /// The value of [`CREATED`] when the gateway was built.
-    created_earlier: BTreeMap<&'static str, u64>,
     hosted: Mutex<Vec<Weak<HostedPlugin>>>,
     /// The tables that have a value for this gateway.
     tables: Mutex<Vec<Weak<dyn Table>>>,
@@ -63,7 +49,6 @@ impl LayerHost {
             quota,
             modules,
             context: Owner::current(),
-            created_earlier: CREATED.lock().clone(),
             hosted: Mutex::default(),
             tables: Mutex::default(),
         })
@@ -129,11 +114,6 @@ impl LayerHost {
     /// Lists an instance until it is dropped.
     pub(super) fn list(&self, instance: &Arc<HostedPlugin>) {
         push_weak(&self.hosted, Arc::downgrade(instance));
-    }
-
-    /// Returns how many layers of a plugin the application had created when it built the gateway.
-    pub(super) fn earlier_layers(&self, plugin: &str) -> u64 {
-        self.created_earlier.get(plugin).copied().unwrap_or(0)
     }
 }
 

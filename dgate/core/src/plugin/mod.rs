@@ -42,7 +42,7 @@ pub(crate) mod records;
 pub(crate) mod role;
 mod route_lookup;
 mod secret_key;
-mod sensitive;
+pub(crate) mod sensitive;
 pub(crate) mod setup;
 mod standalone;
 mod timed;
@@ -60,7 +60,7 @@ pub use role::{AuthenticationObserver, CredentialMatch, CredentialMatcher, Effec
 pub use role::{Fact, GroupRule, Login};
 pub use route_lookup::{RouteContract, RouteLookup};
 pub use secret_key::SecretKey;
-pub use sensitive::Sensitive;
+pub use sensitive::{Sensitive, reject_secret_reference};
 pub use setup::{ServiceRef, Setup};
 pub use standalone::new;
 pub use url::{HttpUrl, HttpUrlError};
@@ -133,6 +133,13 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     // Only `#[dgate::plugin]` implements this method, and only `plugin::new` calls it.
     #[doc(hidden)]
     fn config_copier(_config: &Self::Config) -> Option<ConfigCopier<Self::Config>> {
+        None
+    }
+
+    /// Returns the values in `config` as text, if its type is `Debug`.
+    // Only `#[dgate::plugin]` implements this method, and only `plugin::new` calls it.
+    #[doc(hidden)]
+    fn config_text(_config: &Self::Config) -> Option<String> {
         None
     }
 

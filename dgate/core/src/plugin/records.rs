@@ -2,8 +2,6 @@
 //! storage by implementing [`RecordStore`].
 
 use crate::body::BoxError;
-use arc_swap::ArcSwapOption;
-use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt;
@@ -21,7 +19,7 @@ const NO_GATEWAY: &str = "records need a gateway: use the plugin in a stack that
 #[derive(Clone)]
 pub struct Records {
     plugin: &'static str,
-    store: StoreLink,
+    store: Option<Arc<dyn RecordStore>>,
 }
 
 /// An entry in a plugin's record store.
@@ -57,7 +55,7 @@ pub struct Subscription {
 }
 
 impl Records {
-    pub(super) fn new(plugin: &'static str, store: StoreLink) -> Self {
+    pub(super) fn new(plugin: &'static str, store: Option<Arc<dyn RecordStore>>) -> Self {
         Self { plugin, store }
     }
 
@@ -67,7 +65,7 @@ impl Records {
     /// # Errors
     /// The storage cannot be read.
     pub fn get(&self, id: &str) -> Result<Option<Record>, BoxError> {
-        let store = self.store.get();
+        let store = self.store.as_ref();
         store.map_or(Ok(None), |store| store.get(self.plugin, id))
     }
 
@@ -94,7 +92,7 @@ impl Records {
         data: impl Serialize,
         ttl: Duration,
     ) -> Result<(), BoxError> {
-        let store = self.store.get().ok_or(NO_GATEWAY)?;
+        let store = self.store.as_ref().ok_or(NO_GATEWAY)?;
         store.put(self.plugin, Record::with_ttl(id, data, Some(ttl))?)
     }
 
@@ -119,13 +117,15 @@ impl Records {
 
     /// Returns whether record storage is available, which requires running inside a gateway.
     pub fn are_stored(&self) -> bool {
-        self.store.get().is_some()
+        self.store.is_some()
     }
 
     /// Returns whether records are replicated, which is the case when the gateway is part of a
     /// cluster.
     pub fn are_replicated(&self) -> bool {
-        self.store.get().is_some_and(|store| store.is_replicated())
+        self.store
+            .as_ref()
+            .is_some_and(|store| store.is_replicated())
     }
 
     /// Deletes a record, if it exists.
@@ -152,9 +152,8 @@ impl Records {
     ) -> Result<Subscription, BoxError> {
         let watcher: Arc<RecordWatcher> = Arc::new(on_event);
         match &self.store {
-            StoreLink::Gateway(store) => store.watch(self.plugin, Arc::downgrade(&watcher))?,
-            StoreLink::Late(late) => late.watch(self.plugin, &watcher)?,
-            StoreLink::None => watcher(&RecordEvent::All(Vec::new())),
+            Some(store) => store.watch(self.plugin, Arc::downgrade(&watcher))?,
+            None => watcher(&RecordEvent::All(Vec::new())),
         }
         Ok(Subscription { _watcher: watcher })
     }
@@ -163,7 +162,7 @@ impl Records {
         &self,
         write: impl FnOnce(&dyn RecordStore, &str) -> Result<T, BoxError> + Send + 'static,
     ) -> Result<T, BoxError> {
-        let store = self.store.get().ok_or(NO_GATEWAY)?;
+        let store = self.store.clone().ok_or(NO_GATEWAY)?;
         let plugin = self.plugin;
         // Limit concurrency, so that writes waiting for a quorum cannot exhaust the blocking
         // threads that password checks and DNS need.
@@ -220,65 +219,6 @@ pub trait RecordStore: Send + Sync {
     fn watch(&self, plugin: &'static str, watcher: Weak<RecordWatcher>) -> Result<(), BoxError>;
     /// See [`SecretKey::derive`](super::SecretKey::derive). It does not block.
     fn key(&self, plugin: &str, purpose: &[u8]) -> [u8; 32];
-}
-
-/// How a plugin instance reaches its gateway's storage.
-#[derive(Clone, Default)]
-pub(super) enum StoreLink {
-    #[default]
-    None,
-    Gateway(Arc<dyn RecordStore>),
-    Late(Arc<LateStore>),
-}
-
-impl StoreLink {
-    pub(super) fn get(&self) -> Option<Arc<dyn RecordStore>> {
-        match self {
-            Self::None => None,
-            Self::Gateway(store) => Some(store.clone()),
-            Self::Late(late) => late.get(),
-        }
-    }
-}
-
-/// The storage of a plugin instance that is older than its gateway.
-#[derive(Default)]
-pub(super) struct LateStore {
-    /// Weak, because the instance may outlive the gateway, and must not keep its files locked.
-    store: ArcSwapOption<Weak<dyn RecordStore>>,
-    /// Each watcher with its collection.
-    watchers: Mutex<Vec<(&'static str, Weak<RecordWatcher>)>>,
-}
-
-impl LateStore {
-    fn get(&self) -> Option<Arc<dyn RecordStore>> {
-        self.store.load().as_deref()?.upgrade()
-    }
-
-    fn watch(
-        &self,
-        collection: &'static str,
-        watcher: &Arc<RecordWatcher>,
-    ) -> Result<(), BoxError> {
-        let mut watchers = self.watchers.lock();
-        watchers.retain(|(_, known)| known.strong_count() > 0);
-        watchers.push((collection, Arc::downgrade(watcher)));
-        match self.get() {
-            Some(store) => store.watch(collection, Arc::downgrade(watcher))?,
-            None => watcher(&RecordEvent::All(Vec::new())),
-        }
-        Ok(())
-    }
-
-    /// Uses `store` from now on, and sends its records to the watchers.
-    pub(super) fn connect(&self, store: &Arc<dyn RecordStore>) -> Result<(), BoxError> {
-        let watchers = self.watchers.lock();
-        self.store.store(Some(Arc::new(Arc::downgrade(store))));
-        for (collection, watcher) in &*watchers {
-            store.watch(collection, watcher.clone())?;
-        }
-        Ok(())
-    }
 }
 
 impl fmt::Debug for Records {

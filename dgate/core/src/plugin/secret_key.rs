@@ -1,7 +1,8 @@
 //! [`SecretKey`], which gives a plugin cluster-wide cryptographic keys without any configuration.
 
-use super::records::StoreLink;
+use super::records::RecordStore;
 use std::fmt;
+use std::sync::Arc;
 
 /// A master secret from which a plugin derives cryptographic keys. Returned by
 /// [`Setup::secret_key`](super::Setup::secret_key).
@@ -12,7 +13,7 @@ use std::fmt;
 #[derive(Clone)]
 pub struct SecretKey {
     pub(super) plugin: &'static str,
-    pub(super) store: StoreLink,
+    pub(super) store: Option<Arc<dyn RecordStore>>,
 }
 
 impl SecretKey {
@@ -20,7 +21,7 @@ impl SecretKey {
     /// gateway. Do not cache the result, because it changes when the node joins a cluster or
     /// restores a backup.
     pub fn derive(&self, purpose: &[u8]) -> Option<[u8; 32]> {
-        Some(self.store.get()?.key(self.plugin, purpose))
+        Some(self.store.as_ref()?.key(self.plugin, purpose))
     }
 }
 

@@ -1,9 +1,39 @@
 //! [`Sensitive`], which marks a plugin configuration field for redaction.
 
+use super::FieldError;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::fmt;
+
+thread_local! {
+    /// Set while a configuration is parsed whose secrets the gateway has resolved.
+    static IS_RESOLVED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `parse` for a configured entry, in which `${secret:` can only be part of a value.
+pub(crate) fn with_resolved_secrets<T>(parse: impl FnOnce() -> T) -> T {
+    let outer = IS_RESOLVED.replace(true);
+    let parsed = parse();
+    IS_RESOLVED.set(outer);
+    parsed
+}
+
+/// Checks a value of a [layer](super::Setup::is_layer), in which nothing resolves `${secret:NAME}`.
+/// [`plugin::new`](super::new) checks all values that the configuration's `Debug` output shows.
+///
+/// # Errors
+/// Returns an error at `pointer` if `text` refers to a secret.
+pub fn reject_secret_reference(pointer: &str, text: &str) -> Result<(), FieldError> {
+    if text.contains("${secret:") {
+        let detail = "a layer cannot resolve `${secret:…}`: list the plugin in the route's `plugins` with `RouteMatch::plugin`, or pass the value itself";
+        return Err(FieldError::new(pointer, detail));
+    }
+    Ok(())
+}
 
 /// A plugin configuration value, such as a password, that the gateway always redacts.
 ///
@@ -28,10 +58,22 @@ use std::fmt;
 /// ```
 ///
 /// The field is marked `writeOnly` in the JSON Schema, and is encrypted on disk. If a write
-/// contains `<hidden>` but no value is stored, the gateway rejects the write.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(transparent)]
+/// contains `<hidden>` but no value is stored, the gateway rejects the write. Outside a
+/// configured entry, a value with `${secret:NAME}` fails to deserialize.
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Sensitive<T>(T);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Sensitive<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if IS_RESOLVED.get() {
+            return T::deserialize(deserializer).map(Self);
+        }
+        // The reference's own text would otherwise become a valid credential.
+        let value = Value::deserialize(deserializer)?;
+        reject_secret_reference("", &value.to_string()).map_err(D::Error::custom)?;
+        T::deserialize(value).map(Self).map_err(D::Error::custom)
+    }
+}
 
 impl<T> Sensitive<T> {
     /// Marks a value as sensitive.

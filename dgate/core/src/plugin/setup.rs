@@ -7,14 +7,15 @@ use super::behavior::Behavior;
 use super::budget::BudgetView;
 use super::cost_hook::CostHook;
 use super::file::WatchedFile;
-use super::records::{LateStore, RecordStore, Records, StoreLink};
+use super::records::{RecordStore, Records};
 use super::role::{
     AddressRule, AuthenticationObserver, CredentialMatcher, Effect, Fact, FactDependency,
     GroupRule, Input, Login, Output, Role, ServedFolder,
 };
 use super::secret_key::SecretKey;
+use super::sensitive::reject_secret_reference;
 use crate::body::{BoxError, BoxFuture, Response};
-use crate::condition::{ConditionFlag, ConditionRegistry, ConditionWatch};
+use crate::condition::{ConditionFlag, ConditionRegistry};
 use crate::context::own_cookies::{CookieClaim, OwnCookie};
 use crate::handover::Handover;
 use crate::metrics::{Counter, Gauge, SeriesClaim};
@@ -213,6 +214,9 @@ impl Setup {
         text: &str,
         escape: Escape,
     ) -> Result<Option<Template>, FieldError> {
+        if self.is_layer() {
+            reject_secret_reference(pointer, text)?;
+        }
         self.warn_about_unexpanded(enabled, pointer, text, escape);
         if !text.contains('{') {
             return Ok(None);
@@ -264,11 +268,6 @@ impl Setup {
     /// Warns about parts of a string that look like placeholders but will not be expanded.
     fn warn_about_unexpanded(&self, enabled: bool, pointer: &str, text: &str, escape: Escape) {
         if !text.contains(['$', '{', '%']) {
-            return;
-        }
-        if self.is_layer() && text.contains("${secret:") {
-            let detail = "`${secret:…}` is sent literally, because only configured plugins resolve it: pass the value itself, or list the plugin on a configured route";
-            self.warn(pointer, detail);
             return;
         }
         let missing_setting = if enabled {
@@ -573,10 +572,10 @@ impl Setup {
     }
 
     /// Whether [`Self::place`] is the same after a restart and on other replicas, so that it can
-    /// name stored or shared state. That is not certain for a layer that is created while its gateway
-    /// runs, or for one of several layers that a closure or another service hides.
+    /// name stored or shared state. A layer's place is not, because other layers can have the same place,
+    /// and it changes with the application's code.
     pub fn has_stable_place(&self) -> bool {
-        !self.link.has_unstable_place
+        !self.link.is_layer
     }
 
     /// Declares that a setting works only in a gateway. Elsewhere DGate logs a warning with the
@@ -602,7 +601,7 @@ impl Setup {
         let link = Link {
             plugin,
             is_layer: true,
-            late_store: Some(Arc::default()),
+            is_stand_in: true,
             ..Link::default()
         };
         Self {
@@ -612,15 +611,9 @@ impl Setup {
     }
 
     /// Creates the setup for a gateway's instance of a layer.
-    pub(super) fn for_layer(
-        mut self,
-        plugin: &'static str,
-        host: &PluginHost,
-        has_stable_place: bool,
-    ) -> Self {
+    pub(super) fn for_layer(mut self, plugin: &'static str, host: &PluginHost) -> Self {
         self = self.for_instance(plugin, host, &[]);
         self.link.is_layer = true;
-        self.link.has_unstable_place = !has_stable_place;
         // A relative path in code starts at the working directory.
         self.link.host.folder.clear();
         self
@@ -634,29 +627,6 @@ impl Setup {
             || !declared.needs_gateway.is_empty()
             // Each retained clone of the setup counts as a handle too.
             || self.quota.is_used_beyond(1)
-    }
-
-    /// Whether the instance has shared values or counters, which [`Self::connect`] cannot replace.
-    pub(super) fn has_own_state(&self) -> bool {
-        let setups = Arc::strong_count(&self.link.declared);
-        self.quota.is_used_beyond(setups) || !self.link.host.shared.lock().is_empty()
-    }
-
-    /// Gives a stand-in the records and keys of a gateway, which also waits for the stand-in's
-    /// unsaved changes. The gateway reports its conditions until the result is dropped.
-    pub(super) fn connect(&self, host: &PluginHost) -> Result<ConditionWatch, BoxError> {
-        if let Some(late) = &self.link.late_store
-            && let Some(store) = &host.records
-        {
-            late.connect(store)?;
-        }
-        let unsaved = self.link.host.unsaved.lock().clone();
-        host.unsaved.lock().extend(unsaved);
-        let conditions = self.link.host.conditions.clone();
-        let watch = host
-            .conditions
-            .watch_namespaces(move |visible| conditions.current(visible));
-        Ok(watch)
     }
 
     fn new_series_claim(&self) -> Arc<SeriesClaim> {
@@ -676,12 +646,8 @@ impl Setup {
         &self.link.host
     }
 
-    fn store(&self) -> StoreLink {
-        match (&self.host().records, &self.link.late_store) {
-            (Some(store), _) => StoreLink::Gateway(store.clone()),
-            (None, Some(late)) => StoreLink::Late(late.clone()),
-            (None, None) => StoreLink::None,
-        }
+    fn store(&self) -> Option<Arc<dyn RecordStore>> {
+        self.host().records.clone()
     }
 }
 
@@ -726,9 +692,7 @@ impl Setup {
                 _ => continue,
             };
             let name = CredentialName::declare(&self.namespace, location, name);
-            if self.link.late_store.is_some()
-                || self.link.plugin.is_empty() && self.namespace.is_empty()
-            {
+            if self.link.is_stand_in || self.link.plugin.is_empty() && self.namespace.is_empty() {
                 // In a stack that an application builds, the plugin outlives its declarations.
                 name.keep_forever();
             } else {
@@ -1009,9 +973,8 @@ struct Link {
     /// The names that earlier entries of the list have passed to [`Setup::ordinal`].
     earlier_names: Vec<String>,
     is_layer: bool,
-    has_unstable_place: bool,
-    /// Set for a layer's stand-in.
-    late_store: Option<Arc<LateStore>>,
+    /// Whether this is a layer's first instance, which belongs to no gateway.
+    is_stand_in: bool,
 }
 
 // Applications may rely on `Setup` being unwind safe. A panic cannot leave this state inconsistent.

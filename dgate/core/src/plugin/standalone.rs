@@ -2,6 +2,7 @@
 //! from a gateway configuration.
 
 use super::binding::{LayerPlugin, Recreate, log_notice};
+use super::sensitive::reject_secret_reference;
 use super::setup::{Declarations, Setup};
 use super::{CacheRole, FieldError, Plugin, PluginInstance};
 use crate::body::{BoxError, BoxFuture, Request, Response};
@@ -31,16 +32,15 @@ use tower_layer::{Layer, layer_fn};
 /// the gateway that the layer runs in. If the plugin uses any of these, each gateway calls
 /// [`Plugin::new`] again with a copy of `config`, so two gateways share no state.
 ///
-/// If the configuration is not `Clone + Send + Sync`, there is only one instance. It is connected
-/// to the first gateway when that gateway is built, and does not share [`Setup::shared`] and
-/// [`Setup::quota`] with it.
+/// On a route, the plugin also gets the consumers of the namespace `default`.
 ///
 /// Outside a gateway, the first request logs a warning for each setting that
 /// [needs one](Setup::needs_gateway).
 ///
 /// # Errors
-/// Fails if [`Plugin::new`] fails, or if the configuration refers to a service or consumer. Use
-/// [`Setup::with_service`] to provide a service.
+/// Fails if [`Plugin::new`] fails, or if the configuration refers to a secret, a service or a
+/// consumer, which only an entry in a route's `plugins` can do. It also fails if the plugin uses its
+/// gateway, and the configuration is not `Clone + Send + Sync`.
 pub fn new<P: Plugin>(config: P::Config) -> Result<HookLayer, BoxError> {
     let instance = create::<P>(config)?;
     let layer = hook_layer::<P>(instance.plugin, instance.declared);
@@ -91,13 +91,16 @@ struct FirstInstance {
 }
 
 fn create<P: Plugin>(config: P::Config) -> Result<FirstInstance, BoxError> {
+    if let Some(text) = P::config_text(&config) {
+        reject_secret_reference("", &text)?;
+    }
     let copier = P::config_copier(&config);
     let setup = Setup::for_stand_in(P::NAME);
     let plugin = PluginInstance::new(P::new(config, &setup)?);
     let declared = Arc::new(setup.take_declarations());
     if let Some(service) = declared.services.first() {
         let detail = format!(
-            "plugin `{}` needs the service `{}`: create it with `Plugin::new` and `Setup::with_service`",
+            "plugin `{}` needs the service `{}`: list it in the route's `plugins` with `RouteMatch::plugin`, or create it with `Plugin::new` and `Setup::with_service`",
             P::NAME,
             service.name
         );
@@ -105,7 +108,7 @@ fn create<P: Plugin>(config: P::Config) -> Result<FirstInstance, BoxError> {
     }
     if let Some(consumer) = declared.consumers.first() {
         let detail = format!(
-            "plugin `{}` needs the consumer `{}`: remove this field, or use the plugin in a gateway that has the consumer",
+            "plugin `{}` needs the consumer `{}`: remove this field, or list the plugin in the route's `plugins` with `RouteMatch::plugin`",
             P::NAME,
             consumer.name
         );
@@ -113,7 +116,7 @@ fn create<P: Plugin>(config: P::Config) -> Result<FirstInstance, BoxError> {
     }
     if let Some(module) = declared.cost_modules.first() {
         let detail = format!(
-            "plugin `{}` needs the module `{}`: remove this field, or use the plugin in a gateway that has the module",
+            "plugin `{}` needs the module `{}`: remove this field, or list the plugin in the route's `plugins` with `RouteMatch::plugin`",
             P::NAME,
             module.name
         );
@@ -122,18 +125,23 @@ fn create<P: Plugin>(config: P::Config) -> Result<FirstInstance, BoxError> {
     for notice in &declared.notices {
         log_notice(P::NAME, notice);
     }
-    let recreate = copier.map(|copy_config| -> Recreate {
-        Box::new(move |setup| {
+    let mut per_gateway = None;
+    if setup.is_gateway_used(&declared) {
+        let copy_config = copier.ok_or_else(|| {
+            format!(
+                "plugin `{}` uses its gateway, which needs a copy of the configuration: derive `Clone` for it, or list the plugin in the route's `plugins` with `RouteMatch::plugin`",
+                P::NAME
+            )
+        })?;
+        let recreate: Recreate = Box::new(move |setup| {
             let plugin = PluginInstance::new(P::new(copy_config(), setup)?);
             let declared = Arc::new(setup.take_declarations());
             // The stand-in has already warned about the position.
             let layer = hook_layer::<P>(plugin, declared.clone()).without_position_warning();
             Ok((PipelineLayer::new(layer), declared))
-        })
-    });
-    let per_gateway = setup
-        .is_gateway_used(&declared)
-        .then(|| LayerPlugin::new(P::NAME, setup, declared.clone(), recreate));
+        });
+        per_gateway = Some(LayerPlugin::new(P::NAME, declared.clone(), recreate));
+    }
     Ok(FirstInstance {
         plugin,
         declared,

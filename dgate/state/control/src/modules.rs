@@ -264,10 +264,6 @@ impl DocumentStore for ModuleStores {
             .map(drop)
     }
 
-    fn has_collection(&self, namespace: &str, collection: &str) -> bool {
-        self.collection(namespace, collection).is_some()
-    }
-
     fn is_persistent(&self) -> bool {
         !self.ledger.is_in_memory()
     }

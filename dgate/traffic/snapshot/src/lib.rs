@@ -77,7 +77,7 @@ pub mod upstream;
 pub use access::ExposureFindings;
 #[cfg(feature = "tls")]
 pub use certificates::Session;
-pub use compile::{AdminRoute, CandidateError, Matching, PluginSchemas, Preloaded};
+pub use compile::{AdminRoute, AppRoute, CandidateError, Matching, PluginSchemas, Preloaded};
 pub use compile::{Compiler, Globals};
 #[cfg(feature = "js")]
 pub use compile::{Job, module_hooks};
@@ -199,7 +199,7 @@ pub struct CompiledRoute {
     is_unavailable: bool,
     /// Parsed on first use by the access audit.
     parsed_patterns: OnceLock<Box<access::ParsedPatterns>>,
-    /// Set when a route of the configuration first enters a table.
+    /// Set before the route first enters a table.
     identity: OnceLock<identity_headers::RouteIdentity>,
 }
 

@@ -35,7 +35,7 @@ async fn main() -> Result<(), BoxError> {
     }));
 
     let address = std::env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:8080".to_owned());
-    let builder = DGate::builder().global_plugins(true).route("/**", upstream);
+    let builder = DGate::builder().route("/**", upstream);
     let gateway = builder.listen(address).start().await?;
     eprintln!("listening on {}", gateway.addresses()[0]);
     tokio::signal::ctrl_c().await?;

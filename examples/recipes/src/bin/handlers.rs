@@ -14,7 +14,6 @@ use tokio::net::TcpListener;
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let gateway = DGate::builder()
-        .global_plugins(true)
         .route("/users/{id}", get(user).with_state("shop"))
         .config_file("dgate.yaml")
         .build()

@@ -43,7 +43,6 @@ async fn main() -> Result<(), BoxError> {
     let sessions = from_fn_with_state(accounts.clone(), require_session);
     let gateway = DGate::builder()
         .layer(dgate::layer::axum(sessions))
-        .global_plugins(true)
         .route("/login", post(log_in).delete(log_out).with_state(accounts))
         .config_file("dgate.yaml");
     Ok(gateway.run().await?)

@@ -32,9 +32,7 @@ async fn main() -> Result<(), BoxError> {
             look_up(database.clone(), ctx)
         }))
         .service(upstream);
-    let gateway = DGate::builder()
-        .global_plugins(true)
-        .route("/tenants/{tenant}/**", tenants);
+    let gateway = DGate::builder().route("/tenants/{tenant}/**", tenants);
     Ok(gateway.config_file("dgate.yaml").run().await?)
 }
 

@@ -1,10 +1,10 @@
-//! How a layer finds its gateway: in several gateways or none, behind third-party services, and
-//! with a configuration that cannot be copied. `program/parity` covers each plugin and module API.
+//! How a layer finds its gateway: in several gateways or none, and behind third-party services.
+//! `program/parity` covers each plugin and module API.
 
 use super::{Log, end, module, request};
 use dgate::condition::{Condition, ConditionFlag};
 use dgate::pipeline::CompatibleService;
-use dgate::plugin::{RecordEvent, Records, SecretKey, Subscription};
+use dgate::plugin::{RecordEvent, Records, SecretKey, Sensitive, Subscription};
 use dgate::{
     Admin, BoxError, Builder, DGate, Exchange, Flow, HookLayer, Pipeline, Plugin, Request,
     Response, RunningGateway, Setup, for_axum, plugin,
@@ -112,14 +112,13 @@ fn with_clone() -> HookLayer {
     plugin::new::<WithClone>(CloneConfig).unwrap()
 }
 
-fn without_clone() -> HookLayer {
-    plugin::new::<WithoutClone>(PlainConfig).unwrap()
+/// One request a month.
+fn quota_config(zone: Option<&str>) -> Value {
+    json!({"limit": 1, "period": "month", "by": "global", "zone": zone})
 }
 
-/// One request a month.
-fn quota(zone: Option<&str>) -> RateLimitLayer {
-    let config = json!({"limit": 1, "period": "month", "by": "global", "zone": zone});
-    RateLimitLayer::new(from_value(config).unwrap()).unwrap()
+fn quota(zone: &str) -> RateLimitLayer {
+    RateLimitLayer::new(from_value(quota_config(Some(zone))).unwrap()).unwrap()
 }
 
 fn builder(config: Value) -> Builder {
@@ -127,9 +126,7 @@ fn builder(config: Value) -> Builder {
     all.as_object_mut()
         .unwrap()
         .extend(config.as_object().unwrap().clone());
-    DGate::builder()
-        .config_yaml(all.to_string(), &[])
-        .global_plugins(true)
+    DGate::builder().config_yaml(all.to_string(), &[])
 }
 
 fn with_collection() -> Builder {
@@ -153,41 +150,40 @@ async fn status(gateway: &RunningGateway, path: &str) -> u16 {
     get(gateway.addresses()[0], path).await.status
 }
 
-/// The same layer values serve both gateways, so they must also release the first one's storage.
+/// The same layer value serves both gateways, so it must also release the first one's storage.
 #[tokio::test]
 async fn own_plugin_gets_records_key_endpoint_and_conditions() {
-    for layer in [with_clone(), without_clone()] {
-        for is_around_router in [false, true] {
-            let storage = tempfile::tempdir().unwrap();
-            let mut keys = Vec::new();
-            for count in ["1", "2"] {
-                let builder = with_storage(storage.path());
-                let builder = if is_around_router {
-                    builder.layer(layer.clone())
-                } else {
-                    builder.route("/a", end().layer(layer.clone()))
-                };
-                let gateway = builder.start_embedded().await.unwrap();
-                let admin = gateway.admin_address().unwrap();
-                assert!(
-                    get(admin, "/api/v1/status")
-                        .await
-                        .text()
-                        .contains("visits are counted")
-                );
+    let layer = with_clone();
+    for is_around_router in [false, true] {
+        let storage = tempfile::tempdir().unwrap();
+        let mut keys = Vec::new();
+        for count in ["1", "2"] {
+            let builder = with_storage(storage.path());
+            let builder = if is_around_router {
+                builder.layer(layer.clone())
+            } else {
+                builder.route("/a", end().layer(layer.clone()))
+            };
+            let gateway = builder.start_embedded().await.unwrap();
+            let admin = gateway.admin_address().unwrap();
+            assert!(
+                get(admin, "/api/v1/status")
+                    .await
+                    .text()
+                    .contains("visits are counted")
+            );
 
-                let body = get(gateway.addresses()[0], "/a").await.text();
-                let (visits, key) = body.split_once(' ').unwrap();
-                assert_eq!(visits, count, "{body}");
-                assert_eq!(
-                    get(admin, "/api/v1/plugin/visits/count").await.text(),
-                    count
-                );
-                keys.push(key.to_owned());
-                gateway.shutdown().await.unwrap();
-            }
-            assert_eq!(keys[0], keys[1]);
+            let body = get(gateway.addresses()[0], "/a").await.text();
+            let (visits, key) = body.split_once(' ').unwrap();
+            assert_eq!(visits, count, "{body}");
+            assert_eq!(
+                get(admin, "/api/v1/plugin/visits/count").await.text(),
+                count
+            );
+            keys.push(key.to_owned());
+            gateway.shutdown().await.unwrap();
         }
+        assert_eq!(keys[0], keys[1]);
     }
 }
 
@@ -207,21 +203,10 @@ async fn one_layer_in_two_gateways_keeps_their_state_apart() {
     }
 }
 
-#[tokio::test]
-async fn second_gateway_warns_if_configuration_cannot_be_copied() {
-    let log = Log::capture();
-    let stack = end().layer(without_clone());
-    let first = with_collection()
-        .route("/a", stack.clone())
-        .build()
-        .await
-        .unwrap();
-    assert!(log.lines_with("plugin `visits`").is_empty());
-    let second = with_collection().route("/a", stack).build().await.unwrap();
-
-    assert_eq!(log.lines_with("is a layer in two gateways").len(), 1);
-    assert!(text(&first).await.starts_with('1'));
-    assert!(text(&second).await.starts_with('2'));
+#[test]
+fn plugin_that_uses_its_gateway_needs_a_configuration_that_can_be_copied() {
+    let error = plugin::new::<WithoutClone>(PlainConfig).unwrap_err();
+    assert!(error.to_string().contains("derive `Clone`"), "{error}");
 }
 
 #[tokio::test]
@@ -249,47 +234,52 @@ async fn layers_behind_third_party_services_find_their_gateway() {
     }
 }
 
-#[tokio::test]
-async fn equal_quotas_on_one_route_have_separate_stored_accounts() {
-    let storage = tempfile::tempdir().unwrap();
-    for expected in [[200, 429], [429, 200]] {
-        let tenants = [end().layer(quota(None)), end().layer(quota(None))];
-        let by_tenant = service_fn(move |req: Request| {
-            tenants[usize::from(req.uri().path() == "/second")].answer(req)
-        });
-        let builder = with_storage(storage.path()).route("/**", by_tenant);
-        let gateway = builder.start_embedded().await.unwrap();
-
-        let second_path = if expected[0] == 200 {
-            "/first"
-        } else {
-            "/second"
-        };
-        let statuses = [
-            status(&gateway, "/first").await,
-            status(&gateway, second_path).await,
-        ];
-        assert_eq!(statuses, expected);
-        gateway.shutdown().await.unwrap();
+#[test]
+fn stored_or_shared_counts_need_a_zone() {
+    for config in [
+        quota_config(None),
+        json!({"limit": 1, "scope": "cluster"}),
+        json!({"limit": 1, "window": "24h", "by": "consumer"}),
+    ] {
+        let error = RateLimitLayer::new(from_value(config).unwrap()).unwrap_err();
+        assert!(error.to_string().contains("set `zone`"), "{error}");
     }
 }
 
 #[tokio::test]
-async fn layer_that_is_created_later_needs_a_zone_to_find_its_counts() {
-    for (zone, status_after_restart) in [(None, 200), (Some("tenant"), 429)] {
-        let storage = tempfile::tempdir().unwrap();
-        for expected in [200, status_after_restart] {
-            let stack = Arc::new(OnceLock::new());
-            let on_demand = service_fn(move |req: Request| {
-                stack.get_or_init(|| end().layer(quota(zone))).answer(req)
-            });
-            let builder = with_storage(storage.path()).route("/**", on_demand);
-            let gateway = builder.start_embedded().await.unwrap();
+async fn layer_that_is_created_later_finds_its_counts() {
+    let storage = tempfile::tempdir().unwrap();
+    for expected in [200, 429] {
+        let stack = Arc::new(OnceLock::new());
+        let on_demand = service_fn(move |req: Request| {
+            stack
+                .get_or_init(|| end().layer(quota("tenant")))
+                .answer(req)
+        });
+        let builder = with_storage(storage.path()).route("/**", on_demand);
+        let gateway = builder.start_embedded().await.unwrap();
 
-            assert_eq!(status(&gateway, "/").await, expected);
-            assert_eq!(status(&gateway, "/").await, 429);
-            gateway.shutdown().await.unwrap();
-        }
+        assert_eq!(status(&gateway, "/").await, expected);
+        assert_eq!(status(&gateway, "/").await, 429);
+        gateway.shutdown().await.unwrap();
+    }
+}
+
+/// A layer of 3.5 stored its counts under its route's name, as an entry of the route does.
+#[tokio::test]
+async fn zone_can_continue_the_counts_of_a_place() {
+    let storage = tempfile::tempdir().unwrap();
+    let entry =
+        json!({"name": "rate-limit", "config": {"limit": 1, "period": "month", "by": "global"}});
+    let listed = dgate::RouteMatch::path("/a").name("a").plugin(entry);
+    let builders = [
+        with_storage(storage.path()).route_matching(listed, end()),
+        with_storage(storage.path()).route("/a", end().layer(quota("place:route/a"))),
+    ];
+    for (builder, expected) in builders.into_iter().zip([200, 429]) {
+        let gateway = builder.start_embedded().await.unwrap();
+        assert_eq!(status(&gateway, "/a").await, expected);
+        gateway.shutdown().await.unwrap();
     }
 }
 
@@ -299,7 +289,7 @@ async fn layer_shares_zone_with_configured_route() {
     let plugins = json!([{"name": "rate-limit", "config": limit}, "mock"]);
     let routes = json!([{"name": "b", "paths": ["/b"], "plugins": plugins}]);
     let builder = builder(json!({"resources": {"routes": routes}})).admin(Admin::on("127.0.0.1:0"));
-    let builder = builder.route("/a", end().layer(quota(Some("shared"))));
+    let builder = builder.route("/a", end().layer(quota("shared")));
     let gateway = builder.start_embedded().await.unwrap();
 
     assert_eq!(status(&gateway, "/a").await, 200);
@@ -310,14 +300,14 @@ async fn layer_shares_zone_with_configured_route() {
 async fn setting_that_needs_a_gateway_warns_only_outside_one() {
     let log = Log::capture();
     let gateway = with_collection()
-        .route("/a", end().layer(quota(None)))
+        .route("/a", end().layer(quota("a")))
         .build()
         .await
         .unwrap();
     assert_eq!(text(&gateway).await, "end");
     assert!(log.lines_with("needs a gateway").is_empty());
 
-    assert_eq!(text(&end().layer(quota(None))).await, "end");
+    assert_eq!(text(&end().layer(quota("a"))).await, "end");
     assert_eq!(log.lines_with("`period` needs a gateway").len(), 1);
 
     let config = from_value(json!({"limit": 1, "scope": "cluster"})).unwrap();
@@ -330,18 +320,18 @@ async fn setting_that_needs_a_gateway_warns_only_outside_one() {
 }
 
 #[tokio::test]
-async fn undeclared_collection_stays_in_memory_with_one_warning() {
-    let log = Log::capture();
+async fn undeclared_collection_fails_in_a_gateway() {
     let builder = builder(json!({})).route("/a", end().layer(module(COUNTING)));
     let gateway = builder.build().await.unwrap();
-    assert_eq!([text(&gateway).await, text(&gateway).await], ["1", "2"]);
-    let warnings = log.lines_with("`visits` in this process's memory");
-    assert!(
-        warnings.len() == 1 && warnings[0].contains("declare the collection"),
-        "{warnings:?}"
-    );
+    let response = gateway.oneshot(request("GET", "/a", "")).await.unwrap();
+    assert_eq!(response.status(), 500);
+}
 
-    assert_eq!(text(&end().layer(module(COUNTING))).await, "1");
+#[tokio::test]
+async fn collection_outside_a_gateway_stays_in_memory_with_one_warning() {
+    let log = Log::capture();
+    let stack = end().layer(module(COUNTING));
+    assert_eq!([text(&stack).await, text(&stack).await], ["1", "2"]);
     assert_eq!(log.lines_with("run the module in a gateway").len(), 1);
 }
 
@@ -404,7 +394,7 @@ async fn task_of_mounted_gateway_does_not_use_the_outer_gateway() {
 async fn quota_around_attempts_is_restored_whichever_route_uses_it_first() {
     let upstream = TestUpstream::echo();
     let storage = tempfile::tempdir().unwrap();
-    let layer = quota(Some("attempts"));
+    let layer = quota("attempts");
     let resources = json!({
         "services": [{"name": "up", "urls": [upstream.url()]}],
         "routes": [{"name": "b", "paths": ["/configured"], "service": "up"}],
@@ -479,42 +469,26 @@ async fn gauge_of_a_layer_counts_once() {
     assert_eq!(series, Some("rules_loaded 5"));
 }
 
-/// Responds whether its place is stable.
-struct Place(bool);
-
-#[plugin]
-impl Plugin for Place {
-    const NAME: &'static str = "place";
-    type Config = CloneConfig;
-
-    fn new(_: CloneConfig, setup: &Setup) -> Result<Self, BoxError> {
-        setup.needs_gateway("", "it has no place");
-        Ok(Self(setup.has_stable_place()))
-    }
-
-    async fn request_handler(&self, _: &Exchange, _: Request) -> Flow<Response> {
-        Ok(Response::new(self.0.to_string().into()))
-    }
-}
-
-#[tokio::test]
-async fn place_of_hidden_layer_is_stable_only_if_it_is_the_only_one() {
-    for expected in ["true", "false"] {
-        let stack = Arc::new(end().layer(plugin::new::<Place>(CloneConfig).unwrap()));
-        let hiding = service_fn(move |req: Request| stack.answer(req));
-        let gateway = builder(json!({}))
-            .route("/a", hiding)
-            .build()
-            .await
-            .unwrap();
-        assert_eq!(text(&gateway).await, expected);
-    }
-}
-
 #[test]
-fn secret_reference_in_a_layer_causes_a_warning() {
-    let log = Log::capture();
-    let config = json!({"set": {"headers": {"x-key": "${secret:smtp}"}}});
-    plugin::new::<RequestTransform>(from_value(config).unwrap()).unwrap();
-    assert_eq!(log.lines_with("is sent literally").len(), 1);
+fn layer_cannot_refer_to_a_secret() {
+    let template = json!({"set": {"headers": {"x-key": "${secret:smtp}"}}});
+    let plain = json!({"key_names": ["${secret:name}"]});
+    let oidc =
+        json!({"issuer": "https://id.test", "client_id": "a", "client_secret": "${secret:a}"});
+    for error in [
+        plugin::new::<RequestTransform>(from_value(template).unwrap())
+            .unwrap_err()
+            .to_string(),
+        plugin::new::<dgate_plugin_key_auth::KeyAuth>(from_value(plain).unwrap())
+            .unwrap_err()
+            .to_string(),
+        plugin::new::<dgate_plugin_oidc::Oidc>(from_value(oidc).unwrap())
+            .unwrap_err()
+            .to_string(),
+        from_value::<Sensitive<String>>(json!("${secret:token}"))
+            .unwrap_err()
+            .to_string(),
+    ] {
+        assert!(error.contains("`RouteMatch::plugin`"), "{error}");
+    }
 }

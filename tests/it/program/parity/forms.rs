@@ -1,7 +1,7 @@
-//! Runs the same requests against a configured route and a route with layers, before and after a
-//! restart.
+//! Runs the same requests against a configured route, a route in code with the same entries, and a
+//! route with layers, before and after a restart.
 
-use dgate::{Admin, Builder, DGate, Pipeline, PipelineLayer, RunningGateway, Upstream};
+use dgate::{Admin, Builder, DGate, Pipeline, PipelineLayer, RouteMatch, RunningGateway, Upstream};
 use dgate_tests::client::send_lines;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -13,6 +13,8 @@ use tower::Layer;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Form {
     Configured,
+    /// A route in code that lists the configured entries.
+    Listed,
     Layers,
 }
 
@@ -87,7 +89,7 @@ fn builder(
     storage: &Path,
     url: &str,
 ) -> Builder {
-    let mut builder = DGate::builder().global_plugins(true);
+    let mut builder = DGate::builder();
     let mut routes = Vec::new();
     for case in cases {
         let path = format!("/{}/**", case.name);
@@ -100,7 +102,6 @@ fn builder(
             routes.push(route);
             continue;
         }
-        let layers = Vec::from_iter(case.entries.iter().map(|entry| (entry.layer)()));
         let end = if case.has_service {
             Upstream::builder()
                 .endpoint(url)
@@ -110,6 +111,15 @@ fn builder(
         } else {
             Pipeline::handler(|_| ready(http::StatusCode::NOT_FOUND))
         };
+        if let Form::Listed = form {
+            let mut route = RouteMatch::path(path).name(case.name);
+            for entry in &case.entries {
+                route = route.plugin(entry.configured.clone());
+            }
+            builder = builder.route_matching(route, end);
+            continue;
+        }
+        let layers = Vec::from_iter(case.entries.iter().map(|entry| (entry.layer)()));
         let stack = layers
             .iter()
             .rev()

@@ -130,7 +130,9 @@ impl ApiCase {
 }
 
 async fn assert_all_apis(form: Form) {
-    let quota = entry::<RateLimitLayer>(json!({"limit": 500, "period": "month", "by": "consumer"}));
+    let quota = entry::<RateLimitLayer>(
+        json!({"limit": 500, "period": "month", "by": "consumer", "zone": "plan"}),
+    );
     let mut cases = Vec::from_iter(CASES.iter().map(ApiCase::route));
     cases.push(RouteCase::new("quota", vec![quota], &[]));
     let mut resources = json!({
@@ -138,7 +140,7 @@ async fn assert_all_apis(form: Form) {
         "consumers": [{"name": "ann"}],
         "secrets": [{"name": "token", "data": "only-for-tests"}],
     });
-    if let Form::Configured = form {
+    if let Form::Configured | Form::Listed = form {
         resources["modules"] = CASES.iter().map(ApiCase::module).collect();
     }
     assert_cases(form, &cases, &resources).await;
@@ -159,6 +161,11 @@ fn every_module_api_has_a_case() {
 #[tokio::test]
 async fn configured_modules_pass_all_cases() {
     assert_all_apis(Form::Configured).await;
+}
+
+#[tokio::test]
+async fn modules_listed_in_code_pass_all_cases() {
+    assert_all_apis(Form::Listed).await;
 }
 
 #[tokio::test]

@@ -80,7 +80,7 @@ fn cases(fixtures: &Fixtures) -> Vec<RouteCase> {
     let provider = fixtures.provider.url();
     let zone = || entry::<RateLimitLayer>(json!({"limit": 1, "window": "1h", "by": "global", "zone": "z"}));
     let slots = || entry::<ConcurrencyLimitLayer>(json!({"max_inflight": 1, "queue": 0, "zone": "z"}));
-    let quota = |limit: u32| entry::<RateLimitLayer>(json!({"limit": limit, "period": "month", "by": "global"}));
+    let quota = |zone: &str, limit: u32| entry::<RateLimitLayer>(json!({"limit": limit, "period": "month", "by": "global", "zone": zone}));
     let document = json!({
         "openapi": "3.1.0",
         "info": {"title": "pets", "version": "1"},
@@ -91,7 +91,10 @@ fn cases(fixtures: &Fixtures) -> Vec<RouteCase> {
     });
     vec![
         RouteCase::new("acl", vec![entry::<Acl>(json!({"allow": ["staff"]}))], &[("GET /acl/a", "http/1.1 403")]),
-        RouteCase::new("basic-auth", vec![entry::<BasicAuth>(json!({"realm": "shop"}))], &[("GET /basic-auth/a", "basic realm=\"shop\"")]),
+        RouteCase::new("basic-auth", vec![entry::<BasicAuth>(json!({"realm": "shop"}))], &[
+            ("GET /basic-auth/a", "basic realm=\"shop\""),
+            ("GET /basic-auth/a\nAuthorization: Basic YW5uOm9ubHktZm9yLXRlc3Rz", "x-consumer-username: ann"),
+        ]),
         RouteCase::new("body-validation", vec![entry::<BodyValidation>(json!({"body_schema": {"required": ["item"]}}))], &[
             ("POST /body-validation/a\nContent-Type: application/json\n\n{\"item\":1}", "http/1.1 200"),
             ("POST /body-validation/a\nContent-Type: application/json\n\n{}", "http/1.1 422"),
@@ -124,7 +127,17 @@ fn cases(fixtures: &Fixtures) -> Vec<RouteCase> {
         RouteCase::new("jwt", vec![entry::<Jwt>(json!({"jwks_uri": format!("{provider}/keys"), "issuer": provider, "audiences": ["api"]}))], &[
             ("GET /jwt/a", "www-authenticate: bearer"),
         ]),
-        RouteCase::new("key-auth", vec![entry::<KeyAuth>(json!({}))], &[("GET /key-auth/a", "http/1.1 401")]),
+        // The token has the claims `{"iss": "ann-key", "exp": 4102444800}`.
+        RouteCase::new("own-jwt", vec![entry::<Jwt>(json!({}))], &[
+            ("GET /own-jwt/a\nAuthorization: Bearer eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJhbm4ta2V5IiwiZXhwIjo0MTAyNDQ0ODAwfQ.-oRcDPhSjcasD1HzKqXlCYNbPmpQlOP7KcIVvviiqGE", "x-consumer-username: ann"),
+        ]),
+        RouteCase::new("key-auth", vec![entry::<KeyAuth>(json!({}))], &[
+            ("GET /key-auth/a", "http/1.1 401"),
+            ("GET /key-auth/a\napikey: the-key-of-ann-0123456789", "x-consumer-username: ann"),
+        ]),
+        RouteCase::new("staff", vec![entry::<KeyAuth>(json!({})), entry::<Acl>(json!({"allow": ["staff"]}))], &[
+            ("GET /staff/a\napikey: the-key-of-ann-0123456789", "http/1.1 200"),
+        ]),
         RouteCase::new("mock", vec![entry::<Mock>(json!({"status": 201, "body": "made"}))], &[("GET /mock/a", "http/1.1 201")]),
         RouteCase::new("oidc", vec![entry::<Oidc>(json!({"issuer": provider, "client_id": "shop", "client_secret": "not-a-real-secret"}))], &[
             ("GET /oidc/a\nAccept: text/html", "/authorize?"),
@@ -134,10 +147,10 @@ fn cases(fixtures: &Fixtures) -> Vec<RouteCase> {
             ("GET /openapi/pets?age=old", "http/1.1 400"),
             ("ADMIN GET /metrics", "dgate_openapi_violations_total{"),
         ]),
-        RouteCase::new("quota", vec![quota(2)], &[("GET /quota/a", "http/1.1 200"), ("ADMIN GET /api/v1/budgets", "quota")])
+        RouteCase::new("quota", vec![quota("quota", 2)], &[("GET /quota/a", "http/1.1 200"), ("ADMIN GET /api/v1/budgets", "quota")])
             .after_restart(&[("GET /quota/a", "http/1.1 200"), ("GET /quota/a", "http/1.1 429")]),
-        // The equal quota of another route has its own account.
-        RouteCase::new("other", vec![quota(1)], &[("GET /other/a", "http/1.1 200")]).after_restart(&[("GET /other/a", "http/1.1 429")]),
+        // The quota of another zone has its own account.
+        RouteCase::new("other", vec![quota("other", 1)], &[("GET /other/a", "http/1.1 200")]).after_restart(&[("GET /other/a", "http/1.1 429")]),
         RouteCase::new("zone-a", vec![zone()], &[("GET /zone-a/a", "http/1.1 200")]),
         RouteCase::new("zone-b", vec![zone()], &[("GET /zone-b/a", "http/1.1 429")]),
         RouteCase::new("redirect", vec![entry::<Redirect>(json!({"location": "https://b.test/"}))], &[("GET /redirect/a", "location: https://b.test/")]),
@@ -146,12 +159,21 @@ fn cases(fixtures: &Fixtures) -> Vec<RouteCase> {
         RouteCase::new("request-timeout", vec![entry::<RequestTimeoutLayer>(json!({"timeout": "20ms"}))], &[("GET /request-timeout/hang", "http/1.1 504")]),
         RouteCase::new("request-transform", vec![entry::<RequestTransform>(json!({"set": {"headers": {"X-Plan": "gold"}}}))], &[("GET /request-transform/a", "x-plan: gold")]),
         RouteCase::new("response-transform", vec![entry::<ResponseTransform>(json!({"set": {"headers": {"X-Edge": "a"}}}))], &[("GET /response-transform/a", "x-edge: a")]),
-        RouteCase::new("token-usage", vec![entry::<RateLimitLayer>(json!({"limit": 10, "count": "tokens", "period": "month", "by": "global"})), entry::<TokenUsage>(json!({}))], &[
+        RouteCase::new("token-usage", vec![entry::<RateLimitLayer>(json!({"limit": 10, "count": "tokens", "period": "month", "by": "global", "zone": "tokens"})), entry::<TokenUsage>(json!({}))], &[
             ("POST /token-usage/v1/chat/completions\nContent-Type: application/json\n\n{\"model\":\"m\"}", "http/1.1 200"),
         ]).after_restart(&[
             ("POST /token-usage/v1/chat/completions\nContent-Type: application/json\n\n{\"model\":\"m\"}", "http/1.1 429"),
         ]),
     ]
+}
+
+fn resources() -> Value {
+    let credentials = json!([
+        {"key": "the-key-of-ann-0123456789"},
+        {"basic": {"username": "ann", "password": "only-for-tests"}},
+        {"jwt": {"key": "ann-key", "algorithm": "HS256", "secret": "a-secret-of-32-bytes-or-more-for-ann"}},
+    ]);
+    json!({"consumers": [{"name": "ann", "groups": ["staff"], "credentials": credentials}]})
 }
 
 /// Asserts that a plugin cannot be a layer because it needs a configured service. Returns its name.
@@ -181,11 +203,20 @@ async fn every_native_plugin_has_a_case() {
 #[tokio::test]
 async fn configured_plugins_pass_all_cases() {
     let fixtures = Fixtures::new();
-    assert_cases(Form::Configured, &cases(&fixtures), &json!({})).await;
+    assert_cases(Form::Configured, &cases(&fixtures), &resources()).await;
+}
+
+#[tokio::test]
+async fn plugins_listed_in_code_pass_all_cases() {
+    let fixtures = Fixtures::new();
+    let mut cases = cases(&fixtures);
+    // The route's stack is its service, whose 404 gets no fallback page.
+    cases.retain(|case| case.has_service);
+    assert_cases(Form::Listed, &cases, &resources()).await;
 }
 
 #[tokio::test]
 async fn plugins_as_layers_pass_all_cases() {
     let fixtures = Fixtures::new();
-    assert_cases(Form::Layers, &cases(&fixtures), &json!({})).await;
+    assert_cases(Form::Layers, &cases(&fixtures), &resources()).await;
 }

@@ -377,8 +377,7 @@ impl Builder {
     /// in code, as they do to configured routes. This affects routes added both before and after
     /// the call.
     ///
-    /// By default, routes defined in code skip these plugins, and DGate warns about each route that
-    /// skips any. Use [`RouteMatch::global_plugins`] to override the setting for one route.
+    /// They apply by default. Use [`RouteMatch::global_plugins`] to exempt only one route.
     ///
     /// ```
     /// # mod dgate { pub use dgate_core::{Exchange, Pipeline}; pub use dgate_program::*; }
@@ -386,7 +385,6 @@ impl Builder {
     /// let health = Pipeline::handler(async |_: Exchange| "ok");
     /// let builder = DGate::builder()
     ///     .config_file("dgate.yaml")
-    ///     .global_plugins(true)
     ///     .proxy("/**", "http://127.0.0.1:9000")
     ///     .route_matching(RouteMatch::path("/healthz").global_plugins(false), health);
     /// ```
@@ -396,7 +394,6 @@ impl Builder {
     }
 
     /// Proxies requests for a path to an upstream, using a service's default retries and timeouts.
-    /// Configured plugins apply only if you enable [`Self::global_plugins`].
     pub fn proxy(mut self, path: &str, url: impl Into<String>) -> Self {
         self.routes
             .push((RouteMatch::path(path), RouteTarget::Proxy(url.into())));
@@ -404,13 +401,12 @@ impl Builder {
     }
 
     /// Routes requests for a path to your own pipeline, tower service or axum handler. The route
-    /// belongs to the `default` namespace. Configured plugins apply only if you enable
-    /// [`Self::global_plugins`].
+    /// belongs to the `default` namespace.
     pub fn route<S: CompatibleService>(self, path: &str, stack: S) -> Self {
         self.route_matching(RouteMatch::path(path), stack)
     }
 
-    /// Like [`Self::route`], with hosts, methods and the other conditions of a [`RouteMatch`].
+    /// Like [`Self::route`], with the conditions, name and plugins of a [`RouteMatch`].
     pub fn route_matching<S: CompatibleService>(mut self, matching: RouteMatch, stack: S) -> Self {
         let stack = match (&stack as &dyn Any).downcast_ref::<Upstream>() {
             Some(upstream) => upstream.clone().pipeline(),
@@ -937,19 +933,27 @@ fn add_routes(
     let mut names = std::collections::HashSet::new();
     let mut errors = Vec::new();
     for (route, target) in routes {
-        let added = route.parse().and_then(|matching| {
-            if !names.insert(matching.name()) {
-                return Err("the application has a route with this path already".to_owned());
-            }
-            let pipeline = target.pipeline(compiler, upstream_layers)?;
-            let has_global_plugins = route.has_global_plugins.or(has_global_plugins);
-            for detail in matching.pattern_warnings() {
-                warn_developer("possible error in a route", &detail);
-            }
-            stacks.push((matching.name(), pipeline.clone()));
-            compiler.own_route_matching(matching, pipeline, has_global_plugins);
-            Ok(())
-        });
+        let added = target
+            .pipeline(compiler, upstream_layers)
+            .and_then(|stack| {
+                let route = route.to_route(stack, has_global_plugins)?;
+                let description = route.matching.name();
+                if !names.insert(description.clone()) {
+                    return Err("the application has a route with this path already".to_owned());
+                }
+                if route.name != description && !names.insert(route.name.clone()) {
+                    return Err(format!(
+                        "the application has a route `{}` already",
+                        route.name
+                    ));
+                }
+                for detail in route.matching.pattern_warnings() {
+                    warn_developer("possible error in a route", &detail);
+                }
+                stacks.push((route.name.clone(), route.stack.clone()));
+                compiler.add_app_route(route);
+                Ok(())
+            });
         if let Err(reason) = added {
             errors.push((route.path, reason));
         }

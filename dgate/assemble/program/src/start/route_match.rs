@@ -1,14 +1,18 @@
-//! Match conditions, such as paths and hosts, for routes defined in code.
+//! The name, match conditions and plugins of a route defined in code.
 
+use dgate_core::Pipeline;
+use dgate_model::config::{PluginUse, is_name};
 use dgate_model::resource::TrailingSlash;
-use dgate_snapshot::Matching;
 use dgate_snapshot::domain::DomainPattern;
 use dgate_snapshot::router::{Audience, Pattern};
+use dgate_snapshot::{AppRoute, Matching};
 use http::Method;
+use serde::Deserialize;
+use serde_json::Value;
 use std::sync::Arc;
 
-/// A path pattern and additional match conditions for
-/// [`Builder::route_matching`](crate::Builder::route_matching). The conditions behave like the
+/// A path pattern, with additional match conditions, a name and plugins, for
+/// [`Builder::route_matching`](crate::Builder::route_matching). They behave like the
 /// corresponding fields of a configured route.
 ///
 /// ```
@@ -29,7 +33,9 @@ pub struct RouteMatch {
     clients: Vec<String>,
     priority: i32,
     trailing_slash: TrailingSlash,
-    pub(super) has_global_plugins: Option<bool>,
+    name: Option<String>,
+    plugins: Vec<Value>,
+    has_global_plugins: Option<bool>,
 }
 
 impl RouteMatch {
@@ -43,6 +49,8 @@ impl RouteMatch {
             clients: Vec::new(),
             priority: 0,
             trailing_slash: TrailingSlash::Strict,
+            name: None,
+            plugins: Vec::new(),
             has_global_plugins: None,
         }
     }
@@ -86,14 +94,74 @@ impl RouteMatch {
         self
     }
 
+    /// Sets the route's name in logs, metrics and `dgate access`. The stored counts of the route's
+    /// [plugins](Self::plugin) belong to this name.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into());
+        self
+    }
+
+    /// Adds an entry to the route's `plugins`, written as in a configuration: a plugin's name, or
+    /// a JSON object with `name`, `config`, `when` and `unless`. The entries run before the route's
+    /// own layers. A route with entries needs a [name](Self::name).
+    ///
+    /// ```
+    /// # use dgate_program::RouteMatch;
+    /// let quota = serde_json::json!({ "limit": 1000, "period": "month", "by": "consumer" });
+    /// let orders = RouteMatch::path("/orders/**")
+    ///     .name("orders")
+    ///     .plugin("key-auth")
+    ///     .plugin(serde_json::json!({ "name": "rate-limit", "config": quota }));
+    /// ```
+    pub fn plugin(mut self, entry: impl Into<Value>) -> Self {
+        self.plugins.push(entry.into());
+        self
+    }
+
     /// Overrides [`Builder::global_plugins`](crate::Builder::global_plugins) for this route. For
-    /// example, pass `false` to exempt a health check from global authentication without a warning.
+    /// example, pass `false` to exempt a health check from global authentication.
     pub fn global_plugins(mut self, apply: bool) -> Self {
         self.has_global_plugins = Some(apply);
         self
     }
 
-    pub(super) fn parse(&self) -> Result<Matching, String> {
+    /// `has_global_plugins` is the builder's setting.
+    pub(super) fn to_route(
+        &self,
+        stack: Pipeline,
+        has_global_plugins: Option<bool>,
+    ) -> Result<AppRoute, String> {
+        let matching = self.parse()?;
+        let name = match &self.name {
+            Some(name) if is_name(name) => name.clone(),
+            Some(name) => {
+                return Err(format!(
+                    "invalid name `{name}`: use up to 64 lowercase letters and digits, with `-`, `_` or `.` between them"
+                ));
+            }
+            None if self.plugins.is_empty() => matching.name(),
+            None => {
+                return Err("a route with plugins needs a name, which identifies their stored counts: call `RouteMatch::name`".to_owned());
+            }
+        };
+        let mut plugins = Vec::new();
+        for (at, entry) in self.plugins.iter().enumerate() {
+            let usage = PluginUse::deserialize(entry);
+            plugins.push(usage.map_err(|error| format!("plugins[{at}]: {error}"))?);
+        }
+        Ok(AppRoute {
+            name,
+            matching,
+            plugins,
+            inherits_plugins: self
+                .has_global_plugins
+                .or(has_global_plugins)
+                .unwrap_or(true),
+            stack,
+        })
+    }
+
+    fn parse(&self) -> Result<Matching, String> {
         let mut matching =
             Matching::for_path(Pattern::parse(&self.path).map_err(|error| error.to_string())?);
         for host in &self.hosts {

@@ -55,22 +55,6 @@ impl CollectionAccess {
             .collection(&call.module, &exchange, &self.namespace, &self.collection)
     }
 
-    /// Whether this node must first apply the cluster's latest changes.
-    fn needs_catch_up(&self, call: &Call, request: &StateRequest) -> bool {
-        let module = &call.module;
-        if !call
-            .gateway
-            .lacks_collection(module, &self.namespace, &self.collection)
-        {
-            return request.needs_catch_up();
-        }
-        // Another node may have declared the collection, which makes memory the wrong place for
-        // its first document. Later calls do not wait, so they also work without a quorum.
-        let memory = &module.services.state;
-        (request.is_write() || request.needs_catch_up())
-            && !memory.has_documents_in_memory(&self.namespace, &self.collection)
-    }
-
     fn writable(self) -> std::result::Result<Self, StoreError> {
         if self.is_cross_namespace {
             return Err(StoreError::new(
@@ -112,7 +96,7 @@ fn start_request<'js>(
     let work = async move {
         allowed.map_err(|message| StoreError::new("forbidden", message))?;
         let access = CollectionAccess::resolve(&call, &name)?;
-        if access.needs_catch_up(&call, &request) {
+        if request.needs_catch_up() {
             call.gateway.state(&call.module).catch_up().await?;
         }
         let access = if request.is_write() {

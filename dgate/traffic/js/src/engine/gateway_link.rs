@@ -72,17 +72,7 @@ impl GatewayLink {
         }
     }
 
-    /// Whether the module would use the gateway's store if the collection were declared.
-    pub(crate) fn lacks_collection(
-        &self,
-        module: &ModuleInfo,
-        namespace: &str,
-        collection: &str,
-    ) -> bool {
-        module.services.lacks_state && !self.state(module).has_collection(namespace, collection)
-    }
-
-    /// Returns the store of a collection. One that no gateway declares is in the module's memory.
+    /// Returns the store of a collection. Outside a gateway, it is in the module's memory.
     pub(crate) fn collection<'a>(
         &self,
         module: &'a ModuleInfo,
@@ -90,26 +80,15 @@ impl GatewayLink {
         namespace: &str,
         collection: &str,
     ) -> Cow<'a, Arc<dyn DocumentStore>> {
-        const CONSEQUENCE: &str = "in this process's memory, and loses its documents at a restart";
-        if !module.services.lacks_state {
-            return self.state(module);
-        }
-        let warning = if self.services.strong_count() == 0 {
-            format!(
-                "dgate/state keeps collection `{collection}` {CONSEQUENCE}: run the module in a gateway that declares the collection"
-            )
-        } else if self.lacks_collection(module, namespace, collection) {
-            format!(
-                "dgate/state keeps collection `{collection}` {CONSEQUENCE}: declare the collection in namespace `{namespace}`"
-            )
-        } else {
-            return self.state(module);
-        };
+        let is_in_memory = module.services.lacks_state && self.services.strong_count() == 0;
         // Nobody can write to another namespace, so there are no documents to lose.
-        if namespace == &*module.namespace {
+        if is_in_memory && namespace == &*module.namespace {
+            let warning = format!(
+                "dgate/state keeps collection `{collection}` in this process's memory, and loses its documents at a restart: run the module in a gateway that declares the collection"
+            );
             module.warn_once(exchange, &warning);
         }
-        Cow::Borrowed(&module.services.state)
+        self.state(module)
     }
 }
 

@@ -118,13 +118,6 @@ impl MemoryState {
 
 #[async_trait]
 impl DocumentStore for MemoryState {
-    fn has_documents_in_memory(&self, namespace: &str, collection: &str) -> bool {
-        let start = document_key(DocumentPath::new(namespace, collection, ""));
-        let documents = self.documents.read();
-        let first = documents.entries.range(start..).next();
-        first.is_some_and(|(key, _)| key[0] == namespace && key[1] == collection)
-    }
-
     async fn read(&self, path: DocumentPath<'_>) -> Result<Option<StateRecord>, StoreError> {
         Ok(self.documents.read().record(path).cloned())
     }

@@ -191,16 +191,6 @@ pub trait DocumentStore: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Whether a collection can be used. Only a gateway's store requires a declaration.
-    fn has_collection(&self, _namespace: &str, _collection: &str) -> bool {
-        true
-    }
-
-    /// Whether this store holds documents of a collection only in the process's memory.
-    fn has_documents_in_memory(&self, _namespace: &str, _collection: &str) -> bool {
-        false
-    }
-
     /// Whether documents survive a restart.
     fn is_persistent(&self) -> bool {
         false

@@ -23,9 +23,10 @@ impl JsModule {
     /// `{ name }` there.
     ///
     /// # Errors
-    /// `config` does not match the module's `configSchema`, the schema is invalid, or the module
-    /// exports no hook.
+    /// `config` does not match the module's `configSchema`, it refers to a secret, the schema is
+    /// invalid, or the module exports no hook.
     pub fn plugin(&self, config: Json) -> Result<Self, FieldError> {
+        dgate_core::plugin::reject_secret_reference("", &config.to_string())?;
         let schema = self
             .plugin_schema()
             .map_err(|error| FieldError::new("", error.to_string()))?;

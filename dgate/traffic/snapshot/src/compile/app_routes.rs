@@ -1,19 +1,24 @@
 //! Compiles the routes that an embedding application defines in code. They belong to the `default`
 //! namespace.
 //!
-//! The application chooses whether global plugins and that namespace's plugins run on each route.
-//! If it does not choose, the route skips them for backward compatibility, and each skipped list
-//! produces a warning.
+//! Such a route has the plugins of a configured route: the global ones, the namespace's and its own.
+//! The application can exempt it from the first two lists. Its own stack takes the place of a service.
 
 use super::super::choice::RouteServices;
 use super::super::extractors::RouteExtractors;
-use super::super::order::{PluginOrder, RouteShape, track_client_credentials};
-use super::super::stack;
+use super::super::order::{
+    PluginOrder, RouteShape, find_plugin_problems, track_client_credentials,
+};
+use super::super::stack::{self, OuterLayers};
+use super::cost_modules::CostModuleVersions;
+use super::destinations::is_handler;
+use super::identity_headers::opaque_identity;
 use super::likely_mistakes::check_patterns;
+use super::plugins::ListedPlugin;
 use super::references::{ForwardingTargets, ReferencedServices};
 use super::route_info::{BODY_TIMEOUT, add_referenced_services, route_metrics};
 use super::tables::are_same_instances;
-use super::{Artifacts, Compilation, CompiledRoute, Compiler, Matching, Warning};
+use super::{Artifacts, Compilation, CompiledRoute, Compiler, Matching, Warning, secrets};
 use dgate_core::Hooks;
 use dgate_core::exchange::{CacheScope, RouteInfo};
 use dgate_core::internal::gateway::Owner;
@@ -24,6 +29,7 @@ use dgate_core::pipeline::Answer;
 use dgate_core::plugin::{Behavior, CacheRole, PluginInstance, Setup};
 use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Pipeline, Request, Response, Upstream};
 use dgate_model::config::PluginUse;
+use dgate_model::problem::ProblemKind;
 use dgate_model::resource::{Key, Kind, Spec, Stored};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,40 +38,46 @@ const NAMESPACE: &str = "default";
 
 /// A route as the application defined it.
 #[derive(Clone)]
-pub(super) struct AppRoute {
-    matching: Matching,
-    stack: Pipeline,
-    /// Whether global plugins apply, or `None` if the application did not specify this.
-    has_global_plugins: Option<bool>,
-    without_plugins: Arc<CompiledRoute>,
+pub struct AppRoute {
+    pub name: String,
+    /// Must contain exactly one path.
+    pub matching: Matching,
+    pub plugins: Vec<PluginUse>,
+    /// Whether the global plugins and those of the namespace apply.
+    pub inherits_plugins: bool,
+    pub stack: Pipeline,
 }
 
-/// The application routes that run plugins, and the inputs from which they were compiled.
+/// The compiled application routes, with the inputs that they share.
 #[derive(Clone, Default)]
 pub(super) struct AppRouteArtifacts {
     pub(super) namespace: Option<Arc<Stored>>,
-    plugins: Vec<PluginInstance>,
-    referenced: ReferencedServices,
-    targets: ForwardingTargets,
-    pub(super) routes: BTreeMap<Arc<str>, Arc<CompiledRoute>>,
+    /// The routes that are in service.
+    pub(super) routes: BTreeMap<Arc<str>, AppRouteArtifact>,
     /// Warnings, each with a JSON pointer.
     pub(super) notices: Vec<(Warning, String)>,
 }
 
+/// A compiled route, with the dependencies that determine when it must be recompiled.
+#[derive(Clone)]
+pub(super) struct AppRouteArtifact {
+    pub(super) route: Arc<CompiledRoute>,
+    inputs: AppRouteInputs,
+    cost_modules: CostModuleVersions,
+}
+
+#[derive(Clone)]
+struct AppRouteInputs {
+    inherits_plugins: bool,
+    plugins: Vec<PluginInstance>,
+    referenced: ReferencedServices,
+    targets: ForwardingTargets,
+}
+
 impl Compiler {
-    /// Adds a route defined in code. `matching` must contain exactly one path.
-    pub fn own_route_matching(
-        &mut self,
-        matching: Matching,
-        stack: Pipeline,
-        has_global_plugins: Option<bool>,
-    ) {
-        self.app_routes.push(AppRoute {
-            without_plugins: without_plugins(&matching, stack.clone()),
-            matching,
-            stack,
-            has_global_plugins,
-        });
+    /// Adds a route defined in code.
+    pub fn add_app_route(&mut self, route: AppRoute) {
+        self.app_routes.push(route);
     }
 }
 
@@ -85,55 +97,61 @@ impl Matching {
     }
 }
 
-fn route_info(matching: &Matching) -> RouteInfo {
-    let mut info = RouteInfo::default();
-    info.namespace = NAMESPACE.into();
-    info.name = matching.name().into();
-    info.internals.gateway = Owner::current();
-    for pattern in &matching.paths {
-        info.internals.extractors = Some(Arc::new(RouteExtractors::new(pattern)));
-        info.paths.push(pattern.as_str().to_owned());
-        info.internals
-            .parameters
-            .extend(pattern.parameters().map(str::to_owned));
-    }
-    info
-}
-
-fn without_plugins(matching: &Matching, stack: Pipeline) -> Arc<CompiledRoute> {
-    let mut info = route_info(matching);
-    info.metrics = RouteMetrics::new(info.namespace.clone(), info.name.clone());
-    let pipeline = stack::route(&[], 0, BodyLimitLayer::from_route_limit(None), stack);
-    CompiledRoute::new(Arc::new(info), pipeline).with_trailing_slash(matching.trailing_slash)
-}
-
 impl AppRoute {
-    fn name(&self) -> &Arc<str> {
-        &self.without_plugins.info.name
+    fn key(&self) -> Key {
+        Key::new(Kind::Route, NAMESPACE, &*self.name)
     }
 
-    /// Returns a route that responds with 503, for use while a plugin's dependency is missing. The
-    /// route fails closed, because that plugin may provide authentication.
-    fn unavailable(&self) -> Arc<CompiledRoute> {
-        without_plugins(&self.matching, Pipeline::of(NotReady))
+    fn info(&self) -> RouteInfo {
+        let mut info = RouteInfo::default();
+        info.namespace = NAMESPACE.into();
+        info.name = self.name.as_str().into();
+        info.internals.gateway = Owner::current();
+        for pattern in &self.matching.paths {
+            info.internals.extractors = Some(Arc::new(RouteExtractors::new(pattern)));
+            info.paths.push(pattern.as_str().to_owned());
+            info.internals
+                .parameters
+                .extend(pattern.parameters().map(str::to_owned));
+        }
+        info
+    }
+
+    /// Compiles the route with `stack` as its only content.
+    fn without_plugins(&self, stack: Pipeline) -> CompiledRoute {
+        let mut info = self.info();
+        info.metrics = RouteMetrics::new(info.namespace.clone(), info.name.clone());
+        let pipeline = stack::route(&[], 0, BodyLimitLayer::from_route_limit(None), stack);
+        CompiledRoute::new(Arc::new(info), pipeline)
     }
 }
 
+/// Responds with 503 while a plugin's dependency is missing, because that plugin may provide
+/// authentication.
 struct NotReady;
 
 impl Answer for NotReady {
     fn answer(&self, _: Request) -> BoxFuture<Result<Response, BoxError>> {
         let cause = "a plugin of the route references a missing secret, service or consumer";
-        let error =
-            Error::from_setting(ErrorKind::NotReady, "the global plugins", cause).with_cause(cause);
+        let error = Error::from_setting(ErrorKind::NotReady, "the route's plugins", cause)
+            .with_cause(cause);
         Box::pin(std::future::ready(Err(error.into())))
     }
 }
 
 impl Artifacts {
-    /// Returns whether this is an application route that runs no plugins.
-    pub(crate) fn bypasses_plugins(&self, info: &RouteInfo) -> bool {
-        info.internals.extractors.is_some() && !self.app.routes.contains_key(&info.name)
+    /// Returns whether this is an application route that runs neither the global plugins nor those
+    /// of its namespace.
+    pub(crate) fn skips_inherited_plugins(&self, info: &RouteInfo) -> bool {
+        let artifact = self.app.routes.get(&info.name);
+        info.internals.extractors.is_some()
+            && !artifact.is_some_and(|artifact| artifact.inputs.inherits_plugins)
+    }
+
+    fn app_route_plugins(&self, route: &AppRoute) -> Vec<ListedPlugin<'_>> {
+        let mut listed = self.plugins_for([Key::namespace(NAMESPACE), route.key()].into_iter());
+        listed.retain(|plugin| route.inherits_plugins || plugin.owner == Some(Kind::Route));
+        listed
     }
 }
 
@@ -150,92 +168,179 @@ impl Compilation<'_> {
         let state = self.state;
         let key = Key::namespace(NAMESPACE);
         let namespace = state.get(&key);
-        let namespace_plugins = match namespace.map(|stored| &stored.spec) {
-            Some(Spec::Namespace(spec)) => &*spec.plugins,
-            _ => &[],
-        };
-        let lists = [&*compiler.globals.plugins, namespace_plugins];
-        let mut plugins = global.to_vec();
-        plugins.extend(self.plugins(Some(&key), namespace_plugins, &Setup::new(NAMESPACE, "")));
-        let referenced = self.referenced_services(&Key::new(Kind::Route, NAMESPACE, ""), None);
-        let forwarded = self
-            .artifacts
-            .forwarded_by_plugins([key.clone()].into_iter());
-        let previous = self.old.map(|old| &old.app.targets);
-        let targets = self.forwarding_targets(NAMESPACE, forwarded, None, previous);
-        let is_complete = referenced.is_some()
-            && targets.is_some()
-            && !self.is_broken(&key)
-            && !self.is_broken(&Key::globals())
-            && plugins.len() == lists.iter().map(|list| list.len()).sum::<usize>()
-            && self.referenced_consumers_exist(&plugins);
-        let mut referenced = referenced.unwrap_or_default();
-        let targets = targets.unwrap_or_default();
-        self.add_forwarding_targets(&mut referenced, NAMESPACE, None, &targets);
+        let namespace_plugins = namespace.map_or(&[][..], |stored| stored.spec.plugins());
+        let mut inherited = global.to_vec();
+        inherited.extend(self.plugins(Some(&key), namespace_plugins, &Setup::new(NAMESPACE, "")));
         self.artifacts.app = AppRouteArtifacts {
             namespace: namespace.cloned(),
-            plugins,
-            referenced,
-            targets,
             ..AppRouteArtifacts::default()
         };
 
-        let has_plugins = lists.iter().any(|list| !list.is_empty());
         let mut all = Vec::new();
         for route in &compiler.app_routes {
             self.warn_about_patterns(route);
-            if route.has_global_plugins.is_none() {
-                self.warn_about_skipped_plugins(route, Key::globals(), lists[0]);
-                self.warn_about_skipped_plugins(route, key.clone(), namespace_plugins);
+            let mut lists: [&[PluginUse]; 3] = [&[], &[], &route.plugins];
+            let mut plugins = Vec::new();
+            if route.inherits_plugins {
+                lists = [&compiler.globals.plugins, namespace_plugins, &route.plugins];
+                plugins.clone_from(&inherited);
             }
-            let compiled = if route.has_global_plugins != Some(true) || !has_plugins {
-                route.without_plugins.clone()
-            } else if is_complete {
-                self.check_declared_end(route, &lists);
-                self.with_plugins(route, &lists)
-            } else {
-                self.warn_about_unavailable_route(route);
-                route.unavailable()
+            let compiled = match self.compile_app_route(route, &lists, plugins) {
+                Some(artifact) => {
+                    self.check_declared_end(route, &lists);
+                    self.check_app_combinations(route, &artifact.route.order);
+                    let compiled = artifact.route.clone();
+                    self.artifacts
+                        .app
+                        .routes
+                        .insert(compiled.info.name.clone(), artifact);
+                    compiled
+                }
+                None => self.unavailable_app_route(route),
             };
             all.push((route.matching.clone(), compiled));
         }
         all
     }
 
+    /// `plugins` are the inherited instances. Returns `None` if the route is out of service.
+    fn compile_app_route(
+        &mut self,
+        route: &AppRoute,
+        lists: &[&[PluginUse]; 3],
+        mut plugins: Vec<PluginInstance>,
+    ) -> Option<AppRouteArtifact> {
+        let key = route.key();
+        if self.state.get(&key).is_some() {
+            let detail = "the application defines a route with this name: choose another name";
+            self.problem(&key, "/name", detail, ProblemKind::Conflict);
+            return None;
+        }
+        let previous = self
+            .old
+            .and_then(|old| old.app.routes.get(route.name.as_str()));
+        if !route.plugins.is_empty() {
+            // A dependency may be created after startup. Once the route is in service, a missing
+            // one is an error, which rejects its deletion.
+            if self.is_partial_namespace(NAMESPACE)
+                || previous.is_none() && self.lacks_secret_or_module(&route.plugins)
+            {
+                return None;
+            }
+            let setup = Setup::new(NAMESPACE, format!("route/{}", route.name));
+            plugins.extend(self.plugins(Some(&key), &route.plugins, &setup));
+        }
+        let count: usize = lists.iter().map(|list| list.len()).sum();
+        let inherits_error = route.inherits_plugins
+            && count > 0
+            && (self.is_broken(&Key::namespace(NAMESPACE)) || self.is_broken(&Key::globals()));
+        if plugins.len() < count || inherits_error {
+            return None;
+        }
+        let inputs = self.app_route_inputs(route, plugins, previous)?;
+        match previous {
+            Some(previous) if self.is_app_route_unchanged(previous, &inputs) => {
+                Some(previous.clone())
+            }
+            _ => self.build_app_route(route, lists, inputs),
+        }
+    }
+
+    fn lacks_secret_or_module(&self, uses: &[PluginUse]) -> bool {
+        let is_missing =
+            |kind: Kind, name: &str| self.state.get(&Key::new(kind, NAMESPACE, name)).is_none();
+        let mut secrets = secrets::names_in_plugins(uses).into_iter();
+        let mut modules = uses.iter().filter_map(PluginUse::module);
+        secrets.any(|name| is_missing(Kind::Secret, name))
+            || modules.any(|name| is_missing(Kind::Module, name))
+    }
+
+    /// Returns `None` if a service or a consumer that a plugin names is missing.
+    fn app_route_inputs(
+        &mut self,
+        route: &AppRoute,
+        plugins: Vec<PluginInstance>,
+        previous: Option<&AppRouteArtifact>,
+    ) -> Option<AppRouteInputs> {
+        let mut referenced = ReferencedServices::new();
+        let mut forwarded = Vec::new();
+        for plugin in self.artifacts.app_route_plugins(route) {
+            let required = plugin
+                .declared
+                .consumers
+                .iter()
+                .map(|reference| reference.name.as_str());
+            let mut consumers = required.chain(plugin.plugged.consumer.as_deref());
+            if !consumers.all(|name| self.has_consumer(NAMESPACE, name)) {
+                return None;
+            }
+            for reference in &plugin.declared.services {
+                let name = &reference.name;
+                let service = self.artifacts.services.get(NAMESPACE)?.get(name.as_str())?;
+                referenced.insert(name.clone(), service.clone());
+                if is_handler(&plugin.plugged.hooks) {
+                    forwarded.push(name.clone());
+                }
+            }
+        }
+        let previous = previous.map(|previous| &previous.inputs.targets);
+        let targets = self.forwarding_targets(NAMESPACE, forwarded, None, previous)?;
+        self.add_forwarding_targets(&mut referenced, NAMESPACE, None, &targets);
+        Some(AppRouteInputs {
+            inherits_plugins: route.inherits_plugins,
+            plugins,
+            referenced,
+            targets,
+        })
+    }
+
     /// A cache needs a declared end, because a hit would bypass any authentication inside an
     /// arbitrary service. A namespace's cache skips such a route, because it may be stored already.
-    fn check_declared_end(&mut self, route: &AppRoute, lists: &[&[PluginUse]; 2]) {
+    fn check_declared_end(&mut self, route: &AppRoute, lists: &[&[PluginUse]; 3]) {
         if route.stack.has_declared_end() {
             return;
         }
         let problem = |usage: &PluginUse| {
             format!(
                 "plugin `{}` cannot apply to application route `{}`, because a hit could bypass authentication inside its service: add the route's authentication as layers, and wrap its innermost service in `Pipeline::end(…)`",
-                usage.name,
-                route.name()
+                usage.name, route.name
             )
         };
-        let [global, namespace] = lists;
-        if let Some(at) = global.iter().position(|usage| self.is_cache(&usage.name)) {
-            self.invalid(
-                &Key::globals(),
-                format!("/plugins/{at}"),
-                problem(&global[at]),
-            );
+        let [global, namespace, own] = *lists;
+        for (owner, list) in [(Key::globals(), global), (route.key(), own)] {
+            if let Some(at) = list.iter().position(|usage| self.is_cache(&usage.name)) {
+                self.invalid(&owner, format!("/plugins/{at}"), problem(&list[at]));
+            }
         }
         if let Some(usage) = namespace.iter().find(|usage| self.is_cache(&usage.name)) {
             self.add_app_notice(Key::namespace(NAMESPACE), problem(usage));
         }
     }
 
+    /// Reports the route's own entries that do not work in its chain.
+    fn check_app_combinations(&mut self, route: &AppRoute, order: &PluginOrder) {
+        if route.plugins.is_empty() {
+            return;
+        }
+        let listed = self.artifacts.app_route_plugins(route);
+        let members = order.arrange(&self.members(NAMESPACE, &listed));
+        let has_layers = self.compiler.has_application_layers;
+        let mut problems = find_plugin_problems(&members, order.plan(), has_layers);
+        problems.retain(|problem| problem.listing.owner == Some(Kind::Route));
+        for problem in problems {
+            let pointer = format!("/plugins/{}", problem.listing.index);
+            let detail = format!("application route `{}`: {}", route.name, problem.detail);
+            let warning = Warning {
+                key: route.key(),
+                detail,
+            };
+            self.artifacts.app.notices.push((warning, pointer));
+        }
+    }
+
     fn is_cache(&self, plugin: &str) -> bool {
         let entry = self.compiler.registry.get(plugin);
         entry.is_some_and(|entry| entry.cache_role() == CacheRole::Stores)
-    }
-
-    fn referenced_consumers_exist(&self, plugins: &[PluginInstance]) -> bool {
-        let mut names = plugins.iter().filter_map(|plugin| plugin.consumer.as_ref());
-        names.all(|name| self.has_consumer(NAMESPACE, name))
     }
 
     fn warn_about_patterns(&mut self, route: &AppRoute) {
@@ -246,30 +351,33 @@ impl Compilation<'_> {
         }
     }
 
-    fn warn_about_skipped_plugins(&mut self, route: &AppRoute, owner: Key, list: &[PluginUse]) {
-        if list.is_empty() {
-            return;
-        }
-        let names: Vec<_> = list
-            .iter()
-            .map(|usage| format!("`{}`", usage.name))
-            .collect();
+    /// Creates the stand-in for a route that is out of service. That causes only a warning, because
+    /// a plugin's dependencies may be created after startup.
+    fn unavailable_app_route(&mut self, route: &AppRoute) -> Arc<CompiledRoute> {
         let detail = format!(
-            "application route `{}` skips {}: call `global_plugins(true)` on the builder to apply the plugins, or `global_plugins(false)` if this is intended",
-            route.name(),
-            names.join(", ")
-        );
-        self.add_app_notice(owner, detail);
-    }
-
-    /// Reports an unavailable route. This is only a warning, because a global plugin's secrets,
-    /// services and consumers may be created after startup.
-    fn warn_about_unavailable_route(&mut self, route: &AppRoute) {
-        let detail = format!(
-            "application route `{}` responds with 503, because a plugin names a secret, a service or a consumer that does not exist: create it in namespace `{NAMESPACE}`",
-            route.name()
+            "application route `{}` responds with 503, because a plugin names a secret, a service, a module or a consumer that does not exist: create it in namespace `{NAMESPACE}`",
+            route.name
         );
         self.add_app_notice(Key::globals(), detail);
+        let compiled = self.finish_app_route(route, route.without_plugins(Pipeline::of(NotReady)));
+        // Otherwise the next compilation would report the missing references as errors.
+        let key = route.key();
+        if self.state.get(&key).is_none() {
+            self.artifacts.plugins.remove_all_of(Some(&key));
+        }
+        compiled
+    }
+
+    /// Adds what every application route has. Its layers may authenticate, so it gets the consumers.
+    fn finish_app_route(
+        &self,
+        route: &AppRoute,
+        mut compiled: CompiledRoute,
+    ) -> Arc<CompiledRoute> {
+        let listed = self.artifacts.app_route_plugins(route);
+        compiled.identity = opaque_identity(&self.roles_with_services(NAMESPACE, &listed)).into();
+        compiled.latest = Some(Arc::default());
+        compiled.with_trailing_slash(route.matching.trailing_slash)
     }
 
     fn add_app_notice(&mut self, key: Key, detail: String) {
@@ -282,34 +390,36 @@ impl Compilation<'_> {
         self.artifacts.app.notices.push(notice);
     }
 
-    fn with_plugins(&mut self, route: &AppRoute, lists: &[&[PluginUse]]) -> Arc<CompiledRoute> {
-        let compiled = self
-            .unchanged_app_route(route.name())
-            .unwrap_or_else(|| self.build_app_route(route, lists));
-        let routes = &mut self.artifacts.app.routes;
-        routes.insert(route.name().clone(), compiled.clone());
-        compiled
-    }
-
-    fn unchanged_app_route(&self, name: &str) -> Option<Arc<CompiledRoute>> {
-        let old = &self.old?.app;
-        let new = &self.artifacts.app;
-        let route = old.routes.get(name)?;
+    fn is_app_route_unchanged(&self, previous: &AppRouteArtifact, new: &AppRouteInputs) -> bool {
+        let old = &previous.inputs;
+        let old_namespace = self.old.and_then(|old| old.app.namespace.as_ref());
+        let namespace = self.artifacts.app.namespace.as_ref();
         let consumers = self.artifacts.consumers_or_empty(NAMESPACE);
-        let is_unchanged = old.namespace.as_ref().map(Arc::as_ptr)
-            == new.namespace.as_ref().map(Arc::as_ptr)
+        (new.plugins.is_empty() || old_namespace.map(Arc::as_ptr) == namespace.map(Arc::as_ptr))
             && are_same_instances(&old.plugins, &new.plugins)
             && self.are_services_unchanged(NAMESPACE, &old.referenced)
+            && self.are_cost_modules_unchanged(NAMESPACE, &previous.cost_modules)
             && old.targets.is_same(&new.targets)
-            && route.order.is_valid_for(consumers);
-        is_unchanged.then(|| route.clone())
+            && previous.route.order.is_valid_for(consumers)
     }
 
-    fn build_app_route(&self, route: &AppRoute, lists: &[&[PluginUse]]) -> Arc<CompiledRoute> {
+    /// Returns `None` if a module that calculates costs is missing.
+    fn build_app_route(
+        &self,
+        route: &AppRoute,
+        lists: &[&[PluginUse]],
+        inputs: AppRouteInputs,
+    ) -> Option<AppRouteArtifact> {
+        if inputs.plugins.is_empty() {
+            return Some(AppRouteArtifact {
+                route: self.finish_app_route(route, route.without_plugins(route.stack.clone())),
+                inputs,
+                cost_modules: CostModuleVersions::new(),
+            });
+        }
         let registry = &self.compiler.registry;
-        let inputs = &self.artifacts.app;
-        let owners = [Key::namespace(NAMESPACE)];
-        let listed = self.artifacts.plugins_for(owners.clone().into_iter());
+        let namespace = self.artifacts.app.namespace.as_ref();
+        let listed = self.artifacts.app_route_plugins(route);
         let members = self.members(NAMESPACE, &listed);
         let may_hide_client = inputs
             .referenced
@@ -329,14 +439,14 @@ impl Compilation<'_> {
         }
 
         let running = order.arrange(&members);
-        let handler_order = self.handler_order(inputs.namespace.iter());
+        let handler_order = self.handler_order(namespace.into_iter());
         order.plan_stages(&running, &[], RouteShape::with_service(handler_order));
         let ignores_preflights = running
             .iter()
             .any(|member| member.declares(&Behavior::IgnoresPreflights));
 
-        let mut info = route_info(&route.matching);
-        if let Some(namespace) = &inputs.namespace {
+        let mut info = route.info();
+        if let Some(namespace) = namespace {
             info.namespace_tags = namespace.spec.tags().to_vec();
         }
         info.body_timeout = Some(BODY_TIMEOUT);
@@ -352,12 +462,17 @@ impl Compilation<'_> {
             choosable.as_ref(),
             Upstream::clone,
         );
+        let owners = route.inherits_plugins.then(|| Key::namespace(NAMESPACE));
+        let cost_modules = self.add_cost_modules(
+            &mut info,
+            owners.into_iter().chain([route.key()]),
+            choosable.iter().flat_map(|all| all.services.keys()),
+        )?;
         if let Some(choosable) = choosable
             && targets.is_some_and(|all| all.is_complete)
         {
             info.internals.choosable_services = Some(Arc::new(choosable.into_finder()));
         }
-        let entries = || listed.iter().filter_map(|plugin| registry.get(plugin.name));
         if listed.iter().any(|plugin| self.is_cache(plugin.name)) {
             info.internals.cache_scope = CacheScope::new(&info).into();
         }
@@ -373,23 +488,26 @@ impl Compilation<'_> {
             limit,
             inner.clone(),
         );
-        let mut outer = self.outer_layers(owners);
+        let mut outer = OuterLayers::default();
+        for plugin in &listed {
+            outer.add(plugin.declared);
+        }
         if compares_credentials {
             outer.reads = RequestParts::Headers;
         }
         let pipeline = outer.around(with_plugins);
-        let needs_consumers = order.authenticates()
-            || entries().any(|entry| entry.consumers())
-            || targets.is_some_and(|all| all.needs_consumers);
         let compiled = CompiledRoute {
             order,
             inside_plugins: inner,
-            latest: needs_consumers.then(Arc::default),
             exclusive_plugins,
             ignores_preflights,
             outer,
             ..CompiledRoute::new(Arc::new(info), pipeline)
         };
-        compiled.with_trailing_slash(route.matching.trailing_slash)
+        Some(AppRouteArtifact {
+            route: self.finish_app_route(route, compiled),
+            inputs,
+            cost_modules,
+        })
     }
 }

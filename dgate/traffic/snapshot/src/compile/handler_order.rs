@@ -97,9 +97,10 @@ impl Artifacts {
             }
         }
         if let Some(namespace) = &self.app.namespace {
-            let routes = &self.app.routes;
-            if routes.values().any(|route| depends(&route.order))
-                || routes.is_empty() && may_depend(&[namespace])
+            let all = self.app.routes.values();
+            let orders: Vec<_> = all.map(|artifact| &artifact.route.order).collect();
+            if orders.iter().any(|order| depends(order))
+                || orders.is_empty() && may_depend(&[namespace])
             {
                 add(&namespace.spec.key(), &[namespace]);
             }

@@ -63,6 +63,7 @@ mod unavailable;
 use super::consumers::ConsumerVersion;
 use super::{CompiledRoute, Snapshot, Table};
 pub use admin_routes::AdminRoute;
+pub use app_routes::AppRoute;
 use changes::Changes;
 use combinations::{CombinationWarning, RouteProblems};
 use dgate_core::internal::gateway::GatewayContext;
@@ -127,7 +128,7 @@ pub struct Compiler {
     engine: dgate_js::Engine,
     globals: Globals,
     /// Routes that the application adds to the `default` namespace.
-    app_routes: Vec<app_routes::AppRoute>,
+    app_routes: Vec<AppRoute>,
     /// The plugins of the application's layers, whose budgets and endpoints a snapshot lists too.
     layer_host: Weak<LayerHost>,
     /// The application's layers around each upstream attempt.

@@ -162,6 +162,7 @@ impl Compilation<'_> {
             Some(previous) => previous.router.with_changes(removed, added),
             None => {
                 for (matching, route) in &app_routes {
+                    identity_headers.update(None, route.identity.get());
                     added.extend(matching.entries(&route.info.name, route));
                     added.extend(plugin_paths.entries(route, matching));
                 }
