@@ -70,7 +70,7 @@
 //! | `seal` | encryption at rest, encrypted backups and password hashing | |
 //! | `sled` | durable storage on disk | `seal` |
 //! | `admin` | the Admin API and the Prometheus endpoint | `seal` |
-//! | `cli` | `run()` and `cli()`; logging and automatic certificates in `start()` | `admin`, `tls` |
+//! | `cli` | `run()` and `cli()`; logging, reloads, backups and automatic certificates | `admin`, `tls` |
 //! | `telemetry` | OTLP export of traces, metrics and logs | `cli` |
 //! | `cluster` | replication between gateways | `admin`, `sled`, `tls` |
 //! | `server` (default) | everything in the `dgate` binary; about twice as many crates as `tls` alone | all of the above |

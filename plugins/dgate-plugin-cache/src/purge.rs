@@ -6,7 +6,7 @@ use crate::store::Store;
 use bytes::Bytes;
 use dgate_core::exchange::random_id;
 use dgate_core::plugin::{RecordEvent, Records, Subscription};
-use dgate_core::{BoxError, Error, ErrorKind, FieldError, Setup};
+use dgate_core::{BoxError, Error, ErrorKind, Setup};
 use http::{Method, Request, header};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -126,8 +126,7 @@ impl Caches {
             (&Method::POST, "/count") => true,
             _ => return Err(Error::new(ErrorKind::NoRoute).into()),
         };
-        let selection: Selection = serde_json::from_slice(req.body())
-            .map_err(|error| FieldError::new("", error.to_string()))?;
+        let selection: Selection = serde_json::from_slice(req.body())?;
         selection.check()?;
         // Purge this node first, so that it is purged even without a quorum.
         let stores = self.stores.clone();

@@ -389,7 +389,7 @@ async fn embedded_build_rejects_cluster_configuration() {
         built
             .unwrap_err()
             .to_string()
-            .contains("take part in a cluster")
+            .contains("`build()` cannot apply `cluster`")
     );
 }
 

@@ -12,6 +12,7 @@ mod endpoints;
 mod environment;
 mod error_types;
 mod errors;
+mod final_calls;
 mod for_axum;
 mod global_plugins;
 mod handlers;

@@ -25,6 +25,7 @@ use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::pipeline::{CompatibleService, Pipeline};
+use axum_core::extract::FromRequestParts;
 use axum_core::response::IntoResponse;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
@@ -182,5 +183,18 @@ impl<S: CompatibleService> Service<Request> for Reply<S> {
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
         problem(&self, "")
+    }
+}
+
+/// Makes `ctx: Exchange` an argument of axum handlers and middleware. The request fails with 500 if
+/// it has passed through neither a gateway nor an adapter of `dgate::for_axum`.
+impl<S: Sync> FromRequestParts<S> for Exchange {
+    type Rejection = Error;
+
+    async fn from_request_parts(head: &mut http::request::Parts, _: &S) -> Result<Self, Error> {
+        head.extensions.get::<Self>().cloned().ok_or_else(|| {
+            let detail = "the request has no `Exchange`: mount the handler on a gateway's route, or add a `dgate::for_axum::layer`";
+            Error::new(ErrorKind::Internal).with_detail(detail)
+        })
     }
 }

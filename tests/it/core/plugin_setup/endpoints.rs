@@ -3,6 +3,7 @@
 use super::*;
 use bytes::Bytes;
 use dgate::{Admin, Error, ErrorKind, FieldError, Guard};
+use dgate_tests::client::send_raw;
 use dgate_tests::gateway::call;
 
 /// Responds to an Admin request with its method, URI and body length, or fails as its path says.
@@ -26,6 +27,8 @@ async fn handle_admin_request(req: http::Request<Bytes>) -> Result<String, BoxEr
         "/panic" => panic!("an internal detail"),
         "/error" => Err("an internal detail".into()),
         "/field" => Err(FieldError::new("/size", "too large").into()),
+        "/number" => Ok(serde_json::from_slice::<u32>(req.body())?.to_string()),
+        "/record" => Ok(serde_json::from_str::<u32>("an internal detail")?.to_string()),
         "/unknown" => Err(Error::new(ErrorKind::NoRoute).into()),
         _ => Ok(format!(
             "{} {} {}",
@@ -68,6 +71,7 @@ async fn turns_failure_into_error_response_without_details() {
     for (path, status) in [
         ("panic", 500),
         ("error", 500),
+        ("record", 500),
         ("field", 422),
         ("unknown", 404),
     ] {
@@ -75,6 +79,21 @@ async fn turns_failure_into_error_response_without_details() {
         let response = gateway.admin("GET", &path, None).await;
         assert_eq!(response.json()["status"], status, "{path}");
         assert!(!response.text().contains("internal detail"), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn rejects_malformed_and_mistyped_json_as_client_errors() {
+    let gateway = probe_gateway();
+    for (body, status) in [("7", 200), ("{", 400), ("7,", 400), ("", 400), ("[]", 422)] {
+        let request = format!(
+            "POST /api/v1/plugin/probe/number HTTP/1.1\r\nHost: {}\r\nContent-Type: application/json\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            gateway.admin_addr(),
+            body.len()
+        );
+        let response = send_raw(gateway.admin_addr(), &request).await;
+        assert_eq!(response.status, status, "{body}: {}", response.text());
     }
 }
 

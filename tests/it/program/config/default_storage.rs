@@ -63,7 +63,10 @@ fn check_and_dev_create_no_storage() {
 
 #[tokio::test]
 async fn rust_application_creates_no_storage() {
-    let dir = dir_with("dgate.yaml", &config());
+    let dir = dir_with(
+        "dgate.yaml",
+        "{ version: 1, resources: { consumers: [{ name: ann }] } }",
+    );
     let builder = DGate::builder().config_file(dir.path().join("dgate.yaml"));
     let _gateway = builder.build().await.unwrap();
     assert!(!dir.path().join(".dgate").exists());

@@ -12,6 +12,7 @@ use dgate_core::exchange::Client;
 use dgate_core::internal::timeline::{Sampling, Tracer};
 use dgate_core::layer::trace::{Record, begin_recorded, sample_by_route};
 use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -168,12 +169,15 @@ async fn warns_about_sample_rate_without_export() {
             .contains("exports no traces")
     );
 
-    let exporting = TestGateway::configured(bundle, json!({"telemetry": {}}));
-    assert!(
-        !put_sampled_route(&exporting, "5%")
-            .await
-            .contains("exports no traces")
-    );
+    let collector = TestUpstream::echo();
+    let telemetry = json!({"otlp": {"endpoint": collector.url()}});
+    let exporting = Process::start(json!({"telemetry": telemetry, "resources": bundle}));
+    let route = json!({"paths": ["/own"], "service": "svc", "trace_sample": "5%"});
+    let response = exporting
+        .call_api("PUT", "route/default/own", Some(route))
+        .await;
+    assert_eq!(response.status, 201);
+    assert!(!response.text().contains("exports no traces"));
 }
 
 #[tokio::test]

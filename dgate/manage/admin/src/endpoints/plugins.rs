@@ -10,6 +10,7 @@ use dgate_core::internal::plugin::AdminHandler;
 use dgate_core::{BoxError, Error, ErrorKind, FieldError};
 use futures_util::FutureExt;
 use http::Uri;
+use serde::de::IgnoredAny;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
@@ -41,13 +42,14 @@ pub(super) async fn run_handler(
     handler: AdminHandler,
     req: http::Request<Bytes>,
 ) -> ApiResult {
+    let body = req.body().clone();
     let work = AssertUnwindSafe(async move { handler(req).await }).catch_unwind();
     let result = match tokio::time::timeout(TIMEOUT, work).await {
         Ok(Ok(result)) => result,
         Ok(Err(_panic)) => Err("the handler panicked".into()),
         Err(_elapsed) => Err(format!("no response within {TIMEOUT:?}").into()),
     };
-    result.map_err(|error| error_response(plugin, error))
+    result.map_err(|error| error_response(plugin, error, &body))
 }
 
 /// The path and the query after `/plugin/{name}`.
@@ -60,7 +62,13 @@ fn uri_within_plugin(uri: &Uri) -> Option<Uri> {
 
 /// Converts a handler error. Client errors are returned with their message, while the causes of
 /// other errors are only logged.
-fn error_response(plugin: &str, error: BoxError) -> ApiError {
+fn error_response(plugin: &str, error: BoxError, body: &[u8]) -> ApiError {
+    if let Some(response) = error
+        .downcast_ref::<serde_json::Error>()
+        .and_then(|error| json_error(error, body))
+    {
+        return response;
+    }
     if let Some(field) = error.downcast_ref::<FieldError>() {
         return ApiError::invalid_at(field.pointer(), field.to_string());
     }
@@ -82,5 +90,16 @@ fn error_response(plugin: &str, error: BoxError) -> ApiError {
     match error.kind() {
         ErrorKind::NoRoute => ApiError::not_found("unknown endpoint"),
         _ => ApiError::new(error.status(), error.code(), error.detail()),
+    }
+}
+
+/// Converts an error of `serde_json`, unless the request's body cannot have caused it. The handler
+/// may have parsed something else, such as a record.
+fn json_error(error: &serde_json::Error, body: &[u8]) -> Option<ApiError> {
+    match serde_json::from_slice::<IgnoredAny>(body) {
+        Err(_) if body.is_empty() && !error.is_eof() => None,
+        Err(syntax) => Some(ApiError::malformed(format!("invalid JSON: {syntax}"))),
+        Ok(IgnoredAny) if error.is_data() => Some(ApiError::invalid_at("", error.to_string())),
+        Ok(IgnoredAny) => None,
     }
 }

@@ -1,0 +1,201 @@
+//! Each of the builder's final calls applies a setting of the configuration, or rejects it.
+
+use super::{fetch, request};
+use dgate::{Admin, Builder, DGate, Exchange};
+use dgate_tests::client::{DEADLINE, get, poll_until};
+use dgate_tests::gateway::call;
+use dgate_tests::process::ReservedPort;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use tokio::sync::oneshot;
+use tower::ServiceExt;
+
+const ANY_PORT: &str = "127.0.0.1:0";
+const KEY: &str = "the key of the configuration";
+const OTHER_KEY: &str = "the key of the application";
+
+fn builder(mut config: Value) -> Builder {
+    config["version"] = 1.into();
+    config["proxy"]["listen"] = ANY_PORT.into();
+    config["proxy"]["workers"] = 1.into();
+    DGate::builder().config_yaml(config.to_string(), &[])
+}
+
+fn key_auth(key: &str) -> Value {
+    json!({"type": "key", "keys": [{"name": "ops", "key": key}]})
+}
+
+/// The statuses of a read without a key, with [`KEY`] and with [`OTHER_KEY`].
+async fn read_statuses(admin: SocketAddr) -> Vec<u16> {
+    let mut statuses = vec![get(admin, "/api/v1/route").await.status];
+    for key in [KEY, OTHER_KEY] {
+        let headers = [("X-DGate-Key", key)];
+        statuses.push(
+            call(admin, "GET", "/api/v1/route", &headers, None)
+                .await
+                .status,
+        );
+    }
+    statuses
+}
+
+#[tokio::test]
+async fn admin_in_code_overrides_only_what_it_sets() {
+    let config = json!({"admin": {"auth": key_auth(KEY), "watch_only": true}});
+    for (admin, key, expected) in [
+        (Admin::on(ANY_PORT), KEY, [401, 200, 401]),
+        (
+            Admin::on(ANY_PORT).token(OTHER_KEY),
+            OTHER_KEY,
+            [401, 401, 200],
+        ),
+    ] {
+        let running = builder(config.clone()).admin(admin.clone());
+        let running = running.start_embedded().await.unwrap();
+        let built = builder(config.clone()).build().await.unwrap();
+        let of_built = admin.start(&built).await.unwrap();
+        for address in [running.admin_address().unwrap(), of_built.address()] {
+            assert_eq!(read_statuses(address).await, expected);
+            let headers = [("X-DGate-Key", key)];
+            let write = call(
+                address,
+                "PUT",
+                "/api/v1/namespace/a",
+                &headers,
+                Some(json!({})),
+            );
+            assert_eq!(write.await.status, 403);
+        }
+        running.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn reload_rotates_the_keys_of_an_admin_in_code() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("dgate.json");
+    let write_config = |key: &str| {
+        let proxy = json!({"listen": ANY_PORT, "workers": 1});
+        let config = json!({"version": 1, "proxy": proxy, "admin": {"auth": key_auth(key)}});
+        std::fs::write(&file, config.to_string()).unwrap();
+    };
+    write_config(KEY);
+    let builder = DGate::builder()
+        .config_file(&file)
+        .admin(Admin::on(ANY_PORT));
+    let gateway = builder.start_embedded().await.unwrap();
+    let admin = gateway.admin_address().unwrap();
+
+    write_config(OTHER_KEY);
+    let reload = call(
+        admin,
+        "POST",
+        "/api/v1/reload",
+        &[("X-DGate-Key", KEY)],
+        None,
+    )
+    .await;
+    assert_eq!(reload.status, 200, "{}", reload.text());
+    assert_eq!(read_statuses(admin).await, [401, 401, 200]);
+    gateway.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn serve_makes_backups() {
+    let dir = tempfile::tempdir().unwrap();
+    let backups = dir.path().join("backups");
+    let config = json!({
+        "log": {"level": "error", "access": false},
+        "storage": {"path": dir.path().join("data")},
+        "backups": {"path": backups, "passphrase": "correct horse"},
+        "resources": {"namespaces": [{"name": "declared"}]},
+    });
+    let (stop, stopped) = oneshot::channel::<()>();
+    let builder = builder(config).with_graceful_shutdown(async { drop(stopped.await) });
+    let serving = tokio::spawn(builder.serve(ANY_PORT));
+    poll_until(DEADLINE, "a backup", async || {
+        let mut files = std::fs::read_dir(&backups).into_iter().flatten();
+        files.any(|file| {
+            file.unwrap()
+                .path()
+                .extension()
+                .is_some_and(|end| end == "backup")
+        })
+    })
+    .await;
+    drop(stop);
+    serving.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn settings_that_a_call_cannot_apply_are_errors() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = json!({"path": dir.path().join("data")});
+    let backups = json!({"path": dir.path().join("backups"), "passphrase": "correct horse"});
+    let authority = ReservedPort::any();
+    let acme = json!({"directory": format!("https://{}/directory", authority.addr())});
+    let acme =
+        json!({"storage": storage, "proxy": {"tls": {"listen": "127.0.0.2:0", "acme": acme}}});
+    let log = json!({"log": {"level": "debug"}});
+    for (name, config) in [
+        ("backups", json!({"storage": storage, "backups": backups})),
+        ("telemetry", json!({"telemetry": {}})),
+        ("proxy.tls.acme", acme.clone()),
+        ("log", log.clone()),
+        ("reload", json!({"reload": "watch"})),
+    ] {
+        let error = builder(config).build().await.unwrap_err().to_string();
+        assert!(
+            error.contains(&format!("`build()` cannot apply `{name}`")),
+            "{error}"
+        );
+    }
+    let error = builder(acme).serve(ANY_PORT).await.unwrap_err().to_string();
+    assert!(
+        error.contains("`serve(…)` cannot apply `proxy.tls.acme`"),
+        "{error}"
+    );
+    let error = builder(log).start_embedded().await.unwrap_err().to_string();
+    assert!(
+        error.contains("`start_embedded()` cannot apply `log`"),
+        "{error}"
+    );
+    let error = DGate::builder()
+        .demo(true)
+        .build()
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("`build()` cannot apply `demo(…)`"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn dropped_gateway_keeps_its_quota() {
+    let dir = tempfile::tempdir().unwrap();
+    let quota = json!({"limit": 2, "period": "month", "by": "global"});
+    let plugins = json!([{"name": "rate-limit", "config": quota}, "mock"]);
+    let config = json!({
+        "storage": {"path": dir.path().join("data")},
+        "resources": {"routes": [{"name": "a", "paths": ["/"], "plugins": plugins}]},
+    });
+    for expected in [200, 200, 429] {
+        let gateway = builder(config.clone()).build().await.unwrap();
+        let Ok(response) = gateway.oneshot(request("GET", "/", "")).await;
+        assert_eq!(response.status(), expected);
+    }
+}
+
+#[tokio::test]
+async fn axum_handler_extracts_the_exchange() {
+    let handler = axum::routing::get(async |ctx: Exchange| ctx.param("id").unwrap().to_owned());
+    let builder = DGate::builder().route("/users/{id}", handler);
+    assert_eq!(fetch(builder, "/users/7").await.body(), "7");
+
+    let outside: axum::Router =
+        axum::Router::new().route("/", axum::routing::get(async |_: Exchange| "ok"));
+    let Ok(response) = outside.oneshot(request("GET", "/", "")).await;
+    assert_eq!(response.status(), 500);
+}
