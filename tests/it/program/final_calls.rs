@@ -11,8 +11,8 @@ use tokio::sync::oneshot;
 use tower::ServiceExt;
 
 const ANY_PORT: &str = "127.0.0.1:0";
-const KEY: &str = "the key of the configuration";
-const OTHER_KEY: &str = "the key of the application";
+const KEY: &str = "the-key-of-the-configuration";
+const OTHER_KEY: &str = "the-key-of-the-application";
 
 fn builder(mut config: Value) -> Builder {
     config["version"] = 1.into();
