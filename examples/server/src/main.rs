@@ -62,7 +62,9 @@ async fn orders(upstream: &str) -> Result<Pipeline, BoxError> {
         // A native plugin.
         .layer(plugin::new::<RequestId>(RequestIdConfig::default())?)
         // Rejects excess requests before any JavaScript runs.
-        .layer(RateLimitLayer::new(RateLimitConfig::per_second(10))?)
+        .layer(plugin::new::<RateLimitLayer>(RateLimitConfig::per_second(
+            10,
+        ))?)
         // A TypeScript module, which responds if the layers below fail.
         .layer(JsModule::load(FALLBACK).await?)
         // Outside the retries, so that it counts requests instead of attempts.

@@ -117,7 +117,10 @@ async fn own_entry_has_its_condition_and_appears_in_the_audit() {
     assert_eq!(status(&gateway, "/orders/status").await, 200);
     assert_eq!(status(&gateway, "/open").await, 200);
 
-    let audit = gateway.admin("GET", "/api/v1/access", None).await.json();
+    let audit = gateway
+        .admin("GET", "/api/v1/access?in_code=true", None)
+        .await
+        .json();
     let mut items = audit["items"].as_array().unwrap().iter();
     let item = items.find(|item| item["key"] == "default/orders").unwrap();
     assert_eq!(item["checks"][0]["name"], "key-auth");

@@ -24,10 +24,15 @@ pub(super) async fn list(call: Call<AccessQuery>) -> ApiResult {
     let query = call.query;
     let after = query.cursor.as_deref().map(parse_cursor).transpose()?;
     let limit = page_size(query.limit);
+    let in_code = query.in_code;
     let namespaces = namespaces(query.namespace);
     let caller = caller();
     let page = move || -> ApiResult {
-        let keys = snapshot.access_keys();
+        let keys = if in_code {
+            snapshot.app_route_keys()
+        } else {
+            snapshot.access_keys()
+        };
         let remaining = keys
             .iter()
             .filter(|key| is_in_namespaces(key, namespaces.as_ref()))

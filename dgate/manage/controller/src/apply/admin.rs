@@ -153,7 +153,7 @@ impl Admin {
         let mut query = AccessQuery {
             namespace: Some(NAMESPACE.to_owned()),
             limit: Some(PAGE_SIZE),
-            cursor: None,
+            ..AccessQuery::default()
         };
         loop {
             let response = self.call(LIST_ACCESS.line_with_query(&query), None).await?;

@@ -49,6 +49,14 @@ impl Snapshot {
         keys
     }
 
+    /// Returns the keys of the routes defined in code.
+    pub fn app_route_keys(&self) -> BTreeSet<Key> {
+        let routes = self.artifacts.tables().flat_map(|table| &table.app_routes);
+        routes
+            .map(|route| Key::new(Kind::Route, &*route.info.namespace, &*route.info.name))
+            .collect()
+    }
+
     /// Describes who can use a route or stream. `can_read` returns whether the caller may read a
     /// namespace. This runs the [bypass search](Self::auth_bypasses) unless its result is cached.
     pub fn access_summary(&self, key: &Key, can_read: &dyn Fn(&str) -> bool) -> Option<AccessItem> {

@@ -54,6 +54,13 @@ pub struct ListQuery {
 pub struct AccessQuery {
     /// Filter by namespace.
     pub namespace: Option<String>,
+    /// Only the routes that a Rust application defines in code.
+    #[serde(
+        default,
+        deserialize_with = "flag",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub in_code: bool,
     /// Page size: 100 by default, at most 1000. 0 counts as 1.
     pub limit: Option<usize>,
     /// The `next` value from the previous page.

@@ -13,7 +13,7 @@ import { button, emptyMessage, errorNotice, field, heading, table } from "../ui.
 import { nameCell } from "./cells.ts";
 import { consumerTable } from "./consumers.ts";
 import { moduleTable } from "./modules.ts";
-import { routeTable } from "./routes.ts";
+import { routesInCode, routeTable } from "./routes.ts";
 import { type Results, type SearchHit, searchResources } from "./search.ts";
 import { serviceTable } from "./services.ts";
 
@@ -167,7 +167,10 @@ export async function showList(view: View, title: string, only?: string): Promis
     void search();
   }
 
-  await poll(view.signal, 10_000, async () => searching ?? search());
+  const [inCode] = await Promise.all([
+    only === "route" && routesInCode(view.signal),
+    poll(view.signal, 10_000, async () => searching ?? search()),
+  ]);
   const add = h("a", { class: "button", href: href(["resources", "application"]) }, "Add an application");
   const kinds = filters.map(({ element }) => element);
   setChildren(
@@ -176,5 +179,6 @@ export async function showList(view: View, title: string, only?: string): Promis
     h("div", { class: "toolbar search" }, field("Search", input), total),
     !only && h("div", { class: "kinds", role: "group", "aria-label": "Kind" }, kinds),
     results,
+    inCode,
   );
 }

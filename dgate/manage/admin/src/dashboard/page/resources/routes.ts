@@ -1,6 +1,6 @@
 // The table of routes, with the address, destination, access, certificate, health and traffic of each.
 
-import { session } from "../api.ts";
+import { fetchAllPages, session } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { linkTo } from "../editor/stored.ts";
 import { formatPercent, plural } from "../format.ts";
@@ -9,7 +9,7 @@ import { href } from "../router.ts";
 import { type Access, accessCell } from "../state/access.ts";
 import { type CertificateState, findCertificate, hostsBadge } from "../state/certificates.ts";
 import { SEVERITIES, serviceBadge } from "../state/endpoints.ts";
-import { badge, type Column, table } from "../ui.ts";
+import { badge, type Column, panel, table } from "../ui.ts";
 import { detail, muted, nameCell, namespaceAndTags, shortList } from "./cells.ts";
 import type { SearchHit } from "./search.ts";
 
@@ -138,6 +138,25 @@ function row(item: SearchHit, status: Status): Child[] {
     healthCell(item, route),
     trafficCell(item),
   ];
+}
+
+/** Lists the routes that a Rust application defines in code. They are not resources, so the search does not find them. */
+export async function routesInCode(signal: AbortSignal): Promise<Child> {
+  const routes = await fetchAllPages<Access & { key: string }>("access", { in_code: true }, signal);
+  const rows = routes.map((route) => {
+    const name = route.key.slice(route.key.indexOf("/") + 1);
+    const address = [route.methods, route.hosts, route.paths].map((list) => list.join(", ")).join(" ");
+    return [
+      h("a", { href: href(["logs"], { namespace: "default", route: name }) }, name),
+      h("code", {}, address.trim()),
+      accessCell(route),
+      route.checks.map(({ name, origin, condition }) =>
+        h("div", {}, h("code", {}, name), " ", badge(origin), condition && [" ", muted(condition)]),
+      ),
+    ];
+  });
+  const title = "Routes defined in code";
+  return rows.length > 0 && panel(title, table(title, ["Route", "Address", "Access", "Checks"], rows));
 }
 
 export function routeTable(items: SearchHit[], status: Status): HTMLElement {
