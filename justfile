@@ -334,7 +334,7 @@ api:
     cargo run "${lister[@]}" -- "$target/doc" "$target/api/lists" "${public[@]}"
     if [ -n "${DGATE_BLESS:-}" ]; then rm -rf tests/golden/api && cp -r "$target/api/lists" tests/golden/api; fi
     diff --recursive --unified=0 --new-file tests/golden/api "$target/api/lists" || {
-        echo "the public API has changed. Give each removed or changed item an upgrade step, and run \`DGATE_BLESS=1 just api\`" >&2
+        echo "the public API has changed. Give each removed or changed item a step in CHANGELOG.md, and run \`DGATE_BLESS=1 just api\`" >&2
         exit 1
     }
 
