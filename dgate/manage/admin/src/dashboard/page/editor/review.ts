@@ -219,14 +219,31 @@ function rolloutForm() {
   const steps = h("input", { placeholder: "1%, 10%, 50%" });
   const interval = h("input", { placeholder: "5m" });
   const requests = h("input", { type: "number", min: 0, placeholder: "200" });
+  const sticky = h("input", { placeholder: "client_ip", list: "sticky-keys", spellcheck: "false" });
+  const stickyKeys = ["client_ip", "consumer", "none", "header:x-user", "cookie:session"].map((value) =>
+    h("option", { value }),
+  );
+  const stickyHelp =
+    "Sticky is the key that keeps a client on one version. With few clients, use `none` to choose a version for each request.";
   const description =
     "A canary release shifts clients to the new version gradually, and rolls back if errors or latency increase.";
-  const fields = [field("Steps", steps), field("Time per step", interval), field("Requests per step", requests)];
+  const fields = [
+    field("Steps", steps),
+    field("Time per step", interval),
+    field("Requests per step", requests),
+    field("Sticky", sticky),
+  ];
   return {
-    element: [h("p", { class: "muted" }, description), h("div", { class: "toolbar" }, fields)],
+    element: [
+      h("p", { class: "muted" }, description),
+      h("div", { class: "toolbar" }, fields),
+      h("p", { class: "muted" }, withInlineCode(stickyHelp)),
+      h("datalist", { id: "sticky-keys" }, stickyKeys),
+    ],
     read: () => ({
       steps: steps.value.match(/[^\s,]+/g) ?? undefined,
       interval: interval.value.trim() || undefined,
+      sticky: sticky.value.trim() || undefined,
       guard: requests.value ? { min_requests: requests.valueAsNumber } : undefined,
     }),
   };
