@@ -4,12 +4,12 @@
 //!
 //! ```
 //! use dgate_core::exchange::{Client, Identity};
-//! use dgate_core::{Body, Error, Exchange, HookLayer, Pipeline};
+//! use dgate_core::{Body, Error, Exchange, Pipeline, plugin};
 //! use dgate_plugin_acl::{Acl, AclConfig};
 //! use tower::ServiceExt;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
 //! let stack = Pipeline::builder()
-//!     .layer(HookLayer::plugin(Acl::new(AclConfig::default().allow(["staff"]))?))
+//!     .layer(plugin::new::<Acl>(AclConfig::default().allow(["staff"]))?)
 //!     .service(Pipeline::handler(|_: Exchange| async { "ok" }));
 //! let mut request = http::Request::new(Body::empty());
 //! let ctx = Exchange::new(Client::default());

@@ -1,12 +1,11 @@
 //! `body-validation`: rejects request bodies that do not match a JSON Schema.
 //!
 //! ```
-//! use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Request, Setup};
+//! use dgate_core::{Body, Exchange, Pipeline, Request, plugin};
 //! use dgate_plugin_body_validation::BodyValidation;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
 //! let config = serde_json::from_str(r#"{"body_schema": {"required": ["name"]}}"#)?;
-//! let setup = Setup::default();
-//! let stack = Pipeline::handler(|_: Exchange| async { "hello" }).layer(HookLayer::plugin(BodyValidation::new(config, &setup)?));
+//! let stack = Pipeline::handler(|_: Exchange| async { "hello" }).layer(plugin::new::<BodyValidation>(config)?);
 //! let mut req = Request::new(Body::from("{}"));
 //! req.headers_mut().insert("content-type", "application/json".parse()?);
 //! assert_eq!(dgate_core::Error::classify(stack.answer(req).await.unwrap_err()).status(), 422);

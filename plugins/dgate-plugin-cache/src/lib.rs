@@ -11,11 +11,11 @@
 //! - `selection`, `purge`: cluster-wide purging
 //!
 //! ```
-//! use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Request, Setup};
+//! use dgate_core::{Body, Exchange, Pipeline, Request, plugin};
 //! use dgate_plugin_cache::{Cache, CacheConfig};
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
 //! let page = Pipeline::handler(|_: Exchange| async { ([("cache-control", "max-age=60")], "hello") });
-//! let stack = page.layer(HookLayer::plugin(Cache::new(CacheConfig::default(), &Setup::default())?));
+//! let stack = page.layer(plugin::new::<Cache>(CacheConfig::default())?);
 //! stack.answer(Request::new(Body::empty())).await?;
 //! assert_eq!(stack.answer(Request::new(Body::empty())).await?.headers()["cache-status"], "dgate; hit");
 //! # Ok(()) }

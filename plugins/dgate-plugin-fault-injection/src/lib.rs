@@ -1,12 +1,11 @@
 //! `fault-injection`: delays or fails a percentage of requests.
 //!
 //! ```
-//! use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Request, Setup};
+//! use dgate_core::{Body, Exchange, Pipeline, Request, plugin};
 //! use dgate_plugin_fault_injection::FaultInjection;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
 //! let config = serde_json::from_str(r#"{"abort": {"status": 502}}"#)?;
-//! let setup = Setup::default();
-//! let stack = Pipeline::handler(|_: Exchange| async { "hello" }).layer(HookLayer::plugin(FaultInjection::new(config, &setup)?));
+//! let stack = Pipeline::handler(|_: Exchange| async { "hello" }).layer(plugin::new::<FaultInjection>(config)?);
 //! let error = stack.answer(Request::new(Body::empty())).await.unwrap_err();
 //! assert_eq!(dgate_core::Error::classify(error).status(), 502);
 //! # Ok(()) }

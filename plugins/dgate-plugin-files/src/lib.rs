@@ -5,13 +5,13 @@
 //! file, `respond.rs` builds the response headers, and `body.rs` streams the contents.
 //!
 //! ```
-//! use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Setup};
+//! use dgate_core::{Body, Exchange, Pipeline, plugin};
 //! use dgate_plugin_files::{Files, FilesConfig};
 //! use tower::ServiceExt;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
-//! let files = Files::new(FilesConfig::new(env!("CARGO_MANIFEST_DIR")), &Setup::default())?;
+//! let layer = plugin::new::<Files>(FilesConfig::new(env!("CARGO_MANIFEST_DIR")))?;
 //! let stack = Pipeline::builder()
-//!     .layer(HookLayer::plugin(files))
+//!     .layer(layer)
 //!     .service(Pipeline::handler(|_: Exchange| async { http::StatusCode::NOT_FOUND }));
 //! let response = stack.oneshot(http::Request::get("/Cargo.toml").body(Body::empty())?).await?;
 //! assert_eq!(response.status(), 200);

@@ -1,13 +1,13 @@
 //! `ip-restriction`: allows or denies clients by IP address.
 //!
 //! ```
-//! use dgate_core::{Body, Error, Exchange, HookLayer, Pipeline, exchange::Client};
+//! use dgate_core::{Body, Error, Exchange, Pipeline, exchange::Client, plugin};
 //! use dgate_plugin_ip_restriction::{IpRestriction, IpRestrictionConfig};
 //! use tower::ServiceExt;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
 //! let internal = IpRestrictionConfig::default().allow(["10.0.0.0/8".parse()?]);
 //! let stack = Pipeline::builder()
-//!     .layer(HookLayer::plugin(IpRestriction::new(internal)?))
+//!     .layer(plugin::new::<IpRestriction>(internal)?)
 //!     .service(Pipeline::handler(|_: Exchange| async { "ok" }));
 //! let mut request = http::Request::new(Body::empty());
 //! let mut client = Client::default();

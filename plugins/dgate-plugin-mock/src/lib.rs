@@ -1,13 +1,13 @@
 //! `mock`: returns a fixed response.
 //!
 //! ```
-//! use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Setup};
+//! use dgate_core::{Body, Exchange, Pipeline, plugin};
 //! use dgate_plugin_mock::{Mock, MockConfig};
 //! use tower::ServiceExt;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
 //! let config = MockConfig::default().status(201).body("not real");
 //! let stack = Pipeline::builder()
-//!     .layer(HookLayer::plugin(Mock::new(config, &Setup::default())?))
+//!     .layer(plugin::new::<Mock>(config)?)
 //!     .service(Pipeline::handler(|_: Exchange| async { "never reached" }));
 //! let response = stack.oneshot(http::Request::new(Body::empty())).await?;
 //! assert_eq!(response.status(), 201);

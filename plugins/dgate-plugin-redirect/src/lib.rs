@@ -1,13 +1,13 @@
 //! `redirect`: responds with a redirect.
 //!
 //! ```
-//! use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Setup};
+//! use dgate_core::{Body, Exchange, Pipeline, plugin};
 //! use dgate_plugin_redirect::{Redirect, RedirectConfig};
 //! use tower::ServiceExt;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
-//! let plugin = Redirect::new(RedirectConfig::new("https://new.example.com/"), &Setup::default())?;
+//! let layer = plugin::new::<Redirect>(RedirectConfig::new("https://new.example.com/"))?;
 //! let stack = Pipeline::builder()
-//!     .layer(HookLayer::plugin(plugin))
+//!     .layer(layer)
 //!     .service(Pipeline::handler(|_: Exchange| async { "never reached" }));
 //! let response = stack.oneshot(http::Request::new(Body::empty())).await?;
 //! assert_eq!(response.status(), 302);

@@ -1,12 +1,12 @@
 //! `request-size-limit`: limits the size of request bodies.
 //!
 //! ```
-//! use dgate_core::{Body, Error, Exchange, HookLayer, Pipeline, units::Size};
+//! use dgate_core::{Body, Error, Exchange, Pipeline, units::Size, plugin};
 //! use dgate_plugin_request_size_limit::{RequestSizeLimit, RequestSizeLimitConfig};
 //! use tower::ServiceExt;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() {
 //! let stack = Pipeline::builder()
-//!     .layer(HookLayer::plugin(RequestSizeLimit::new(RequestSizeLimitConfig::new(Size::new(4)))))
+//!     .layer(plugin::new::<RequestSizeLimit>(RequestSizeLimitConfig::new(Size::new(4))).unwrap())
 //!     .service(Pipeline::handler(|_: Exchange| async { "ok" }));
 //! let error = stack.oneshot(http::Request::new(Body::from("12345"))).await.unwrap_err();
 //! assert_eq!(Error::classify(error).status(), 413);

@@ -1,16 +1,16 @@
 //! `request-transform`: changes the headers, query and JSON body of requests.
 //!
 //! ```
-//! use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Request, Response, Setup};
+//! use dgate_core::{Body, Exchange, Pipeline, Request, Response, plugin};
 //! use dgate_plugin_request_transform::{RequestTransform, RequestTransformConfig};
 //! use tower::{ServiceExt, service_fn};
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
 //! let mut config = RequestTransformConfig::default();
 //! config.remove.headers.push("x-internal".to_owned());
 //! config.set.query.insert("version".to_owned(), "2".to_owned());
-//! let plugin = RequestTransform::new(config, &Setup::default())?;
+//! let layer = plugin::new::<RequestTransform>(config)?;
 //! let stack = Pipeline::builder()
-//!     .layer(HookLayer::plugin(plugin))
+//!     .layer(layer)
 //!     .service(service_fn(|req: Request| async move {
 //!         assert!(!req.headers().contains_key("x-internal"));
 //!         assert_eq!(req.uri(), "/list?page=1&version=2");

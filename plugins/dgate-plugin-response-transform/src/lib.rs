@@ -1,15 +1,15 @@
 //! `response-transform`: changes the headers and the body of responses.
 //!
 //! ```
-//! use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Setup};
+//! use dgate_core::{Body, Exchange, Pipeline, plugin};
 //! use dgate_plugin_response_transform::{ResponseTransform, ResponseTransformConfig};
 //! use tower::ServiceExt;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
 //! let mut config = ResponseTransformConfig::default();
 //! config.remove.headers.push("x-powered-by".to_owned());
-//! let plugin = ResponseTransform::new(config, &Setup::default())?;
+//! let layer = plugin::new::<ResponseTransform>(config)?;
 //! let stack = Pipeline::builder()
-//!     .layer(HookLayer::plugin(plugin))
+//!     .layer(layer)
 //!     .service(Pipeline::handler(|_: Exchange| async { ([("x-powered-by", "php")], "ok") }));
 //! let response = stack.oneshot(http::Request::new(Body::empty())).await?;
 //! assert!(!response.headers().contains_key("x-powered-by"));

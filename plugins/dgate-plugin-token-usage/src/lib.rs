@@ -9,12 +9,12 @@
 //! | reporting | `meter` charges the usage once, however the call ends, and `accuracy` reports how exact it is |
 //!
 //! ```
-//! use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Setup};
+//! use dgate_core::{Body, Exchange, Pipeline, plugin};
 //! use dgate_plugin_token_usage::TokenUsage;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
 //! let config = serde_json::from_str(r#"{"prices": {"gpt-5*": {"input": 1.25, "output": 10}}}"#)?;
 //! let provider = Pipeline::handler(|_: Exchange| async { r#"{"model": "gpt-5", "usage": {"prompt_tokens": 8}}"# });
-//! let stack = provider.layer(HookLayer::plugin(TokenUsage::new(config, &Setup::default())?));
+//! let stack = provider.layer(plugin::new::<TokenUsage>(config)?);
 //! let request = http::Request::post("/v1/embeddings").body(Body::from(r#"{"input": "tea"}"#))?;
 //! assert_eq!(stack.answer(request).await?.status(), 200);
 //! # Ok(()) }
