@@ -106,7 +106,13 @@ function sortable(time: string): string {
  * time `at`, or else the next to end, or else the latest.
  */
 function selectRequest(lines: LogLine[], at: string | null): LogLine[] {
-  const requests = [...Map.groupBy(lines, (line) => line.trace_id).values()].flatMap(splitAtAccessRecords);
+  // A line without a trace ID stays with the line before it.
+  let trace = lines.find(({ trace_id }) => trace_id)?.trace_id;
+  const traces = Map.groupBy(lines, (line) => {
+    trace = line.trace_id ?? trace;
+    return trace;
+  });
+  const requests = [...traces.values()].flatMap(splitAtAccessRecords);
   const end = (request: LogLine[]) => sortable(request.at(-1)?.time ?? "");
   requests.sort((a, b) => (end(a) < end(b) ? -1 : 1));
   const exact = requests.find((request) => request.some(({ time }) => time === at));
