@@ -321,7 +321,7 @@ async fn ecs_format_has_nested_fields() {
     let access = wait_for_record(&process, "dgate::access");
     let fields = json!({
         "message": "answered", "log": {"level": "info", "logger": "dgate::access"}, "client": {"ip": "127.0.0.1"},
-        "url": {"domain": "h.test", "path": "/throw"},
+        "url": {"domain": "h.test", "path": "/throw", "scheme": "http"},
     });
     assert_fields(&access, fields);
     let failure = wait_for_record(&process, "request failed");
