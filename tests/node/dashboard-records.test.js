@@ -187,6 +187,7 @@ test("a rollout from one client that fails half of its calls shows the evidence,
 
   await page.reload();
   await shows(page, "throw new Error");
+  await shows(page.getByRole("status"), /^error_ratio: /);
   const evidence = rows(page, "Changed resources");
   assert.match(await evidence.innerText(), /module m\s+degraded\s+.*requestHandler/s);
   assert.equal(await evidence.locator(".badge.good").count(), 0);

@@ -2,7 +2,11 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { SignJWT } from "jose";
+import { chromium } from "playwright-core";
 import { accessible, dashboard } from "./dashboard.js";
+import { configured } from "./gateway.js";
+import { browserOptions } from "./world.js";
 
 const apply = (bundle) => (gateway) => gateway.api("POST", "apply", bundle);
 const box = (page, name) => page.getByRole("textbox", { name, exact: true });
@@ -54,6 +58,72 @@ test("a different user at the login prompt gets neither the page, the drafts nor
   await gateway.reload(config("ann"));
   await page.reload();
   await assertStartsAfresh("ann");
+});
+
+const NEW_SERVICE = "#/resources/new?kind=service&view=yaml";
+const jwtConfig = (secret) => ({ admin: { auth: { type: "jwt", algorithm: "HS256", secret: secret.repeat(32) } } });
+const sign = (secret, claims) =>
+  new SignJWT(claims)
+    .setProtectedHeader({ alg: "HS256" })
+    .setExpirationTime("1h")
+    .sign(Buffer.from(secret.repeat(32)));
+
+async function logInWithToken(page, secret, claims) {
+  await page.getByLabel("Token", { exact: true }).fill(await sign(secret, claims));
+  await press(page, "Log in");
+}
+
+async function assertNoDraft(page) {
+  await page.getByRole("heading", { level: 1, name: "Overview" }).waitFor();
+  await goTo(page, NEW_SERVICE);
+  assert.match(await box(page, "YAML").inputValue(), /my-service/);
+}
+
+test("a token without a subject does not inherit the drafts of another", async (t) => {
+  const { gateway, page } = await dashboard(t, { config: jwtConfig("1"), at: NEW_SERVICE });
+  await logInWithToken(page, "1", {});
+  await replace(box(page, "YAML"), "my-service", "draft");
+  await gateway.reload(jwtConfig("2"));
+  await page.reload();
+  await see(page, "a new login discards unsaved edits");
+  await logInWithToken(page, "2", {});
+  await assertNoDraft(page);
+});
+
+test("a user whom a proxy has logged in does not inherit the drafts of another", async (t) => {
+  const headers = async (sub) => ({ authorization: `Bearer ${await sign("1", { sub })}` });
+  const options = { config: jwtConfig("1"), at: NEW_SERVICE, extraHTTPHeaders: await headers("ann") };
+  const { page } = await dashboard(t, options);
+  await replace(box(page, "YAML"), "my-service", "draft-of-ann");
+  await page.context().setExtraHTTPHeaders(await headers("bob"));
+  await page.evaluate(() => location.reload());
+  await see(page.locator("#session"), "bob");
+  await assertNoDraft(page);
+});
+
+test("a logout locks the user's other tabs, and Back does not restore a page", async (t) => {
+  const gateway = await configured(jwtConfig("1"));
+  const browser = await chromium.launch({ ...browserOptions(), ignoreDefaultArgs: ["--disable-back-forward-cache"] });
+  t.after(() => Promise.all([browser.close(), gateway.close()]));
+  const context = await browser.newContext();
+  const [page, other] = [await context.newPage(), await context.newPage()];
+  for (const tab of [other, page]) {
+    await tab.goto(`${gateway.admin}/${NEW_SERVICE}`);
+    await logInWithToken(tab, "1", { sub: "ann" });
+    await box(tab, "YAML").waitFor();
+  }
+  await replace(box(other, "YAML"), "my-service", "draft-of-ann");
+  // A different query loads a second document, so the first one enters the back/forward cache.
+  await page.goto(`${gateway.admin}/?again`);
+  await press(page, "Log out");
+  await dialog(page, "Log in").waitFor();
+  await page.evaluate(() => history.back());
+  await page.waitForFunction(() => !location.search && document.querySelector("dialog.hides-page"));
+  assert.doesNotMatch(await page.locator("body").innerText(), /ann\b|New service/);
+
+  await logInWithToken(other, "1", { sub: "ann" });
+  await dialog(other, "Log in").waitFor({ state: "detached" });
+  assert.match(await box(other, "YAML").inputValue(), /draft-of-ann/);
 });
 
 test("a merge keeps each value in its own field", async (t) => {

@@ -257,13 +257,22 @@ export interface SessionInfo {
   caller: { name: string; auth: Auth; can_write: boolean; grants: Grant[] };
 }
 
-/** Includes the namespaces, because all tokens without a subject have the same name. */
-function identify({ name, grants }: SessionInfo["caller"]): string {
-  return JSON.stringify([name, ...new Set(grants.flatMap(({ namespaces }) => namespaces ?? "*").sort())]);
+/** Keys are also told apart by their namespaces, because different teams can give their keys the same name. */
+function identify({ auth, name, grants }: Omit<SessionInfo["caller"], "can_write">): string {
+  const namespaces = auth === "key" ? grants.flatMap(({ namespaces }) => namespaces ?? "*").sort() : [];
+  return JSON.stringify([auth, name, ...namespaces]);
 }
+
+/** Whether the tab's user has a token without `sub`. Nothing then shows that the next token is the same person's. */
+export const isUserUnknown = () => tabUser === identify({ auth: "jwt", name: "jwt", grants: [] });
 
 export function updateSession({ version, cluster, caller }: SessionInfo): void {
   if (caller.auth !== "none" && identify(caller) !== tabUser) {
+    // A reverse proxy that adds the credentials can change the user without a login prompt.
+    if (tabUser !== null && authorization === null) {
+      resetTab();
+      return;
+    }
     tabUser = identify(caller);
     withStorage((storage) => storage.setItem(USER_STORAGE_KEY, identify(caller)));
   }
@@ -284,12 +293,12 @@ export async function loadSession(): Promise<void> {
 }
 
 /**
- * Verifies an API key or `Authorization` value, and stores it for this tab. For a different user, it reloads the page
- * and never resolves, so that the previous user's pending requests are not sent with the new credentials.
+ * Verifies an API key or `Authorization` value, and stores it for this tab. For a different or unknown user, it reloads
+ * the page and never resolves, so that the previous user's pending requests are not sent with the new credentials.
  */
 export async function logIn(credentials: string): Promise<void> {
   const { data } = await send<SessionInfo>("GET", "status", {}, credentials);
-  if (tabUser !== null && tabUser !== identify(data.caller)) {
+  if (isUserUnknown() || (tabUser !== null && tabUser !== identify(data.caller))) {
     resetTab(credentials);
     return new Promise(() => {});
   }
@@ -320,7 +329,20 @@ function resetTab(credentials?: string): void {
   forceReload();
 }
 
-export const logOut = () => resetTab();
+const logouts = new BroadcastChannel(`dgate.logout ${baseUrl.pathname}`);
+
+export function logOut(): void {
+  logouts.postMessage(tabUser);
+  resetTab();
+}
+
+// The user's other tabs show the login prompt. They keep their drafts, which nobody has agreed to discard.
+logouts.addEventListener("message", ({ data: user }) => {
+  if (user !== tabUser) return;
+  authorization = null;
+  withStorage((storage) => storage.removeItem(AUTH_STORAGE_KEY));
+  loadSession().catch(() => {});
+});
 
 // The back/forward cache can restore a page, including its credentials, after its user has logged out.
 addEventListener("pageshow", ({ persisted }) => {

@@ -1,16 +1,19 @@
 // The login dialog. It covers the current view without closing it, so unsaved edits survive an expired session.
 
-import { ApiError, type Auth, hasCredentials, logIn, session } from "./api.ts";
+import { ApiError, type Auth, hasCredentials, isUserUnknown, logIn, session } from "./api.ts";
 import { h } from "./dom.ts";
-import { dialog, field } from "./ui.ts";
+import { dialog, field, withInlineCode } from "./ui.ts";
 
 export async function askForLogin(auth: Auth): Promise<void> {
   const isBasic = auth === "basic";
   const label = isBasic ? "Password" : auth === "jwt" ? "Token" : "Key";
   const user = h("input", { required: true, autocomplete: "username", autocapitalize: "off", value: session.name });
   const secret = h("input", { required: true, type: "password", autocomplete: "current-password" });
+  const outcome = isUserUnknown()
+    ? "Your token has no `sub` that identifies you, so a new login discards unsaved edits."
+    : "Log in again to continue where you are.";
   const intro = hasCredentials()
-    ? "Your login is no longer valid. Log in again to continue where you are."
+    ? `Your login is no longer valid. ${outcome}`
     : "This gateway requires authentication. Your credentials are kept only in this tab.";
 
   function credentials(): string {
@@ -37,6 +40,10 @@ export async function askForLogin(auth: Auth): Promise<void> {
     }
   }
 
-  const body = [h("p", { class: "muted" }, intro), isBasic && field("User name", user), field(label, secret)];
+  const body = [
+    h("p", { class: "muted" }, withInlineCode(intro)),
+    isBasic && field("User name", user),
+    field(label, secret),
+  ];
   await dialog({ title: "Log in to DGate", body, confirm: "Log in", required: true, hidesPage: true, action });
 }

@@ -105,8 +105,9 @@ export function withInlineCode(text: string): Child {
   return text.split(/`([^`]*)`/).map((part, at) => (at % 2 ? h("code", {}, part) : part));
 }
 
-/** Capitalizes a message, and renders its backticked text as code. */
-export const sentence = (text: string) => withInlineCode(text.charAt(0).toUpperCase() + text.slice(1));
+/** Capitalizes a message unless it starts with a name or URL, and renders its backticked text as code. */
+export const sentence = (text: string) =>
+  withInlineCode(text.replace(/^[a-z](?=[a-z']*[,.:;]?(\s|$))/, (letter) => letter.toUpperCase()));
 
 export function errorNotice(error: unknown): HTMLElement {
   const errors = (error instanceof ApiError && error.problem.errors) || [];
