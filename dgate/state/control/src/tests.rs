@@ -131,7 +131,8 @@ fn equal_changesets_lead_to_equal_state_and_storage() {
         .map(|(key, _)| key)
         .filter(|key| key.starts_with("document/"))
         .collect();
-    assert_eq!(documents, ["document/n\0col\0d"]);
+    let deletions = "document/plugins.dgate.internal\0dgate.deletions\0n\0col\0span";
+    assert_eq!(documents, ["document/n\0col\0d", deletions]);
     let kept: Vec<_> = a
         .ledger
         .revisions(None, 10)
