@@ -117,7 +117,7 @@ test("a logout locks the user's other tabs, and Back does not restore a page", a
   await page.goto(`${gateway.admin}/?again`);
   await press(page, "Log out");
   await dialog(page, "Log in").waitFor();
-  await page.evaluate(() => history.back());
+  await page.evaluate(() => setTimeout(() => history.back()));
   await page.waitForFunction(() => !location.search && document.querySelector("dialog.hides-page"));
   assert.doesNotMatch(await page.locator("body").innerText(), /ann\b|New service/);
 

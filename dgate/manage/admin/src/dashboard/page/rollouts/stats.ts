@@ -98,6 +98,8 @@ function describeEvidence(state: Evidence["state"], candidate: Uses, isActive: b
   return isActive ? "not tried yet" : "not tried";
 }
 
+const describeErrors = ({ errors, uses }: Uses) => `${formatCount(errors)} of ${formatCount(uses)}`;
+
 /** Shows what requests have shown about each changed resource, in all steps so far. */
 export function evidencePanel({ candidate: { resources = [] } }: Versions, isActive: boolean): Child {
   if (resources.length === 0) return;
@@ -107,13 +109,11 @@ export function evidencePanel({ candidate: { resources = [] } }: Versions, isAct
       badge(describeEvidence(state, candidate, isActive), EVIDENCE_TONES[state]),
       failing_part && h("div", { class: "muted" }, withInlineCode(failing_part)),
     ],
-    formatCount(candidate.uses),
-    h("span", { class: candidate.errors > 0 && "bad" }, formatCount(candidate.errors)),
-    formatCount(live.uses),
-    formatCount(live.errors),
+    h("span", { class: candidate.errors > 0 && "bad" }, describeErrors(candidate)),
+    describeErrors(live),
   ]);
   const title = "Changed resources";
-  const counts = numericColumns("Candidate uses", "Candidate errors", "Live uses", "Live errors");
+  const counts = numericColumns("Candidate errors", "Live errors");
   return panel(title, table(title, ["Resource", "Evidence", ...counts], rows));
 }
 
