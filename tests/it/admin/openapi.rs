@@ -111,6 +111,7 @@ fn example_query(operation: &Value) -> String {
             "client" => "127.0.0.1",
             "ttl" | "since" | "min_latency" => "1m",
             "kind" => "namespace",
+            "field" => "tenant=acme",
             _ => "1",
         };
         let value = parameter["schema"]["enum"][0].as_str().unwrap_or(example);

@@ -166,7 +166,7 @@ impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
 
     /// Returns the keys, including those of expired entries. Used by `dgate-js`.
     #[doc(hidden)]
-    pub fn stored_keys(&self) -> Vec<K> {
+    pub fn keys_with_expired(&self) -> Vec<K> {
         self.entries.iter().map(|(key, _)| key).collect()
     }
 

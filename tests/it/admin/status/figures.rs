@@ -189,22 +189,22 @@ async fn large_configuration_has_truncated_lists_but_exact_figures() {
     let routes: Vec<_> = (0..1000).map(route).collect();
     let process = Process::start(json!({"resources": {"routes": routes}}));
 
-    // Of the 40 requested routes, the first 12 fail. Each list shows 10. The extra requests put
-    // `r30` and `r11` at the top.
+    // Of the 40 requested routes, the first 12 fail. Only 10 busy routes are listed. The extra
+    // requests put `r30` and `r11` at the top.
     for n in (0..40).chain([30, 30, 11]) {
         get(process.addr(), &format!("/{n}")).await;
     }
     let figures = wait_for_request_count(&process, 43).await;
-    for (list, top_three, omitted) in [
-        ("busiest", ["r30", "r11", "r00"], 30),
-        ("failing", ["r11", "r00", "r01"], 2),
+    for (list, top_three, listed, omitted) in [
+        ("busiest", ["r30", "r11", "r00"], 10, 30),
+        ("failing", ["r11", "r00", "r01"], 12, 0),
     ] {
         let items = figures[list]["items"].as_array().unwrap();
         let names: Vec<_> = items
             .iter()
             .map(|item| item["route"].as_str().unwrap())
             .collect();
-        assert_eq!(names.len(), 10, "{list}");
+        assert_eq!(names.len(), listed, "{list}");
         assert_eq!(&names[..3], &top_three[..], "{list}");
         assert_eq!(figures[list]["omitted"], omitted, "{list}");
     }

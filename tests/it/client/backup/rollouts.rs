@@ -87,7 +87,7 @@ async fn restore_does_not_keep_a_newer_secret_for_an_older_destination() {
     let provider = |name: &str| {
         json!({
             "secrets": [{"name": "token", "data": format!("token-for-{name}")}],
-            "routes": [mock_route("a", &format!("{name} ${{secret:token}}"))],
+            "routes": [mock_route("a", format!("{name} ${{secret:token}}"))],
         })
     };
     let gateway = Process::start(json!({}));

@@ -141,7 +141,7 @@ impl Cache {
             };
             if result == RolloutResult::Committed {
                 store.committed_rollout.store(rollout, Relaxed);
-                for key in overlay.values.stored_keys() {
+                for key in overlay.values.keys_with_expired() {
                     store.publish(overlay, &key);
                 }
             }
