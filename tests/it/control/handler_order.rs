@@ -126,16 +126,6 @@ async fn first_start_changes_only_the_affected_routes_once() {
 }
 
 #[tokio::test]
-async fn an_older_ip_ban_module_gets_its_collection() {
-    let module = json!({"name": "bans", "package": "dgate/ip-ban", "permissions": {"state": []}});
-    let (storage, _) = older_storage([bundle(json!({"modules": [module]}))]).await;
-    let gateway = storage.serve();
-    let module = read(&gateway, "module/default/bans").await;
-    assert_eq!(module["permissions"]["state"], json!(["ip-ban-list"]));
-    read(&gateway, "collection/default/ip-ban-list").await;
-}
-
-#[tokio::test]
 async fn unaffected_storage_gets_no_revision() {
     let (storage, revisions) = older_storage([resources(MODIFIER)]).await;
     let gateway = storage.serve();

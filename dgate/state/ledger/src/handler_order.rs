@@ -6,8 +6,7 @@ use super::entry::decode_key;
 use super::plan::{self, Deletions, HasDocuments};
 use super::{Entry, LedgerError, Op, PlannedChange, Rejection};
 use dgate_model::resource::rollout::{Rollout, Specs};
-use dgate_model::resource::{Key, Kind, Spec, State, Stored};
-use serde_json::json;
+use dgate_model::resource::{Key, State, Stored};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -42,7 +41,6 @@ pub(super) fn plan(
             migrated_keys.push(key);
         }
     }
-    entry.change.ops.extend(store_bans(current)?);
     let mut planned = plan::plan(current, entry, Deletions::Checked, has_documents)?;
     let next = planned.next_state.get_or_insert_with(|| current.clone());
     // The resources still show their last edit, and preconditions on its revision still hold.
@@ -72,37 +70,4 @@ pub(super) fn plan(
         });
     }
     Ok(planned)
-}
-
-/// Gives the `ip-ban` modules their collection, because earlier releases kept bans in memory. The
-/// configuration file updates its own modules.
-fn store_bans(current: &State) -> Result<Vec<Op>, Rejection> {
-    const COLLECTION: &str = "ip-ban-list";
-    let restore = |kind, json| {
-        let spec = Spec::from_stored_json(kind, json).map_err(Rejection::Invalid);
-        spec.map(|spec| Op::Restore(Box::new(spec)))
-    };
-    let mut ops = Vec::new();
-    let mut namespaces = BTreeSet::new();
-    for (key, stored) in current.of_kind(Kind::Module) {
-        let Spec::Module(module) = &stored.spec else {
-            continue;
-        };
-        let collection = Key::new(Kind::Collection, &*key.namespace, COLLECTION);
-        if module.package.as_deref() != Some("dgate/ip-ban")
-            || !module.required_collections().is_empty()
-            || stored.file.is_some()
-            || current.get(&collection).is_some()
-        {
-            continue;
-        }
-        if namespaces.insert(&key.namespace) {
-            let collection = json!({"namespace": key.namespace, "name": COLLECTION});
-            ops.push(restore(Kind::Collection, collection)?);
-        }
-        let mut module = stored.spec.to_replicated_json();
-        module["permissions"]["state"] = json!([COLLECTION]);
-        ops.push(restore(Kind::Module, module)?);
-    }
-    Ok(ops)
 }

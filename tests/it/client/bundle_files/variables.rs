@@ -262,7 +262,7 @@ impl Plugin for CustomPlugin {
 #[test]
 fn converts_variables_for_custom_plugins() {
     let bundle = json!({"namespaces": [{"name": "default", "plugins": [{"name": "own", "config": {"share": "${SHARE:-0.5}"}}]}]});
-    let file = Node::from_json(&json!({"version": 1, "resources": bundle}));
+    let file = Node::from_json(&json!({"version": 1, "storage": "none", "resources": bundle}));
     let loaded = check("test".as_ref(), file, &Environment::default()).unwrap();
     let gateway = TestGateway::serving(DGate::builder().loaded(loaded).plugin::<CustomPlugin>());
     let dir = TestDir::new()

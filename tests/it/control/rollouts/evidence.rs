@@ -547,7 +547,7 @@ async fn rollout_that_another_change_ends_keeps_its_statistics_and_its_candidate
         (routes("next"), "completed"),
         (extra(needs_config), "rolled_back"),
     ] {
-        let site = Site::new().await;
+        let site = Site::configured(json!({"storage": {"path": "data"}})).await;
         site.apply(extra("export function requestModifier() {}"))
             .await;
         let id = site.start_previews(routes("next")).await;
