@@ -128,11 +128,10 @@ async fn an_entry_that_cannot_work_fails_with_its_remedy() {
             .call_as("shop", "PUT route/shop/bans", relay(config))
             .await
     };
+    let without_env = put(json!({})).await.text();
     assert!(
-        put(json!({}))
-            .await
-            .text()
-            .contains("`PROVIDER`, `SECRET`, `SERVICE`")
+        without_env.contains("`PROVIDER`, `SECRET`, `SERVICE`"),
+        "{without_env}"
     );
     let env = json!({"PROVIDER": "github", "SECRET": "secret", "SERVICE": "app"});
     let module = json!({"package": "dgate/webhook-relay", "env": env});
