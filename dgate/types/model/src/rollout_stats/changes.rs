@@ -18,6 +18,9 @@ const DEGRADED_Z_SCORE: f64 = 2.5;
 /// The error rate with which a resource without live uses is compared.
 const ASSUMED_ERROR_RATE: f64 = 0.01;
 
+/// The number of errors after which the guard judges a route that always fails (its `EARLY_FAILURES`).
+const JUDGED_ROUTE_ERRORS: u64 = 50;
+
 /// A route, service, endpoint, module or job that a rollout changes.
 #[derive(Clone, Debug)]
 pub struct ChangedResource {
@@ -188,7 +191,24 @@ impl RolloutStats {
     /// candidate, and never on the live version.
     fn broken_part(&self, resource: &ChangedResource) -> Option<Row<'_>> {
         let mut parts = self.parts_of(resource).into_iter();
-        parts.find(|(_, [live, candidate])| candidate.has_only_failed() && live.errors == 0)
+        parts.find(|(key, [live, candidate])| {
+            candidate.has_only_failed()
+                && live.errors == 0
+                && (live.uses > 0 || !self.is_judged_with_its_route(key))
+        })
+    }
+
+    /// Whether these are the uses by a route whose clients have seen enough errors for the guard's
+    /// comparison of routes. Unlike the totals, it can tell a broken route from one client that keeps
+    /// hitting a bug of both versions.
+    fn is_judged_with_its_route(&self, key: &UseKey) -> bool {
+        let Some(name) = &key.route else {
+            return false;
+        };
+        let route = UseKey::new(UseKind::Route, name.clone());
+        self.use_totals.get(&route).is_some_and(|[_, candidate]| {
+            candidate.has_only_failed() && candidate.errors >= JUDGED_ROUTE_ERRORS
+        })
     }
 
     /// Like [`Self::broken_part`], for a part that fails more often than on the live version.
