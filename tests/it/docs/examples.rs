@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use dgate::DGate;
 use dgate::config::{Format, Node, parse};
-use dgate_model::config::{Environment, check};
+use dgate_model::config::{Config, Environment, check};
 use dgate_tests::process::TestDir;
 use futures_util::FutureExt as _;
 use serde_json::{Value, json};
@@ -103,6 +103,13 @@ fn build(example: &str) -> Result<(), String> {
     // Only the configuration is checked, and examples must not create files.
     loaded.config.storage = None;
     loaded.config.cluster = None;
+    // `build` rejects the settings of a process.
+    loaded.config.backups = None;
+    loaded.config.telemetry = None;
+    loaded.config.log = Config::default().log;
+    if let Some(tls) = &mut loaded.config.proxy.tls {
+        tls.acme = None;
+    }
     let built = DGate::builder().loaded(loaded).build().now_or_never();
     let built = built.expect("the build does not wait");
     built.map(drop).map_err(|error| error.to_string())

@@ -91,7 +91,7 @@ async fn pruning_keeps_what_an_entry_needs() {
 #[tokio::test]
 async fn an_entry_that_cannot_work_fails_with_its_remedy() {
     let teams = Teams::start();
-    let client = json!({"client_id": "id", "client_secret": "secret"});
+    let client = json!({"client_id": "id", "client_secret": "hush-of-client"});
     let mut resource_server = client.clone();
     resource_server["audience"] = "shop".into();
     for (name, mut config) in [
@@ -133,7 +133,7 @@ async fn an_entry_that_cannot_work_fails_with_its_remedy() {
         without_env.contains("`PROVIDER`, `SECRET`, `SERVICE`"),
         "{without_env}"
     );
-    let env = json!({"PROVIDER": "github", "SECRET": "secret", "SERVICE": "app"});
+    let env = json!({"PROVIDER": "github", "SECRET": "hush-of-sender", "SERVICE": "app"});
     let module = json!({"package": "dgate/webhook-relay", "env": env});
     teams
         .assert_allowed("shop", "PUT module/shop/webhook-relay", module)
