@@ -99,7 +99,11 @@ async fn tenant_upstream_receives_a_valid_signature() {
 #[tokio::test]
 async fn application_handlers_and_upstreams_share_a_listener() {
     let upstream = TestUpstream::echo();
-    let dir = example_dir(env!("CARGO_BIN_EXE_handlers"), proxy_to(upstream.url()));
+    // The application has its own listener and log.
+    let config = json!({"version": 1, "resources": proxy_to(upstream.url())});
+    let dir = TestDir::new()
+        .program(env!("CARGO_BIN_EXE_handlers"))
+        .file("dgate.yaml", &config.to_string());
     let process = dir.env("LISTEN", "127.0.0.1:0").spawn_serve(&[]);
     let line = process.wait_for_line("listening on");
     let addr = line.rsplit(' ').next().unwrap().parse().unwrap();
