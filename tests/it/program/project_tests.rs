@@ -192,17 +192,12 @@ fn module_run_uses_the_declaration_and_the_env_file() {
 }
 
 #[test]
-fn module_run_requires_a_valid_project_only_if_it_is_named() {
+fn module_run_rejects_a_project_that_does_not_load() {
     let dir = declared_module().file(
         "src/show.ts",
         "export const requestHandler = () => 'alone';",
     );
-    let output = assert_exit_code(dir.run(&["module", "run", "src/show.ts"]), 0);
-    assert!(output.stdout.ends_with("alone"), "{output:?}");
-    assert!(
-        output.stderr.contains("`SHOP_TOKEN` is not set"),
-        "{output:?}"
-    );
+    assert_unset(&dir, &["module", "run", "src/show.ts"], &["SHOP_TOKEN"]);
     let args = ["module", "run", "src/show.ts", "--project", "gateway"];
     assert_unset(&dir, &args, &["SHOP_TOKEN"]);
 }

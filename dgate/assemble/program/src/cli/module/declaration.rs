@@ -1,19 +1,22 @@
 //! Loads the declaration of a module for `dgate module run`, with the loader of `dgate dev`.
 //!
 //! The module keeps its fields and its project's modules, secrets and data. Routes and settings are
-//! dropped, and all services point to the command's upstream.
+//! dropped, and all services point to the command's upstream. A file that no bundle declares gets a
+//! generated declaration.
 
-use super::project::find_project_root;
+use super::project::{Projects, find_project_root};
 use super::secrets::Secrets;
 use super::show::{SourceFiles, report};
+use super::sources::Sources;
 use crate::cli::project::{self, Project, declaring_folders, is_same_file};
 use crate::start::Builder;
+use dgate_cli::bundler::ModuleFilesError;
 use dgate_model::config::joined::resource_key;
 use dgate_model::config::{Files, Loaded, Node};
 use dgate_model::resource::{Key, Kind, read_bundle};
 use dgate_model::shipped;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The `--project` and `--overlay` options.
@@ -28,9 +31,19 @@ pub(super) struct Options {
     overlays: Vec<PathBuf>,
 }
 
+/// What declares a module.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Origin {
+    Bundle,
+    /// A wrangler file, as its `main`.
+    Worker,
+    Undeclared,
+}
+
 /// A module in its loaded project.
 pub(super) struct Declaration {
     pub(super) key: Key,
+    pub(super) origin: Origin,
     pub(super) files: Files,
     pub(super) source_files: SourceFiles,
     /// The module's position in `modules`.
@@ -50,16 +63,19 @@ impl Options {
     /// Loads the project that declares `module`, which is a file or a module's name.
     ///
     /// # Errors
-    /// The project cannot be loaded. A file that was given without these options causes only a
-    /// warning, because it can run alone.
-    pub(super) fn load(&self, module: &Path) -> Result<Option<Declaration>, String> {
+    /// The project or the module's files cannot be loaded.
+    pub(super) fn load(
+        &self,
+        module: &Path,
+        projects: &Projects,
+    ) -> Result<Declaration, ModuleFilesError> {
         let folders = match &self.folder {
             Some(folder) => vec![folder.clone()],
             None if find_project_root(module).is_some() => Vec::new(),
             None => declaring_folders(module),
         };
         let declaration = match folders.as_slice() {
-            [] if self.overlays.is_empty() => return Ok(None),
+            [] if self.overlays.is_empty() => return Declaration::from_file(module, projects),
             [] => Err("no bundle declares the module: add --project DIR".to_owned()),
             [folder] => self.load_from(folder, module),
             [first, second, ..] => Err(format!(
@@ -68,13 +84,7 @@ impl Options {
                 second.display()
             )),
         };
-        match declaration {
-            Err(error) if module.is_file() && self.folder.is_none() && self.overlays.is_empty() => {
-                eprintln!("warning: the module runs without its declaration: {error}");
-                Ok(None)
-            }
-            declaration => declaration.map(Some),
-        }
+        declaration.map_err(ModuleFilesError::Project)
     }
 
     fn load_from(&self, folder: &Path, module: &Path) -> Result<Declaration, String> {
@@ -85,7 +95,13 @@ impl Options {
         };
         let mut project = Project::new(folder, options, Builder::default().all_plugins());
         let layout = project.survey().layout;
-        let version = project.load(&layout).map_err(|error| report(&error))?;
+        let version = project.load(&layout).map_err(|error| {
+            format!(
+                "{}\nthe module runs as the project in `{}` declares it: fix the errors above, or choose another project with --project DIR",
+                report(&error),
+                folder.display()
+            )
+        })?;
         for warning in &version.warnings {
             eprintln!("{warning}");
         }
@@ -94,6 +110,43 @@ impl Options {
 }
 
 impl Declaration {
+    /// Declares a file and its imports, with the resources of the Worker project around it.
+    fn from_file(file: &Path, projects: &Projects) -> Result<Self, ModuleFilesError> {
+        let mut sources = Sources::default();
+        let name = sources.add_in_project(projects, file, None)?;
+        let env = BTreeMap::from_iter(projects.options.variables());
+        let mut fields = json!({"env": env});
+        let mut origin = Origin::Undeclared;
+        if let Some(project) = sources.project(&name) {
+            let worker = project.worker();
+            fields["schedule"] = worker["schedule"].clone();
+            if let Some(hosts) = worker["permissions"].get("net") {
+                fields["permissions"] = json!({"net": hosts});
+            }
+            if project.source().is_some() {
+                origin = Origin::Worker;
+            }
+        }
+        let (modules, files) = sources.modules(|_| fields.clone());
+        let index = modules.iter().position(|module| module["name"] == name);
+        let mut resources = json!({"modules": modules});
+        sources.add_projects_to(&mut resources);
+        Ok(Self {
+            key: Key::new(Kind::Module, "default", name),
+            origin,
+            source_files: SourceFiles::new(files.values().cloned()),
+            files,
+            index: index.unwrap_or_default(),
+            resources,
+        })
+    }
+
+    /// Returns the first entry of the module's `schedule`, or an empty string.
+    pub(super) fn cron(&self) -> String {
+        let first = &self.resources["modules"][self.index]["schedule"][0];
+        first.as_str().unwrap_or_default().to_owned()
+    }
+
     fn new(loaded: Loaded, folder: &Path, module: &Path) -> Result<Self, String> {
         let source_files = SourceFiles::from_loaded(&loaded);
         let empty = Node::from_json(&json!({}));
@@ -126,6 +179,7 @@ impl Declaration {
         }
         Ok(Self {
             key,
+            origin: Origin::Bundle,
             files: loaded.files,
             source_files,
             index,

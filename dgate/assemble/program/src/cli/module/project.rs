@@ -6,7 +6,7 @@
 
 use crate::cli::project::config_file;
 use dgate_cli::bundler;
-use dgate_cli::wrangler::{self, LocalProjects, LocalResources};
+use dgate_cli::wrangler::{self, LocalProjects};
 use dgate_js::testing::KvBinding;
 use dgate_model::config::Problem;
 use dgate_model::resource::{Env, EnvValue};
@@ -119,9 +119,6 @@ pub(super) struct Project {
     /// The same bundle that `dgate dev` would apply. The first module is the Worker.
     resources: Value,
     is_main: bool,
-    /// Errors from building the Worker, such as missing assets. If there are any, `main` runs as an
-    /// ordinary module.
-    pub(super) build_problems: Vec<Problem>,
 }
 
 impl Projects {
@@ -145,14 +142,9 @@ impl Projects {
             environment: self.options.environment(),
             upstream: None,
         };
-        let is_main = match local.is_main(path) {
-            Ok(is_main) => is_main,
-            Err(problems) if self.options.needs_project() => return Err(describe(&problems)),
-            Err(problems) => {
-                self.warn_with_problems("the module runs without the wrangler file", &problems);
-                return Ok(None);
-            }
-        };
+        let is_main = local
+            .is_main(path)
+            .map_err(|problems| describe(&problems))?;
         let key = ProjectKey {
             folder: folder.clone(),
             is_main,
@@ -160,10 +152,19 @@ impl Projects {
         if let Some(cache) = self.cache.lock().get(&key) {
             return Ok(Some(cache.clone()));
         }
-        let project = self
-            .read(&local, is_main)
-            .map_err(|problems| describe(&problems))?;
-        let project = Arc::new(project);
+        let loaded = if is_main {
+            local.read()
+        } else {
+            local.read_without_code()
+        };
+        let loaded = loaded.map_err(|problems| describe(&problems))?;
+        for warning in &loaded.warnings {
+            self.print_once(&format!("warning: {warning}"));
+        }
+        let project = Arc::new(Project {
+            resources: loaded.resources.to_json(),
+            is_main,
+        });
         self.cache.lock().insert(key, project.clone());
         Ok(Some(project))
     }
@@ -180,42 +181,6 @@ impl Projects {
         Ok(env)
     }
 
-    fn read(&self, local: &LocalProjects<'_>, is_main: bool) -> Result<Project, Vec<Problem>> {
-        let mut build_problems = Vec::new();
-        let loaded = if is_main {
-            local.read()
-        } else {
-            local.read_without_code()
-        };
-        let LocalResources {
-            resources,
-            warnings,
-            ..
-        } = match loaded {
-            Err(problems) if is_main => {
-                build_problems = problems;
-                local.read_without_code()?
-            }
-            loaded => loaded?,
-        };
-        for warning in warnings {
-            self.warn(&warning);
-        }
-        Ok(Project {
-            resources: resources.to_json(),
-            is_main,
-            build_problems,
-        })
-    }
-
-    pub(super) fn warn_with_problems(&self, consequence: &str, problems: &[Problem]) {
-        self.warn(&format!("{consequence}: {}", describe(problems)));
-    }
-
-    fn warn(&self, warning: &str) {
-        self.print_once(&format!("warning: {warning}"));
-    }
-
     /// Prints a line, unless an earlier gateway has caused it too.
     pub(super) fn print_once(&self, line: &str) {
         if self.warnings.lock().insert(line.to_owned()) {
@@ -230,10 +195,9 @@ impl Project {
         &self.resources["modules"][0]
     }
 
-    /// Returns the Worker's bundled source, if the module is `main` and the build succeeded.
+    /// Returns the Worker's bundled source, if the module is `main`.
     pub(super) fn source(&self) -> Option<&str> {
-        let is_built = self.is_main && self.build_problems.is_empty();
-        self.worker()["source"].as_str().filter(|_| is_built)
+        self.worker()["source"].as_str().filter(|_| self.is_main)
     }
 
     /// Merges the project's resources into a bundle in which the module is called `name`. Existing

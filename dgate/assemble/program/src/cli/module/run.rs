@@ -1,12 +1,12 @@
 //! `dgate module run`: sends one request through a module, without a listener.
 
 use super::consumer::AuthenticateAs;
-use super::declaration::{self, Declaration, Overrides};
+use super::declaration::{self, Declaration, Origin, Overrides};
 use super::ignore_broken_pipe;
-use super::project::{self, Project, Projects};
+use super::project::{self, Projects};
 use super::secrets::{self, Secrets};
 use super::show::{SourceFiles, report};
-use super::sources::{Sources, apply, build_with_bundle};
+use super::sources::{apply, build_with_bundle};
 use crate::cli::print_error;
 use crate::start::{Builder, Isolation, demo};
 use bytes::Bytes;
@@ -16,13 +16,12 @@ use dgate_core::{Body, HookLayer, Request, Response};
 use dgate_gateway::Gateway;
 use dgate_js::{Engine, HostEnvironment, LogRecord, MemorySecrets};
 use dgate_model::StartError;
-use dgate_model::config::{Files, Format, parse, text};
-use dgate_model::resource::{Key, Kind};
+use dgate_model::config::{Format, parse, text};
+use dgate_model::resource::Key;
 use http::{HeaderName, HeaderValue, Method, Uri, Version, header};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -148,22 +147,11 @@ impl Run {
             Some(file) => std::fs::read(file).map_err(|error| format!("{file}: {error}"))?,
         };
         let secrets = self.secrets.read()?;
-        let mut sources = Sources::default();
         self.project
             .check_applies_to(std::slice::from_ref(&self.file))?;
         let projects = Projects::new(self.project.clone());
-        let declaration = match self.declaration.load(&self.file) {
+        let declaration = match self.declaration.load(&self.file, &projects) {
             Ok(declaration) => declaration,
-            Err(errors) => return Ok(self.reject(&errors)),
-        };
-        let key = match &declaration {
-            Some(declaration) => Ok(declaration.key.clone()),
-            None => sources
-                .add_in_project(&projects, &self.file, None)
-                .map(|name| Key::new(Kind::Module, "default", name)),
-        };
-        let key = match key {
-            Ok(key) => key,
             Err(ModuleFilesError::Project(errors)) => return Ok(self.reject(&errors)),
             Err(ModuleFilesError::Bundle(problems)) => {
                 eprintln!("{}", bundler::lines(&problems).join("\n"));
@@ -172,17 +160,12 @@ impl Run {
             }
             Err(ModuleFilesError::Load(error)) => return Err(error.to_string()),
         };
+        let key = &declaration.key;
         let printer = Arc::new(LogPrinter {
-            source_files: match &declaration {
-                Some(declaration) => declaration.source_files.for_module(&key.name),
-                None => sources.source_files(),
-            },
+            source_files: declaration.source_files.for_module(&key.name),
             failed: Mutex::default(),
         });
-        let mut gateway = match self
-            .gateway(&sources, declaration, &key, printer.clone(), secrets)
-            .await
-        {
+        let mut gateway = match self.gateway(&declaration, printer.clone(), secrets).await {
             Ok(gateway) => gateway,
             Err(error @ StartError::Config(_)) => {
                 eprintln!("{}", report(&error));
@@ -196,14 +179,11 @@ impl Run {
             Err(error) => return Err(error.to_string()),
         };
         let run_error = if self.scheduled {
-            let worker = sources.project(&key.name).map(Project::worker);
-            let cron = worker.and_then(|worker| worker["schedule"][0].as_str());
-            let cron = cron.unwrap_or_default().to_owned();
-            run_scheduled(&gateway, &key, cron).await.err()
+            run_scheduled(&gateway, key, declaration.cron()).await.err()
         } else {
             let Ok(response) = gateway.call(self.request(body.into())).await;
             let body_error = ignore_broken_pipe(print(response).await)?;
-            wait_for_completion_hook(&gateway, &key).await;
+            wait_for_completion_hook(&gateway, key).await;
             body_error
         };
         let failures = std::mem::take(&mut *printer.failed.lock());
@@ -222,9 +202,7 @@ impl Run {
     /// Builds the gateway, and sets `plugin` if the module's exports imply it.
     async fn gateway(
         &mut self,
-        sources: &Sources,
-        declaration: Option<Declaration>,
-        key: &Key,
+        declaration: &Declaration,
         printer: Arc<LogPrinter>,
         secrets: Secrets,
     ) -> Result<Gateway, StartError> {
@@ -238,36 +216,35 @@ impl Run {
             }
         };
         let mut builder = Builder::default();
-        let (mut bundle, files) = if let Some(declaration) = declaration {
+        if declaration.origin == Origin::Bundle {
             // The gateway's own stores contain the declared secrets and documents.
             builder.isolation = Some(Isolation {
                 environment: printer,
                 filter: Arc::new(|_: &str, _: u16| true),
             });
-            let bundle = declaration.bundle(Overrides {
-                upstream: &upstream,
-                env: self.project.variables(),
-                secrets,
-                permit_net: &self.permit_net,
-            });
-            (bundle, declaration.files)
         } else {
+            // Without a store for documents, the module can use collections that nothing declares.
             let store = MemorySecrets::default();
-            let undeclared = self.bundle_from_files(sources, &key.name, &upstream, secrets, &store);
+            for (name, value) in &secrets {
+                store.set("default", name, value.clone());
+            }
             let engine = Engine::with_host_environment(printer, None, Some(Arc::new(store)));
             builder = builder.engine(engine);
-            undeclared
-        };
+        }
+        let Declaration { key, files, .. } = declaration;
+        let mut bundle = declaration.bundle(Overrides {
+            upstream: &upstream,
+            env: self.project.variables(),
+            secrets,
+            permit_net: &self.permit_net,
+        });
         if let Some(consumer) = self.consumer.take() {
             builder = builder.layer(HookLayer::new(consumer));
         }
-        let gateway = build_with_bundle(builder, &bundle, &files)?;
+        let gateway = build_with_bundle(builder, &bundle, files)?;
         // The route comes second, because the exports are known only after the module has loaded.
         if !self.scheduled {
-            let is_worker = sources
-                .project(&key.name)
-                .and_then(Project::source)
-                .is_some();
+            let is_worker = declaration.origin == Origin::Worker;
             let module = gateway.control().snapshot().load().module(key);
             let has_mode = self.plugin || self.no_plugin || self.config.is_some();
             if let Some(module) = module.filter(|_| !has_mode && !is_worker) {
@@ -277,53 +254,13 @@ impl Run {
                 }
             }
             bundle["routes"] = json!([self.route(key)]);
-            apply(&gateway, &bundle, &files)?;
+            apply(&gateway, &bundle, files)?;
         }
         let snapshot = gateway.control().snapshot().load();
         for warning in snapshot.warnings() {
             eprintln!("warning: {}: {}", warning.key, warning.detail);
         }
         Ok(gateway)
-    }
-
-    /// Returns a bundle without routes for a module that no bundle declares.
-    fn bundle_from_files(
-        &self,
-        sources: &Sources,
-        name: &str,
-        upstream: &str,
-        secrets: Secrets,
-        secret_store: &MemorySecrets,
-    ) -> (Value, Files) {
-        let mut names = Vec::new();
-        let config = json!(self.config).to_string();
-        let mut config_secrets = Vec::new();
-        for (name, value) in secrets {
-            if config.contains(&format!("${{secret:{name}}}")) {
-                config_secrets.push(json!({"name": name, "data": value}));
-            }
-            secret_store.set("default", &name, value);
-            names.push(name);
-        }
-        let mut permissions = json!({"secrets": names});
-        if !self.permit_net.is_empty() {
-            permissions["net"] = json!(self.permit_net);
-        } else if let Some(project) = sources.project(name)
-            && let Some(hosts) = project.worker()["permissions"].get("net")
-        {
-            permissions["net"] = hosts.clone();
-        }
-        let env: BTreeMap<_, _> = self.project.variables().into_iter().collect();
-        let fields = json!({"permissions": permissions, "env": env});
-        let (modules, files) = sources.modules(|_| fields.clone());
-        let mut bundle = json!({
-            "namespaces": [{"name": "default"}],
-            "modules": modules,
-            "services": [{"name": "upstream", "urls": [upstream]}],
-            "secrets": config_secrets,
-        });
-        sources.add_projects_to(&mut bundle);
-        (bundle, files)
     }
 
     fn route(&self, key: &Key) -> Value {

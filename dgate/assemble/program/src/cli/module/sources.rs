@@ -2,7 +2,6 @@
 //! gateway.
 
 use super::project::{Project, Projects};
-use super::show::SourceFiles;
 use crate::cli::project::module_resources;
 use crate::start::Builder;
 use dgate_cli::bundler::{ModuleFilesError, bundle_module, module_with_imports, relocate};
@@ -34,24 +33,18 @@ impl Sources {
         file: &Path,
         name: Option<String>,
     ) -> Result<String, ModuleFilesError> {
-        let Some(project) = projects
+        let project = projects
             .containing(file)
-            .map_err(ModuleFilesError::Project)?
-        else {
-            return self.add(file, name);
+            .map_err(ModuleFilesError::Project)?;
+        let name = match project
+            .as_deref()
+            .and_then(|project| Some((project, project.source()?)))
+        {
+            Some((project, source)) => self.add_worker(project, source, file, name),
+            None => self.add(file, name)?,
         };
-        let name = match project.source() {
-            Some(source) => self.add_worker(&project, source, file, name),
-            None if project.build_problems.is_empty() => self.add(file, name)?,
-            None => {
-                let unbuilt = |_| ModuleFilesError::Bundle(project.build_problems.clone());
-                let name = self.add(file, name).map_err(unbuilt)?;
-                let consequence = "the Worker runs without its assets and build settings";
-                projects.warn_with_problems(consequence, &project.build_problems);
-                name
-            }
-        };
-        self.projects.insert(name.clone(), project);
+        self.projects
+            .extend(project.map(|project| (name.clone(), project)));
         Ok(name)
     }
 
@@ -151,12 +144,6 @@ impl Sources {
     pub(super) fn all(&self) -> impl Iterator<Item = (Option<&Path>, &Module)> {
         let modules = self.modules.values();
         modules.map(|(path, module)| (path.as_deref(), module))
-    }
-
-    /// Returns the module files, for resolving stack traces.
-    pub(super) fn source_files(&self) -> SourceFiles {
-        let entries = self.modules.values().filter_map(|(path, _)| path.clone());
-        SourceFiles::new(entries)
     }
 
     /// Returns a bundle's `modules` list, with `extra_fields` merged into each module, and the
