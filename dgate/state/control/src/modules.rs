@@ -295,25 +295,8 @@ impl SecretStore for ModuleStores {
         Ok(stored.and_then(|stored| secret_data(&stored.spec)))
     }
 
-    async fn get_in_candidate(
-        &self,
-        rollout: u64,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<String>, StoreError> {
-        let state = self.ledger.published();
-        let wanted = Key::new(Kind::Secret, namespace, name);
-        let Some(rollout) = state.rollouts().get(&rollout).filter(|rollout| {
-            rollout.revision.is_none() && rollout.keys().any(|key| key == wanted)
-        }) else {
-            return SecretStore::get(self, namespace, name).await;
-        };
-        // After an abort, the candidate's last requests must not send the live value to its services.
-        let Some(spec) = rollout.candidate.0.iter().find(|spec| spec.key() == wanted) else {
-            let message = format!("secret `{name}` was part of a rollout that has ended");
-            return Err(StoreError::new("unavailable", message));
-        };
-        Ok(secret_data(spec))
+    fn is_configuration(&self) -> bool {
+        true
     }
 }
 

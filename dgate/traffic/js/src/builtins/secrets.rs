@@ -5,7 +5,6 @@ use crate::engine::operation::Outcome;
 use crate::engine::store::StoreError;
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
-use dgate_core::internal::ExchangeInternals;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Promise, Result};
 
@@ -18,18 +17,17 @@ fn get(ctx: Ctx<'_>, Text(name): Text) -> Result<Promise<'_>> {
     let call = vm.call(&ctx, "dgate/secrets")?;
     let module = call.module.clone();
     let secrets = call.gateway.secrets(&module);
-    let rollout = call.exchange().candidate_id();
     let work = async move {
         let allowed = module.permissions.secrets.as_deref().unwrap_or_default();
-        if !allowed.contains(&name) {
+        let Some(index) = allowed.iter().position(|allowed| *allowed == name) else {
             let message = format!(
                 "secret `{name}` is not in permissions.secrets of module `{}`",
                 module.name
             );
             return StoreError::new("forbidden", message).into();
-        }
-        let value = match rollout {
-            Some(id) => secrets.get_in_candidate(id, &module.namespace, &name).await,
+        };
+        let value = match &module.secret_values {
+            Some(values) => Ok(values.get(index).cloned().flatten()),
             None => secrets.get(&module.namespace, &name).await,
         };
         match value {

@@ -165,7 +165,7 @@ impl ModuleFile {
         let module = &self.module;
         let revision = 0;
         let prepared =
-            match super::prepare(&super::Source { module, revision }, None, &[], &|_| None) {
+            match super::prepare(&super::Source { module, revision }, None, &[], &|_| None, 0) {
                 Ok(prepared) => prepared,
                 Err(faults) => return faults,
             };

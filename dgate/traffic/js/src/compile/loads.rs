@@ -50,6 +50,7 @@ impl LoadResult {
             a.module == b.module
                 && a.env.secrets().eq(b.env.secrets())
                 && a.readable_secrets == b.readable_secrets
+                && a.generation == b.generation
         };
         self.members.len() == members.len() && self.members.iter().zip(members).all(is_same)
     }

@@ -139,6 +139,9 @@ pub struct NamespaceContext<'a> {
     /// The modules for which the caller has reported an error, such as a missing secret or a
     /// [private binding](crate::private_bindings).
     pub invalid: &'a BTreeSet<String>,
+    /// A module gets new engines when its number changes, even if the module is unchanged. The
+    /// default is 0.
+    pub generations: &'a BTreeMap<String, u64>,
 }
 
 /// The errors of a group that does not load.
@@ -166,7 +169,9 @@ struct PreparedModule {
     env: Arc<Env>,
     /// The values of `permissions.secrets`. Other values need other engines, because a global may
     /// hold a secret that does not belong to the services of the new version.
-    readable_secrets: Vec<Option<String>>,
+    readable_secrets: Arc<[Option<String>]>,
+    /// See [`NamespaceContext::generations`].
+    generation: u64,
     site: Option<Arc<crate::assets::Site>>,
 }
 
@@ -240,6 +245,7 @@ impl Engine {
             secrets: &secrets,
             reason: CompileReason::Change,
             invalid: &BTreeSet::new(),
+            generations: &BTreeMap::new(),
         };
         let modules = self.compile_usable(&context, sources, previous);
         match modules.faults() {
@@ -451,6 +457,11 @@ impl Engine {
                 failures: ModuleInfo::failure_rate_limit(),
                 warnings: Arc::default(),
                 read_secrets: Arc::default(),
+                secret_values: self
+                    .services
+                    .secrets
+                    .is_configuration()
+                    .then(|| member.readable_secrets.clone()),
                 index,
             };
             let inner = Inner {
@@ -515,7 +526,14 @@ impl Engine {
             .preloaded
             .as_ref()
             .map(|_| self.loads.transpiling.lock());
-        let (prepared, mut usable) = prepare_all(sources, previous, &loads, None, context.secrets);
+        let (prepared, mut usable) = prepare_all(
+            sources,
+            previous,
+            &loads,
+            None,
+            context.secrets,
+            context.generations,
+        );
         drop(transpiling);
         usable.remove(context.invalid.clone());
         if let Some(previous) = previous
@@ -693,7 +711,7 @@ pub fn compile_alone<'a>(
 pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>> {
     let test = modules.first().map(|module| &*module.name);
     let sources = sources_without_revision(modules);
-    let (prepared, usable) = prepare_all(&sources, None, &[], test, &|_| None);
+    let (prepared, usable) = prepare_all(&sources, None, &[], test, &|_| None, &BTreeMap::new());
     if !usable.faults.is_empty() {
         return Err(usable.faults);
     }
@@ -761,11 +779,13 @@ fn prepare_all(
     loads: &[Arc<LoadResult>],
     test: Option<&str>,
     secrets: Secrets<'_>,
+    generations: &BTreeMap<String, u64>,
 ) -> (imports::PreparedModules, UsableModules) {
     let mut faults = Vec::new();
     let mut prepared = BTreeMap::new();
     for source in sources {
-        match prepare(source, previous, loads, secrets) {
+        let generation = generations.get(&source.module.name).copied().unwrap_or(0);
+        match prepare(source, previous, loads, secrets, generation) {
             Ok(member) => drop(prepared.insert(source.module.name.clone(), member)),
             Err(found) => faults.extend(found),
         }
@@ -786,11 +806,12 @@ fn prepare(
     previous: Option<&Modules>,
     loads: &[Arc<LoadResult>],
     secrets: Secrets<'_>,
+    generation: u64,
 ) -> Result<Arc<PreparedModule>, Vec<Fault>> {
     let module = source.module;
     let mut values = Env::resolve(&module.env, secrets);
     let permitted = module.permissions.secrets.iter().flatten();
-    let readable_secrets: Vec<Option<String>> = permitted.map(|name| secrets(name)).collect();
+    let readable_secrets: Arc<[Option<String>]> = permitted.map(|name| secrets(name)).collect();
     let cached = previous.and_then(|p| p.0.prepared.get(&module.name));
     let mut loaded = loads.iter().flat_map(|load| &load.members);
     let loaded = loaded.find(|member| member.module == *module);
@@ -801,6 +822,7 @@ fn prepare(
         && cached.module == *module
         && cached.env.values == values
         && cached.readable_secrets == readable_secrets
+        && cached.generation == generation
     {
         return Ok(cached.clone());
     }
@@ -814,6 +836,7 @@ fn prepare(
             transpiled: loaded.transpiled.clone(),
             env: loaded.env.clone(),
             readable_secrets,
+            generation,
             site,
         }));
     }
@@ -835,6 +858,7 @@ fn prepare(
         transpiled,
         env: Env::from_declared(&module.namespace, &module.env, values),
         readable_secrets,
+        generation,
         site,
     }))
 }

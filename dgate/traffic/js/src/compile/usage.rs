@@ -189,7 +189,7 @@ mod tests {
                 module,
                 revision: 0,
             };
-            feature(&prepare(&source, None, &[], &|_| None).unwrap())
+            feature(&prepare(&source, None, &[], &|_| None, 0).unwrap())
         };
         for code in with {
             assert!(is_on(code), "{code}");

@@ -135,6 +135,9 @@ pub(crate) struct ModuleInfo {
     pub(crate) failures: Arc<LogRateLimit>,
     pub(crate) warnings: Arc<Warnings>,
     pub(crate) read_secrets: Arc<ReadSecrets>,
+    /// The values of `permissions.secrets` in this version of the configuration. `None` if the
+    /// secrets come from another store.
+    pub(crate) secret_values: Option<Arc<[Option<String>]>>,
     /// The module's index in its group.
     pub(crate) index: usize,
 }

@@ -229,16 +229,12 @@ pub trait SecretStore: Send + Sync + 'static {
     /// The value of a secret.
     async fn get(&self, namespace: &str, name: &str) -> Result<Option<String>, StoreError>;
 
-    /// The value of a secret for a request that the candidate of a rollout serves.
+    /// Whether these are the secrets of the gateway's configuration. A module then reads the values
+    /// that it was compiled with, which belong to the version that serves the request.
     // Internal API, implemented by `dgate-control`.
     #[doc(hidden)]
-    async fn get_in_candidate(
-        &self,
-        _rollout: u64,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<String>, StoreError> {
-        self.get(namespace, name).await
+    fn is_configuration(&self) -> bool {
+        false
     }
 }
 

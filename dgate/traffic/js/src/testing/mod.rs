@@ -406,6 +406,7 @@ impl FileContext {
             failures: ModuleInfo::failure_rate_limit(),
             warnings: Arc::default(),
             read_secrets: Arc::default(),
+            secret_values: None,
             index: 0,
         };
         let exchange = ExchangeRef::Strong(Exchange::new(Client::default()));

@@ -11,7 +11,7 @@
 //! | a stream, a service, a domain, a namespace | the stream table |
 //! | a changed or deleted service | services that fall back to it, and routes that use it |
 //! | any recompiled or deleted service | routes whose modules can select a service |
-//! | a changed or deleted secret | services, routes and modules that reference it |
+//! | a changed or deleted secret | services, routes and modules that reference it, and the modules of those routes |
 //! | a deleted consumer, or one with other scopes | routes whose plugins reference it |
 //! | a module, a deleted collection | the namespace's modules, and everything that lists one |
 //! | a namespace | its services and routes |
@@ -104,7 +104,12 @@ impl<'a> Changes<'a> {
         for namespace in partly_affected.difference(&fully_affected) {
             let key_of = |kind, name: &str| state.key(&Key::new(kind, *namespace, name));
             let modules = base.modules.get(*namespace);
+            let routes = base.routes.get(*namespace).into_iter();
+            let gives_new_secret = routes
+                .flat_map(|all| all.values())
+                .any(|route| route.has_modules() && route.secrets().any(is_replaced));
             let has_modules = module_namespaces.contains(namespace)
+                || gives_new_secret
                 || modules.is_some_and(|modules| modules.secrets.iter().any(is_replaced));
             if has_modules {
                 keys.extend(all(Kind::Module, namespace));

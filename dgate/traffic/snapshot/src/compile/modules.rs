@@ -2,6 +2,7 @@
 //! module of a namespace has changed, all are reused with their runtimes.
 
 use super::Compilation;
+use super::rollout_changes::{modules_given_secrets, reconfigured_modules};
 use super::secrets::are_same_versions;
 use dgate_core::hook::{HookSet, Hooks};
 use dgate_model::config::nearest;
@@ -12,6 +13,7 @@ use dgate_model::problem::{CompileReason, Problem, Warning};
 use dgate_model::resource::{self, Key, Kind, MissingResource, Spec, Stored};
 use dgate_model::shipped;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 /// A module in a route's `modules` list whose `requestComplete` never runs, or that is only a
@@ -72,6 +74,8 @@ pub(super) struct ModuleArtifacts {
     hooks: BTreeMap<String, Arc<dyn Hooks>>,
     /// The modules that were left out because of their bindings or permissions.
     invalid: BTreeSet<String>,
+    /// See [`Compilation::module_generations`].
+    generations: BTreeMap<String, u64>,
     /// The errors in the modules' code.
     errors: Vec<Problem>,
     /// The exports that can never take effect, which are errors only in new input.
@@ -281,11 +285,13 @@ impl Compilation<'_> {
                 .filter(|key| key.kind == Kind::Module && key.namespace == namespace)
                 .map(|key| key.name.clone())
                 .collect();
+            let generations = self.module_generations(namespace);
             let artifact = match existing {
                 Some(existing)
                     if are_same_versions(&existing.stored, &stored)
                         && are_same_versions(&existing.secrets, &secrets)
                         && existing.invalid == invalid
+                        && existing.generations == generations
                         && (existing.errors.is_empty() || self.reason != CompileReason::Retry) =>
                 {
                     existing.clone()
@@ -293,7 +299,14 @@ impl Compilation<'_> {
                 _ if self.artifacts.has_slow_module => continue,
                 existing => {
                     let previous = existing.map(|existing| &**existing);
-                    Arc::new(self.compile_modules(namespace, stored, secrets, invalid, previous))
+                    Arc::new(self.compile_modules(
+                        namespace,
+                        stored,
+                        secrets,
+                        invalid,
+                        generations,
+                        previous,
+                    ))
                 }
             };
             self.problems.extend_from_slice(&artifact.errors);
@@ -304,6 +317,48 @@ impl Compilation<'_> {
                 .modules
                 .insert(namespace.to_owned(), artifact);
         }
+    }
+
+    /// Returns a number for each module, which changes when an unchanged module needs new engines.
+    /// A global may hold a value from `ctx.config` or a route's `env`, so engines must not outlive a
+    /// secret, or serve both versions of a rollout that gives them different values.
+    fn module_generations(&self, namespace: &str) -> BTreeMap<String, u64> {
+        let Some(base) = self.live.or(self.old) else {
+            return BTreeMap::new();
+        };
+        let modules = base.modules.get(namespace);
+        let mut generations = modules
+            .map(|all| all.generations.clone())
+            .unwrap_or_default();
+        let mut rollouts = base.state.active_rollouts();
+        let rollout = rollouts.find(|rollout| rollout.settings.namespace == namespace);
+        let renewed = match rollout {
+            Some(rollout) if self.live.is_some() => reconfigured_modules(rollout, base, self.state),
+            // The commit of a rollout keeps the candidate's engines.
+            _ if base.has_candidate_artifacts => Vec::new(),
+            _ => {
+                let secrets = self.state.of_kind_in_namespace(Kind::Secret, namespace);
+                let edited = secrets.filter(|(key, new)| {
+                    base.state
+                        .get(key)
+                        .is_some_and(|old| old.spec.sensitive() != new.spec.sensitive())
+                });
+                let edited = edited.map(|(key, _)| key.name.clone()).collect();
+                modules_given_secrets(self.state, namespace, &edited)
+            }
+        };
+        let candidate = self.live.and(rollout).map(|rollout| rollout.id);
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        for name in BTreeSet::from_iter(renewed) {
+            let generation = generations.entry(name.to_string()).or_default();
+            *generation = hasher.hash_one((*generation, candidate));
+        }
+        generations.retain(|name, _| {
+            self.state
+                .get(&Key::new(Kind::Module, namespace, name.as_str()))
+                .is_some()
+        });
+        generations
     }
 
     #[cfg(feature = "js")]
@@ -322,6 +377,7 @@ impl Compilation<'_> {
         stored: Vec<Arc<Stored>>,
         secrets: Vec<Arc<Stored>>,
         invalid: BTreeSet<String>,
+        generations: BTreeMap<String, u64>,
         previous: Option<&ModuleArtifacts>,
     ) -> ModuleArtifacts {
         use dgate_js::{Fault, NamespaceContext, Source};
@@ -343,6 +399,7 @@ impl Compilation<'_> {
             secrets: &|name: &str| self.secret(namespace, name),
             reason: self.reason,
             invalid: &invalid,
+            generations: &generations,
         };
         let previous = previous.map(|p| &p.compiled);
         let compiled = self
@@ -403,6 +460,7 @@ impl Compilation<'_> {
         }
         ModuleArtifacts {
             invalid,
+            generations,
             errors,
             outdated,
             may_choose_services: compiled.may_choose_services(),
@@ -423,6 +481,7 @@ impl Compilation<'_> {
         stored: Vec<Arc<Stored>>,
         secrets: Vec<Arc<Stored>>,
         invalid: BTreeSet<String>,
+        generations: BTreeMap<String, u64>,
         _: Option<&ModuleArtifacts>,
     ) -> ModuleArtifacts {
         let detail = "this build has no module runtime: build with feature `js`";
@@ -433,6 +492,7 @@ impl Compilation<'_> {
             secrets,
             hooks: BTreeMap::new(),
             invalid,
+            generations,
             outdated: Vec::new(),
             may_choose_services: false,
             warnings: Vec::new(),

@@ -5,7 +5,7 @@ use dgate_core::Target;
 use dgate_core::internal::exchange::ChangedModules;
 use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::Rollout;
-use dgate_model::resource::{EnvValue, Key, Kind, Service, Spec};
+use dgate_model::resource::{EnvValue, Key, Kind, Service, Spec, State};
 use dgate_model::rollout_stats::{ChangedResource, UseKey, UseKind};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -59,7 +59,6 @@ pub(super) fn changed_resources(
 /// changed library, and the modules to which it gives new settings.
 pub(super) fn changed_modules(
     rollout: &Rollout,
-    changes: &[ChangedResource],
     live: &Artifacts,
     candidate: &Artifacts,
 ) -> ChangedModules {
@@ -75,28 +74,42 @@ pub(super) fn changed_modules(
             names.insert(key.name.as_str().into());
         }
     }
-    for resource in changes {
-        names.extend(resource.configured_modules.iter().cloned());
-    }
-    names.extend(modules_given_secrets(rollout, candidate));
     ChangedModules {
         rollout: rollout.id,
         names,
     }
 }
 
-/// The modules that get one of a rollout's secrets through a plugin entry or a route's `env`. They
-/// may cache a token that they have obtained with it.
-fn modules_given_secrets(rollout: &Rollout, candidate: &Artifacts) -> Vec<Arc<str>> {
+/// The modules to which the candidate gives a configuration, an `env` or a secret that the live
+/// version lacks.
+pub(super) fn reconfigured_modules(
+    rollout: &Rollout,
+    live: &Artifacts,
+    candidate: &State,
+) -> Vec<Arc<str>> {
+    let namespace = rollout.settings.namespace.as_str();
     let keys = rollout.keys().filter(|key| key.kind == Kind::Secret);
-    let edited: BTreeSet<String> = keys.map(|key| key.name).collect();
+    let edited = keys.map(|key| key.name).collect();
+    let mut names = modules_given_secrets(candidate, namespace, &edited);
+    let live_entries = plugin_entries(live, namespace);
+    for spec in rollout.candidate.0.iter() {
+        names.extend(configured_modules(spec, live, &live_entries));
+    }
+    names
+}
+
+/// The modules that get one of the `edited` secrets through a plugin entry or a route's `env`.
+pub(super) fn modules_given_secrets(
+    state: &State,
+    namespace: &str,
+    edited: &BTreeSet<String>,
+) -> Vec<Arc<str>> {
     let mut names: Vec<Arc<str>> = Vec::new();
     if edited.is_empty() {
         return names;
     }
-    let namespace = rollout.settings.namespace.as_str();
     for kind in [Kind::Namespace, Kind::Service, Kind::Route] {
-        for (_, stored) in candidate.state.of_kind_in_namespace(kind, namespace) {
+        for (_, stored) in state.of_kind_in_namespace(kind, namespace) {
             if let Spec::Route(route) = &stored.spec {
                 for (module, env) in &route.module_env {
                     let mut used = env.values().filter_map(EnvValue::secret);

@@ -114,7 +114,7 @@ impl Compiler {
             return Err(CandidateError::Invalid(errors));
         }
         let changes = changed_resources(rollout, live, &artifacts);
-        let modules = changed_modules(rollout, &changes, live, &artifacts);
+        let modules = changed_modules(rollout, live, &artifacts);
         let table = |artifacts: &Artifacts| artifacts.tables.get(namespace).cloned();
         let live = table(live).ok_or(CandidateError::NoRoute)?;
         let candidate = table(&artifacts).ok_or(CandidateError::NoRoute)?;
