@@ -247,9 +247,16 @@ impl Control {
         let author = entry.change.author.clone();
         let deletes = entry.change.single_deleted_key();
         let dry_run = entry.options.dry_run;
+        let advance = rollout::Advance::from_entry(&entry);
+        let confirm_advance = || {
+            advance
+                .as_ref()
+                .map_or(Ok(()), |advance| advance.confirm(self))
+        };
         if let Some(log) = self.ledger.log() {
             log.check_fields(&entry)?;
             if !dry_run {
+                confirm_advance()?;
                 return self.propose(log, entry, globals);
             }
         }
@@ -262,6 +269,7 @@ impl Control {
         budgets::warn(&writer, &mut planned, &outcome);
         self.warn_of_stream_ports(&mut planned);
         self.warn_of_trace_samples(&mut planned);
+        confirm_advance()?;
         let applied = self.ledger.commit(planned)?;
         if dry_run {
             match &outcome {

@@ -8,6 +8,8 @@ mod notify;
 mod stage;
 mod supervisor;
 
+pub(super) use supervisor::Advance;
+
 use super::{Applied, ChangeSet, Control, Options, Rejection};
 use dgate_ledger::rollouts::Action;
 use dgate_ledger::{Entry, Op, RolloutCommand};

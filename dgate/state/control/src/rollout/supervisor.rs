@@ -11,6 +11,7 @@ use super::guard::{Approval, Baseline, RoundAnalysis, StepContext, Verdict};
 use super::stage;
 use crate::{Control, Rejection};
 use dgate_ledger::rollouts::Action;
+use dgate_ledger::{Command, Entry, RolloutCommand};
 use dgate_model::config::shortened;
 use dgate_model::resource::rollout::{OnFailure, Rollout};
 use dgate_model::rollout_stats::RolloutStats;
@@ -49,6 +50,55 @@ struct RoundMonitor {
     analysis: RoundAnalysis,
     /// Whether this node stopped serving the candidate while it had no leader.
     stopped: bool,
+}
+
+/// The guard's decision to end a round, which may commit the rollout.
+pub(crate) struct Advance {
+    id: u64,
+    round: u64,
+}
+
+impl Advance {
+    pub(crate) fn from_entry(entry: &Entry) -> Option<Self> {
+        let Command::Rollout(command) = &entry.command else {
+            return None;
+        };
+        let command: &RolloutCommand = command;
+        match command {
+            RolloutCommand::Steer {
+                id,
+                action: Action::Advance { round, .. },
+                ..
+            } => Some(Self {
+                id: *id,
+                round: *round,
+            }),
+            _ => None,
+        }
+    }
+
+    /// Repeats the decision with the newest statistics. Requests continue while the entry waits for
+    /// other changes and for its compilation.
+    pub(crate) fn confirm(&self, control: &Control) -> Result<(), Rejection> {
+        let snapshot = control.snapshot.load_full();
+        let mut splits = snapshot.splits();
+        let current =
+            splits.find(|split| split.rollout.id == self.id && split.rollout.round == self.round);
+        if let Some(split) = current {
+            let stats = control.figures().for_rollout(&split.rollout);
+            let mut monitor = RoundMonitor {
+                first_seen: Instant::now(),
+                baseline: stage::baseline(&split.rollout),
+                analysis: RoundAnalysis::after_extension(),
+                stopped: false,
+            };
+            if monitor.evaluate(split, &stats) == Verdict::Advance {
+                return Ok(());
+            }
+        }
+        let detail = "the rollout's newest statistics do not allow its step to end";
+        Err(Rejection::Precondition(detail.to_owned()))
+    }
 }
 
 impl Control {
@@ -124,7 +174,7 @@ impl Supervisor {
         let mut delay = TICK;
         let mut store_decision = |rollout, action, stats: &RolloutStats| {
             match control.steer_rollout(rollout, action, "dgate", stats) {
-                // These errors mean that a concurrent action took effect first.
+                // These errors mean that a concurrent action or newer statistics came first.
                 Ok(_) | Err(Rejection::Precondition(_) | Rejection::RolloutEnded(_)) => true,
                 Err(error) => {
                     tracing::warn!(target: LOG_TARGET, rollout, %error, "cannot store a decision about a rollout");

@@ -158,6 +158,14 @@ struct Findings {
 }
 
 impl RoundAnalysis {
+    /// Returns an analysis that checks a decision to advance. It does not extend the step again.
+    pub(super) fn after_extension() -> Self {
+        Self {
+            inconclusive_since: Some(Duration::ZERO),
+            ..Self::default()
+        }
+    }
+
     /// Evaluates the step's statistics, and decides how the rollout proceeds.
     pub(super) fn evaluate(&mut self, step: &StepContext<'_>, stats: &RolloutStats) -> Verdict {
         let comparison = step.compare(stats);
