@@ -415,7 +415,7 @@ fn check_names_affected_routes_without_a_setting() {
     all["routes"].as_array_mut().unwrap().push(decided);
     let output = TestDir::new()
         .file("bundle.yaml", &all.to_string())
-        .run(&["check", "bundle.yaml"]);
+        .run(&["check", "--upgrade", "bundle.yaml"]);
     assert_eq!(output.code, Some(0), "{output:?}");
     let notes: Vec<_> = output
         .stderr

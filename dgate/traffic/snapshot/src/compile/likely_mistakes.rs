@@ -157,7 +157,7 @@ fn check_domain(compiler: &Compiler, domain: &Domain, warnings: &mut Vec<String>
     if !fields.is_empty() {
         warnings.push(format!(
             "the gateway has no HTTPS listener for {}: restart it with `dgate serve --domain NAME[:PORT] --upstream URL`, or with \
-             `proxy: {{ tls: {{ listen: \":443\" }} }}` in the configuration file. For plain HTTP, change or delete the domain",
+             `proxy: {{ tls: {{ listen: [\":443\", \"[::]:443\"] }} }}` in the configuration file. For plain HTTP, change or delete the domain",
             fields.join(" and ")
         ));
     }

@@ -23,20 +23,26 @@ pub(super) fn check(
     target_gateway: Option<Gateway>,
 ) -> Result<Findings, Vec<StartError>> {
     let read = reader.finish(OnUnsetVariable::Omit);
-    let joined = read.map_err(|all| all.into_iter().map(Into::into).collect::<Vec<_>>())?;
-    check_joined(builder, joined, target_gateway).map_err(|error| vec![error])
+    let mut joined = read.map_err(|all| all.into_iter().map(Into::into).collect::<Vec<_>>())?;
+    empty_gateway(builder)
+        .and_then(|gateway| check_joined(gateway, &mut joined, target_gateway))
+        .map_err(|error| vec![error])
 }
 
-fn check_joined(
-    mut builder: Builder,
-    mut joined: JoinedBundle,
+pub(super) fn empty_gateway(mut builder: Builder) -> Result<Gateway, StartError> {
+    builder.allows_bypasses = true;
+    builder.build_now()
+}
+
+/// Applies the bundles to `gateway`.
+pub(super) fn check_joined(
+    gateway: Gateway,
+    joined: &mut JoinedBundle,
     target_gateway: Option<Gateway>,
 ) -> Result<Findings, StartError> {
     #[cfg(feature = "js")]
     let bundler_warnings =
         crate::cli::project::bundle_modules(&mut joined.bundle, &mut joined.files)?;
-    builder.allows_bypasses = true;
-    let gateway = builder.build_now()?;
     let plugins = gateway.control().registry();
     let schema_of = |name: &str| plugins.get(name).map(|plugin| plugin.schema());
     joined
@@ -44,7 +50,7 @@ fn check_joined(
         .convert_plugin_values(&mut joined.bundle, &schema_of);
     joined.stub_absent_secrets();
     joined.stub_masked_secrets(plugins);
-    let errors = apply(&gateway, &joined);
+    let errors = apply(&gateway, joined);
     if !errors.is_empty() {
         let problems = errors.iter().map(|error| joined.problem(error));
         let error = ConfigError::from_problems(None, problems.collect()).into();
@@ -70,7 +76,7 @@ fn check_joined(
     lines.extend(warnings.iter().map(|warning| joined.format_error(warning)));
     // The access audit also depends on the global plugins.
     let target_gateway =
-        target_gateway.filter(|target_gateway| apply_resources(target_gateway, &joined));
+        target_gateway.filter(|target_gateway| apply_resources(target_gateway, joined));
     let has_global_plugins = target_gateway.is_some();
     let gateway = target_gateway.unwrap_or(gateway);
     let Audit { errors, notes } = Audit::new(&gateway, &joined.bundle);

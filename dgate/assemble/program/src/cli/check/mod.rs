@@ -30,6 +30,7 @@ mod module;
 #[cfg(feature = "js")]
 mod project;
 mod public;
+mod upgrade;
 
 pub(super) use access::audit as audit_access;
 
@@ -53,6 +54,10 @@ pub(super) struct Check {
     /// File of merge patches to apply to the resources in the other files; can be repeated
     #[arg(long = "overlay", value_name = "FILE", value_hint = clap::ValueHint::AnyPath)]
     overlays: Vec<PathBuf>,
+    /// Also name each place that this release runs differently than 3.5. Bundles and exports are
+    /// checked together, on top of the configuration file
+    #[arg(long)]
+    upgrade: bool,
     #[command(flatten)]
     report_format: ReportFormat,
 }
@@ -101,9 +106,6 @@ impl Report {
                 if !self.is_silent {
                     warnings.extend(findings.audit_notes);
                     warnings.iter().for_each(|warning| eprintln!("{warning}"));
-                    if let Some(gateway) = &findings.gateway {
-                        print_order_notes(name, gateway);
-                    }
                     eprintln!("{}: ok{kind}", name.display());
                 }
                 self.warnings.extend(warnings);
@@ -139,17 +141,6 @@ impl Report {
     }
 }
 
-/// Names the resources that release 3.5 ran in another order, unless they choose one.
-fn print_order_notes(file: &Path, gateway: &Gateway) {
-    let dependent = gateway.control().snapshot().load().order_dependent(None);
-    for (key, _) in dependent.iter().filter(|(_, order)| order.is_none()) {
-        eprintln!(
-            "{}: note: {key}: a request handler runs before entries that preceded it in release 3.5, and skips them if it responds by itself: set `request_handlers` to `listed` if that is intended, or to `last`",
-            file.display()
-        );
-    }
-}
-
 impl Check {
     pub(super) fn run(mut self, builder: &Builder) -> ExitCode {
         let environment = Environment::from_env();
@@ -163,7 +154,10 @@ impl Check {
         if let Some(config) = self.config.take() {
             self.files.insert(0, config);
         }
-        if self.overlays.is_empty() && !self.files.iter().any(|path| path.is_dir()) {
+        if self.upgrade {
+            let check = upgrade::UpgradeCheck::new(builder, &environment);
+            check.run(&self.files, &self.overlays, &mut report);
+        } else if self.overlays.is_empty() && !self.files.iter().any(|path| path.is_dir()) {
             for file in &self.files {
                 check_single_file(builder, file, &environment, &mut report);
             }
