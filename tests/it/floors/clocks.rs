@@ -33,8 +33,8 @@ const ALLOWLIST: &[&str] = &[
     "dgate/traffic/server/src/refusal.rs",
     "plugins/dgate-plugin-cache/",
     // Times and names of local files.
+    "dgate/assemble/program/src/start/process.rs",
     "dgate/assemble/program/src/start/reloader.rs",
-    "dgate/assemble/program/src/start/run.rs",
     "dgate/assemble/program/src/start/watch.rs",
     "dgate/manage/cli/src/bundler/cache.rs",
     "dgate/state/store/src/sled/",

@@ -7,8 +7,12 @@ use dgate_tests::gateway::call;
 use dgate_tests::process::ReservedPort;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tower::ServiceExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 const ANY_PORT: &str = "127.0.0.1:0";
 const KEY: &str = "the-key-of-the-configuration";
@@ -141,7 +145,9 @@ async fn settings_that_a_call_cannot_apply_are_errors() {
         ("backups", json!({"storage": storage, "backups": backups})),
         ("telemetry", json!({"telemetry": {}})),
         ("proxy.tls.acme", acme.clone()),
-        ("log", log.clone()),
+        ("log.level", log.clone()),
+        ("log.format", json!({"log": {"format": "ecs"}})),
+        ("log.client", json!({"log": {"client": "none"}})),
         ("reload", json!({"reload": "watch"})),
     ] {
         let error = builder(config).build().await.unwrap_err().to_string();
@@ -157,7 +163,7 @@ async fn settings_that_a_call_cannot_apply_are_errors() {
     );
     let error = builder(log).start_embedded().await.unwrap_err().to_string();
     assert!(
-        error.contains("`start_embedded()` cannot apply `log`"),
+        error.contains("`start_embedded()` cannot apply `log.level`"),
         "{error}"
     );
     let error = DGate::builder()
@@ -198,4 +204,52 @@ async fn axum_handler_extracts_the_exchange() {
         axum::Router::new().route("/", axum::routing::get(async |_: Exchange| "ok"));
     let Ok(response) = outside.oneshot(request("GET", "/", "")).await;
     assert_eq!(response.status(), 500);
+}
+
+#[tokio::test]
+async fn built_gateway_applies_its_access_log_setting() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap()));
+    let _logging = subscriber.finish().set_default();
+    let builder = builder(json!({"log": {"access": "errors"}}))
+        .route("/good", axum::routing::get(async || "ok"))
+        .route(
+            "/bad",
+            axum::routing::get(async || http::StatusCode::INTERNAL_SERVER_ERROR),
+        );
+    fetch(builder.clone(), "/good").await;
+    fetch(builder, "/bad").await;
+
+    let log = std::fs::read_to_string(file.path()).unwrap();
+    let records: Vec<_> = log
+        .lines()
+        .filter(|line| line.contains("dgate::access"))
+        .collect();
+    assert_eq!(records.len(), 1, "{log}");
+    assert!(records[0].contains("/bad"), "{log}");
+}
+
+/// A tonic server is such a service: it has its own body type, and sees only the extensions.
+#[tokio::test]
+async fn tower_service_finds_the_peer_in_the_extensions() {
+    let service = tower::service_fn(|req: dgate::Request| async move {
+        let ctx = req.extensions().get::<Exchange>().unwrap();
+        let peer = ctx.client().peer.unwrap().to_string();
+        let body = http_body_util::Full::new(bytes::Bytes::from(peer));
+        Ok::<_, std::convert::Infallible>(http::Response::new(body))
+    });
+    let builder = DGate::builder()
+        .route("/shop.Orders/**", service)
+        .listen(ANY_PORT);
+    let gateway = builder.start_embedded().await.unwrap();
+
+    let mut client = TcpStream::connect(gateway.addresses()[0]).await.unwrap();
+    let peer = client.local_addr().unwrap().to_string();
+    let head = b"POST /shop.Orders/Get HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
+    client.write_all(head).await.unwrap();
+    let mut response = String::new();
+    client.read_to_string(&mut response).await.unwrap();
+    assert!(response.contains(&peer), "{response}");
+    drop(client);
+    gateway.shutdown().await.unwrap();
 }

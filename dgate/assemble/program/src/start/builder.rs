@@ -1,6 +1,6 @@
 //! The gateway builder, used both by applications that embed DGate and by the `dgate` binary.
 
-use super::overrides::{Call, Overrides};
+use super::overrides::{Call, Overrides, apply_access_log};
 use super::route_match::RouteMatch;
 use super::run_on_detached_thread;
 use super::signals::ShutdownFuture;
@@ -628,6 +628,7 @@ impl Builder {
         let mut builder = self.load()?;
         let config = builder.config.get_or_insert_default();
         Call::Build.check(config, builder.source.as_deref())?;
+        apply_access_log(config);
         #[cfg(feature = "admin")]
         let admin = config.admin.clone();
         #[cfg(feature = "admin")]

@@ -1,7 +1,7 @@
 //! Builds a gateway and runs it as a process: listeners, Admin API, reloads and signals.
 //!
-//! Every call that opens listeners starts in `running.rs`, and ends in `shutdown.rs`. `overrides.rs`
-//! contains the differences between the calls.
+//! Every call that opens listeners goes from `running.rs` through `run.rs` to `shutdown.rs`.
+//! `overrides.rs` contains the differences between the calls.
 //!
 //! Storage is always opened from the configuration (`storage.rs`), even in embedding applications,
 //! because its directory, key, history and lock belong together and `dgate storage rotate-key` must
@@ -26,8 +26,9 @@ mod orphans;
 #[cfg(feature = "cli")]
 mod out_of_service;
 mod overrides;
-#[cfg(feature = "cli")]
 pub(crate) mod prepare;
+#[cfg(feature = "cli")]
+mod process;
 #[cfg(feature = "tls")]
 mod random;
 #[cfg(feature = "cli")]
@@ -43,12 +44,8 @@ pub(crate) mod replace;
 #[cfg(feature = "tls")]
 mod reset_secret;
 mod route_match;
-#[cfg(feature = "cli")]
 mod run;
-#[cfg(any(test, not(feature = "cli")))]
-mod run_without_cli;
 mod running;
-#[cfg(feature = "cli")]
 mod serving;
 pub(crate) mod shutdown;
 pub(crate) mod signals;
@@ -101,7 +98,6 @@ pub(crate) async fn run_on_detached_thread<T: Send + 'static>(
 }
 
 /// Like [`run_on_detached_thread`], but blocks the caller.
-#[cfg(feature = "cli")]
 fn in_scoped_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> Result<T, StartError> {
     std::thread::scope(|scope| {
         let thread = thread(name).spawn_scoped(scope, work);

@@ -4,9 +4,11 @@
 //! Startup and every reload use the same [`Overrides`], so the code after them sees only an ordinary
 //! configuration.
 
+use super::builder::warn_developer;
 use super::streams::{self, CustomStream};
 #[cfg(feature = "admin")]
 use crate::admin::Admin;
+use dgate_core::layer::trace::policy;
 use dgate_model::config::settings::ServerSettings;
 use dgate_model::config::{Config, ConfigError, Limit, ListenAddr, Loaded, Reload};
 use dgate_server::Listen;
@@ -49,7 +51,16 @@ impl Call {
 
     /// Fails at the first setting that would have no effect with this call, or in this build.
     pub(super) fn check(self, config: &Config, source: Option<&Path>) -> Result<(), ConfigError> {
-        for setting in optional_settings(config) {
+        self.check_with(Features::OF_THIS_BUILD, config, source)
+    }
+
+    fn check_with(
+        self,
+        features: Features,
+        config: &Config,
+        source: Option<&Path>,
+    ) -> Result<(), ConfigError> {
+        for setting in optional_settings(config, features) {
             if !setting.is_set {
                 continue;
             }
@@ -73,6 +84,22 @@ impl Call {
     }
 }
 
+/// The cargo features that settings need.
+#[derive(Clone, Copy)]
+struct Features {
+    cli: bool,
+    cluster: bool,
+    telemetry: bool,
+}
+
+impl Features {
+    const OF_THIS_BUILD: Self = Self {
+        cli: cfg!(feature = "cli"),
+        cluster: cfg!(feature = "cluster"),
+        telemetry: cfg!(feature = "telemetry"),
+    };
+}
+
 /// A setting that only some calls or builds can apply.
 struct OptionalSetting {
     name: &'static str,
@@ -81,14 +108,21 @@ struct OptionalSetting {
     missing_feature: Option<&'static str>,
 }
 
-fn optional_settings(config: &Config) -> [OptionalSetting; 6] {
-    let cli = cfg!(not(feature = "cli")).then_some("cli");
+fn optional_settings(config: &Config, features: Features) -> [OptionalSetting; 8] {
+    let cli = (!features.cli).then_some("cli");
+    let log = Config::default().log;
+    let of_subscriber = |name, is_set| OptionalSetting {
+        name,
+        is_set,
+        unsupported_by: &[Call::Build, Call::StartEmbedded],
+        missing_feature: cli,
+    };
     [
         OptionalSetting {
             name: "cluster",
             is_set: config.cluster.is_some(),
             unsupported_by: &[Call::Build],
-            missing_feature: cfg!(not(feature = "cluster")).then_some("cluster").or(cli),
+            missing_feature: (!features.cluster).then_some("cluster").or(cli),
         },
         OptionalSetting {
             name: "backups",
@@ -100,7 +134,7 @@ fn optional_settings(config: &Config) -> [OptionalSetting; 6] {
             name: "telemetry",
             is_set: config.telemetry.is_some(),
             unsupported_by: &[Call::Build],
-            missing_feature: cfg!(not(feature = "telemetry")).then_some("telemetry"),
+            missing_feature: (!features.telemetry).then_some("telemetry"),
         },
         OptionalSetting {
             name: "proxy.tls.acme",
@@ -109,12 +143,9 @@ fn optional_settings(config: &Config) -> [OptionalSetting; 6] {
             unsupported_by: &[Call::Build, Call::Serve],
             missing_feature: cli,
         },
-        OptionalSetting {
-            name: "log",
-            is_set: config.log != Config::default().log,
-            unsupported_by: &[Call::Build, Call::StartEmbedded],
-            missing_feature: cli,
-        },
+        of_subscriber("log.level", config.log.level != log.level),
+        of_subscriber("log.format", config.log.format != log.format),
+        of_subscriber("log.client", config.log.client != log.client),
         OptionalSetting {
             name: "reload",
             is_set: config.reload == Reload::Watch,
@@ -122,6 +153,15 @@ fn optional_settings(config: &Config) -> [OptionalSetting; 6] {
             missing_feature: cli,
         },
     ]
+}
+
+/// Applies `log.access` where DGate does not set up the log. The rate belongs to the process, so a
+/// gateway without the setting leaves it unchanged.
+pub(super) fn apply_access_log(config: &Config) {
+    let rate = config.log.access.then_some(config.log.sample.0);
+    if rate != Some(policy::ALL) {
+        policy::set_sample_rate(rate);
+    }
 }
 
 /// The parts of a builder that change its configuration.
@@ -169,6 +209,12 @@ impl Overrides {
                 tracing::warn!(target: LOG_TARGET, field, %address, "`serve` does not open this configured listener: use `run`");
             }
         }
+        for (setting, feature) in unavailable_listeners(&loaded.config) {
+            warn_developer(
+                "an address is ignored",
+                &format!("`{setting}` has no effect: enable the cargo feature `{feature}`"),
+            );
+        }
         Ok(())
     }
 
@@ -181,6 +227,12 @@ impl Overrides {
         }
         if self.call == Call::StartEmbedded || cfg!(not(feature = "cli")) {
             settings.exclude("log");
+        }
+        if cfg!(not(feature = "admin")) {
+            settings.exclude("admin.listen");
+        }
+        if cfg!(not(feature = "cli")) {
+            settings.exclude("admin.status_listen");
         }
         #[cfg(feature = "admin")]
         for name in self.admin.iter().flat_map(Admin::overridden_settings) {
@@ -212,4 +264,61 @@ fn remove_listeners(loaded: &mut Loaded) -> Vec<(&'static str, ListenAddr)> {
     let status = admin.status_listen.take();
     all.extend(status.map(|a| ("admin.status_listen", a)));
     all
+}
+
+/// Returns the listen addresses that this build cannot open, each with the feature that it needs.
+fn unavailable_listeners(config: &Config) -> Vec<(&'static str, &'static str)> {
+    let default = Config::default();
+    let has_admin_address =
+        config.admin.listen.get().is_some() && config.admin.listen != default.admin.listen;
+    let mut ignored = Vec::new();
+    if has_admin_address && !cfg!(feature = "admin") {
+        ignored.push(("admin.listen", "admin"));
+    }
+    if config.admin.status_listen.is_some() && !cfg!(feature = "cli") {
+        ignored.push(("admin.status_listen", "cli"));
+    }
+    ignored
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn error(features: Features, mut config: Value) -> Option<String> {
+        config["version"] = 1.into();
+        let config: Config = serde_json::from_value(config).unwrap();
+        let result = Call::Run.check_with(features, &config, None);
+        result.err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn setting_without_its_cargo_feature_is_an_error_that_names_both() {
+        let none = Features {
+            cli: false,
+            cluster: false,
+            telemetry: false,
+        };
+        let all = Features {
+            cli: true,
+            cluster: true,
+            telemetry: true,
+        };
+        let backups = json!({"path": "backups", "passphrase": "correct horse"});
+        for (name, value, feature) in [
+            ("backups", backups, "cli"),
+            ("log.level", json!({"level": "debug"}), "cli"),
+            ("reload", json!("watch"), "cli"),
+            ("telemetry", json!({}), "telemetry"),
+        ] {
+            let section = name.split('.').next().unwrap();
+            let config = json!({section: value});
+            let message = error(none, config.clone()).unwrap();
+            let expected = format!("`{name}` needs the cargo feature `{feature}`");
+            assert!(message.contains(&expected), "{message}");
+            assert_eq!(error(all, config), None);
+        }
+        assert_eq!(error(none, json!({"log": {"access": false}})), None);
+    }
 }

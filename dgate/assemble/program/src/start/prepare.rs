@@ -5,16 +5,23 @@
 //! anything, so a setting that one of them accepts cannot fail in another. The resources and the
 //! proxy's settings follow, in the gateway's control plane.
 
-use super::listeners::{configured_admin, default_certificate};
+#[cfg(feature = "admin")]
+use super::listeners::configured_admin;
+#[cfg(feature = "tls")]
+use super::listeners::default_certificate;
+#[cfg(feature = "cli")]
 use dgate_acme as acme;
 use dgate_model::StartError;
 use dgate_model::config::{Environment, Loaded};
+#[cfg(feature = "tls")]
 use dgate_server::TlsKeys;
 
 /// What [`prepare`] has read.
 pub(crate) struct Prepared {
     /// The files of `proxy.tls`.
+    #[cfg(feature = "tls")]
     pub(super) certificate: Option<TlsKeys>,
+    #[cfg(feature = "cli")]
     pub(super) acme: Option<acme::Settings>,
     #[cfg(feature = "telemetry")]
     pub(super) telemetry: Option<dgate_telemetry::otlp::Settings>,
@@ -28,6 +35,7 @@ pub(crate) fn prepare(
     let config = &loaded.config;
     let base_dir = &loaded.base_dir;
     let source = loaded.source.as_deref();
+    #[cfg(feature = "admin")]
     if let Some(admin) = configured_admin(config, base_dir, source) {
         admin.check()?;
     }
@@ -41,7 +49,9 @@ pub(crate) fn prepare(
         })?;
     }
     Ok(Prepared {
+        #[cfg(feature = "tls")]
         certificate: default_certificate(config, base_dir, source)?,
+        #[cfg(feature = "cli")]
         acme: acme::Settings::read(config, base_dir, source)?,
         #[cfg(feature = "telemetry")]
         telemetry: dgate_telemetry::otlp::Settings::read(config, base_dir, source, environment)?,

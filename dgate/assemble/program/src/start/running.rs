@@ -61,7 +61,8 @@ impl Builder {
     /// ```
     ///
     /// # Errors
-    /// Fails as [`Self::start`] does, and if the configuration contains `log`.
+    /// Fails as [`Self::start`] does, and if the configuration sets `log.level`, `log.format` or
+    /// `log.client`, which need DGate's own subscriber.
     pub async fn start_embedded(mut self) -> Result<RunningGateway, StartError> {
         self.call = Call::StartEmbedded;
         self.start().await
@@ -137,10 +138,7 @@ impl Builder {
         };
         let run = move || {
             GatewayContext::for_new_gateway().enter_thread();
-            #[cfg(feature = "cli")]
-            return self.run_with_cli(caller);
-            #[cfg(not(feature = "cli"))]
-            self.run_without_cli(caller)
+            self.run_blocking(caller)
         };
         run_on_detached_thread("dgate-run", run).await?
     }

@@ -1,40 +1,52 @@
-//! The part of [`Builder::run`](super::Builder::run) after the gateway is built: opens the
-//! listeners, starts the background work, and serves until the shutdown.
+//! The part of startup after the gateway is built: opens the listeners, starts the background work,
+//! and serves until the shutdown.
 
-use super::builder::ConfigFile;
-use super::certificates::AutoCertificates;
-#[cfg(feature = "cluster")]
-use super::cluster::{PendingFile, spawn_resource_apply, start_cluster};
-use super::listeners::{configured_admin, listeners};
-use super::notify::ServiceManager;
+#![cfg_attr(
+    not(feature = "cli"),
+    allow(unused_variables, clippy::let_and_return, clippy::unused_async)
+)]
+
+use super::listeners::listeners;
 use super::optional_parts::OptionalParts;
 use super::prepare::Prepared;
-use super::reload_socket::{Action, ReloadSocket};
-use super::reloader::Reloader;
-use super::replace::{ReplaceOutcome, Replacer};
 use super::running::StartReport;
 use super::shutdown::Shutdown;
 use super::signals::Signals;
-use super::status_endpoints::StatusEndpoints;
-#[cfg(feature = "telemetry")]
-use super::telemetry::Telemetry;
-use super::warnings;
-use super::watch::Watch;
-use dgate_admin::{
-    Admin, ListenerRole, ReloadRequest, Running, ScheduledBackups, Status, StatusListener,
-};
 use dgate_gateway::Gateway;
 use dgate_model::StartError;
 use dgate_model::config::Config;
-use dgate_server::acceptor::Listener;
 use dgate_server::{InheritedListeners, Listen, Server};
-use dgate_telemetry::ring::LogRing;
-use sd_notify::NotifyState;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
+
+#[cfg(all(feature = "cli", feature = "cluster"))]
+use super::cluster::{PendingFile, spawn_resource_apply, start_cluster};
+#[cfg(feature = "telemetry")]
+use super::telemetry::Telemetry;
+#[cfg(feature = "cli")]
+use {
+    super::builder::ConfigFile,
+    super::certificates::AutoCertificates,
+    super::notify::ServiceManager,
+    super::reload_socket::{Action, ReloadSocket},
+    super::reloader::Reloader,
+    super::replace::{ReplaceOutcome, Replacer},
+    super::status_endpoints::StatusEndpoints,
+    super::warnings,
+    super::watch::Watch,
+    dgate_admin::{ListenerRole, ReloadRequest, ScheduledBackups, StatusListener},
+    sd_notify::NotifyState,
+};
+#[cfg(feature = "admin")]
+use {
+    super::listeners::configured_admin,
+    dgate_admin::{Admin, Running, Status},
+    dgate_server::acceptor::Listener,
+    dgate_telemetry::ring::LogRing,
+};
 
 const LOG_TARGET: &str = "dgate::start::run";
 
@@ -50,15 +62,21 @@ pub(super) struct StartConfig {
 /// The inputs to startup other than the configuration and the gateway.
 pub(super) struct StartPlan {
     /// Whether the process ID and the service manager belong to the application.
+    #[cfg(feature = "cli")]
     pub(super) is_embedded: bool,
     pub(super) custom_listeners: Vec<Listen>,
-    /// The argument of `Admin::logs`.
+    /// What `/api/v1/logs` serves.
+    #[cfg(feature = "admin")]
     pub(super) admin_logs: Option<LogRing>,
+    #[cfg(feature = "cli")]
     pub(super) status_endpoints: Option<StatusEndpoints>,
     pub(super) prepared: Prepared,
     /// The binary that `--replace` starts.
+    #[cfg(feature = "cli")]
     pub(super) executable: Option<PathBuf>,
+    #[cfg(feature = "cli")]
     pub(super) reports_unused_storage: bool,
+    #[cfg(feature = "cli")]
     pub(super) log_ring: LogRing,
 }
 
@@ -80,25 +98,36 @@ impl StartPlan {
         let mut listen = listeners(
             config,
             base_dir,
+            #[cfg(feature = "tls")]
             self.prepared.certificate,
             &gateway.control().state(),
         )?;
         listen.extend(self.custom_listeners);
+        #[cfg(feature = "cli")]
         if let Some(endpoints) = &mut self.status_endpoints {
             endpoints.require_socket(inherited)?;
         }
-        let admin_logs = self.admin_logs.unwrap_or_else(|| self.log_ring.clone());
+        #[cfg(feature = "admin")]
         let admin = match configured_admin(config, base_dir, path.as_deref()) {
-            Some(admin) => Some(BoundAdmin::new(admin, admin_logs, inherited)?),
+            Some(admin) => Some(BoundAdmin::new(
+                admin,
+                self.admin_logs.unwrap_or_default(),
+                inherited,
+            )?),
             None => None,
         };
         // Install the recorder now, because a route registers its metrics on its first request and
         // they would otherwise be no-ops.
-        if admin.is_some() || self.status_endpoints.is_some() {
+        #[cfg(feature = "admin")]
+        let serves_metrics = admin.is_some();
+        #[cfg(feature = "cli")]
+        let serves_metrics = serves_metrics || self.status_endpoints.is_some();
+        #[cfg(feature = "admin")]
+        if serves_metrics {
             dgate_telemetry::metrics::Metrics::install();
         }
         // The cluster must be running before the first request, which may write documents.
-        #[cfg(feature = "cluster")]
+        #[cfg(all(feature = "cli", feature = "cluster"))]
         let cluster = start_cluster(gateway, config, base_dir).await?;
         // Clients can connect from here on, and wait until `server.release()`.
         let inherited_count = inherited.unused().count();
@@ -108,12 +137,19 @@ impl StartPlan {
         let is_socket_activated = used_inherited_count == listener_count;
         // Start ACME after the ports are open, because the certificate authority connects to them,
         // but before the first handshake.
+        #[cfg(feature = "cli")]
         let mut auto_certificates = AutoCertificates::default();
+        #[cfg(feature = "cli")]
         auto_certificates
             .configure(gateway, self.prepared.acme)
             .await?;
+        #[cfg(feature = "cli")]
         let (reloader, reload_requests) = mpsc::channel(1);
-        let mut status = Status::new(&server).with_reloader(reloader);
+        #[cfg(feature = "admin")]
+        let status = Status::new(&server);
+        #[cfg(feature = "cli")]
+        let mut status = status.with_reloader(reloader);
+        #[cfg(feature = "cli")]
         if self.reports_unused_storage {
             let config = config.clone();
             let base_dir = base_dir.clone();
@@ -121,20 +157,22 @@ impl StartPlan {
                 warnings::unused_storage(&config, &base_dir)
             }));
         }
-        #[cfg(feature = "cluster")]
+        #[cfg(all(feature = "cli", feature = "cluster"))]
         if let Some(cluster) = &cluster {
             status = status.with_node(cluster.node().clone());
         }
+        #[cfg(feature = "admin")]
         let status = Arc::new(status);
         #[cfg(feature = "telemetry")]
         let telemetry = Telemetry::start(self.prepared.telemetry, gateway, &status, &self.log_ring);
         server.release();
         #[cfg(feature = "js")]
         gateway.control().run_schedules();
+        #[cfg(feature = "cli")]
         if let Some(endpoints) = &self.status_endpoints {
             status.add_listener(ListenerRole::Status, endpoints.address(), false);
         }
-        #[cfg(feature = "cluster")]
+        #[cfg(all(feature = "cli", feature = "cluster"))]
         if cluster.is_some()
             && let Some(settings) = &config.cluster
         {
@@ -144,9 +182,11 @@ impl StartPlan {
                 settings.tls.is_some(),
             );
         }
+        #[cfg(feature = "admin")]
         if let Some(conflict) = gateway.control().file_conflict() {
             status.set_reload(Err(conflict.clone()));
         }
+        #[cfg(feature = "admin")]
         let admin = match admin {
             Some(BoundAdmin { admin, listener }) => {
                 let starting = admin.start_on(gateway, Some(listener), status.clone());
@@ -154,16 +194,86 @@ impl StartPlan {
             }
             None => None,
         };
+        #[cfg(feature = "cli")]
         let status_listener = match self.status_endpoints {
             Some(endpoints) => {
                 Some(endpoints.complete_start(gateway, status.clone(), self.log_ring)?)
             }
             None => None,
         };
+        #[cfg(feature = "cli")]
         let certificate_expiry_task = super::expiry::watch(gateway.clone(), status.clone());
         let mut clock_task = JoinSet::new();
         clock_task.spawn(dgate_core::internal::clock::watch());
-        let reload_socket = if self.is_embedded {
+        #[cfg(feature = "cli")]
+        let process_requests = ProcessRequests::open(self.is_embedded, self.executable, inherited);
+        #[cfg(feature = "cli")]
+        let service_manager = if self.is_embedded {
+            ServiceManager::none()
+        } else {
+            ServiceManager::from_environment()
+        };
+        #[cfg(feature = "cli")]
+        warnings::warn_if_no_certificate(config, &gateway.control().state());
+        log_listeners(&server, inherited);
+        #[cfg(feature = "admin")]
+        if let Some(admin) = &admin {
+            tracing::info!(target: LOG_TARGET, address = %admin.address(), "Admin API listens");
+        }
+        Ok(RunningServers {
+            server,
+            #[cfg(feature = "cli")]
+            is_socket_activated,
+            #[cfg(feature = "admin")]
+            status,
+            #[cfg(feature = "admin")]
+            admin,
+            #[cfg(feature = "cli")]
+            status_listener,
+            #[cfg(feature = "cli")]
+            auto_certificates,
+            #[cfg(feature = "cli")]
+            certificate_expiry_task,
+            clock_task,
+            #[cfg(feature = "cli")]
+            service_manager,
+            #[cfg(feature = "cli")]
+            process_requests,
+            #[cfg(feature = "cli")]
+            reload_requests,
+            #[cfg(all(feature = "cli", feature = "cluster"))]
+            cluster,
+            #[cfg(feature = "telemetry")]
+            telemetry,
+        })
+    }
+}
+
+/// The inputs for configuration reloads.
+#[cfg(feature = "cli")]
+pub(super) struct ReloadSettings {
+    pub(super) file: Option<ConfigFile>,
+    pub(super) watch: Option<Watch>,
+    #[cfg(all(feature = "cli", feature = "cluster"))]
+    pub(super) pending_file: PendingFile,
+}
+
+/// Serves `dgate reload PID`, with and without `--replace`.
+#[cfg(feature = "cli")]
+struct ProcessRequests {
+    reload_socket: ReloadSocket,
+    replace_socket: ReloadSocket,
+    replacer: Replacer,
+}
+
+#[cfg(feature = "cli")]
+impl ProcessRequests {
+    fn open(
+        is_embedded: bool,
+        executable: Option<PathBuf>,
+        inherited: &mut InheritedListeners,
+    ) -> Self {
+        let reload_socket = if is_embedded {
             ReloadSocket::closed()
         } else {
             ReloadSocket::open(Action::Reload)
@@ -173,54 +283,16 @@ impl StartPlan {
         } else {
             ReloadSocket::closed()
         };
-        let process_requests = ProcessRequests {
+        Self {
             reload_socket,
             replace_socket,
-            replacer: Replacer::new(self.executable, inherited.take_originals()),
-        };
-        let service_manager = if self.is_embedded {
-            ServiceManager::none()
-        } else {
-            ServiceManager::from_environment()
-        };
-        warnings::warn_if_no_certificate(config, &gateway.control().state());
-        log_listeners(&server, admin.as_ref(), inherited);
-        Ok(RunningServers {
-            server,
-            is_socket_activated,
-            status,
-            admin,
-            status_listener,
-            auto_certificates,
-            certificate_expiry_task,
-            clock_task,
-            service_manager,
-            process_requests,
-            reload_requests,
-            #[cfg(feature = "cluster")]
-            cluster,
-            #[cfg(feature = "telemetry")]
-            telemetry,
-        })
+            replacer: Replacer::new(executable, inherited.take_originals()),
+        }
     }
 }
 
-/// The inputs for configuration reloads.
-pub(super) struct ReloadSettings {
-    pub(super) file: Option<ConfigFile>,
-    pub(super) watch: Option<Watch>,
-    #[cfg(feature = "cluster")]
-    pub(super) pending_file: PendingFile,
-}
-
-/// Serves `dgate reload PID`, with and without `--replace`.
-struct ProcessRequests {
-    reload_socket: ReloadSocket,
-    replace_socket: ReloadSocket,
-    replacer: Replacer,
-}
-
 /// Why the shutdown begins.
+#[cfg(feature = "cli")]
 enum Stop {
     Signal,
     FutureDropped,
@@ -231,18 +303,27 @@ enum Stop {
 pub(super) struct RunningServers {
     server: Server,
     /// Whether all listeners of the proxy are inherited.
+    #[cfg(feature = "cli")]
     is_socket_activated: bool,
+    #[cfg(feature = "admin")]
     status: Arc<Status>,
+    #[cfg(feature = "admin")]
     admin: Option<Running>,
+    #[cfg(feature = "cli")]
     status_listener: Option<StatusListener>,
+    #[cfg(feature = "cli")]
     auto_certificates: AutoCertificates,
+    #[cfg(feature = "cli")]
     certificate_expiry_task: JoinSet<()>,
     clock_task: JoinSet<()>,
+    #[cfg(feature = "cli")]
     service_manager: ServiceManager,
+    #[cfg(feature = "cli")]
     process_requests: ProcessRequests,
     /// The reloads that are requested through the Admin API.
+    #[cfg(feature = "cli")]
     reload_requests: mpsc::Receiver<ReloadRequest>,
-    #[cfg(feature = "cluster")]
+    #[cfg(all(feature = "cli", feature = "cluster"))]
     cluster: Option<dgate_cluster::Running>,
     #[cfg(feature = "telemetry")]
     telemetry: Telemetry,
@@ -255,7 +336,10 @@ impl RunningServers {
             control: gateway.control().clone(),
             addresses: self.server.addresses().to_vec(),
             stream_addresses: streams.map(|address| address.socket_addr()).collect(),
+            #[cfg(feature = "admin")]
             admin_address: self.admin.as_ref().map(Running::address),
+            #[cfg(not(feature = "admin"))]
+            admin_address: None,
         }
     }
 
@@ -265,89 +349,110 @@ impl RunningServers {
         self,
         gateway: Gateway,
         start_config: &StartConfig,
-        reload: ReloadSettings,
+        #[cfg(feature = "cli")] reload: ReloadSettings,
         signals: &mut Signals,
         future_dropped: oneshot::Receiver<()>,
     ) -> Option<Instant> {
         let config = &start_config.config;
-        self.service_manager.send_state(&[NotifyState::Ready]);
-        #[cfg(feature = "cluster")]
-        if let Some(cluster) = &self.cluster {
-            spawn_resource_apply(
-                cluster.node(),
-                gateway.clone(),
-                reload.file.clone(),
-                reload.pending_file.clone(),
-                self.status.clone(),
-            );
-        }
         #[cfg(feature = "telemetry")]
         let mut telemetry = self.telemetry;
-        let backups = config.storage.as_ref().map(|storage| {
-            let base_dir = &start_config.base_dir;
-            let storage = base_dir.join(&storage.path);
-            let backups = ScheduledBackups::start(gateway.clone(), self.status.clone(), storage);
-            backups.configure(config, base_dir);
-            backups
-        });
-        let mut reloader = Reloader {
-            file: reload.file,
-            source: start_config.path.clone(),
-            base_dir: start_config.base_dir.clone(),
-            startup_config: config,
-            gateway: &gateway,
-            server: &self.server,
-            admin: self.admin.as_ref(),
-            status: &self.status,
-            service_manager: &self.service_manager,
-            auto_certificates: self.auto_certificates,
-            backups,
-            #[cfg(feature = "telemetry")]
-            telemetry: &mut telemetry,
-            #[cfg(feature = "cluster")]
-            pending_file: reload.pending_file,
-            watch: reload.watch,
-            drain_delay: config.proxy.drain_delay.map(Into::into),
+        #[cfg(not(feature = "cli"))]
+        let drain_delay: Option<Duration> = tokio::select! {
+            _ = signals.term.recv() => config.proxy.drain_delay.map(Into::into),
+            _ = signals.int.recv() => config.proxy.drain_delay.map(Into::into),
+            _ = future_dropped => Some(Duration::ZERO),
         };
-        let stop = reload_until_stopped(
-            &mut reloader,
-            &self.process_requests,
-            self.reload_requests,
-            signals,
-            future_dropped,
-        )
-        .await;
-        let mut drain_delay = match stop {
-            Stop::Signal => reloader.drain_delay,
-            Stop::FutureDropped | Stop::Replaced => Some(Duration::ZERO),
+        #[cfg(feature = "cli")]
+        let drain_delay = {
+            self.service_manager.send_state(&[NotifyState::Ready]);
+            #[cfg(all(feature = "cli", feature = "cluster"))]
+            if let Some(cluster) = &self.cluster {
+                spawn_resource_apply(
+                    cluster.node(),
+                    gateway.clone(),
+                    reload.file.clone(),
+                    reload.pending_file.clone(),
+                    self.status.clone(),
+                );
+            }
+            let backups = config.storage.as_ref().map(|storage| {
+                let base_dir = &start_config.base_dir;
+                let storage = base_dir.join(&storage.path);
+                let backups =
+                    ScheduledBackups::start(gateway.clone(), self.status.clone(), storage);
+                backups.configure(config, base_dir);
+                backups
+            });
+            let mut reloader = Reloader {
+                file: reload.file,
+                source: start_config.path.clone(),
+                base_dir: start_config.base_dir.clone(),
+                startup_config: config,
+                gateway: &gateway,
+                server: &self.server,
+                admin: self.admin.as_ref(),
+                status: &self.status,
+                service_manager: &self.service_manager,
+                auto_certificates: self.auto_certificates,
+                backups,
+                #[cfg(feature = "telemetry")]
+                telemetry: &mut telemetry,
+                #[cfg(all(feature = "cli", feature = "cluster"))]
+                pending_file: reload.pending_file,
+                watch: reload.watch,
+                drain_delay: config.proxy.drain_delay.map(Into::into),
+            };
+            let stop = reload_until_stopped(
+                &mut reloader,
+                &self.process_requests,
+                self.reload_requests,
+                signals,
+                future_dropped,
+            )
+            .await;
+            let mut drain_delay = match stop {
+                Stop::Signal => reloader.drain_delay,
+                Stop::FutureDropped | Stop::Replaced => Some(Duration::ZERO),
+            };
+            // With socket activation, the service manager keeps the listeners open and queues
+            // connections for the next process. Waiting for load balancers would only delay its start.
+            if self.is_socket_activated && drain_delay.is_none() {
+                drain_delay = Some(Duration::ZERO);
+            }
+            drop((self.process_requests, reloader));
+            // After a replacement, the service continues with another main process.
+            if !matches!(stop, Stop::Replaced) {
+                self.service_manager.send_state(&[NotifyState::Stopping]);
+            }
+            drain_delay
         };
-        // With socket activation, the service manager keeps the listeners open and queues
-        // connections for the next process. Waiting for load balancers would only delay its start.
-        if self.is_socket_activated && drain_delay.is_none() {
-            drain_delay = Some(Duration::ZERO);
-        }
-        drop((self.process_requests, reloader));
-        // After a replacement, the service continues with another main process.
-        if !matches!(stop, Stop::Replaced) {
-            self.service_manager.send_state(&[NotifyState::Stopping]);
-        }
         let shutdown = Shutdown {
             gateway,
             server: self.server,
             delay: drain_delay,
             parts: OptionalParts {
+                #[cfg(feature = "admin")]
                 status: Some(self.status),
+                #[cfg(feature = "admin")]
                 admin: self.admin,
+                #[cfg(feature = "cli")]
                 status_listener: self.status_listener,
-                #[cfg(feature = "cluster")]
+                #[cfg(all(feature = "cli", feature = "cluster"))]
                 cluster: self.cluster,
-                #[cfg(not(feature = "cluster"))]
+                #[cfg(not(feature = "admin"))]
+                status: None,
+                #[cfg(not(feature = "admin"))]
+                admin: None,
+                #[cfg(not(feature = "cli"))]
+                status_listener: None,
+                #[cfg(not(all(feature = "cli", feature = "cluster")))]
                 cluster: None,
             },
         };
         let deadline = shutdown.run(&mut signals.int).await;
         #[cfg(feature = "telemetry")]
         telemetry.end(deadline).await;
+        #[cfg(feature = "cli")]
         drop(self.certificate_expiry_task);
         drop(self.clock_task);
         deadline
@@ -355,11 +460,13 @@ impl RunningServers {
 }
 
 /// An Admin API that is bound to its address but not yet serving.
+#[cfg(feature = "admin")]
 struct BoundAdmin {
     admin: Admin,
     listener: Listener,
 }
 
+#[cfg(feature = "admin")]
 impl BoundAdmin {
     fn new(
         admin: Admin,
@@ -373,6 +480,7 @@ impl BoundAdmin {
 }
 
 /// Handles reload requests until shutdown begins.
+#[cfg(feature = "cli")]
 async fn reload_until_stopped(
     reloader: &mut Reloader<'_>,
     requests: &ProcessRequests,
@@ -412,16 +520,13 @@ async fn reload_until_stopped(
 }
 
 /// Logs the open addresses, and warns of inherited sockets that nothing serves.
-fn log_listeners(server: &Server, admin: Option<&Running>, inherited: &InheritedListeners) {
+fn log_listeners(server: &Server, inherited: &InheritedListeners) {
     for (address, tls) in server.listeners() {
         let scheme = if tls { "https" } else { "http" };
         tracing::info!(target: LOG_TARGET, scheme, %address, "proxy listens");
     }
     for address in server.stream_listeners() {
         tracing::info!(target: LOG_TARGET, %address, "streams listen");
-    }
-    if let Some(admin) = admin {
-        tracing::info!(target: LOG_TARGET, address = %admin.address(), "Admin API listens");
     }
     for address in inherited.unused() {
         tracing::warn!(

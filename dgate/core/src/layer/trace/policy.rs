@@ -33,10 +33,14 @@ pub enum Addresses {
     Hidden,
 }
 
-/// Configures access logging. `sample_rate` is the sampling rate for successful requests, up to
-/// [`ALL`]. `None` disables the access log, even for failed requests.
-pub fn set(sample_rate: Option<u32>, addresses: Addresses) {
+/// Sets the sampling rate for successful requests, up to [`ALL`]. `None` disables the access log,
+/// even for failed requests.
+pub fn set_sample_rate(sample_rate: Option<u32>) {
     SAMPLE_RATE.store(sample_rate.unwrap_or(OFF), Relaxed);
+}
+
+/// Sets how much of a client's IP address is logged.
+pub fn set_addresses(addresses: Addresses) {
     IP_LOGGING_MODE.store(addresses as u8, Relaxed);
 }
 

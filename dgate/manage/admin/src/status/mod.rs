@@ -77,11 +77,6 @@ impl Status {
         }
     }
 
-    /// Like [`Self::new`], but ready to be shared.
-    pub fn for_server(server: &Server) -> Arc<Self> {
-        Arc::new(Self::new(server))
-    }
-
     /// Enables `POST /api/v1/reload`, which sends its requests to `reloader`.
     pub fn with_reloader(mut self, reloader: mpsc::Sender<ReloadRequest>) -> Self {
         self.reloader = Some(reloader);

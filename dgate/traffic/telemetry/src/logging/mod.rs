@@ -129,19 +129,20 @@ fn start(
         .try_init();
     if installed.is_ok() {
         INSTALLED.store(true, Relaxed);
-        apply(config);
         let queue = queue.clone();
         divert(move |record| queue.push(Entry::Access(SystemTime::now(), record)));
     }
+    apply(config);
     *log = Some((queue.clone(), ring.clone()));
     Ok((Guard(queue), ring))
 }
 
-/// Applies the settings that can change while the gateway runs: all except the format.
+/// Applies the settings that can change while the gateway runs: all except the format. Only
+/// `log.access` applies to the application's own subscriber.
 pub fn apply(config: &LogConfig) {
+    policy::set_sample_rate(config.access.then_some(config.sample.0));
     if INSTALLED.load(Relaxed) {
-        let share = config.access.then_some(config.sample.0);
-        policy::set(share, config.client.into());
+        policy::set_addresses(config.client.into());
         filter::set_level(config.level);
     }
 }
