@@ -385,12 +385,12 @@ test("`module test` has the bindings of `dgate dev`, and each gateway has its ow
   assert.match(done.text, /\n4 passed\n/);
 });
 
-test("a module still runs in a project that is not built, or whose wrangler file is invalid", (t) => {
+test("a module does not run in a project that is not built, or whose wrangler file is invalid", (t) => {
   const app = worker(t, { assets: { directory: "dist" }, vars: { A: "a" } }, responding("[env.A]"));
   const run = () => app.dgate("module", "run", "src/index.ts").text;
-  assert.match(run(), /\["a"\]warning: the Worker runs without its assets.*`dist` does not exist/);
+  assert.match(run(), /`dist` does not exist.*cannot run/s);
   app.write({ "wrangler.jsonc": "{" });
-  assert.match(run(), /\[null\]warning: the module runs without the wrangler file: wrangler\.jsonc:1/);
+  assert.match(run(), /wrangler\.jsonc:1.*cannot run/s);
 });
 
 test("a project with Workers Sites is led to assets", (t) => {

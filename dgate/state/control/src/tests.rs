@@ -199,6 +199,43 @@ fn one_of_sixteen_writers_with_the_same_version_succeeds() {
     }
 }
 
+#[tokio::test]
+async fn decision_to_advance_is_checked_again_at_its_commit() {
+    use dgate_ledger::rollouts::Action;
+    use dgate_model::rollout_stats::RolloutStats;
+
+    let control = Control::new(Compiler::new(Arc::default(), Globals::default())).unwrap();
+    let site = |url: &str| {
+        bundle(json!({
+            "services": [{"namespace": "n", "name": "s", "urls": [url]}],
+            "routes": [{"namespace": "n", "name": "r", "paths": ["/**"], "service": "s"}],
+        }))
+    };
+    control
+        .apply(
+            bundle(json!({"namespaces": [{"name": "n"}]})),
+            &Options::default(),
+        )
+        .unwrap();
+    control
+        .apply(site("http://127.0.0.1:1"), &Options::default())
+        .unwrap();
+    let settings = json!({"namespace": "n", "steps": ["50%"], "interval": "1h"});
+    let settings = serde_json::from_value(settings).unwrap();
+    control
+        .start_rollout(site("http://127.0.0.1:2"), settings, Options::default())
+        .unwrap();
+
+    let round = control.state().active_rollouts().next().unwrap().round;
+    let outdated = Action::Advance {
+        round,
+        baseline: None,
+    };
+    let result = control.steer_rollout(1, outdated, "dgate", &RolloutStats::default());
+    assert!(matches!(result, Err(Rejection::Precondition(_))));
+    assert_eq!(control.state().active_rollouts().count(), 1);
+}
+
 #[test]
 fn concurrent_writers_leave_a_consistent_state() {
     let control = Control::new(Compiler::new(Arc::default(), Globals::default())).unwrap();

@@ -171,6 +171,84 @@ async fn module_does_not_cache_a_new_secret_from_its_route_for_the_live_version(
 }
 
 #[tokio::test]
+async fn global_holds_the_value_that_its_version_gives_to_the_module() {
+    let source = "export const configSchema = { type: 'object' };
+        let token;
+        export const requestHandler = (ctx) => token ??= ctx.env.TOKEN ?? ctx.config.token;";
+    let uses: [fn(&str) -> Value; 4] = [
+        |_| json!({"plugins": [{"name": "module/m", "config": {"token": "${secret:token}"}}]}),
+        |_| json!({"modules": [{"name": "m", "env": {"TOKEN": {"secret": "token"}}}]}),
+        |token| json!({"plugins": [{"name": "module/m", "config": {"token": token}}]}),
+        |token| json!({"modules": [{"name": "m", "env": {"TOKEN": token}}]}),
+    ];
+    for fields in uses {
+        let files = |token: &str| {
+            json!({
+                "secrets": [{"name": "token", "data": token}],
+                "modules": [{"name": "m", "source": source, "limits": {"cpu": "1s"}}],
+                "routes": [with_fields(json!({"name": "all", "paths": ["/**"]}), &fields(token))],
+            })
+        };
+        let site = Site::new().await;
+        site.apply(files("old-token")).await;
+        site.deploy("", files("new-token")).await;
+        assert_eq!(site.get("/", &[PREVIEW]).await.text(), "new-token");
+        assert_eq!(responses(&site).await, ["old-token", "new-token"]);
+        site.control(1, "promote").await;
+        assert_eq!(responses(&site).await, ["new-token"; 2]);
+    }
+}
+
+#[tokio::test]
+async fn global_does_not_outlive_a_secret_from_the_route() {
+    let source = "let token; export const requestHandler = (ctx) => token ??= ctx.env.TOKEN;";
+    let site = Site::new().await;
+    for token in ["old-token", "new-token"] {
+        site.apply(json!({
+            "secrets": [{"name": "token", "data": token}],
+            "modules": [{"name": "m", "source": source, "limits": {"cpu": "1s"}}],
+            "routes": [{"name": "all", "paths": ["/**"], "modules": [{"name": "m", "env": {"TOKEN": {"secret": "token"}}}]}],
+        })).await;
+        assert_eq!(site.versions("/").await, [token; USERS]);
+    }
+}
+
+#[tokio::test]
+async fn request_in_flight_at_the_commit_reads_the_secret_of_its_version() {
+    let source = "import { get } from 'dgate/secrets';
+        import { getSync, incrementSync } from 'dgate/cache';
+        export async function requestHandler(ctx) {
+          const path = new URL(ctx.request.url).pathname;
+          if (path === '/waiting') return String(getSync('waiting'));
+          if (path === '/release') return String(incrementSync('released'));
+          incrementSync('waiting');
+          while (!getSync('released')) await new Promise((resolve) => setTimeout(resolve, 10));
+          return `${ctx.env.PROVIDER} ${await get('token')}`;
+        }";
+    let files = |name: &str| {
+        let resources = json!({
+            "modules": [{"name": "m", "source": source, "limits": {"cpu": "10s", "wall": "1m"}, "permissions": {"secrets": ["token"]}}],
+            "routes": [{"name": "all", "paths": ["/**"], "modules": [{"name": "m", "env": {"PROVIDER": name}}]}],
+        });
+        with_fields(provider(name), &resources)
+    };
+    let site = Site::new().await;
+    site.apply(files("old")).await;
+    site.deploy("", files("new")).await;
+    let commit = async {
+        poll_until(DEADLINE, "the request", async || {
+            site.get("/waiting", &[]).await.text() == "1"
+        })
+        .await;
+        site.control(1, "promote").await;
+        site.get("/release", &[]).await;
+    };
+    let (in_flight, ()) = tokio::join!(site.get("/", &[]), commit);
+    assert_eq!(in_flight.text(), OLD);
+    assert_eq!(site.get("/", &[]).await.text(), NEW);
+}
+
+#[tokio::test]
 async fn undo_of_an_edit_that_moves_no_secret_keeps_its_rotation() {
     let site = Site::new().await;
     site.apply(provider("old")).await;

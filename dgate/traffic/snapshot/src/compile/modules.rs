@@ -75,7 +75,7 @@ pub(super) struct ModuleArtifacts {
     /// The modules that were left out because of their bindings or permissions.
     invalid: BTreeSet<String>,
     /// See [`Compilation::module_generations`].
-    generations: BTreeMap<String, u64>,
+    pub(super) generations: BTreeMap<String, u64>,
     /// The errors in the modules' code.
     errors: Vec<Problem>,
     /// The exports that can never take effect, which are errors only in new input.
@@ -335,7 +335,7 @@ impl Compilation<'_> {
         let renewed = match rollout {
             Some(rollout) if self.live.is_some() => reconfigured_modules(rollout, base, self.state),
             // The commit of a rollout keeps the candidate's engines.
-            _ if base.has_candidate_artifacts => Vec::new(),
+            _ if base.has_candidate_artifacts => BTreeSet::new(),
             _ => {
                 let secrets = self.state.of_kind_in_namespace(Kind::Secret, namespace);
                 let edited = secrets.filter(|(key, new)| {
@@ -349,7 +349,7 @@ impl Compilation<'_> {
         };
         let candidate = self.live.and(rollout).map(|rollout| rollout.id);
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        for name in BTreeSet::from_iter(renewed) {
+        for name in renewed {
             let generation = generations.entry(name.to_string()).or_default();
             *generation = hasher.hash_one((*generation, candidate));
         }

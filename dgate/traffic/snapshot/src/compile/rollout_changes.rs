@@ -86,7 +86,7 @@ pub(super) fn reconfigured_modules(
     rollout: &Rollout,
     live: &Artifacts,
     candidate: &State,
-) -> Vec<Arc<str>> {
+) -> BTreeSet<Arc<str>> {
     let namespace = rollout.settings.namespace.as_str();
     let keys = rollout.keys().filter(|key| key.kind == Kind::Secret);
     let edited = keys.map(|key| key.name).collect();
@@ -103,8 +103,8 @@ pub(super) fn modules_given_secrets(
     state: &State,
     namespace: &str,
     edited: &BTreeSet<String>,
-) -> Vec<Arc<str>> {
-    let mut names: Vec<Arc<str>> = Vec::new();
+) -> BTreeSet<Arc<str>> {
+    let mut names: BTreeSet<Arc<str>> = BTreeSet::new();
     if edited.is_empty() {
         return names;
     }
@@ -114,7 +114,7 @@ pub(super) fn modules_given_secrets(
                 for (module, env) in &route.module_env {
                     let mut used = env.values().filter_map(EnvValue::secret);
                     if used.any(|name| edited.contains(name)) {
-                        names.push(module.as_str().into());
+                        names.insert(module.as_str().into());
                     }
                 }
             }

@@ -8,7 +8,7 @@
 
 use super::super::split::Split;
 use super::super::split::shadow::Shadows;
-use super::rollout_changes::{changed_modules, changed_resources};
+use super::rollout_changes::{changed_modules, changed_resources, reconfigured_modules};
 use super::{Artifacts, Compiler, Problem, Snapshot, secrets};
 use dgate_model::problem::CompileReason;
 use dgate_model::resource::rollout::{Rollout, Status};
@@ -94,7 +94,7 @@ impl Compiler {
         previous: Option<&Snapshot>,
     ) -> Result<(Split, Artifacts), CandidateError> {
         let previous_version = previous.and_then(|previous| previous.split_with_id(rollout.id));
-        let reusable = live.reusable_for_candidate(rollout.id, previous);
+        let mut reusable = live.reusable_for_candidate(rollout.id, previous);
         let mut origin = CandidateOrigin::new(live, rollout, previous);
         let state = origin.state(rollout);
         // If the live version gained its first route whose modules can select a service, it has
@@ -106,6 +106,21 @@ impl Compiler {
                 .is_some_and(|previous| !previous.artifacts.has_service_selecting_route(namespace))
         {
             origin.previous_version = None;
+        }
+        // A live change can alter which modules need engines of their own in the candidate.
+        if let Some(previous) = previous
+            && let Some(older) = previous.candidate_artifacts.get(&rollout.id)
+            && let Some(modules) = live.modules.get(namespace)
+            && let Some(older_modules) = previous.artifacts.modules.get(namespace)
+            && (modules.generations != older_modules.generations
+                || reconfigured_modules(rollout, live, &state)
+                    != reconfigured_modules(rollout, &previous.artifacts, &older.state))
+        {
+            origin.previous_version = None;
+            reusable
+                .to_mut()
+                .modules
+                .insert(namespace.clone(), modules.clone());
         }
         let compiled = self.compile_resources(reason, &state, Some(&reusable), Some(origin));
         let artifacts = compiled.artifacts;
