@@ -24,7 +24,7 @@
 mod preflight;
 
 use dgate_core::grpc::Variant;
-use dgate_core::origin_pattern::OriginPattern;
+use dgate_core::origin_pattern::{OriginPattern, OriginSet};
 use dgate_core::plugin::{Behavior, CacheRole};
 use dgate_core::reply::mark_plugin_reply;
 use dgate_core::units::Duration;
@@ -169,9 +169,10 @@ impl CorsLayer {
         layer = if config.allow_origins.iter().any(|entry| entry == "*") {
             layer.allow_origin(cors::Any).vary([])
         } else {
+            let origins = OriginSet::from_iter(patterns);
             layer.allow_origin(cors::AllowOrigin::predicate(move |origin, head| {
                 let origin = origin.to_str().unwrap_or_default();
-                let allowed = patterns.iter().any(|pattern| pattern.matches(origin));
+                let allowed = origins.matches(origin);
                 if !allowed && let Some(ctx) = head.extensions.get() {
                     log_disallowed_origin(ctx, origin);
                 }

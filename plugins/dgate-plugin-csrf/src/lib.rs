@@ -4,7 +4,7 @@
 //! It relies on the headers `Sec-Fetch-Site` and `Origin`, which browsers set and pages cannot
 //! change.
 
-use dgate_core::origin_pattern::OriginPattern;
+use dgate_core::origin_pattern::{OriginPattern, OriginSet};
 use dgate_core::plugin::{Behavior, CacheRole, Fact};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
@@ -29,7 +29,7 @@ pub struct CsrfConfig {
 /// The `csrf` plugin, which protects against cross-site request forgery.
 #[derive(Clone, Debug)]
 pub struct Csrf {
-    allowed: Vec<OriginPattern>,
+    allowed: OriginSet,
 }
 
 #[plugin]
@@ -59,7 +59,9 @@ impl Plugin for Csrf {
             }
             allowed.push(pattern);
         }
-        Ok(Self { allowed })
+        Ok(Self {
+            allowed: OriginSet::from_iter(allowed),
+        })
     }
 
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
@@ -75,10 +77,7 @@ impl Plugin for Csrf {
             // Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost.
             None => origin.is_none_or(|origin| is_own_origin(ctx, req, origin)),
         };
-        if is_same_origin
-            || origin
-                .is_some_and(|origin| self.allowed.iter().any(|pattern| pattern.matches(origin)))
-        {
+        if is_same_origin || origin.is_some_and(|origin| self.allowed.matches(origin)) {
             return Ok(Guard::Passed);
         }
         let origin = origin.unwrap_or("unknown");

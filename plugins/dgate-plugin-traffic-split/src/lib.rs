@@ -17,7 +17,7 @@ mod sticky;
 
 pub use config::{Backend, Conditions, HeaderChanges, Rule, Sticky, TrafficSplitConfig};
 
-use dgate_core::matcher::{Matchers, condition_warnings};
+use dgate_core::matcher::{MatcherIndex, Matchers, condition_warnings};
 use dgate_core::metrics::Counter;
 use dgate_core::plugin::{Behavior, CacheRole, Fact, ServiceRef};
 use dgate_core::reply::is_relayed_error;
@@ -34,6 +34,7 @@ use sticky::ClientHasher;
 /// The `traffic-split` plugin, which distributes a route's requests between services by weight.
 pub struct TrafficSplit {
     rules: Vec<ParsedRule>,
+    index: Option<MatcherIndex>,
     sticky: Option<ClientHasher>,
 }
 
@@ -46,6 +47,8 @@ struct ParsedRule {
 }
 
 struct ParsedBackend {
+    /// The position of the backend's rule.
+    rule: usize,
     destination: Destination,
     requests: Counter,
     request_headers: Option<HeaderOperations>,
@@ -87,7 +90,12 @@ impl Destination {
 struct Choice(Arc<ParsedBackend>);
 
 impl ParsedRule {
-    fn parse(rule: &Rule, pointer: &str, setup: &Setup) -> Result<Self, FieldError> {
+    fn parse(
+        rule: &Rule,
+        position: usize,
+        pointer: &str,
+        setup: &Setup,
+    ) -> Result<Self, FieldError> {
         let conditions = Matchers::parse(&rule.conditions.headers, &rule.conditions.query)
             .map_err(|errors| {
                 let texts: Vec<_> = errors.iter().map(ToString::to_string).collect();
@@ -111,6 +119,7 @@ impl ParsedRule {
             ];
             let pointer = format!("{pointer}/backends/{index}");
             let parsed_backend = ParsedBackend {
+                rule: position,
                 request_headers: headers::parse(
                     backend.request_headers.as_ref(),
                     &format!("{pointer}/request_headers"),
@@ -164,8 +173,21 @@ impl ParsedRule {
 }
 
 impl TrafficSplit {
+    fn first_matching_rule(&self, req: &Request) -> Option<&ParsedRule> {
+        let query = req.uri().query();
+        let matches = |rule: &&ParsedRule| rule.conditions.matches(req.headers(), query);
+        let Some(index) = &self.index else {
+            return self.rules.iter().find(matches);
+        };
+        index
+            .candidates(req.headers(), query)
+            .filter_map(|position| self.rules.get(position))
+            .find(matches)
+    }
+
     fn owns(&self, parsed_backend: &Arc<ParsedBackend>) -> bool {
-        let mut all = self.rules.iter().flat_map(|rule| &rule.backends);
+        let rule = self.rules.get(parsed_backend.rule);
+        let mut all = rule.into_iter().flat_map(|rule| &rule.backends);
         all.any(|(_, candidate)| Arc::ptr_eq(candidate, parsed_backend))
     }
 }
@@ -190,7 +212,7 @@ impl Plugin for TrafficSplit {
         let mut rules: Vec<ParsedRule> = Vec::new();
         for (index, rule) in config.rules.iter().enumerate() {
             let pointer = format!("/rules/{index}");
-            let rule = ParsedRule::parse(rule, &pointer, setup)?;
+            let rule = ParsedRule::parse(rule, index, &pointer, setup)?;
             if let Some(earlier) = rules.iter().position(|earlier| earlier.covers(&rule)) {
                 let detail = format!(
                     "this rule never applies: move it above rule {}, which matches all its requests",
@@ -207,16 +229,18 @@ impl Plugin for TrafficSplit {
             // The route's own service never receives a request.
             setup.overwrites(Fact::Service);
         }
-        Ok(Self { rules, sticky })
+        let index = MatcherIndex::new(rules.iter().map(|rule| &rule.conditions));
+        Ok(Self {
+            rules,
+            index,
+            sticky,
+        })
     }
 
     /// Selects the backend before any handler runs, so that a cache sees the service regardless of
     /// plugin order.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
-        let rule = self
-            .rules
-            .iter()
-            .find(|rule| rule.conditions.matches(req.headers(), req.uri().query()));
+        let rule = self.first_matching_rule(req);
         let hash = || match &self.sticky {
             Some(hasher) => hasher.for_client(ctx, req),
             // A rollout's shadow request shares this ID, so it reaches the same service.

@@ -127,6 +127,29 @@ async fn applies_first_matching_rule() {
 }
 
 #[tokio::test]
+async fn applies_first_of_many_matching_rules() {
+    let upstreams = [header_driven_upstream(), header_driven_upstream()];
+    let rule = |number: usize| {
+        let (field, service) = [("headers", "next"), ("query", "svc")][number % 2];
+        json!({"match": {field: {"tenant": format!("t{number}")}}, "backends": [{"service": service}]})
+    };
+    let rules: Vec<_> = (0..40).map(rule).collect();
+    let gateway = TestGateway::start(split_bundle(&upstreams, json!({"rules": rules})));
+    for (request, is_next) in [
+        ("GET /\nTenant: t38", true),
+        ("GET /\nTenant: t39", false),
+        ("GET /?tenant=t39\nTenant: t38", true),
+        ("GET /?tenant=t37\nTenant: t38", false),
+    ] {
+        assert_eq!(
+            goes_to_next(&gateway, &upstreams[1], request).await,
+            is_next,
+            "{request}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn uses_settings_of_chosen_service() {
     let upstreams = [header_driven_upstream(), header_driven_upstream()];
     let closed = ClosedPort::new();

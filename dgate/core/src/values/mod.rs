@@ -10,5 +10,7 @@ pub mod networks;
 #[cfg(feature = "origin-pattern")]
 pub mod origin_pattern;
 pub mod query;
+#[cfg(any(feature = "matcher", feature = "origin-pattern"))]
+mod regex_filter;
 pub mod units;
 pub mod wildcard;

@@ -1,6 +1,8 @@
 //! Patterns that match web origins, as used in the `cors` plugin's `allow_origins` setting.
 
+use super::regex_filter::RegexFilter;
 use regex::Regex;
+use std::collections::{HashMap, HashSet};
 
 /// A pattern for the `Origin` header: `*`, an exact origin, `*.x` for any subdomain of x, or
 /// `/regex/`.
@@ -57,6 +59,66 @@ impl OriginPattern {
                 .all(|site| self.matches(&format!("{scheme}://{site}")))
         };
         all("https") || all("http")
+    }
+}
+
+/// A list of [`OriginPattern`]s, collected from an iterator. A lookup does not try each pattern.
+#[derive(Clone, Debug, Default)]
+pub struct OriginSet {
+    has_any: bool,
+    exact: HashSet<String>,
+    /// The subdomain patterns, by the part after the `*`.
+    by_suffix: HashMap<String, Vec<PatternKind>>,
+    longest_suffix: usize,
+    regexes: Vec<Regex>,
+    regex_filter: RegexFilter,
+}
+
+impl OriginSet {
+    /// Whether an `Origin` header matches one of the patterns.
+    pub fn matches(&self, origin: &str) -> bool {
+        if self.has_any || self.exact.contains(origin) || self.matches_subdomain(origin) {
+            return true;
+        }
+        let mut is_match = false;
+        self.regex_filter
+            .visit_candidates(origin.as_bytes(), |position| {
+                is_match = is_match || self.regexes[position].is_match(origin);
+            });
+        is_match
+    }
+
+    fn matches_subdomain(&self, origin: &str) -> bool {
+        // Bound the suffix length, so that thousands of dots cannot force thousands of lookups.
+        let starts = origin.len().saturating_sub(self.longest_suffix)..origin.len();
+        starts
+            .filter_map(|at| origin.get(at..).filter(|rest| rest.starts_with('.')))
+            .filter_map(|suffix| self.by_suffix.get(suffix))
+            .flatten()
+            .any(|pattern| pattern.matches(origin))
+    }
+}
+
+impl FromIterator<OriginPattern> for OriginSet {
+    fn from_iter<I: IntoIterator<Item = OriginPattern>>(patterns: I) -> Self {
+        let mut set = Self::default();
+        for OriginPattern(pattern) in patterns {
+            match pattern {
+                PatternKind::Any => set.has_any = true,
+                PatternKind::Exact(origin) => {
+                    set.exact.insert(origin);
+                }
+                PatternKind::Below(scheme, suffix) => {
+                    set.longest_suffix = set.longest_suffix.max(suffix.len());
+                    let same_suffix = set.by_suffix.entry(suffix.clone()).or_default();
+                    same_suffix.push(PatternKind::Below(scheme, suffix));
+                }
+                PatternKind::Regex(regex) => set.regexes.push(regex),
+            }
+        }
+        let sources: Vec<_> = set.regexes.iter().map(Regex::as_str).collect();
+        set.regex_filter = RegexFilter::new(&sources);
+        set
     }
 }
 
@@ -184,6 +246,12 @@ mod tests {
                 expected,
                 "{entry} {origin}"
             );
+            let others = ["https://other.test", "ws://*.app.test", "/https://x\\d/"];
+            let entries = others.into_iter().chain([entry]);
+            let set: OriginSet = entries
+                .map(|text| OriginPattern::parse(text).unwrap())
+                .collect();
+            assert_eq!(set.matches(origin), expected, "{entry} {origin} in a set");
         }
     }
 

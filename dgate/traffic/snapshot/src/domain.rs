@@ -13,8 +13,9 @@
 //! longest pattern, then the first key. Matching ignores case, the port, a trailing dot and the
 //! brackets around IPv6 addresses. A `*` matches any string, including dots and the empty string.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
+use crate::router::HostSet;
 pub use dgate_pattern::host::DomainPattern;
 use dgate_pattern::host::{Kind, normalize_host};
 
@@ -23,54 +24,54 @@ pub(crate) type Rank = (u8, std::cmp::Reverse<usize>);
 
 /// A lookup table that matches host names against a snapshot's domain patterns.
 ///
-/// For each priority, a lookup costs one hash for the exact hosts, one for each label for patterns
-/// like `*.example.com`, and a scan of the other patterns. It allocates only if the host has
-/// upper-case letters.
+/// A lookup costs one hash for the exact hosts, one for each label for patterns like
+/// `*.example.com`, and one search in the automata of the other patterns.
 #[derive(Debug)]
 pub struct DomainTable<T> {
-    /// Highest priority first.
-    levels: Vec<PriorityLevel>,
+    index: PatternIndex,
+    /// In the order of precedence.
     values: Vec<T>,
 }
 
 impl<T> Default for DomainTable<T> {
     fn default() -> Self {
         Self {
-            levels: Vec::new(),
+            index: PatternIndex::default(),
             values: Vec::new(),
         }
     }
 }
 
+/// The positions of each pattern's values, in ascending order.
 #[derive(Debug, Default)]
-struct PriorityLevel {
-    exact: HashMap<String, usize>,
+struct PatternIndex {
+    exact: HashMap<String, Vec<usize>>,
     /// The patterns like `*.example.com`, without their star.
-    suffixes: HashMap<String, usize>,
+    suffixes: HashMap<String, Vec<usize>>,
     longest_suffix: usize,
-    patterns: Vec<(DomainPattern, usize)>,
+    others: HashMap<String, Vec<usize>>,
+    other_patterns: HostSet,
 }
 
-impl PriorityLevel {
-    /// The index of the best accepted pattern. Lower indexes take precedence.
+impl PatternIndex {
+    /// The lowest accepted position among the patterns that match.
     fn find(&self, host: &str, predicate: &impl Fn(&usize) -> bool) -> Option<usize> {
-        if let Some(exact) = self.exact.get(host).copied().filter(predicate) {
-            return Some(exact);
-        }
+        let mut best = None::<usize>;
+        let mut consider = |positions: Option<&Vec<usize>>| {
+            let limit = best.unwrap_or(usize::MAX);
+            let mut positions = positions.into_iter().flatten().copied();
+            best = positions.find(|at| *at < limit && predicate(at)).or(best);
+        };
+        consider(self.exact.get(host));
         // Bound the suffix length, so that a host with thousands of dots cannot force thousands of
         // lookups.
         let starts = host.len().saturating_sub(self.longest_suffix)..host.len();
-        let suffixes = starts.filter_map(|at| host.get(at..).filter(|rest| rest.starts_with('.')));
-        let suffix = suffixes
-            .filter_map(|rest| self.suffixes.get(rest).copied())
-            .find(predicate);
-        let mut higher_ranked = self
-            .patterns
-            .iter()
-            .take_while(|(_, at)| suffix.is_none_or(|best| *at < best));
-        let other =
-            higher_ranked.find(|(pattern, at)| pattern.matches_normalized(host) && predicate(at));
-        other.map(|(_, at)| *at).or(suffix)
+        for suffix in starts.filter_map(|at| host.get(at..).filter(|rest| rest.starts_with('.'))) {
+            consider(self.suffixes.get(suffix));
+        }
+        self.other_patterns
+            .visit_matching(host, |pattern| consider(self.others.get(pattern.as_str())));
+        best
     }
 }
 
@@ -119,36 +120,41 @@ impl<T> DomainTable<T> {
                 .then_with(|| a_key.cmp(b_key))
                 .then_with(|| a.text.cmp(&b.text))
         });
-        let mut table = Self {
-            levels: Vec::new(),
-            values: Vec::with_capacity(entries.len()),
-        };
-        let mut last = None;
+        let mut index = PatternIndex::default();
+        let mut values = Vec::with_capacity(entries.len());
+        let mut other_patterns = Vec::new();
+        let mut priorities = Vec::with_capacity(entries.len());
         for (pattern, priority, _, value) in entries {
-            if last != Some(priority) {
-                table.levels.push(PriorityLevel::default());
-                last = Some(priority);
-            }
-            let index = table.values.len();
-            table.values.push(value);
-            if let Some(level) = table.levels.last_mut() {
-                match pattern.kind {
-                    Kind::Exact => {
-                        level.exact.entry(pattern.text).or_insert(index);
-                    }
-                    Kind::Wildcard {
-                        core,
-                        before: true,
-                        after: false,
-                    } if core.starts_with('.') => {
-                        level.longest_suffix = level.longest_suffix.max(core.len());
-                        level.suffixes.entry(core).or_insert(index);
-                    }
-                    _ => level.patterns.push((pattern, index)),
+            let positions = match &pattern.kind {
+                Kind::Exact => index.exact.entry(pattern.text.clone()).or_default(),
+                Kind::Wildcard {
+                    core,
+                    before: true,
+                    after: false,
+                } if core.starts_with('.') => {
+                    index.longest_suffix = index.longest_suffix.max(core.len());
+                    index.suffixes.entry(core.clone()).or_default()
                 }
+                _ => {
+                    let positions = index.others.entry(pattern.text.clone()).or_default();
+                    if positions.is_empty() {
+                        other_patterns.push(pattern.clone());
+                    }
+                    positions
+                }
+            };
+            // If a key repeats a pattern at one priority, the first entry counts.
+            if positions
+                .last()
+                .is_none_or(|last| priorities.get(*last) != Some(&priority))
+            {
+                positions.push(values.len());
             }
+            priorities.push(priority);
+            values.push(value);
         }
-        Ok(table)
+        index.other_patterns.update(&HashSet::new(), other_patterns);
+        Ok(Self { index, values })
     }
 
     /// Returns the value for the pattern that best matches `host`, ignoring any port and letter
@@ -164,16 +170,12 @@ impl<T> DomainTable<T> {
 
     /// The value of the best matching pattern that is accepted.
     pub(super) fn find_if(&self, host: &str, predicate: impl Fn(&T) -> bool) -> Option<&T> {
-        if self.levels.is_empty() {
+        if self.values.is_empty() {
             return None;
         }
         let host = normalize_host(host);
         let predicate = |index: &usize| self.values.get(*index).is_some_and(&predicate);
-        let index = self
-            .levels
-            .iter()
-            .find_map(|level| level.find(&host, &predicate))?;
-        self.values.get(index)
+        self.values.get(self.index.find(&host, &predicate)?)
     }
 }
 
@@ -301,6 +303,21 @@ mod tests {
             ],
             &[("a.test", "exact"), ("b.test", "high"), ("c.test", "low")],
         );
+    }
+
+    #[test]
+    fn a_rejected_value_gives_way_to_the_next_match() {
+        let table = table(&[
+            ("a", 3, "/^api/"),
+            ("b", 2, "api.test"),
+            ("c", 1, "/^api/"),
+            ("d", 0, "api.test"),
+            ("e", 0, "api.*"),
+        ]);
+        for expected in ["a", "b", "c", "d", "e"] {
+            let found = table.find_if("api.test", |key| *key >= expected);
+            assert_eq!(found, Some(&expected));
+        }
     }
 
     #[test]

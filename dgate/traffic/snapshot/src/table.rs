@@ -6,7 +6,7 @@ use super::entry_condition::{Consumer, Subject};
 use super::identity_headers::IdentityHeaders;
 use super::order::ExclusivePlugin;
 use super::route_index::RouteIndex;
-use super::router::{Conditions, HostRouter, Match, Methods};
+use super::router::{Conditions, HostRouter, Match, Methods, RequestFields};
 use super::{CompiledRoute, stack};
 use dgate_core::Request;
 use dgate_core::exchange::{Client, RouteInfo};
@@ -199,11 +199,14 @@ impl Table {
         path: &'p str,
     ) -> Result<RouteMatch<'t, 'p>, Methods> {
         let predicate = |conditions: Option<&Conditions>, _: &_| request.meets(conditions);
-        self.router.search_with_headers(
+        self.router.search_with_fields(
             request.host,
             request.method,
             path,
-            Some(request.headers),
+            Some(RequestFields {
+                headers: request.headers,
+                query: request.query,
+            }),
             &predicate,
         )
     }

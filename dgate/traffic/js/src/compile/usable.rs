@@ -6,7 +6,7 @@ use super::loads::LoadResult;
 use super::{Fault, Modules, PreparedModule};
 use crate::engine::code::sibling;
 use dgate_typescript::{DefaultExport, ImportKind};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 const AUTHENTICATE: &str = "authenticate";
@@ -36,13 +36,18 @@ impl UsableModules {
 
     /// Removes modules, and all modules that depend on them.
     pub(super) fn remove(&mut self, mut names: BTreeSet<String>) {
-        while !names.is_empty() {
-            self.modules.retain(|name, _| !names.contains(name));
-            let remaining = self.modules.values();
-            let dependents = remaining.filter(|member| member.depends_on_any(&names));
-            names = dependents
-                .map(|member| member.module.name.clone())
-                .collect();
+        if names.is_empty() {
+            return;
+        }
+        let mut dependents: HashMap<String, Vec<String>> = HashMap::new();
+        for (name, member) in &self.modules {
+            for dependency in member.dependencies() {
+                dependents.entry(dependency).or_default().push(name.clone());
+            }
+        }
+        while let Some(name) = names.pop_first() {
+            self.modules.remove(&name);
+            names.extend(dependents.remove(&name).unwrap_or_default());
         }
     }
 
@@ -66,10 +71,18 @@ impl UsableModules {
 }
 
 impl PreparedModule {
-    fn depends_on_any(&self, names: &BTreeSet<String>) -> bool {
-        let is_listed = |key: &str| key.strip_prefix("./").is_some_and(|n| names.contains(n));
-        specifiers(&self.transpiled).any(|specifier| sibling(specifier, is_listed).is_some())
-            || self.env.modules().any(|name| names.contains(name))
+    /// The names that this module's imports and bindings may refer to.
+    fn dependencies(&self) -> Vec<String> {
+        let mut names: Vec<String> = self.env.modules().map(str::to_owned).collect();
+        for specifier in specifiers(&self.transpiled) {
+            let without_extension = sibling(specifier, |key| key != specifier);
+            let keys = [specifier].into_iter().chain(without_extension.as_deref());
+            names.extend(
+                keys.filter_map(|key| key.strip_prefix("./"))
+                    .map(str::to_owned),
+            );
+        }
+        names
     }
 }
 

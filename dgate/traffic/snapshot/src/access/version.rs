@@ -4,7 +4,7 @@
 use super::conditions::ConditionSample;
 use crate::destination::Destination;
 use crate::order::{AccessLevel, Check};
-use crate::router::{Audience, Conditions};
+use crate::router::{Audience, Conditions, RequestFields};
 use crate::table::Table;
 use crate::{CompiledRoute, Snapshot};
 use dgate_core::consumer::Consumers;
@@ -72,11 +72,15 @@ impl Probe {
             conditions.is_none_or(|all| self.meets(all) && all.audience.allows_any_client())
         };
         let router = &table.router;
-        let Ok(selected) = router.search_with_headers(
+        let query = self.conditions.query();
+        let Ok(selected) = router.search_with_fields(
             &self.host,
             &self.method,
             &path,
-            Some(&self.conditions.headers),
+            Some(RequestFields {
+                headers: &self.conditions.headers,
+                query: query.as_deref(),
+            }),
             &applies,
         ) else {
             return false;
@@ -149,11 +153,15 @@ impl Probe {
         predicate: &dyn Fn(Option<&Conditions>, &Arc<CompiledRoute>) -> bool,
     ) -> Option<&'t CompiledRoute> {
         let path = dgate_pattern::path::normalize(&self.path);
-        let found = table.router.search_with_headers(
+        let query = self.conditions.query();
+        let found = table.router.search_with_fields(
             &self.host,
             &self.method,
             &path,
-            Some(&self.conditions.headers),
+            Some(RequestFields {
+                headers: &self.conditions.headers,
+                query: query.as_deref(),
+            }),
             &predicate,
         );
         Some(found.ok()?.value())

@@ -1,59 +1,38 @@
 //! Matches a host against many regular expressions and wildcards at once.
 //!
-//! The patterns are divided into groups with one automaton each. A change recompiles only the
-//! groups that it touches, and patterns such as `^.+\.shop\.example$`, which all stay possible while
-//! the host is read, cannot make the states of an automaton too large to cache.
+//! The patterns are divided into groups with one automaton each, so a change recompiles only the
+//! groups that it touches.
 
 use dgate_pattern::host::{DomainPattern, Kind};
-use regex::bytes::{RegexSet, RegexSetBuilder};
+use dgate_pattern::matcher::RegexFilter;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-const GROUP_SIZE: usize = 256;
-/// Maximum size in bytes of the states that one thread caches for one group. The cache grows only
-/// with the hosts that are requested.
-const STATE_CACHE_SIZE: usize = 8 << 20;
+const GROUP_SIZE: usize = RegexFilter::GROUP_SIZE;
 
-#[derive(Clone, Default)]
-pub(super) struct HostSet {
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HostSet {
     groups: Vec<Arc<Group>>,
 }
 
+#[derive(Debug)]
 struct Group {
     patterns: Vec<DomainPattern>,
-    /// Selects the patterns that may match an ASCII host. `None` for a single pattern, or if the
-    /// automaton would be too large.
-    filter: Option<RegexSet>,
+    filter: RegexFilter,
 }
 
 impl Group {
     fn new(patterns: Vec<DomainPattern>) -> Self {
-        let mut filter = None;
-        if patterns.len() > 1 {
-            // With Unicode, each `\w` would add hundreds of states.
-            filter = RegexSetBuilder::new(patterns.iter().map(ascii_filter))
-                .unicode(false)
-                .case_insensitive(true)
-                .dfa_size_limit(STATE_CACHE_SIZE)
-                .build()
-                .ok();
-        }
+        let sources: Vec<_> = patterns.iter().map(filter_source).collect();
+        let filter = RegexFilter::new(&sources);
         Self { patterns, filter }
     }
 }
 
-/// Returns a regular expression that matches at least the ASCII hosts that `pattern` matches.
-fn ascii_filter(pattern: &DomainPattern) -> String {
-    const UNICODE_ESCAPES: [&str; 5] = [r"\p", r"\P", r"\u", r"\U", r"\x"];
+/// Returns a regular expression that matches at least the normalized hosts that `pattern` matches.
+fn filter_source(pattern: &DomainPattern) -> String {
     match &pattern.kind {
-        Kind::Regex(regex) => {
-            let source = regex.as_str();
-            if source.is_ascii() && !UNICODE_ESCAPES.iter().any(|text| source.contains(text)) {
-                source.to_owned()
-            } else {
-                String::new()
-            }
-        }
+        Kind::Regex(regex) => format!("(?i){}", regex.as_str()),
         Kind::Wildcard { core, before, .. } => {
             let anchor = if *before { "" } else { "^" };
             format!("{anchor}{}", regex::escape(core))
@@ -64,7 +43,7 @@ fn ascii_filter(pattern: &DomainPattern) -> String {
 
 impl HostSet {
     /// Removes patterns by their text, and adds others.
-    pub(super) fn update(&mut self, removed: &HashSet<&str>, added: Vec<DomainPattern>) {
+    pub(crate) fn update(&mut self, removed: &HashSet<&str>, added: Vec<DomainPattern>) {
         if removed.is_empty() && added.is_empty() {
             return;
         }
@@ -84,24 +63,14 @@ impl HostSet {
     }
 
     /// Visits the patterns that match a normalized host, in no particular order.
-    pub(super) fn visit_matching(&self, host: &str, mut visit: impl FnMut(&DomainPattern)) {
-        let mut check = |pattern: &DomainPattern| {
-            if pattern.matches_normalized(host) {
-                visit(pattern);
-            }
-        };
+    pub(crate) fn visit_matching(&self, host: &str, mut visit: impl FnMut(&DomainPattern)) {
         for group in &self.groups {
-            match &group.filter {
-                Some(filter) if host.is_ascii() => {
-                    let matches = filter.matches(host.as_bytes());
-                    if matches.matched_any() {
-                        for index in matches {
-                            check(&group.patterns[index]);
-                        }
-                    }
+            group.filter.visit_candidates(host.as_bytes(), |position| {
+                let pattern = &group.patterns[position];
+                if pattern.matches_normalized(host) {
+                    visit(pattern);
                 }
-                _ => group.patterns.iter().for_each(&mut check),
-            }
+            });
         }
     }
 }
@@ -141,9 +110,6 @@ mod tests {
             all.extend(added.clone());
             set.update(&HashSet::from([removed.as_str()]), added.into());
             assert_eq!(set.groups.len(), 3);
-            for group in &set.groups {
-                assert_eq!(group.filter.is_some(), group.patterns.len() > 1);
-            }
             for _ in 0..100 {
                 let label = ["www", "api", "k1", "épi", "a.b"][below(5)];
                 let host = format!("{label}.shop{}.test", below(70));

@@ -10,13 +10,16 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use dgate_core::internal::buckets::Buckets;
-use http::{HeaderMap, Method};
+use http::Method;
 use smallvec::SmallVec;
 
 use super::host_set::HostSet;
 use super::ignoring_case::SearchIgnoringCase;
 use super::trie::{Edit, Route, Trie};
-use super::{Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Match, Methods, Pattern, hash};
+use super::{
+    Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Match, Methods, Pattern, RequestFields,
+    hash,
+};
 use dgate_pattern::host::{DomainPattern, Kind, normalize_host};
 
 /// A router entry restricted to certain hosts, ports and clients.
@@ -208,7 +211,7 @@ impl<T> HostRouter<T> {
         !(self.exact.is_empty() && self.suffixes.is_empty() && self.others.is_empty())
     }
 
-    /// Like [`Self::search_with_headers`], for a predicate that may ignore header conditions.
+    /// Like [`Self::search_with_fields`], for a predicate that may ignore `headers` and `query`.
     #[inline]
     pub(crate) fn search<'r, 'p>(
         &'r self,
@@ -217,24 +220,24 @@ impl<T> HostRouter<T> {
         path: &'p str,
         predicate: &impl Fn(Option<&Conditions>, &T) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
-        self.search_with_headers(host, method, path, None, predicate)
+        self.search_with_fields(host, method, path, None, predicate)
     }
 
     /// Like [`Trie::search`]. The host may have a port and any case.
     #[inline]
-    pub(crate) fn search_with_headers<'r, 'p>(
+    pub(crate) fn search_with_fields<'r, 'p>(
         &'r self,
         host: &str,
         method: &Method,
         path: &'p str,
-        headers: Option<&HeaderMap>,
+        fields: Option<RequestFields<'_>>,
         predicate: &impl Fn(Option<&Conditions>, &T) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
         let predicate = &|route: &Route<T>| predicate(route.conditions.as_deref(), &route.value);
         if !self.reads_host() {
-            return self.any_host.search(method, path, headers, predicate);
+            return self.any_host.search(method, path, fields, predicate);
         }
-        self.search_hosts(host, method, path, headers, predicate)
+        self.search_hosts(host, method, path, fields, predicate)
     }
 
     /// Searches the tries of all patterns that match the host.
@@ -244,7 +247,7 @@ impl<T> HostRouter<T> {
         host: &str,
         method: &Method,
         path: &'p str,
-        headers: Option<&HeaderMap>,
+        fields: Option<RequestFields<'_>>,
         predicate: &impl Fn(&Route<T>) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
         let mut best = None::<Match<'r, 'p, T>>;
@@ -258,7 +261,7 @@ impl<T> HostRouter<T> {
             if trie.priority() <= best_priority {
                 continue;
             }
-            match trie.search(method, path, headers, predicate) {
+            match trie.search(method, path, fields, predicate) {
                 Ok(found) if Some(found.route.priority) > best_priority => best = Some(found),
                 Ok(_) => {}
                 Err(methods) => allow.extend_from(&methods),

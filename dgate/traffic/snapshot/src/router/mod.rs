@@ -20,12 +20,11 @@
 //! branches whose priority is too low. Static segments cost one hash each, so usually the time
 //! depends on the number of segments and not on the number of routes. The time is linear only in
 //! the number of mixed segments (`{a}-{b}`) below one node, and in the number of routes for the
-//! same path that differ only in conditions or methods, unless the exact value of one header tells
-//! them apart. All `~regex` paths share one automaton.
+//! same path that differ only in conditions or methods, unless a header or a query parameter
+//! tells them apart. All `~regex` paths share one automaton.
 
 mod candidates;
 mod conditions;
-mod header_index;
 mod host_set;
 mod hosts;
 mod ignoring_case;
@@ -43,6 +42,7 @@ use std::sync::Arc;
 pub(super) use self::candidates::Candidate;
 pub use self::conditions::Audience;
 pub(super) use self::conditions::{Conditions, port_list};
+pub(super) use self::host_set::HostSet;
 pub(super) use self::hosts::{HostRouter, ScopedEntry};
 pub use self::methods::Methods;
 use self::trie::{Edit, Trie};
@@ -53,6 +53,13 @@ pub use dgate_pattern::route::Pattern;
 /// Maximum number of conflicts that [`Router::build`] reports. A thousand identical routes produce
 /// half a million.
 const MAX_CONFLICTS: usize = 1000;
+
+/// The parts of a request that a route's `headers` and `query` conditions read.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestFields<'a> {
+    pub(crate) headers: &'a HeaderMap,
+    pub(crate) query: Option<&'a str>,
+}
 
 /// Matches requests against a namespace's routes.
 #[derive(Debug, Clone)]
@@ -220,10 +227,13 @@ impl<T> Router<T> {
                 conditions.matchers.matches(request.headers, request.query)
             })
         };
-        let headers = Some(request.headers);
+        let fields = Some(RequestFields {
+            headers: request.headers,
+            query: request.query,
+        });
         match self
             .trie
-            .search(request.method, request.path, headers, predicate)
+            .search(request.method, request.path, fields, predicate)
         {
             Ok(found) => Found::Route {
                 value: &self.values[*found.value()],

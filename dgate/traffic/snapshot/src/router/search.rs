@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use http::{HeaderMap, Method};
+use http::Method;
 use smallvec::SmallVec;
 
-use super::header_index::HeaderIndex;
 use super::trie::{Node, Route, Trie};
-use super::{Match, Methods, Values};
+use super::{Match, Methods, RequestFields, Values};
+use dgate_pattern::matcher::MatcherIndex;
 use dgate_pattern::path_regex::{PathRegex, RegexInput};
 use dgate_pattern::route::Rest;
 
 impl<T> Trie<T> {
     /// Returns the highest-precedence route that matches the path, the method and the `predicate`
-    /// filter. If `headers` is set, the filter must reject the routes whose header conditions it
-    /// does not meet, so the search can skip them.
+    /// filter. If `fields` is set, the filter must reject the routes whose conditions the fields
+    /// do not meet, so the search can skip them.
     ///
     /// # Errors
     /// Returns the allowed methods of the routes that match everything except the method.
@@ -23,7 +23,7 @@ impl<T> Trie<T> {
         &'r self,
         method: &Method,
         path: &'p str,
-        headers: Option<&HeaderMap>,
+        fields: Option<RequestFields<'_>>,
         predicate: impl Fn(&'r Route<T>) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
         // `OPTIONS *` applies to the server and not to a route.
@@ -33,7 +33,7 @@ impl<T> Trie<T> {
         let mut search = Search {
             trie: self,
             method,
-            headers,
+            fields,
             predicate,
             values: SmallVec::new(),
             found: None,
@@ -51,7 +51,7 @@ impl<T> Trie<T> {
 struct Search<'r, 'p, 's, T, A> {
     trie: &'r Trie<T>,
     method: &'s Method,
-    headers: Option<&'s HeaderMap>,
+    fields: Option<RequestFields<'s>>,
     predicate: A,
     /// The values of the parameters above the current node.
     values: Values<'p>,
@@ -123,13 +123,13 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
     fn try_list(
         &mut self,
         routes: &'r [Arc<Route<T>>],
-        index: Option<&HeaderIndex>,
+        index: Option<&MatcherIndex>,
         tail: Option<&'p str>,
     ) {
-        match (index, self.headers) {
-            (Some(index), Some(headers)) => {
-                let positions = index.positions(headers);
-                self.try_routes(positions.iter().filter_map(|at| routes.get(*at)), tail);
+        match (index, self.fields) {
+            (Some(index), Some(fields)) => {
+                let positions = index.candidates(fields.headers, fields.query);
+                self.try_routes(positions.filter_map(|at| routes.get(at)), tail);
             }
             _ => self.try_routes(routes.iter(), tail),
         }

@@ -10,8 +10,8 @@ use dgate_core::internal::buckets::Buckets;
 use regex::bytes::RegexSet;
 use smallvec::SmallVec;
 
-use super::header_index::HeaderIndex;
 use super::{Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Methods, Pattern, hash};
+use dgate_pattern::matcher::MatcherIndex;
 use dgate_pattern::path::fold_case;
 use dgate_pattern::path_regex::PathRegex;
 use dgate_pattern::route::{MixedSegment, Rest, Segment};
@@ -51,8 +51,8 @@ pub(super) struct Node<T> {
     pub(super) terminal_routes: Routes<T>,
     /// The routes that match all remaining segments, with `**` or `{*name}`.
     pub(super) catch_all_routes: Routes<T>,
-    pub(super) terminal_index: Option<Arc<HeaderIndex>>,
-    pub(super) catch_all_index: Option<Arc<HeaderIndex>>,
+    pub(super) terminal_index: Option<Arc<MatcherIndex>>,
+    pub(super) catch_all_index: Option<Arc<MatcherIndex>>,
     /// The highest priority in this node and its descendants. `None` if they have no routes.
     pub(super) priority: Option<i32>,
 }
@@ -324,8 +324,8 @@ impl<T: Clone> Node<T> {
                 |route| route.rest.is_some(),
                 conflicts,
             );
-            self.terminal_index = header_index(&self.terminal_routes);
-            self.catch_all_index = header_index(&self.catch_all_routes);
+            self.terminal_index = matcher_index(&self.terminal_routes);
+            self.catch_all_index = matcher_index(&self.catch_all_routes);
         }
         let mut edit_child = |old: Option<Arc<Self>>, literal: &str, edits: Vec<&Edit<T>>| {
             if edits.is_empty() {
@@ -386,9 +386,9 @@ impl<T: Clone> Node<T> {
     }
 }
 
-fn header_index<T>(routes: &[Arc<Route<T>>]) -> Option<Arc<HeaderIndex>> {
+fn matcher_index<T>(routes: &[Arc<Route<T>>]) -> Option<Arc<MatcherIndex>> {
     let matchers = routes.iter().map(|route| &route.conditions().matchers);
-    HeaderIndex::new(matchers).map(Arc::new)
+    MatcherIndex::new(matchers).map(Arc::new)
 }
 
 /// Applies edits to one route list. Only new routes for which `belongs` returns `true` are added.

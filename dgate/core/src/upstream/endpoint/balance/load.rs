@@ -101,41 +101,69 @@ impl Drop for LoadGuard {
     }
 }
 
-/// Picks a random candidate other than `except`, in proportion to its weight.
-pub(super) fn pick_weighted(candidates: &[usize], weights: &[u32], except: Option<usize>) -> usize {
-    let eligible = || {
-        candidates
-            .iter()
-            .copied()
-            .filter(|index| Some(*index) != except)
-    };
-    let sum: u64 = eligible().map(|index| u64::from(weights[index])).sum();
-    let mut offset = fastrand::u64(..sum.max(1));
-    let mut last = candidates[0];
-    for index in eligible() {
-        last = index;
-        match offset.checked_sub(u64::from(weights[index])) {
-            Some(rest) => offset = rest,
-            None => break,
-        }
-    }
-    last
+/// The number of ineligible endpoints that a draw may hit before it scans all endpoints.
+const MAX_MISSES: usize = 8;
+
+/// Draws endpoints at random, in proportion to their weights.
+#[derive(Debug)]
+pub(super) struct WeightedDraw {
+    /// For each endpoint, the sum of the weights up to and including its own.
+    ends: Box<[u64]>,
 }
 
-/// Picks two random candidates and returns the one with the lower cost. The first pick wins ties,
-/// so idle endpoints receive traffic in proportion to their weights. Requires at least two
-/// candidates.
-pub(super) fn better_of_two(
-    candidates: &[usize],
-    weights: &[u32],
-    cost: impl Fn(usize) -> f64,
-) -> usize {
-    let first = pick_weighted(candidates, weights, None);
-    let second = pick_weighted(candidates, weights, Some(first));
-    if cost(second) < cost(first) {
-        second
-    } else {
-        first
+impl WeightedDraw {
+    pub(super) fn new(weights: &[u32]) -> Self {
+        let mut sum = 0;
+        let ends = weights.iter().map(|weight| {
+            sum += u64::from(*weight);
+            sum
+        });
+        Self {
+            ends: ends.collect(),
+        }
+    }
+
+    fn weight(&self, index: usize) -> u64 {
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
+        self.ends[index] - start
+    }
+
+    /// Draws one of the eligible endpoints that have a weight.
+    pub(super) fn pick(&self, is_eligible: impl Fn(usize) -> bool) -> Option<usize> {
+        let total = self.ends.last().copied().filter(|total| *total > 0)?;
+        for _ in 0..MAX_MISSES {
+            let offset = fastrand::u64(..total);
+            let index = self.ends.partition_point(|end| *end <= offset);
+            if is_eligible(index) {
+                return Some(index);
+            }
+        }
+        // Each eligible endpoint replaces the choice with its share of the weights so far.
+        let mut sum = 0;
+        let mut choice = None;
+        for index in 0..self.ends.len() {
+            let weight = self.weight(index);
+            if weight > 0 && is_eligible(index) {
+                sum += weight;
+                if fastrand::u64(..sum) < weight {
+                    choice = Some(index);
+                }
+            }
+        }
+        choice
+    }
+
+    /// Draws two endpoints and returns the one with the lower cost. The first draw wins ties, so
+    /// idle endpoints receive traffic in proportion to their weights.
+    pub(super) fn better_of_two(
+        &self,
+        is_eligible: impl Fn(usize) -> bool,
+        cost: impl Fn(usize) -> f64,
+    ) -> Option<usize> {
+        let first = self.pick(&is_eligible)?;
+        let second = self.pick(|index| index != first && is_eligible(index));
+        let cheaper = second.filter(|second| cost(*second) < cost(first));
+        Some(cheaper.unwrap_or(first))
     }
 }
 
@@ -146,20 +174,27 @@ mod tests {
 
     #[test]
     fn draws_endpoints_by_weight() {
-        let mut drawn = [0; 3];
-        for _ in 0..10_000 {
-            drawn[pick_weighted(&[0, 1, 2], &[6, 3, 1], None)] += 1;
+        // With the heavy endpoint, nearly every draw falls back to the scan.
+        for ineligible_weight in [1, 10_000] {
+            let draw = WeightedDraw::new(&[6, 0, 3, 1, ineligible_weight]);
+            let mut drawn = [0; 4];
+            for _ in 0..10_000 {
+                drawn[draw.pick(|index| index < 4).unwrap()] += 1;
+            }
+            assert!((5_500..6_500).contains(&drawn[0]), "{drawn:?}");
+            assert_eq!(drawn[1], 0);
+            assert!((700..1_300).contains(&drawn[3]), "{drawn:?}");
+            assert_eq!(draw.pick(|index| index == 1), None);
         }
-        assert!((5_500..6_500).contains(&drawn[0]), "{drawn:?}");
-        assert!((700..1_300).contains(&drawn[2]), "{drawn:?}");
-        assert!((0..100).all(|_| pick_weighted(&[1, 2], &[6, 3, 1], Some(1)) == 2));
     }
 
     #[test]
     fn prefers_fewer_requests_and_breaks_ties_by_weight() {
+        let draw = WeightedDraw::new(&[3, 1]);
         let busy = |at: usize| [5.0, 0.0][at];
-        assert!((0..100).all(|_| better_of_two(&[0, 1], &[1, 1], busy) == 1));
-        let heavy = (0..10_000).filter(|_| better_of_two(&[0, 1], &[3, 1], |_| 0.0) == 0);
+        assert!((0..100).all(|_| draw.better_of_two(|_| true, busy) == Some(1)));
+        assert_eq!(draw.better_of_two(|index| index == 0, busy), Some(0));
+        let heavy = (0..10_000).filter(|_| draw.better_of_two(|_| true, |_| 0.0) == Some(0));
         assert!((7_000..8_000).contains(&heavy.count()));
     }
 

@@ -20,7 +20,7 @@ use crate::exchange::Exchange;
 use crate::units::{Duration, Limit};
 use hash::RendezvousHasher;
 use http::request::Parts;
-use load::better_of_two;
+use load::WeightedDraw;
 use round_robin::RoundRobin;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -179,6 +179,7 @@ pub enum Balancing {
 pub(super) struct Balancer {
     policy: Policy,
     weights: Box<[u32]>,
+    draw: WeightedDraw,
 }
 
 #[derive(Debug)]
@@ -208,6 +209,7 @@ impl Balancer {
         };
         Self {
             policy,
+            draw: WeightedDraw::new(&weights),
             weights: weights.into(),
         }
     }
@@ -239,34 +241,29 @@ impl Balancer {
         is_out_of_turn: bool,
         is_eligible: impl Fn(usize) -> bool,
     ) -> Option<usize> {
-        if let Policy::RoundRobin(round_robin) = &self.policy
-            && !is_out_of_turn
-        {
-            return round_robin.pick(is_eligible);
-        }
-        let candidates: SmallVec<usize, 16> = (0..endpoints.len())
-            .filter(|index| self.has_weight(*index) && is_eligible(*index))
-            .collect();
-        if candidates.len() < 2 {
-            return candidates.first().copied();
-        }
-        let weights = &self.weights;
-        let weight = |index: usize| f64::from(weights[index]);
+        let weight = |index: usize| f64::from(self.weights[index]);
         let load = |index: usize| endpoints[index].state.as_ref()?.load.as_deref();
-        Some(match &self.policy {
-            Policy::RoundRobin(_) | Policy::Random => {
-                load::pick_weighted(&candidates, weights, None)
-            }
-            Policy::LeastRequest => better_of_two(&candidates, weights, |index| {
+        match &self.policy {
+            Policy::RoundRobin(round_robin) if !is_out_of_turn => round_robin.pick(is_eligible),
+            Policy::RoundRobin(_) | Policy::Random => self.draw.pick(is_eligible),
+            Policy::LeastRequest => self.draw.better_of_two(is_eligible, |index| {
                 load(index).map_or(0.0, Load::in_flight) / weight(index)
             }),
-            Policy::PeakEwma => better_of_two(&candidates, weights, |index| {
+            Policy::PeakEwma => self.draw.better_of_two(is_eligible, |index| {
                 load(index).map_or(0.0, Load::cost) / weight(index)
             }),
-            Policy::Hash(hasher) => match hasher.key(ctx, parts) {
-                Some(key) => hasher.pick(key, &candidates, weights),
-                None => load::pick_weighted(&candidates, weights, None),
-            },
-        })
+            Policy::Hash(hasher) => {
+                let candidates: SmallVec<usize, 16> = (0..endpoints.len())
+                    .filter(|index| self.has_weight(*index) && is_eligible(*index))
+                    .collect();
+                if candidates.len() < 2 {
+                    return candidates.first().copied();
+                }
+                match hasher.key(ctx, parts) {
+                    Some(key) => Some(hasher.pick(key, &candidates, &self.weights)),
+                    None => self.draw.pick(is_eligible),
+                }
+            }
+        }
     }
 }

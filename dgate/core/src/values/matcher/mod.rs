@@ -13,12 +13,19 @@
 //!
 //! An exact value that starts and ends with a slash must be written as a regex: `/^\/x\/$/`.
 
+mod index;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::query;
 use http::{HeaderMap, HeaderName, header};
 use regex::{Regex, RegexBuilder};
+
+// Used by `dgate-snapshot`.
+#[doc(hidden)]
+pub use super::regex_filter::RegexFilter;
+pub use index::MatcherIndex;
 
 /// Maximum size of a compiled regex in bytes. It allows lists of names and classes such as `\w`,
 /// and rejects repetitions such as `(\w{100}){100}`, which would fill the memory.
