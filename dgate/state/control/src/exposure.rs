@@ -58,7 +58,11 @@ pub(super) fn check(
         let key = &bypass.warning.key;
         let is_owned_elsewhere =
             current.has_named_owner(key) && !planned.input_pointers.contains_key(key);
-        !(bypass.is_from_kubernetes && is_owned_elsewhere)
+        let records = current
+            .get(key)
+            .and_then(|stored| stored.declarations.as_deref());
+        let has_manual_source = records.is_some_and(|records| records.has_manual_source);
+        !(bypass.is_from_kubernetes && is_owned_elsewhere) || has_manual_source
     });
     bypasses.truncate(MAX_EXPOSURE_WARNINGS);
     if bypasses.is_empty() {

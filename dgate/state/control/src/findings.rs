@@ -32,10 +32,14 @@ impl Control {
             }
         }
         let findings = &mut entry.options.findings;
-        let mut keys = entry.change.ops.iter().map(Op::key);
-        if !findings.declarations.is_empty() && keys.any(|key| state.is_undeclared_consumer(&key)) {
-            findings.older_revocations = self.ledger.unrecorded_revocations(&state);
-        }
+        let specs = entry
+            .change
+            .ops
+            .iter()
+            .filter_map(super::file_resource::put_spec);
+        findings.older_revocations =
+            self.ledger
+                .missing_bans(&state, specs, &findings.declarations);
         if entry.options.owner.is_none() {
             return;
         }

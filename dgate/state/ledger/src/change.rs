@@ -225,8 +225,7 @@ pub struct Findings {
     /// What files declare for consumers and secrets, with or without an owner.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub declarations: BTreeMap<String, Declaration>,
-    /// For the first declaration of a stored consumer, the digests of the credentials that were
-    /// revoked before release 4.0.
+    /// The IDs of the missing bans for declared credentials that were revoked before release 4.0.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub older_revocations: BTreeSet<String>,
     /// With `unchanged_since`, the resources that have not existed since that revision.

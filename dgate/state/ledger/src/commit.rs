@@ -50,6 +50,7 @@ impl Ledger {
         // Validate the document operations and build the result, without writing anything yet.
         let mut writes = Writes::new(self, &mut inner.validators, &after, &entry, index);
         let revived = writes.record_withdrawals(&before, &planned.changes)?;
+        writes.record_deleted_collections(&before, &planned.changes)?;
         let mut writes = writes.apply(planned.documents, &planned.deleted_containers)?;
         warnings.append(&mut writes.retention_warnings);
         let undeleted_count = warnings.len();

@@ -8,7 +8,7 @@
 //! not retain the deleted document's ID. In release 3.4, the ID is only the hash.
 //!
 //! Any other collection has a single record with its [`DeletionSpan`], so that its size does not
-//! grow with the deletions.
+//! grow with the deletions. A collection that is deleted with its documents leaves such a span too.
 
 use super::inventory::DELETION_RECORDS;
 use super::pages::Pages;
@@ -68,6 +68,16 @@ impl DeletionSpan {
     pub(super) fn record_key(document: &Key) -> Key {
         let (collection, _) = document.place();
         let id = format!("{}\0{collection}{SPAN_SUFFIX}", document.namespace);
+        Key::document(PLUGIN_RECORDS, DELETION_RECORDS, &id)
+    }
+
+    /// The key of the record for a deleted collection. It is outside [`record_prefix`], so that it
+    /// outlasts the collection.
+    pub(super) fn deleted_collection_key(collection: &Key) -> Key {
+        let id = format!(
+            "/{}\0{}{SPAN_SUFFIX}",
+            collection.namespace, collection.name
+        );
         Key::document(PLUGIN_RECORDS, DELETION_RECORDS, &id)
     }
 

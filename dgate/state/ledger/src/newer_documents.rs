@@ -106,13 +106,24 @@ impl RestoreRules {
         if !is_reported || key.namespace == PLUGIN_RECORDS || self.overwrites(&key) {
             return Ok(None);
         }
-        let counts = newer.entry(collection_of(&key)).or_default();
+        let written_at = self.written_at(&key);
+        let covering_span = |record_key: &Key| -> Result<Option<DocumentHead>, LedgerError> {
+            let span = ledger.live_record(record_key, now)?;
+            let span = span.filter(|record| DeletionSpan::from_record(record).contains(written_at));
+            Ok(span.map(|record| record.head))
+        };
+        let collection = collection_of(&key);
+        let collection_deletion =
+            covering_span(&DeletionSpan::deleted_collection_key(&collection))?;
+        // `keep_newer` ends with its collection, so that a mistaken deletion is not kept unasked.
+        let is_protected =
+            is_protected && (collection_deletion.is_none() || self.on_newer == OnNewer::Overwrite);
+        let counts = newer.entry(collection).or_default();
         counts.are_kept = match self.on_newer {
             OnNewer::Keep => true,
             OnNewer::Refuse => is_protected || has_working_data(&document.collection),
             OnNewer::Overwrite => is_protected,
         };
-        let written_at = self.written_at(&key);
         let is_newer = |head: &DocumentHead| millis(head.updated_at) >= written_at;
         if let Some(DocumentRecord { head, data }) = ledger.live_record(&key, now)? {
             if !is_newer(&head) || is_initial_value(&head) {
@@ -128,10 +139,10 @@ impl RestoreRules {
             ledger.deletion_record(&key, now)?.filter(is_newer)
         } else if document.expires_at.is_some_and(|expiry| expiry <= now) {
             None
+        } else if collection_deletion.is_some() {
+            collection_deletion
         } else {
-            let span = ledger.live_record(&DeletionSpan::record_key(&key), now)?;
-            span.filter(|record| DeletionSpan::from_record(record).contains(written_at))
-                .map(|record| record.head)
+            covering_span(&DeletionSpan::record_key(&key))?
         };
         counts.deletions += u64::from(deletion.is_some());
         Ok(deletion.filter(|_| counts.are_kept))

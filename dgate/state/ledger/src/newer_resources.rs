@@ -40,7 +40,8 @@ impl Ledger {
     ) -> Result<ComparedResources, Rejection> {
         let state = self.committed();
         let unrecorded = self.changes_without_records(&state);
-        let revocations = self.unrecorded_revocations(&state);
+        let revocations = self.unrecorded_revocations(&state).into_values();
+        let revocations: BTreeSet<String> = revocations.flatten().collect();
         let mut compared = ComparedResources::default();
         let mut newer = BTreeSet::new();
         if on_newer != OnNewer::Overwrite {

@@ -12,7 +12,7 @@ use dgate_api::messages::{ExportFormat, ExportQuery, MAX_LIMIT};
 use dgate_control::{Control, DocumentQuery, LedgerError, PAGE_BYTES, StoredDocument};
 use dgate_core::BoxError;
 use dgate_model::config::{export_mark, to_yaml};
-use dgate_model::resource::{self, Key, Kind, Spec, Stored, masks};
+use dgate_model::resource::{self, Key, Kind, Spec, masks};
 use dgate_model::shipped::has_working_data;
 use futures_util::stream;
 use http::header;
@@ -85,15 +85,6 @@ fn exported_json(spec: &Spec) -> Value {
     json
 }
 
-/// Whether a resource is a consumer that the Admin API created, and that files do not manage.
-fn is_customer(key: &Key, stored: &Stored) -> bool {
-    let declarations = stored.declarations.as_deref();
-    key.kind == Kind::Consumer
-        && stored.owner.is_none()
-        && stored.file.is_none()
-        && !declarations.is_some_and(|declarations| declarations.is_prunable)
-}
-
 /// The resources and documents to export. Iterating yields the documents in non-empty pages.
 struct ExportReader {
     /// The bundle without documents.
@@ -117,8 +108,7 @@ impl ExportReader {
         let schemas = control.plugin_schemas();
         let visible = state
             .all()
-            .filter(|(key, _)| is_in_namespaces(key, namespaces.as_ref()))
-            .filter(|(key, stored)| !(query.without_customers && is_customer(key, stored)));
+            .filter(|(key, _)| is_in_namespaces(key, namespaces.as_ref()));
         Self {
             resources: resources_json(visible, |spec: &Spec| {
                 masks::hidden(exported_json(spec), &schemas)

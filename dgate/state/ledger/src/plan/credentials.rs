@@ -4,7 +4,7 @@
 //! with one new key is easily mistaken for an addition.
 
 use super::Plan;
-use crate::withdrawals::{self, Withdrawal, ban_key, credentials_in, leave_out};
+use crate::withdrawals::{self, Withdrawal, ban_id, ban_keys, credentials_in, leave_out};
 use crate::{Change, Rejection};
 use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
 use dgate_model::problem::Warning;
@@ -29,16 +29,17 @@ impl Plan<'_> {
         };
         let mut added = consumer.credentials.clone().unwrap_or_default();
         added.retain(|credential| !credentials_in(state, key).contains(credential));
-        let is_first = state.is_undeclared_consumer(key);
         for credential in added {
             let Some(digest) = state.declared_digest(declared, &credential) else {
                 continue;
             };
-            let revocation = consumer.revocation(&credential, &|text| state.digest(text));
-            let is_revoked = is_first && options.findings.older_revocations.contains(&revocation);
+            let is_revoked = options
+                .findings
+                .older_revocations
+                .contains(&ban_id(&key.namespace, digest));
             let mut digests = state.credential_digests(&credential);
             digests.push(digest.into());
-            let bans = digests.iter().map(|digest| ban_key(key, digest));
+            let bans = digests.iter().flat_map(|digest| ban_keys(key, digest));
             if is_revoked || self.has_any_record(bans)? {
                 leave_out(state, key, consumer, &credential);
                 let outcome = "is not added, because it was withdrawn: declare a new one, or add it again with \
@@ -118,7 +119,10 @@ impl Plan<'_> {
         }
     }
 
-    fn has_any_record(&self, keys: impl IntoIterator<Item = Key>) -> Result<bool, Rejection> {
+    pub(super) fn has_any_record(
+        &self,
+        keys: impl IntoIterator<Item = Key>,
+    ) -> Result<bool, Rejection> {
         for key in keys {
             if (self.has_documents)(&key)? {
                 return Ok(true);

@@ -9,6 +9,7 @@
 mod conditions;
 mod consumer_routes;
 mod credentials;
+mod customers;
 mod drift;
 mod owners;
 mod restore;
@@ -22,6 +23,7 @@ use super::newer_documents::retain_keep_newer;
 use super::referrers::referrers;
 use super::rejection::OwnershipConflict;
 use super::{Entry, LedgerError, Rejection};
+use customers::Listed;
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::problem::{AccessFinding, Warning};
 use dgate_model::resource::{Assets, Declarations, Document, Key, Kind, Ownership, Spec, State};
@@ -211,8 +213,12 @@ pub(super) fn plan(
             Op::Restore(mut spec) => {
                 plan.leave_out_revoked(&mut spec)?;
                 plan.declare_restored_secret(&spec);
-                let ownership = options.findings.holders.get(&spec.key().to_string());
+                let key = spec.key();
+                let ownership = options.findings.holders.get(&key.to_string());
                 plan.put_resource(*spec, String::new(), ownership.cloned())?;
+                if current.get(&key).is_none() {
+                    plan.record_replaced_values(&key)?;
+                }
             }
             Op::Write(document) => plan.put_document(document, String::new(), WriteMode::Always),
             Op::Delete(key) if options.part == Some(Part::Changes) => explicit_deletions.push(key),
@@ -227,6 +233,7 @@ pub(super) fn plan(
     }
     plan.reconcile_owner(explicit_deletions)?;
     plan.restrict_moved_credentials();
+    plan.record_manual_sources();
     let identity = options.identity.as_ref().filter(|_| may_change_keys);
     if let Some(identity) = identity {
         plan.restore_identity(identity)?;
@@ -289,7 +296,7 @@ struct Plan<'a> {
     documents: Vec<DocumentOp>,
     deleted_containers: Vec<DeletedContainer>,
     retention_warnings: Vec<Warning>,
-    /// The declared credentials that were left out.
+    /// The declared credentials, customers and values that were left out.
     withdrawal_warnings: Vec<Warning>,
     /// Validation errors, such as missing sensitive fields and data that is nested too deeply.
     errors: Vec<Diagnostic>,
@@ -324,7 +331,11 @@ impl Plan<'_> {
         if self.options.restore_rules.is_some() {
             retain_keep_newer(self.current, &mut spec);
         }
-        let ownership = self.claim_ownership(&key, &mut spec, &pointer);
+        let ownership = match self.protect_customer(&key, &mut spec)? {
+            Listed::DeletedCustomer => return Ok(()),
+            Listed::Customer => None,
+            Listed::Other => self.claim_ownership(&key, &mut spec, &pointer),
+        };
         let ownership = ownership.or_else(|| self.restored_ownership(&key));
         let declarations = self.merge_declaration(&key, &mut spec);
         if declarations.is_some() {
@@ -341,9 +352,10 @@ impl Plan<'_> {
             self.current.retain_migrated_settings(&mut spec);
         }
         self.put_resource(spec, pointer, ownership)?;
-        if let Some(declarations) = declarations
-            && self.next.set_declarations(&key, declarations.into_stored())
-        {
+        let Some(declarations) = declarations else {
+            return self.record_replaced_values(&key);
+        };
+        if self.next.set_declarations(&key, declarations.into_stored()) {
             self.redeclared.push(key);
         }
         Ok(())

@@ -5,10 +5,10 @@
 use super::Plan;
 use super::undeclared::SecretPolicy;
 use crate::Rejection;
-use crate::change::Change;
+use crate::change::{Change, Part};
 use crate::rejection::{OwnershipConflict, names};
 use dgate_model::problem::Warning;
-use dgate_model::resource::{Key, Kind, Owner, Ownership, Spec};
+use dgate_model::resource::{Key, Kind, Owner, Ownership, Spec, Stored};
 use std::collections::BTreeSet;
 
 /// Returns whether a resource is a namespace that specifies only its name.
@@ -103,6 +103,38 @@ impl Plan<'_> {
             let mut records = stored.declarations.as_deref().cloned().unwrap_or_default();
             records.value = Some(self.current.declaration(&data, None));
             self.next.set_declarations(&key, records.into_stored());
+        }
+    }
+
+    /// Records which `source:` tags do not come from a controller, because only a controller's routes
+    /// and streams may cause an authentication bypass.
+    pub(super) fn record_manual_sources(&mut self) {
+        let options = self.options;
+        if !self.tracks_declarations || options.is_undo || options.is_rollback {
+            return;
+        }
+        let sources = |stored: &Stored| {
+            let mut tags = stored.spec.tags().to_vec();
+            tags.retain(|tag| tag.starts_with("source:"));
+            tags
+        };
+        for Change { key, .. } in &self.changes {
+            let written = self.next.get(key);
+            let Some(written) = written.filter(|_| matches!(key.kind, Kind::Route | Kind::Stream))
+            else {
+                continue;
+            };
+            let tags = sources(written);
+            let is_unchanged = self
+                .current
+                .get(key)
+                .is_some_and(|stored| sources(stored) == tags);
+            if is_unchanged && options.owner.is_none() {
+                continue;
+            }
+            let mut records = written.declarations.as_deref().cloned().unwrap_or_default();
+            records.has_manual_source = !tags.is_empty() && options.part != Some(Part::Changes);
+            self.next.set_declarations(key, records.into_stored());
         }
     }
 

@@ -92,8 +92,7 @@ impl Plan<'_> {
             if stored.file.is_some() {
                 return !is_configuration_file;
             }
-            let records = stored.declarations.as_deref();
-            key.kind == Kind::Consumer && !records.is_some_and(|records| records.is_prunable)
+            stored.is_customer()
         };
         let mut spared: Vec<Key> = undeclared
             .iter()

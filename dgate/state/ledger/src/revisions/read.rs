@@ -266,9 +266,9 @@ impl Ledger {
     }
 
     /// Returns the digests of the credentials that were revoked under a release without withdrawal
-    /// records, as far as the history knows them.
-    pub fn unrecorded_revocations(&self, state: &State) -> BTreeSet<String> {
-        let mut revoked = BTreeSet::new();
+    /// records, by consumer, as far as the history knows them.
+    pub(crate) fn unrecorded_revocations(&self, state: &State) -> BTreeMap<Key, BTreeSet<String>> {
+        let mut revoked: BTreeMap<Key, BTreeSet<String>> = BTreeMap::new();
         let end = match state.listed_order_since() {
             Some(0) => return revoked,
             Some(upgraded_at) => layout::change(upgraded_at + 1, 0),
@@ -276,7 +276,12 @@ impl Ledger {
         };
         // An unreadable history must not prevent a restore or a deployment.
         let _ = self.visit_changes(&layout::change(0, 0), &end, &mut |_, record| {
-            revoked.extend(record.revoked);
+            if !record.revoked.is_empty() {
+                revoked
+                    .entry(record.change.key)
+                    .or_default()
+                    .extend(record.revoked);
+            }
         });
         revoked
     }

@@ -12,8 +12,8 @@ use super::Writes;
 use crate::deletion_records::{DeletionSpan, legacy_record_key, record_key, record_prefix};
 use crate::newer_documents::{collection_of, keeps_newer};
 use crate::record::{DocumentHead, DocumentRecord, Versions, millis};
-use crate::{Rejection, layout};
-use dgate_model::resource::Key;
+use crate::{Change, Rejection, layout};
+use dgate_model::resource::{Key, Kind, State};
 use std::time::Duration;
 use time::OffsetDateTime;
 
@@ -55,13 +55,46 @@ impl Writes<'_> {
         &mut self,
         key: &Key,
         created_at: OffsetDateTime,
-        mut deleted_at: OffsetDateTime,
+        deleted_at: OffsetDateTime,
     ) -> Result<(), Rejection> {
         // Plugin records have no collection.
         if self.entry.has_3_5_replicas || self.state.get(&collection_of(key)).is_none() {
             return Ok(());
         }
-        let record_key = DeletionSpan::record_key(key);
+        self.put_span(DeletionSpan::record_key(key), created_at, deleted_at, None)
+    }
+
+    /// Records the collections that a changeset deletes together with their documents.
+    pub(crate) fn record_deleted_collections(
+        &mut self,
+        before: &State,
+        changes: &[Change],
+    ) -> Result<(), Rejection> {
+        if self.entry.has_3_5_replicas || !self.entry.options.cascade {
+            return Ok(());
+        }
+        for Change { key, .. } in changes {
+            if key.kind == Kind::Collection
+                && self.state.get(key).is_none()
+                && let Some(stored) = before.get(key)
+            {
+                let record_key = DeletionSpan::deleted_collection_key(key);
+                let deleted_at = self.entry.at.max(stored.updated_at);
+                let expires_at = self.retained_until(None);
+                self.put_span(record_key, stored.created_at, deleted_at, expires_at)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a [`DeletionSpan`] that also covers the record's earlier span.
+    fn put_span(
+        &mut self,
+        record_key: Key,
+        created_at: OffsetDateTime,
+        mut deleted_at: OffsetDateTime,
+        expires_at: Option<OffsetDateTime>,
+    ) -> Result<(), Rejection> {
         let record = match self.written.deletion_records.get(&record_key) {
             Some(versions) => versions.current.clone(),
             None => self.versions(&record_key)?.current,
@@ -71,7 +104,12 @@ impl Writes<'_> {
             first_creation = first_creation.min(DeletionSpan::from_record(&record).first_creation);
             deleted_at = deleted_at.max(record.head.updated_at);
         }
-        self.put_record(record_key, first_creation.to_string(), deleted_at, None)
+        self.put_record(
+            record_key,
+            first_creation.to_string(),
+            deleted_at,
+            expires_at,
+        )
     }
 
     /// Writes a record if a version that expires at `older_expiry` would outlast the version or the

@@ -3,7 +3,8 @@
 use super::Writes;
 use crate::record::{Versions, millis};
 use crate::withdrawals::{
-    Withdrawal, ban_key, credential_records, credential_warning, credentials_in,
+    ALL_NAMESPACES, Withdrawal, ban_id, ban_key, credential_records, credential_warning,
+    credentials_in,
 };
 use crate::{Change, Rejection};
 use dgate_model::problem::Warning;
@@ -23,6 +24,13 @@ impl Writes<'_> {
         // A replica with release 3.5 writes no records.
         if self.entry.has_3_5_replicas {
             return Ok(warnings);
+        }
+        let entry = self.entry;
+        // The history forgets these revocations after some time.
+        for id in &entry.options.findings.older_revocations {
+            if self.versions(&ban_key(id))?.stored.is_none() {
+                self.put_withdrawal(ban_key(id), entry.at)?;
+            }
         }
         let keys = changes.iter().map(|change| &change.key);
         let keys = keys.filter(|key| matches!(key.kind, Kind::Consumer | Kind::Secret));
@@ -48,6 +56,9 @@ impl Writes<'_> {
         let at = self.entry.at.max(stored.updated_at);
         if after.get(key).is_none() {
             self.put_withdrawal(Withdrawal::Deleted(key).record_key(after), at)?;
+            if stored.is_customer() && self.is_manual_write(key) {
+                self.put_withdrawal(Withdrawal::DeletedCustomer(key).record_key(after), at)?;
+            }
         }
         let new = credentials_in(after, key);
         let old = credentials_in(before, key).iter();
@@ -60,7 +71,10 @@ impl Writes<'_> {
             self.put_withdrawal(withdrawal.record_key(after), at)?;
             if self.is_manual_write(key) {
                 for digest in before.possible_digests(key, removed) {
-                    self.put_withdrawal(ban_key(key, &digest), at)?;
+                    self.put_withdrawal(ban_key(&ban_id(&key.namespace, &digest)), at)?;
+                    if matches!(withdrawal, Withdrawal::Revoked(..)) {
+                        self.put_withdrawal(ban_key(&ban_id(ALL_NAMESPACES, &digest)), at)?;
+                    }
                 }
             }
         }
@@ -85,6 +99,7 @@ impl Writes<'_> {
         let after = self.state;
         if before.get(key).is_none() {
             self.delete_withdrawals(Withdrawal::Deleted(key).possible_keys(after))?;
+            self.delete_withdrawals(Withdrawal::DeletedCustomer(key).possible_keys(after))?;
         }
         let old = credentials_in(before, key);
         let new = credentials_in(after, key).iter();

@@ -205,9 +205,6 @@ pub struct ExportQuery {
     /// Omit the documents, so that applying the export does not reset them.
     #[serde(default, deserialize_with = "flag")]
     pub without_documents: bool,
-    /// Omit the consumers that files do not manage, so that applying the export does not touch them.
-    #[serde(default, deserialize_with = "flag")]
-    pub without_customers: bool,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]

@@ -77,7 +77,7 @@ pub use service::{Balancing, Endpoint, LoadBalancer, RequireAuth, Service, Weigh
 pub use shared_map::SharedMap;
 pub use shipped_requirements::{ModuleUsage, UnmetRequirement};
 pub use state::{Authorship, FileDigest, KeyRing, ManualChange, Owner, Ownership, StateKey};
-pub use state::{Declaration, Declarations, DigestKey, State, Stored};
+pub use state::{Declaration, Declarations, DigestKey, ReplacedValues, State, Stored};
 pub use stream::{Stream, StreamTls};
 pub use timestamp::rfc3339;
 

@@ -21,9 +21,6 @@ pub struct Export {
     /// Include the documents; applying the file then resets them to these values
     #[arg(long)]
     with_documents: bool,
-    /// Include the consumers that the Admin API created; applying the file then resets them too
-    #[arg(long)]
-    with_customers: bool,
     /// Write everything, including sensitive fields, to an encrypted backup; `-` for stdout
     #[arg(long, value_name = "FILE", conflicts_with_all = ["namespace", "form"], value_hint = ValueHint::FilePath)]
     with_secrets: Option<PathBuf>,
@@ -46,19 +43,18 @@ impl Export {
             );
         }
         let api = self.client.connection.open()?;
-        let request = |omits_data: bool| {
+        let request = |without_documents: bool| {
             let line = EXPORT.line_with_query(&ExportQuery {
                 namespace: self.namespace.clone(),
                 format: None,
-                without_documents: omits_data && !self.with_documents,
-                without_customers: omits_data && !self.with_customers,
+                without_documents,
             });
             api.call(&line, None)
         };
         let waiting = format!("waiting for {}", api.base_url());
         let response = progress::during("export", &waiting, || {
-            let response = request(true)?;
-            // Release 3.5 rejects the parameters, and always sends everything.
+            let response = request(!self.with_documents)?;
+            // Release 3.5 rejects the parameter, and always sends everything.
             if response.status == StatusCode::BAD_REQUEST {
                 return request(false);
             }

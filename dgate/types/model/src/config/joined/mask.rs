@@ -9,6 +9,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use dgate_core::internal::secrets::is_credential_header;
 use serde_json::Value as Json;
 
 use super::super::environment::{Environment, SubstitutionReport, VariableUse};
@@ -299,7 +300,9 @@ impl OldValueMask<'_> {
         } else if let Some(MaskedField { template, .. }) = related().next() {
             *value = format!("{template} (old value)").into();
         } else if let Json::String(text) = value {
-            *text = if self.may_be_removed_variable(&current_path) {
+            *text = if self.may_be_removed_variable(&current_path)
+                || may_be_secret(&current_path, text)
+            {
                 "(old value)".to_owned()
             } else {
                 self.mask.hide_long_values(text)
@@ -314,6 +317,16 @@ impl OldValueMask<'_> {
         let is_setting = path.len() > 1 && path != ["plugins", "name"];
         is_setting && !self.mask.is_empty() && !self.new_paths.contains(path)
     }
+}
+
+/// Whether an old value is in a usual place for a secret. Its variable may have been removed from
+/// the files, or replaced with a literal or a reference to a secret.
+fn may_be_secret(path: &[String], text: &str) -> bool {
+    let is_url_with_secret = text.contains("://") && text.contains(['@', '?']);
+    let is_secret_field =
+        |name: &String| name == "env" || is_credential_header(&name.to_ascii_lowercase());
+    !text.starts_with("${")
+        && (is_url_with_secret || path.len() > 1 && path.iter().any(is_secret_field))
 }
 
 /// Returns the segments of a pointer without list indices.

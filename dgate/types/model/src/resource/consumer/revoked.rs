@@ -13,8 +13,17 @@ impl Consumer {
     /// the digest covers the key. For other credentials, it covers only the username or ID, so a
     /// rollback cannot restore that user's earlier passwords either.
     pub fn revocation(&self, credential: &Credential, digest: Digest<'_>) -> String {
+        self.revocation_as(&self.name, credential, digest)
+    }
+
+    /// Like [`Self::revocation`], if the consumer's name was `consumer`.
+    pub fn revocation_as(
+        &self,
+        consumer: &str,
+        credential: &Credential,
+        digest: Digest<'_>,
+    ) -> String {
         let namespace = &self.namespace;
-        let consumer = &self.name;
         let id = credential.id();
         let name = match credential {
             Credential::Key(key) => key,

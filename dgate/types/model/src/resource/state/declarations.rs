@@ -6,7 +6,7 @@
 //! owner's record is part of their [`Ownership`].
 
 use super::owner::DIGEST_HEX_LEN;
-use super::{Ownership, State, Stored};
+use super::{Ownership, ReplacedValues, State, Stored};
 use crate::resource::consumer::Entry;
 use crate::resource::{Consumer, Key, Kind, Spec};
 use dgate_core::consumer::Credential;
@@ -27,6 +27,12 @@ pub struct Declarations {
     /// to the Admin API's clients, and is never pruned.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_prunable: bool,
+    /// The values of a customer that the Admin API has replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<ReplacedValues>,
+    /// Whether the `source:` tag of a route or stream was written by anyone but a controller.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_manual_source: bool,
     /// Whether the consumer's owner has recorded a declaration.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_owner_record: bool,
@@ -227,12 +233,12 @@ impl State {
         })
     }
 
-    /// Returns whether `key` is a stored consumer for which no declaration is recorded.
+    /// Returns whether `key` is a stored consumer whose credentials files have not declared yet.
     pub fn is_undeclared_consumer(&self, key: &Key) -> bool {
-        key.kind == Kind::Consumer
-            && self
-                .get(key)
-                .is_some_and(|stored| stored.declarations.is_none())
+        self.get(key).is_some_and(|stored| {
+            let records = stored.declarations.as_deref();
+            records.is_none_or(|records| records.credentials.is_empty())
+        })
     }
 
     /// Returns the digest with which a file declares a credential.

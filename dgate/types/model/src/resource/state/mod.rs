@@ -3,6 +3,7 @@
 
 mod authorship;
 mod canonical_json;
+mod customers;
 mod declarations;
 mod handler_order;
 mod hash;
@@ -12,6 +13,7 @@ mod owner;
 mod rollouts;
 
 pub use authorship::Authorship;
+pub use customers::ReplacedValues;
 pub use declarations::{Declaration, Declarations};
 pub use keys::{KeyRing, StateKey};
 pub use owner::{ManualChange, Owner, Ownership};
