@@ -30,6 +30,7 @@
 use crate::consumer::{Consumers, Found, ScopedConsumers};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::authentication::HiddenHeaders;
+use crate::exchange::features::site_consumers::SiteConsumers;
 use crate::exchange::{Authentication, Exchange, Identity};
 use crate::{cookie, query};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
@@ -126,11 +127,23 @@ impl Access {
         Some(self.consumers(ctx)?.in_scopes(&self.scopes))
     }
 
+    /// Checks that a credential can be looked up, so that a valid one is not reported as wrong.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Internal`] outside a gateway, unless [`Self::among`] has provided consumers.
+    pub fn require_consumers(&self, ctx: &Exchange) -> Result<(), Error> {
+        if self.consumers.is_some() || SiteConsumers::has_gateway(ctx) {
+            return Ok(());
+        }
+        let cause = "an authentication layer runs outside a gateway, so it knows no consumers: add it with `DGate::builder().layer(…)` or on a route, or give it consumers with `among`";
+        Err(Error::new(ErrorKind::Internal).with_cause(cause))
+    }
+
     /// Returns the consumers to authenticate against, if any.
     pub fn consumers<'a>(&'a self, ctx: &'a Exchange) -> Option<&'a Consumers> {
         self.consumers
             .as_deref()
-            .or_else(|| ctx.route()?.consumers.as_deref())
+            .or_else(|| SiteConsumers::find(ctx))
     }
 
     /// Accepts or rejects a request based on `proof`.
@@ -165,7 +178,8 @@ impl Access {
         };
         let route = ctx.route().map_or("", |route| &*route.name);
         let is_in_scope = identity.is_in_scopes(&self.scopes);
-        if identity.is_disabled() || !is_in_scope || !identity.may_use_route(route) {
+        let may_use_route = identity.may_use_route(route) || SiteConsumers::is_route_pending(ctx);
+        if identity.is_disabled() || !is_in_scope || !may_use_route {
             if !is_authenticated {
                 return Err(unauthorized(&self.challenge));
             }

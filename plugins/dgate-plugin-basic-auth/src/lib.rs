@@ -342,6 +342,11 @@ impl Plugin for BasicAuth {
     type Config = BasicAuthConfig;
 
     fn new(config: BasicAuthConfig, setup: &Setup) -> Result<Self, BoxError> {
+        if setup.is_layer()
+            && let Some(users) = &config.users
+        {
+            dgate_core::plugin::reject_secret_reference("/users", users)?;
+        }
         let mut login = Login::new(vec![Fact::header(header::AUTHORIZATION)]);
         login.http_scheme = Some("basic");
         login.is_optional = config.anonymous.is_some();
@@ -374,6 +379,9 @@ impl Plugin for BasicAuth {
                 return Ok(Guard::Undecided);
             }
             PresentedCredentials::User { name, password } => {
+                if self.local_users.is_none() {
+                    self.access.require_consumers(ctx)?;
+                }
                 match self.find_user(ctx, &self.current_users()?, &name) {
                     None => WRONG_CREDENTIALS,
                     Some((Some(found), basic)) if passes_fast_check(basic, &password) => {

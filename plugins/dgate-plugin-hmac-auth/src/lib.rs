@@ -112,6 +112,7 @@ impl Plugin for HmacAuth {
     }
 
     async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
+        self.access.require_consumers(ctx)?;
         let (mut head, body) = req.into_parts();
         let Some(valid) = self
             .verify(ctx, &Message::new(ctx, &head))

@@ -300,6 +300,9 @@ impl Plugin for Jwt {
 
     /// The synchronous fast path. Defers to `request_modifier` if the key set must be fetched.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
+        if matches!(self.keys, Keys::Consumers(_)) {
+            self.access.require_consumers(ctx)?;
+        }
         let authorization =
             authenticate::original_header_values(ctx, req.headers(), &header::AUTHORIZATION);
         let refused = |reason: VerifyError| unauthorized_with_challenge(&self.challenge, reason);

@@ -201,6 +201,7 @@ impl KeyAuth {
     }
 
     fn check(&self, ctx: &Exchange, req: &mut Request) -> Result<(), Error> {
+        self.access.require_consumers(ctx)?;
         let mut proof = AuthenticationResult::Missing;
         let mut keys = 0_usize;
         self.for_each_key(ctx, req, |key| {

@@ -52,7 +52,8 @@ use tower_layer::Layer;
 use versions::OtherVersions;
 use zones::Zones;
 
-/// Starts a layer's `zone` that continues the counts which DGate 3.5 stored under the layer's place.
+/// Starts a layer's `zone` that continues the counts which DGate 3.5 stored under the layer's place,
+/// where the gateway cannot tell which counts are the layer's.
 const PLACE_PREFIX: &str = "place:";
 
 /// Limits the request rate. Use it as a tower layer or as the `rate-limit` plugin. Clones share one
@@ -232,7 +233,7 @@ impl Plugin for RateLimitLayer {
             && !setup.has_stable_place()
         {
             let detail = format!(
-                "with this `{}`, the counts are stored or shared, so a layer needs a name for them: set `zone`, or list the plugin in the route's `plugins` with `RouteMatch::plugin`. To keep the counts of DGate 3.5, use `{PLACE_PREFIX}` and the layer's former place, such as `{PLACE_PREFIX}route//api/**`",
+                "with this `{}`, the counts are stored or shared, so a layer needs a name for them: set `zone`, or list the plugin in the route's `plugins` with `RouteMatch::plugin`",
                 pointer.trim_start_matches('/')
             );
             return Err(FieldError::new("/zone", detail).into());

@@ -4,10 +4,12 @@ use super::end;
 use axum::extract::Path;
 use axum::routing::get;
 use dgate::{Builder, DGate, RouteMatch};
+use dgate_plugin_key_auth::{KeyAuth, KeyAuthConfig};
 use dgate_tests::client::{self, Reply, send_raw};
 use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
+use tower::ServiceExt;
 
 const KEY: &str = "the-key-of-ann-0123456789";
 const NO_WARNINGS: [&str; 0] = [];
@@ -137,14 +139,14 @@ async fn exempt_route_keeps_its_own_entries() {
 }
 
 #[tokio::test]
-async fn own_entry_waits_for_its_secret_and_then_keeps_it() {
+async fn secret_of_an_own_entry_cannot_be_deleted() {
     let entry = json!({"name": "key-auth", "config": {"key_names": ["${secret:name}"]}});
-    let gateway =
-        TestGateway::serving(with_plugins(json!([])).route_matching(orders(entry), end()));
-    assert_eq!(status(&gateway, "/orders/7").await, 503);
-    gateway
-        .apply(json!({"secrets": [{"name": "name", "data": "apikey"}]}))
-        .await;
+    let bundle = json!({
+        "consumers": [{"name": "ann", "credentials": [{"key": KEY}]}],
+        "secrets": [{"name": "name", "data": "apikey"}],
+    });
+    let builder = DGate::builder().loaded(loaded(bundle, json!({})));
+    let gateway = TestGateway::serving(builder.route_matching(orders(entry), end()));
     assert_eq!(get_with_key(&gateway, "/orders/7", KEY).await.status, 200);
 
     let deletion = gateway
@@ -164,11 +166,64 @@ async fn invalid_name_or_entry_prevents_startup() {
             "unknown field `confg`",
         ),
         (orders(json!("no-such-plugin")), "unknown plugin"),
+        (orders(json!("module/absent")), "absent"),
+        (
+            orders(json!({"name": "mock", "config": {"body": "${secret:absent}"}})),
+            "absent",
+        ),
+        (orders(json!("mock")).plugin("key-auth"), "it never runs"),
     ] {
-        let builder = DGate::builder().route_matching(route, end());
-        let error = builder.build().await.unwrap_err().to_string();
-        assert!(error.contains(expected), "{error}");
+        // Declared resources are compiled on another path than stored ones.
+        for builder in [DGate::builder(), with_plugins(json!([]))] {
+            let builder = builder.route_matching(route.clone(), end());
+            let error = builder.build().await.unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
     }
+}
+
+#[tokio::test]
+async fn module_entry_selects_a_service() {
+    let upstream = TestUpstream::echo();
+    let source =
+        "export default { fetch: (request, env, ctx) => ctx.next(request, { service: 'up' }) }";
+    let bundle = json!({
+        "services": [{"name": "up", "urls": [upstream.url()]}],
+        "modules": [{"name": "choose", "source": source}],
+    });
+    let builder = DGate::builder().loaded(loaded(bundle, json!({})));
+    let gateway =
+        TestGateway::serving(builder.route_matching(orders(json!("module/choose")), end()));
+    assert_eq!(status(&gateway, "/orders/7").await, 200);
+    assert_eq!(upstream.requests().len(), 1);
+}
+
+fn key_auth_layer() -> dgate::HookLayer {
+    dgate::plugin::new::<KeyAuth>(KeyAuthConfig::default()).unwrap()
+}
+
+#[tokio::test]
+async fn layer_around_the_router_knows_the_consumers_and_their_routes() {
+    let ann = json!({"name": "ann", "routes": ["orders"], "credentials": [{"key": KEY}]});
+    let builder = DGate::builder()
+        .loaded(loaded(json!({"consumers": [ann]}), json!({})))
+        .layer(key_auth_layer())
+        .route_matching(RouteMatch::path("/orders").name("orders"), end())
+        .route("/other", end());
+    let gateway = TestGateway::serving(builder);
+    assert_eq!(status(&gateway, "/orders").await, 401);
+    assert_eq!(get_with_key(&gateway, "/orders", "wrong").await.status, 401);
+    assert_eq!(get_with_key(&gateway, "/orders", KEY).await.status, 200);
+    assert_eq!(get_with_key(&gateway, "/other", KEY).await.status, 403);
+}
+
+#[tokio::test]
+async fn layer_outside_a_gateway_says_that_it_has_no_consumers() {
+    let request = http::Request::builder().header("apikey", KEY);
+    let request = request.body(dgate::Body::empty()).unwrap();
+    let result = end().layer(key_auth_layer()).oneshot(request).await;
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("knows no consumers"), "{error}");
 }
 
 #[tokio::test]
@@ -216,29 +271,14 @@ async fn namespace_auth_follows_consumer_changes() {
 }
 
 #[tokio::test]
-async fn blocks_route_while_auth_dependency_is_missing() {
-    let needs_secret = json!({"name": "key-auth", "config": {"key_names": ["${secret:name}"]}});
-    let needs_consumer = json!({"name": "key-auth", "config": {"anonymous": "guest"}});
-    // With the secret, a request needs a key. With the anonymous consumer, it needs none.
-    for (plugin, dependency, status_when_present) in [
-        (
-            needs_secret,
-            json!({"secrets": [{"name": "name", "data": "apikey"}]}),
-            401,
-        ),
-        (
-            needs_consumer,
-            json!({"consumers": [{"name": "guest"}]}),
-            200,
-        ),
+async fn missing_dependency_of_a_global_plugin_prevents_startup() {
+    for (config, expected) in [
+        (json!({"key_names": ["${secret:absent}"]}), "absent"),
+        (json!({"anonymous": "guest"}), "guest"),
     ] {
-        let builder = with_plugins(json!([plugin]));
-        let gateway = TestGateway::serving(builder.route("/**", end()));
-        assert_eq!(status(&gateway, "/").await, 503);
-        assert!(warnings(&gateway)[0].contains("responds with 503"));
-        gateway.apply(dependency).await;
-        assert_eq!(status(&gateway, "/").await, status_when_present);
-        assert_eq!(warnings(&gateway), NO_WARNINGS);
+        let builder = with_plugins(json!([{"name": "key-auth", "config": config}]));
+        let error = builder.route("/**", end()).build().await.unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
     }
 }
 

@@ -41,6 +41,7 @@ pub mod exchange {
     pub use crate::exchange::features::redaction::{redact, redact_credentials};
     pub use crate::exchange::features::shadow::{Background, Shadow};
     pub use crate::exchange::features::side_call::{EntryId, SideCallOrigin};
+    pub use crate::exchange::features::site_consumers::SiteConsumers;
     pub use crate::exchange::features::socket_claim::{ClaimedUpgrade, ClientIo, SocketClaim};
     pub use crate::exchange::features::uses::{
         ChangedModules, Use, UseKey, UseKind, UseRecorder, UseResult,

@@ -3,7 +3,7 @@
 use super::FieldError;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -23,7 +23,7 @@ pub(crate) fn with_resolved_secrets<T>(parse: impl FnOnce() -> T) -> T {
 }
 
 /// Checks a value of a [layer](super::Setup::is_layer), in which nothing resolves `${secret:NAME}`.
-/// [`plugin::new`](super::new) checks all values that the configuration's `Debug` output shows.
+/// A [`Sensitive`] value and a [template](super::Setup::template) are checked already.
 ///
 /// # Errors
 /// Returns an error at `pointer` if `text` refers to a secret.
@@ -77,8 +77,17 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Sensitive<T> {
 
 impl<T> Sensitive<T> {
     /// Marks a value as sensitive.
-    pub fn new(value: T) -> Self {
-        Self(value)
+    ///
+    /// # Errors
+    /// Fails if the value contains `${secret:NAME}`, which only a configured entry resolves.
+    pub fn new(value: T) -> Result<Self, FieldError>
+    where
+        T: Serialize,
+    {
+        let text = serde_json::to_string(&value);
+        let text = text.map_err(|error| FieldError::new("", error.to_string()))?;
+        reject_secret_reference("", &text)?;
+        Ok(Self(value))
     }
 
     /// Returns a reference to the unredacted value.

@@ -2,7 +2,6 @@
 //! from a gateway configuration.
 
 use super::binding::{LayerPlugin, Recreate, log_notice};
-use super::sensitive::reject_secret_reference;
 use super::setup::{Declarations, Setup};
 use super::{CacheRole, FieldError, Plugin, PluginInstance};
 use crate::body::{BoxError, BoxFuture, Request, Response};
@@ -32,14 +31,14 @@ use tower_layer::{Layer, layer_fn};
 /// the gateway that the layer runs in. If the plugin uses any of these, each gateway calls
 /// [`Plugin::new`] again with a copy of `config`, so two gateways share no state.
 ///
-/// On a route, the plugin also gets the consumers of the namespace `default`.
+/// The plugin also gets the consumers of the request's namespace.
 ///
 /// Outside a gateway, the first request logs a warning for each setting that
 /// [needs one](Setup::needs_gateway).
 ///
 /// # Errors
-/// Fails if [`Plugin::new`] fails, or if the configuration refers to a secret, a service or a
-/// consumer, which only an entry in a route's `plugins` can do. It also fails if the plugin uses its
+/// Fails if [`Plugin::new`] fails, or if the configuration refers to a service, a consumer or a
+/// module, which only an entry in a route's `plugins` can do. It also fails if the plugin uses its
 /// gateway, and the configuration is not `Clone + Send + Sync`.
 pub fn new<P: Plugin>(config: P::Config) -> Result<HookLayer, BoxError> {
     let instance = create::<P>(config)?;
@@ -91,9 +90,6 @@ struct FirstInstance {
 }
 
 fn create<P: Plugin>(config: P::Config) -> Result<FirstInstance, BoxError> {
-    if let Some(text) = P::config_text(&config) {
-        reject_secret_reference("", &text)?;
-    }
     let copier = P::config_copier(&config);
     let setup = Setup::for_stand_in(P::NAME);
     let plugin = PluginInstance::new(P::new(config, &setup)?);

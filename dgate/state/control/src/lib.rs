@@ -469,10 +469,10 @@ impl Control {
     /// As for [`Self::open`].
     pub fn serve_stored(&self) -> Result<(), Rejection> {
         let mut writer = self.writer.lock();
-        if writer.has_compiled {
-            return Ok(());
-        }
         let state = self.committed();
+        if writer.has_compiled {
+            return writer::check_routes_in_code(&state, &writer.compiled);
+        }
         let snapshot = writer.compile_stored(&state);
         writer.check_settings(&state, &snapshot)?;
         self.activate(writer.advance(state, CompileOutcome::Compiled(snapshot, None)));

@@ -3,8 +3,8 @@
 
 use dgate_ledger::{PlannedChange, Rejection};
 use dgate_model::config::{Diagnostic, Span};
-use dgate_model::problem::{CompileReason, Problem, Warning};
-use dgate_model::resource::{Key, State};
+use dgate_model::problem::{CompileReason, Problem, ProblemKind, Warning};
+use dgate_model::resource::{Key, Kind, State};
 use dgate_snapshot::{Compiler, Globals, Snapshot};
 use std::sync::Arc;
 
@@ -37,6 +37,22 @@ pub(super) struct Activation {
     pub(super) sequence: u64,
     pub(super) state: Arc<State>,
     pub(super) snapshot: Arc<Snapshot>,
+}
+
+/// Rejects the errors and outdated values of the routes that the application defines. Unlike a stored
+/// resource, such a route cannot be repaired while the gateway runs.
+pub(super) fn check_routes_in_code(state: &State, first: &Snapshot) -> Result<(), Rejection> {
+    let mut problems = first.outdated_values();
+    problems.extend_from_slice(first.errors());
+    problems.retain(|problem| {
+        problem.key.kind == Kind::Route
+            && problem.kind != ProblemKind::Conflict
+            && state.get(&problem.key).is_none()
+    });
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(Rejection::from_problems(problems, &|_| None))
 }
 
 impl Writer {
@@ -93,7 +109,7 @@ impl Writer {
             return Err(Rejection::from_problems(outdated, &locate));
         }
         if first.errors().is_empty() {
-            return Ok(());
+            return check_routes_in_code(state, first);
         }
         let without_plugins = self.baseline(state, first);
         let is_stored = |key: &Key| state.get(key).is_some();
@@ -106,7 +122,7 @@ impl Writer {
         if !from_plugins.is_empty() {
             return Err(global_plugin_rejection(from_plugins));
         }
-        Ok(())
+        check_routes_in_code(state, first)
     }
 
     /// Makes a committed state the base of the next change. Pass the result to
@@ -203,7 +219,7 @@ fn global_plugin_rejection(problems: Vec<Problem>) -> Rejection {
             "`proxy.plugins` conflicts with the stored resources: {}",
             found.detail
         );
-        Diagnostic::new("/proxy/plugins", Span::NONE, detail)
+        Diagnostic::new("/proxy/plugins", Span::NONE, detail).with_kind(found.kind)
     };
     let found = Rejection::from_problems(problems, &|_| None).into_diagnostics();
     Rejection::Invalid(found.into_iter().map(at_plugins).collect())

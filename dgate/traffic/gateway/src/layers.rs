@@ -3,11 +3,14 @@
 
 use super::{DataPlane, ingress};
 use dgate_core::error::catch_panic;
-use dgate_core::internal::exchange::RoutedCall;
+use dgate_core::internal::exchange::{RoutedCall, SiteConsumers};
 use dgate_core::internal::reply::set_relayed;
 use dgate_core::pipeline::Answer;
 use dgate_core::reply::{CallOutcome, error_to_response, is_converted_error};
-use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, PipelineLayer, Request, Response};
+use dgate_core::{
+    BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
+};
+use http::HeaderValue;
 use std::future::{poll_fn, ready};
 use std::sync::Arc;
 use std::task::Poll;
@@ -27,6 +30,15 @@ pub(super) fn stack(data_plane: &Arc<DataPlane>, layers: &[PipelineLayer]) -> Op
     };
     let router = Pipeline::from_router(Router(data_plane.clone()));
     Some(layers.iter().rev().fold(router, around))
+}
+
+/// Gives the layers the consumers of the host's namespace.
+pub(super) fn offer_consumers(data_plane: &DataPlane, ctx: &Exchange, host: Option<&HeaderValue>) {
+    let snapshot = data_plane.snapshot.load();
+    let host = host.and_then(|host| host.to_str().ok()).unwrap_or("");
+    let namespace = snapshot.site(host).map(|site| site.namespace());
+    let consumers = namespace.and_then(|namespace| snapshot.consumers(namespace));
+    SiteConsumers::offer(ctx, namespace, consumers);
 }
 
 /// Turns errors and panics into responses.
@@ -91,7 +103,12 @@ impl Router {
         let max_body = self.0.settings.load().max_body;
         let host = ingress::request_host(&req);
         match self.0.route(ctx, &mut req, host.as_ref(), max_body) {
-            Ok(pipeline) => pipeline.answer(req),
+            Ok(pipeline) if SiteConsumers::allow_route(ctx) => pipeline.answer(req),
+            Ok(_) => {
+                let detail = "the credential is for other routes: the consumer's namespace or `routes` list does not include this route";
+                let error = Error::new(ErrorKind::Forbidden).with_detail(detail);
+                Box::pin(ready(Err(error.into())))
+            }
             Err(error) => Box::pin(ready(Err(error.into()))),
         }
     }

@@ -286,6 +286,7 @@ impl Gateway {
             add_connect_info(ctx, req);
             // There is no route yet, through which a layer on another task could find the gateway.
             ctx.request_locals().insert(Owner::current());
+            layers::offer_consumers(data_plane, ctx, host);
             return Ok(Cow::Borrowed(layered));
         }
         data_plane

@@ -375,6 +375,11 @@ impl BudgetAccounts {
         if let Some(refresh) = self.refresh(locator, self.account(locator)) {
             refresh.await;
         }
+        self.peek(locator)
+    }
+
+    /// Like [`Self::inspect`], but reads only this node's copy.
+    pub(super) fn peek(&self, locator: AccountLocator) -> f64 {
         let key = self.account(locator).key;
         match &self.meter {
             Some(meter) => meter.used(key),
@@ -433,7 +438,7 @@ fn key_after_resets(original: u128, resets: f64) -> u128 {
 
 /// Builds [`BudgetAccounts::name`], without a position. Entries with the same name share their
 /// accounts.
-fn stored_name(config: &RateLimitConfig, setup: &Setup) -> String {
+pub(super) fn stored_name(config: &RateLimitConfig, setup: &Setup) -> String {
     let place = match &config.zone {
         Some(zone) if config.is_fixed_window() => crate::zones::place(zone, config),
         Some(zone) => format!("zone/{zone}"),

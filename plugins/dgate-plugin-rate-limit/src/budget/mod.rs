@@ -8,6 +8,7 @@
 
 mod accounts;
 mod allowance;
+mod former;
 mod hold;
 mod holders;
 mod journal;
@@ -28,11 +29,12 @@ use crate::headers::{self, AdvertisedPolicy, RateLimitHeaders, seconds};
 use crate::overage::OverageReport;
 use allowance::Allowance;
 use dgate_core::condition::ConditionFlag;
-use dgate_core::{BoxError, Error, ErrorKind, Exchange, Response, Setup};
+use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Exchange, Response, Setup};
+use former::FormerAccounts;
 use hold::OpenHolds;
 use holders::RecentHolders;
 use http::{HeaderMap, StatusCode};
-use lookup::BudgetAccounts;
+use lookup::{AccountLocator, BudgetAccounts};
 use running::RunningCalls;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -45,6 +47,7 @@ pub(crate) struct Budget {
     status: StatusCode,
     headers: RateLimitHeaders,
     accounts: Arc<BudgetAccounts>,
+    former: Option<FormerAccounts>,
     /// Identifies this budget in `holders`. A hash of the accounts' name and the scope.
     id: u64,
     /// The recently seen account owners, for the Admin API.
@@ -82,6 +85,7 @@ impl Budget {
             headers: RateLimitHeaders::new(&config, configured.limit as u64, configured.window),
             id: stable_hash((&accounts.name, is_shared)),
             accounts: Arc::new(accounts),
+            former: FormerAccounts::new(&config, setup)?,
             holders: setup.shared(|| Ok(RecentHolders::new()))?,
             holds: setup.shared(|| Ok(OpenHolds::new()))?,
             running: setup.shared(|| Ok(RunningCalls::new()))?,
@@ -97,6 +101,38 @@ impl Budget {
     fn allowance(&self, ctx: &Exchange) -> Allowance {
         let meter = self.accounts.meter.as_ref();
         Allowance::new(&self.config, meter, ctx, &self.invalid_limit)
+    }
+
+    /// Returns the layer's former accounts, unless the request's own account is in use.
+    fn former_accounts(&self, own: AccountLocator) -> Option<&FormerAccounts> {
+        let former = self.former.as_ref();
+        former.filter(|_| self.accounts.peek(own) <= 0.0)
+    }
+
+    fn locator(&self, allowance: Allowance, ctx: &Exchange, headers: &HeaderMap) -> AccountLocator {
+        let mut locator = self.accounts.locator(allowance, ctx, headers);
+        if let Some(former) = self.former_accounts(locator) {
+            former.redirect(&mut locator, allowance, ctx, headers);
+        }
+        locator
+    }
+
+    /// Returns the futures to await before [`Self::locator`].
+    fn refresh_former(&self, ctx: &Exchange, headers: &HeaderMap) -> Vec<BoxFuture<()>> {
+        if self.former.is_none() {
+            return Vec::new();
+        }
+        let allowance = self.allowance(ctx);
+        let former = self.former_accounts(self.accounts.locator(allowance, ctx, headers));
+        former.map_or_else(Vec::new, |former| former.refresh(allowance, ctx, headers))
+    }
+
+    fn may_be_used(&self) -> bool {
+        self.accounts.may_be_used()
+            || self
+                .former
+                .as_ref()
+                .is_some_and(FormerAccounts::may_be_used)
     }
 
     fn applies_to_service(&self, service: Option<&str>) -> bool {

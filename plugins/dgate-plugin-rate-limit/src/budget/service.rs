@@ -45,10 +45,27 @@ impl Answer for BudgetService {
         if ctx.is_shadow() || is_counted {
             return self.inner.answer_in(ctx, req);
         }
+        let stale = self.budget.refresh_former(&ctx, req.headers());
+        if stale.is_empty() {
+            return self.locate(ctx, req);
+        }
+        let this = self.clone();
+        Box::pin(async move {
+            for refresh in stale {
+                refresh.await;
+            }
+            this.locate(ctx, req).await
+        })
+    }
+}
+
+impl BudgetService {
+    /// Finds the request's account, and counts the request in it.
+    fn locate(&self, ctx: Exchange, req: Request) -> ResponseFuture {
         let budget = &self.budget;
         let accounts = &budget.accounts;
         let allowance = budget.allowance(&ctx);
-        let locator = accounts.locator(allowance, &ctx, req.headers());
+        let locator = budget.locator(allowance, &ctx, req.headers());
         // Remember the client for the Admin API, unless it is a consumer that can be listed from
         // the configuration.
         if accounts
@@ -75,9 +92,7 @@ impl Answer for BudgetService {
             this.count(locator, account, allowance, ctx, req).await
         })
     }
-}
 
-impl BudgetService {
     /// Counts the request in its account, and enforces the verdict.
     fn count(
         &self,

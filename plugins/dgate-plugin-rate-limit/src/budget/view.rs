@@ -55,7 +55,7 @@ impl AdminView {
         let BudgetAccount::Recent(key) = account else {
             let ctx = exchange_for(&account);
             let allowance = budget.allowance(&ctx);
-            let locator = budget.accounts.locator(allowance, &ctx, &HeaderMap::new());
+            let locator = budget.locator(allowance, &ctx, &HeaderMap::new());
             let is_used = !matches!(account, BudgetAccount::Unused);
             return (allowance, is_used.then_some(locator));
         };
@@ -75,7 +75,7 @@ impl AdminView {
             limit_override,
             plan,
         );
-        let mut locator = budget.accounts.locator(allowance, &ctx, &HeaderMap::new());
+        let mut locator = budget.locator(allowance, &ctx, &HeaderMap::new());
         locator.original.key = key;
         (allowance, Some(locator))
     }
@@ -135,7 +135,7 @@ impl BudgetView for AdminView {
     }
 
     fn may_be_used(&self) -> bool {
-        self.budget.accounts.may_be_used()
+        self.budget.may_be_used()
     }
 
     fn reset(self: Arc<Self>, account: BudgetAccount) -> BoxFuture<bool> {

@@ -265,20 +265,22 @@ async fn layer_that_is_created_later_finds_its_counts() {
     }
 }
 
-/// A layer of 3.5 stored its counts under its route's name, as an entry of the route does.
+/// A zone with `place:` stores its counts as 3.5 did for a layer without a zone.
 #[tokio::test]
-async fn zone_can_continue_the_counts_of_a_place() {
+async fn zone_continues_the_counts_of_an_unambiguous_layer() {
     let storage = tempfile::tempdir().unwrap();
-    let entry =
-        json!({"name": "rate-limit", "config": {"limit": 1, "period": "month", "by": "global"}});
-    let listed = dgate::RouteMatch::path("/a").name("a").plugin(entry);
-    let builders = [
-        with_storage(storage.path()).route_matching(listed, end()),
-        with_storage(storage.path()).route("/a", end().layer(quota("place:route/a"))),
-    ];
-    for (builder, expected) in builders.into_iter().zip([200, 429]) {
+    for (zones, expected) in [
+        (&["place:route//a#2"][..], 200),
+        (&["orders"], 429),
+        // Either layer could be the former one.
+        (&["first", "second"], 200),
+    ] {
+        let stack = zones
+            .iter()
+            .fold(end(), |stack, zone| stack.layer(quota(zone)));
+        let builder = with_storage(storage.path()).route("/a", stack);
         let gateway = builder.start_embedded().await.unwrap();
-        assert_eq!(status(&gateway, "/a").await, expected);
+        assert_eq!(status(&gateway, "/a").await, expected, "{zones:?}");
         gateway.shutdown().await.unwrap();
     }
 }
@@ -472,17 +474,20 @@ async fn gauge_of_a_layer_counts_once() {
 #[test]
 fn layer_cannot_refer_to_a_secret() {
     let template = json!({"set": {"headers": {"x-key": "${secret:smtp}"}}});
-    let plain = json!({"key_names": ["${secret:name}"]});
+    let plain = json!({"deny": ["${secret:group}"]});
     let oidc =
         json!({"issuer": "https://id.test", "client_id": "a", "client_secret": "${secret:a}"});
     for error in [
         plugin::new::<RequestTransform>(from_value(template).unwrap())
             .unwrap_err()
             .to_string(),
-        plugin::new::<dgate_plugin_key_auth::KeyAuth>(from_value(plain).unwrap())
+        plugin::new::<dgate_plugin_acl::Acl>(from_value(plain).unwrap())
             .unwrap_err()
             .to_string(),
         plugin::new::<dgate_plugin_oidc::Oidc>(from_value(oidc).unwrap())
+            .unwrap_err()
+            .to_string(),
+        Sensitive::new(vec!["${secret:token}"])
             .unwrap_err()
             .to_string(),
         from_value::<Sensitive<String>>(json!("${secret:token}"))

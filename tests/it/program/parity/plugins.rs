@@ -122,7 +122,10 @@ fn cases(fixtures: &Fixtures) -> Vec<RouteCase> {
             ("GET /files/missing.js", "http/1.1 404"),
         ]).without_service(),
         RouteCase::new("forward-auth", vec![entry::<ForwardAuth>(json!({"address": format!("{provider}/check")}))], &[("GET /forward-auth/a", "http/1.1 403")]),
-        RouteCase::new("hmac-auth", vec![entry::<HmacAuth>(json!({}))], &[("GET /hmac-auth/a", "http/1.1 401")]),
+        RouteCase::new("hmac-auth", vec![entry::<HmacAuth>(json!({"max_age": "876000h"}))], &[
+            ("GET /hmac-auth/a", "http/1.1 401"),
+            ("GET /hmac-auth/a\nSignature-Input: sig=(\"@method\" \"@authority\" \"@path\");created=1700000000;keyid=\"ann-hmac\"\nSignature: sig=:f2Zi/OOyutw/y0yF/elpYkyZw/kOclUQ30kRtDrSluM=:", "x-consumer-username: ann"),
+        ]),
         RouteCase::new("ip-restriction", vec![entry::<IpRestriction>(json!({"allow": ["10.0.0.0/8"]}))], &[("GET /ip-restriction/a", "http/1.1 403")]),
         RouteCase::new("jwt", vec![entry::<Jwt>(json!({"jwks_uri": format!("{provider}/keys"), "issuer": provider, "audiences": ["api"]}))], &[
             ("GET /jwt/a", "www-authenticate: bearer"),
@@ -171,6 +174,7 @@ fn resources() -> Value {
     let credentials = json!([
         {"key": "the-key-of-ann-0123456789"},
         {"basic": {"username": "ann", "password": "only-for-tests"}},
+        {"hmac": {"id": "ann-hmac", "secret": "a-secret-of-32-bytes-or-more-for-hmac"}},
         {"jwt": {"key": "ann-key", "algorithm": "HS256", "secret": "a-secret-of-32-bytes-or-more-for-ann"}},
     ]);
     json!({"consumers": [{"name": "ann", "groups": ["staff"], "credentials": credentials}]})

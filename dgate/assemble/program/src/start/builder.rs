@@ -826,11 +826,15 @@ impl Builder {
             apply_declared(&control, declared.as_ref(), self.start_kind)?;
         }
         if let Err(rejection) = control.serve_stored() {
-            // The global plugins may need a secret that has yet to arrive through the Raft log,
-            // from the file or from other nodes.
+            // The global plugins and the routes in code may need a resource that has yet to arrive
+            // through the Raft log, from the file or from other nodes.
             let may_arrive = expects_resources(config, &control, declared.as_ref());
-            if !may_arrive || !globals.plugins.iter().any(uses_secret) {
-                let errors = rejection.into_diagnostics();
+            let errors = rejection.into_diagnostics();
+            let lacks_resources = errors
+                .iter()
+                .all(|error| matches!(error.kind, DiagnosticKind::MissingResource(_)));
+            let can_wait = lacks_resources || globals.plugins.iter().any(uses_secret);
+            if !may_arrive || !can_wait {
                 return Err(ConfigError::with_positions(self.source.as_deref(), errors).into());
             }
             control.await_global_secrets();
@@ -952,8 +956,8 @@ fn add_routes(
                     warn_developer("possible error in a route", &detail);
                 }
                 stacks.push((route.name.clone(), route.stack.clone()));
-                compiler.add_app_route(route);
-                Ok(())
+                let added = compiler.add_app_route(route);
+                added.map_err(|error| error.to_string())
             });
         if let Err(reason) = added {
             errors.push((route.path, reason));

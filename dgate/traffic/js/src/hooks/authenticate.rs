@@ -16,6 +16,7 @@ use dgate_core::authenticate::{Access, AuthenticationResult};
 use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::Identity;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::exchange::SiteConsumers;
 use dgate_core::internal::hook::Challenge;
 use dgate_core::reply::CallOutcome;
 use dgate_core::{Error, ErrorKind, Exchange, Flow, Interrupt, Request};
@@ -143,7 +144,7 @@ impl JsModule {
         match auth_outcome {
             AuthOutcome::Rejected => None,
             AuthOutcome::Declared(name) => {
-                let Some(consumers) = ctx.route().and_then(|route| route.consumers.as_ref()) else {
+                let Some(consumers) = SiteConsumers::find(ctx) else {
                     self.0.meta.warn_once(ctx, NO_CONSUMERS_MESSAGE);
                     return None;
                 };

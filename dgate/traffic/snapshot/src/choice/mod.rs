@@ -170,6 +170,7 @@ pub(crate) struct RouteServices {
 
 impl RouteServices {
     /// For callers that have no route settings.
+    #[cfg(feature = "js")]
     pub(crate) fn without_route(services: Arc<ChoosableServices>) -> Self {
         Self {
             services,

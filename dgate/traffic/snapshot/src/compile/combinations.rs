@@ -71,6 +71,10 @@ impl Compilation<'_> {
     /// already exist.
     pub(super) fn check_combinations(&mut self) {
         let changes = self.changes;
+        let compiler = self.compiler;
+        for source in &compiler.app_routes {
+            self.update_route_problems(&source.key);
+        }
         for key in changes.keys_of_kind(Kind::Route) {
             if let Some(problem) = self.check_changed_body(key) {
                 self.report_outdated(problem);
@@ -79,13 +83,7 @@ impl Compilation<'_> {
             if let Some(problem) = self.check_module_after_function(key) {
                 self.report_outdated(problem);
             }
-            match self.find_route_problems(key) {
-                Some(problems) => self
-                    .artifacts
-                    .plugin_problems
-                    .insert(key.clone(), Arc::new(problems)),
-                None => drop(self.artifacts.plugin_problems.remove(key)),
-            }
+            self.update_route_problems(key);
         }
         for (mut found, pointer) in self.combination_warnings() {
             if let Some(problem) = found.outdated.take() {
@@ -99,13 +97,19 @@ impl Compilation<'_> {
         }
     }
 
+    fn update_route_problems(&mut self, key: &Key) {
+        match self.find_route_problems(key) {
+            Some(problems) => self
+                .artifacts
+                .plugin_problems
+                .insert(key.clone(), Arc::new(problems)),
+            None => drop(self.artifacts.plugin_problems.remove(key)),
+        }
+    }
+
     fn find_route_problems(&self, key: &Key) -> Option<RouteProblems> {
-        let route = &self
-            .artifacts
-            .routes
-            .get(&key.namespace)?
-            .get(&*key.name)?
-            .route;
+        let artifact = self.artifacts.route_artifact(key)?;
+        let route = &artifact.route;
         if route.order.plugins().is_empty() {
             return None;
         }
@@ -126,7 +130,7 @@ impl Compilation<'_> {
         if route.info.may_require_auth && !route.info.internals.has_allowlist {
             problems.extend(find_supplied_credentials(&members));
         }
-        if let Some(Spec::Route(spec)) = self.state.get(key).map(|stored| &stored.spec) {
+        if let Spec::Route(spec) = &artifact.stored.spec {
             problems.extend(ineffective_plugins::plugin_problems(
                 self.state, spec, &members,
             ));
@@ -260,6 +264,7 @@ impl Compilation<'_> {
             }
         }
         let all_routes = &self.artifacts.routes;
+        let in_code = self.compiler.inheriting_app_routes().count();
         let mut service_counts = BTreeMap::new();
         let mut warnings = Vec::new();
         for (instance, routes) in instances {
@@ -274,11 +279,14 @@ impl Compilation<'_> {
                             .or_insert_with(|| self.routes_per_service(namespace));
                         counts.get(instance.owner).copied().unwrap_or_default()
                     }
-                    Some(_) => all_routes.get(namespace).map_or(0, |routes| routes.len()),
+                    Some(_) => {
+                        let configured = all_routes.get(namespace).map_or(0, |routes| routes.len());
+                        configured + if namespace == "default" { in_code } else { 0 }
+                    }
                     // A rollout's candidate lacks the routes of other namespaces, so the total for
                     // a global plugin is unknown.
                     None if self.live.is_some() => continue,
-                    None => all_routes.values().map(|routes| routes.len()).sum(),
+                    None => in_code + all_routes.values().map(|all| all.len()).sum::<usize>(),
                 };
                 if routes.len() < total {
                     continue;

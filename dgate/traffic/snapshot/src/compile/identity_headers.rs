@@ -6,41 +6,13 @@ use super::super::identity_headers::{
     HeaderPattern, Recipient, RouteIdentity, given_by, needed_by,
 };
 use super::Compilation;
-use super::plugins::ListedPlugin;
 use super::routes::RouteArtifact;
 use dgate_core::internal::plugin::{Declarations, Role};
 use dgate_model::resource::{Key, Kind, Spec};
 use http::HeaderName;
 use std::collections::BTreeSet;
 
-/// The identity headers of a route defined in code, whose stack may reach any upstream.
-pub(super) fn opaque_identity(chain: &[&Role]) -> RouteIdentity {
-    let given = given_by(chain).into_iter();
-    RouteIdentity {
-        given: given.map(|header| (Recipient::Chosen, header)).collect(),
-        recipients: Box::new([Recipient::All]),
-        needed: chain.iter().flat_map(|role| needed_by(role)).collect(),
-    }
-}
-
 impl Compilation<'_> {
-    /// Returns the roles of the `listed` plugins, and of the plugins of the services that they reach.
-    pub(super) fn roles_with_services<'p>(
-        &'p self,
-        namespace: &str,
-        listed: &[ListedPlugin<'p>],
-    ) -> Vec<&'p Role> {
-        let mut roles: Vec<&Role> = listed.iter().map(|plugin| &plugin.declared.role).collect();
-        let references = listed.iter().flat_map(|plugin| &plugin.declared.services);
-        let first = references.map(|reference| reference.name.clone()).collect();
-        for name in self.services_reached_from(namespace, first) {
-            for declared in self.service_declarations(namespace, &name) {
-                roles.push(&declared.role);
-            }
-        }
-        roles
-    }
-
     /// Works from the listed plugins, so that a route that is out of service still protects its
     /// upstream on the other routes.
     pub(super) fn route_identity(&self, key: &Key, artifact: &RouteArtifact) -> RouteIdentity {
@@ -57,8 +29,12 @@ impl Compilation<'_> {
         let mut services: Vec<String> = Vec::new();
         let mut recipients: BTreeSet<Recipient> = BTreeSet::new();
         let may_choose = artifact.namespace_services().is_some();
-        if may_choose {
+        // The stack of a route defined in code may reach any upstream.
+        let reaches_any = may_choose || artifact.route.resources.is_none();
+        if reaches_any {
             recipients.insert(Recipient::Chosen);
+        }
+        if may_choose {
             if let Some(all) = self.artifacts.services.get(namespace) {
                 let with_plugins = all
                     .iter()
@@ -102,7 +78,7 @@ impl Compilation<'_> {
         needed.sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
         needed.dedup();
 
-        if may_choose {
+        if reaches_any {
             recipients = BTreeSet::from([Recipient::All]);
         } else {
             recipients.insert(Recipient::Chosen);

@@ -12,6 +12,7 @@
 //! ([`unavailable`]).
 
 mod admin_routes;
+mod app_route;
 mod app_routes;
 mod budgets;
 mod cache_scopes;
@@ -63,7 +64,7 @@ mod unavailable;
 use super::consumers::ConsumerVersion;
 use super::{CompiledRoute, Snapshot, Table};
 pub use admin_routes::AdminRoute;
-pub use app_routes::AppRoute;
+pub use app_route::AppRoute;
 use changes::Changes;
 use combinations::{CombinationWarning, RouteProblems};
 use dgate_core::internal::gateway::GatewayContext;
@@ -128,7 +129,7 @@ pub struct Compiler {
     engine: dgate_js::Engine,
     globals: Globals,
     /// Routes that the application adds to the `default` namespace.
-    app_routes: Vec<AppRoute>,
+    app_routes: Vec<Arc<app_route::AppRouteSource>>,
     /// The plugins of the application's layers, whose budgets and endpoints a snapshot lists too.
     layer_host: Weak<LayerHost>,
     /// The application's layers around each upstream attempt.
@@ -482,6 +483,7 @@ impl<'a> Compilation<'a> {
                 self.compile_route(key, stored, spec, &global);
             }
         }
+        self.compile_app_routes(&global);
         self.artifacts
             .modules_without_hooks
             .sort_by(|a, b| a.warning.key.cmp(&b.warning.key));

@@ -325,10 +325,17 @@ impl<'a> ListedPlugin<'a> {
 }
 
 impl super::Artifacts {
-    /// Returns the global plugins, followed by the plugins of each owner.
+    /// Returns the global plugins, followed by the plugins of each owner. An exempt application route
+    /// has only its own.
     pub(crate) fn plugins_for(&self, owners: impl Iterator<Item = Key>) -> Vec<ListedPlugin<'_>> {
         let mut all = Vec::new();
         for owner in [None].into_iter().chain(owners.map(Some)) {
+            if owner
+                .as_ref()
+                .is_some_and(|key| self.app.exempt.contains(key))
+            {
+                all.clear();
+            }
             let plugins = (0..).map_while(|index| self.plugins.get(&(owner.clone(), index)));
             all.extend(plugins.enumerate().map(|(index, artifact)| ListedPlugin {
                 index,
@@ -503,7 +510,9 @@ impl Compilation<'_> {
         }
         // On first startup, global plugins are compiled before any secret or route is stored. A
         // missing secret is therefore an error only once a route exists.
-        let can_defer = owner.is_none() && self.state.of_kind(Kind::Route).next().is_none();
+        let can_defer = owner.is_none()
+            && self.state.of_kind(Kind::Route).next().is_none()
+            && self.compiler.inheriting_app_routes().next().is_none();
         if can_defer && !resolved.problems.is_empty() {
             return None;
         }

@@ -89,7 +89,9 @@ impl super::Artifacts {
     /// Returns the service set that is shared by all routes in the namespace that can select a
     /// service.
     fn namespace_services(&self, namespace: &str) -> Option<&Arc<NamespaceServices>> {
-        let mut routes = self.routes.get(namespace)?.values();
+        let configured = self.routes.get(namespace).into_iter();
+        let in_code = self.app.routes.values().filter(|_| namespace == "default");
+        let mut routes = configured.flat_map(|all| all.values()).chain(in_code);
         routes.find_map(|route| route.namespace_services())
     }
 
@@ -316,6 +318,11 @@ impl Compilation<'_> {
                     found.extend(
                         routes.flat_map(|(route, _)| self.missing_references(route, None, plugin)),
                     );
+                    if !self.is_partial_namespace("default") {
+                        for route in self.compiler.inheriting_app_routes() {
+                            found.extend(self.missing_references(route, None, plugin));
+                        }
+                    }
                 }
             }
         }
@@ -380,16 +387,15 @@ impl Compilation<'_> {
     ) -> Option<ReferencedServices> {
         let namespace = &route.namespace;
         let service = service.map(|name| Key::new(Kind::Service, namespace, name));
-        let owners = [None, Some(Key::namespace(namespace)), Some(route.clone())];
+        let owners = [Key::namespace(namespace), route.clone()];
         let mut found = ReferencedServices::new();
-        for owner in owners.into_iter().chain(service.map(Some)) {
-            let plugins = (0..).map_while(|at| self.artifacts.plugins.get(&(owner.clone(), at)));
-            for reference in plugins.flat_map(|plugin| &plugin.declared.services) {
-                let service = self
-                    .artifacts
-                    .services
-                    .get(namespace)?
-                    .get(&*reference.name)?;
+        for plugin in self
+            .artifacts
+            .plugins_for(owners.into_iter().chain(service))
+        {
+            for reference in &plugin.declared.services {
+                let services = self.artifacts.services.get(namespace)?;
+                let service = services.get(&*reference.name)?;
                 found.insert(reference.name.clone(), service.clone());
             }
         }

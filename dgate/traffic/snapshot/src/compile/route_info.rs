@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The default of `timeouts.request`.
-pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A route with its namespace and its service.
 pub(super) struct RouteSpecs<'a> {

@@ -11,6 +11,7 @@ use super::super::order::{
 };
 use super::super::router::{Audience, Pattern};
 use super::super::{route_index, stack, upstream};
+use super::app_route::AppRouteSource;
 use super::cache_scopes::CachedRoute;
 use super::consumers::NamedConsumer;
 use super::cost_modules::CostModuleVersions;
@@ -147,9 +148,17 @@ pub(super) struct RouteInputs {
     namespace_services: Option<Arc<NamespaceServices>>,
     /// The secrets that the route, its plugins and its services reference.
     secrets: Vec<Arc<Stored>>,
+    /// Set for a route defined in code.
+    app: Option<Arc<AppRouteSource>>,
 }
 
 impl RouteInputs {
+    /// Whether the global plugins and those of the namespace apply.
+    fn inherits_plugins(&self) -> bool {
+        let app = self.app.as_ref();
+        app.is_none_or(|app| app.route.inherits_plugins)
+    }
+
     fn services(&self) -> impl Iterator<Item = &Arc<Stored>> {
         self.service.iter().chain(&self.fallback)
     }
@@ -178,7 +187,7 @@ impl RouteInputs {
     /// The resources that list plugins, from the least to the most specific one.
     fn plugin_owners(&self) -> impl Iterator<Item = &Arc<Stored>> {
         let owners = [
-            Some(&self.namespace),
+            self.inherits_plugins().then_some(&self.namespace),
             self.service.as_ref(),
             Some(&self.route),
         ];
@@ -255,7 +264,7 @@ impl Compilation<'_> {
         if spec.trace_sample > Some(Percent::ALL) {
             self.invalid(key, "/trace_sample", "`trace_sample` must be at most 100%");
         }
-        let artifact = self.reuse_or_build(key, stored, spec, global);
+        let artifact = self.reuse_or_build(key, stored, spec, global, None);
         let artifact =
             artifact.unwrap_or_else(|| RouteArtifact::unavailable(key, stored, Default::default()));
         if artifact.route.order.depends_on_consumers() {
@@ -273,8 +282,15 @@ impl Compilation<'_> {
         key: &Key,
         stored: &Arc<Stored>,
         spec: &resource::Route,
+        app: Option<&Arc<AppRouteSource>>,
     ) -> Option<RouteInputs> {
-        let namespace = self.namespace_of(key);
+        let namespace = match app {
+            Some(app) => {
+                let stored = self.state.get(&Key::namespace(&key.namespace));
+                stored.unwrap_or(&app.empty_namespace).clone()
+            }
+            None => self.namespace_of(key),
+        };
         let mut is_complete = true;
         let mut service = None;
         if let Some(name) = &spec.service {
@@ -298,6 +314,7 @@ impl Compilation<'_> {
             service,
             modules,
             secrets: Vec::new(),
+            app: app.cloned(),
         };
         inputs.plugin_modules = inputs
             .plugins()
@@ -323,14 +340,15 @@ impl Compilation<'_> {
     }
 
     /// Returns `None` if the route fails to compile.
-    fn reuse_or_build(
+    pub(super) fn reuse_or_build(
         &mut self,
         key: &Key,
         stored: &Arc<Stored>,
         spec: &resource::Route,
         global: &[PluginInstance],
+        app: Option<&Arc<AppRouteSource>>,
     ) -> Option<RouteArtifact> {
-        let Some(inputs) = self.route_inputs(key, stored, spec) else {
+        let Some(inputs) = self.route_inputs(key, stored, spec, app) else {
             // Validates the plugins anyway, so that all errors are reported together.
             self.plugins(Some(key), &spec.plugins, &plugin_setup(key));
             return None;
@@ -338,7 +356,7 @@ impl Compilation<'_> {
         let same_generation = self
             .old
             .filter(|o| o.generation == self.artifacts.generation);
-        let previous = same_generation.and_then(|o| o.routes.get(&key.namespace)?.get(&*key.name));
+        let previous = same_generation.and_then(|o| o.route_artifact(key));
         if let Some(previous) = previous
             && previous
                 .inputs
@@ -412,8 +430,7 @@ impl Compilation<'_> {
         inputs: &RouteInputs,
         forwarded: Vec<String>,
     ) -> Option<ForwardingTargets> {
-        let routes = self.old.and_then(|old| old.routes.get(&key.namespace));
-        let previous = routes.and_then(|routes| routes.get(&*key.name));
+        let previous = self.old.and_then(|old| old.route_artifact(key));
         let previous = previous.map(|route| &route.targets);
         let own = spec.service.as_deref();
         let mut targets = self.forwarding_targets(&key.namespace, forwarded, own, previous)?;
@@ -495,6 +512,7 @@ impl Compilation<'_> {
         let inherited_count = plugins.len().saturating_sub(spec.plugins.len());
         // These configurations still contain secret references instead of values.
         let globals = self.compiler.globals.plugins.iter();
+        let globals = globals.filter(|_| inputs.inherits_plugins());
         let declared: Vec<_> = globals.chain(inputs.plugins()).collect();
         for (at, (plugged, named)) in plugins.iter().zip(&consumers).enumerate() {
             let Some(named) = named else {
@@ -560,7 +578,9 @@ impl Compilation<'_> {
         };
 
         // Create the plugins and validate the route's references.
-        let plugins = self.create_route_plugins(key, &specs, global);
+        let app = inputs.app.as_ref().map(|app| &app.route);
+        let plugins =
+            self.create_route_plugins(key, &specs, inputs.inherits_plugins().then_some(global));
         let mut service_name = None;
         if let Some(service) = service {
             // Missing if the service does not compile, which is reported there.
@@ -568,7 +588,10 @@ impl Compilation<'_> {
             let (name, _) = services.get_key_value(&*service.name)?;
             service_name = Some(name.clone());
         }
-        let lists = specs.plugin_lists(&self.compiler.globals.plugins);
+        let mut lists = specs.plugin_lists(&self.compiler.globals.plugins);
+        if !inputs.inherits_plugins() {
+            lists = [&[], &[], &[], &spec.plugins];
+        }
         let listed_count: usize = lists.iter().map(|list| list.len()).sum();
         // A plugin failed to build, which is already reported. It might have been the route's
         // handler, so stop before reporting a missing handler too.
@@ -576,7 +599,8 @@ impl Compilation<'_> {
             return None;
         }
         let consumers = self.check_named_consumers(key, spec, inputs, &plugins);
-        if service.is_none()
+        let has_service = service.is_some() || app.is_some();
+        if !has_service
             && !self.has_handler(&plugins, &inputs.modules)
             && !self.has_responding_plugin(key)
         {
@@ -629,11 +653,14 @@ impl Compilation<'_> {
         let modules: Vec<_> = modules.zip(spec.modules.iter().map(exported)).collect();
         let shape = RouteShape {
             handler_order: self.handler_order(inputs.plugin_owners()),
-            has_service: service.is_some(),
+            has_service,
             has_upstream_path: upstream_path.is_some(),
         };
         order.plan_stages(&active_plugins, &modules, shape);
-        let destinations = self.destinations(spec, &active_plugins, order.plan(), &inputs.modules);
+        let destinations = match app {
+            Some(_) => Box::default(),
+            None => self.destinations(spec, &active_plugins, order.plan(), &inputs.modules),
+        };
         let ignores_preflights = active_plugins
             .iter()
             .any(|member| member.declares(&Behavior::IgnoresPreflights));
@@ -659,6 +686,9 @@ impl Compilation<'_> {
         info.internals.may_hide_client = may_hide_client;
         info.may_require_auth = may_require_auth;
         info.internals.has_allowlist = Audience::is_allowlist(&spec.clients);
+        if let Some(app) = app {
+            app.describe(&mut info, listed_count > 0);
+        }
         let prefixes = info.internals.prefixes.clone();
         let choosable = targets.compiled.as_ref().map(|all| RouteServices {
             services: all.choosable.clone(),
@@ -683,7 +713,12 @@ impl Compilation<'_> {
 
         // Assemble the stack from the inside out.
         let upstream = self.route_upstream(spec, inputs, &info, choosable.as_ref());
-        let inside_plugins = stack::service_call(&order, upstream_path.as_ref(), upstream);
+        let inside_plugins = match app {
+            Some(app) => stack::application_call(&order, app.stack.clone(), |hooks| {
+                app.stack.has_declared_end() || !self.is_cache(hooks.name())
+            }),
+            None => stack::service_call(&order, upstream_path.as_ref(), upstream),
+        };
         let exclusive_plugins = order.exclusive_plugins();
         let limit = BodyLimitLayer::from_route_limit(info.max_body);
         let with_plugins = stack::route(
@@ -700,7 +735,9 @@ impl Compilation<'_> {
         outer.ping = ping_layer(spec, &reachable);
         let pipeline = outer.around(with_plugins);
 
-        let needs_consumers = order.authenticates()
+        // The layers of an application's stack may authenticate.
+        let needs_consumers = app.is_some()
+            || order.authenticates()
             || self.needs_consumers(inputs)
             || targets
                 .compiled
@@ -710,14 +747,15 @@ impl Compilation<'_> {
             order,
             inside_plugins,
             host_groups,
-            is_behind_require_auth: route_index::is_behind_require_auth(spec, &destinations),
+            is_behind_require_auth: app.is_none()
+                && route_index::is_behind_require_auth(spec, &destinations),
             destinations,
             latest: needs_consumers.then(Arc::default),
             max_body: info.max_body,
             exclusive_plugins,
             ignores_preflights,
             outer,
-            resources: Some(resources),
+            resources: app.is_none().then_some(resources),
             ..CompiledRoute::new(Arc::new(info), pipeline)
         };
         Some(BuiltRoute {
@@ -750,18 +788,22 @@ impl Compilation<'_> {
             .collect()
     }
 
-    /// Creates the plugins for [`RouteSpecs::plugin_lists`], omitting any that fail.
+    /// Creates the plugins for [`RouteSpecs::plugin_lists`], omitting any that fail. `global` is
+    /// `None` for a route that inherits no plugins.
     fn create_route_plugins(
         &mut self,
         key: &Key,
         specs: &RouteSpecs<'_>,
-        global: &[PluginInstance],
+        global: Option<&[PluginInstance]>,
     ) -> Vec<PluginInstance> {
         let namespace = key.namespace.as_str();
-        let mut plugins = global.to_vec();
-        let owner = Key::namespace(namespace);
-        let setup = Setup::new(namespace, "");
-        plugins.extend(self.plugins(Some(&owner), &specs.namespace.plugins, &setup));
+        let mut plugins = Vec::new();
+        if let Some(global) = global {
+            plugins.extend_from_slice(global);
+            let owner = Key::namespace(namespace);
+            let setup = Setup::new(namespace, "");
+            plugins.extend(self.plugins(Some(&owner), &specs.namespace.plugins, &setup));
+        }
         if let Some(service) = specs.service {
             let owner = Key::new(Kind::Service, namespace, &*service.name);
             let setup = Setup::new(namespace, format!("service/{}", service.name));

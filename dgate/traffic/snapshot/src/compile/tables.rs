@@ -28,11 +28,6 @@ impl Artifacts {
     }
 }
 
-pub(super) fn are_same_instances(old: &[PluginInstance], new: &[PluginInstance]) -> bool {
-    let address = |plugin: &PluginInstance| Arc::as_ptr(&plugin.hooks).cast::<()>();
-    old.iter().map(address).eq(new.iter().map(address))
-}
-
 /// The name of a route, with its old and its new version.
 type RouteChange<'a> = (
     &'a Arc<str>,
@@ -64,7 +59,7 @@ impl Compilation<'_> {
         let exclusive_plugins = self.exclusive_plugins_of_namespace(namespace, global);
         let outer = self.outer_layers([Key::namespace(namespace)]);
         let app_routes = match namespace {
-            "default" => self.app_routes(global),
+            "default" => self.app_routes(),
             _ => Vec::new(),
         };
         let routes = self

@@ -40,10 +40,7 @@ impl<'a> StackExplainer<'a> {
             service.map(|name| Key::new(Kind::Service, namespace, name)),
             info.map(|info| Key::new(Kind::Route, namespace, &*info.name)),
         ];
-        let mut listed = artifacts.plugins_for(owners.into_iter().flatten());
-        if info.is_some_and(|info| artifacts.skips_inherited_plugins(info)) {
-            listed.retain(|plugin| plugin.owner == Some(Kind::Route));
-        }
+        let listed = artifacts.plugins_for(owners.into_iter().flatten());
         Self {
             artifacts,
             registry,

@@ -22,6 +22,7 @@ pub(crate) mod redaction;
 pub(crate) mod selection_inputs;
 pub(crate) mod shadow;
 pub(crate) mod side_call;
+pub(crate) mod site_consumers;
 pub(crate) mod socket_claim;
 pub mod spans;
 pub(crate) mod usage;
