@@ -231,6 +231,22 @@ async fn rejects_a_deletion_that_uncovers_a_bypass() {
 }
 
 #[tokio::test]
+async fn a_source_tag_from_a_pipeline_does_not_allow_a_later_bypass() {
+    let gateway = TestGateway::start(json!({}));
+    let mut resources = bundle_with_auth_bypass();
+    resources["routes"][1]["tags"] = json!(["source:HTTPRoute/shop/site"]);
+    let public = app_bundle(vec![resources["routes"][1].take()]);
+    let protected = json!({"routes": [resources["routes"][0]]});
+    for (path, files, status) in [
+        ("/api/v1/apply?owner=git", public, 200),
+        ("/api/v1/apply", protected, 422),
+    ] {
+        let reply = gateway.admin("POST", path, Some(files)).await;
+        assert_eq!(reply.status, status, "{}", reply.text());
+    }
+}
+
+#[tokio::test]
 async fn a_source_tag_alone_does_not_allow_a_bypass() {
     let gateway = TestGateway::start(json!({}));
     let mut resources = bundle_with_auth_bypass();

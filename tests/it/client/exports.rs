@@ -76,18 +76,28 @@ async fn applying_an_export_touches_no_customer() {
         assert_succeeds(&dir, &["put", "consumer", name, "groups=free"]);
     }
     let export = assert_succeeds(&dir, &["export"]);
-    assert!(export.contains("partner"), "{export}");
-    assert!(assert_succeeds(&dir, &["export", "--with-customers"]).contains("bob"));
+    assert!(export.contains("bob"), "{export}");
     dir.write("export.yaml", &export);
     assert_succeeds(&dir, &["patch", "consumer", "ann", "groups=pro"]);
     assert_succeeds(&dir, &["delete", "consumer", "bob"]);
 
-    assert_succeeds(&dir, &["apply", "-f", "export.yaml", "--owner", "git"]);
+    let apply = ["apply", "--owner", "git", "--prune", "-f", "export.yaml"];
+    let warnings = dir.run(&apply).stderr;
+    for expected in ["`groups` is not applied", "default/bob: not created"] {
+        assert!(warnings.contains(expected), "{warnings}");
+    }
+    assert_succeeds(&dir, &[&apply[..], &["--rollout"]].concat());
     dir.write("later.yaml", "namespaces: [{name: default}]");
     assert_succeeds(&dir, &["apply", "-f", "later.yaml", "--owner", "git"]);
     let page = get(gateway.admin_addr(), "/api/v1/consumer").await.json();
     assert_eq!(page["items"].as_array().unwrap().len(), 1, "{page}");
     assert_eq!(page["items"][0]["groups"], json!(["pro"]));
+
+    let empty = Process::start(json!({}));
+    let dir = client(&empty).file("export.yaml", &export);
+    assert_succeeds(&dir, &apply);
+    let page = get(empty.admin_addr(), "/api/v1/consumer").await.json();
+    assert_eq!(page["items"].as_array().unwrap().len(), 3, "{page}");
 }
 
 #[tokio::test]

@@ -320,6 +320,55 @@ async fn older_export_does_not_lift_a_suspension() {
 }
 
 #[tokio::test]
+async fn an_edit_of_an_older_export_keeps_the_customers_newer_values() {
+    for way in [Way::Apply, Way::Owner, Way::Rollout] {
+        let gateway = Gateway::new();
+        let free = json!({"groups": ["free"], "metadata": {"seats": 1}});
+        gateway.put(ANN, free).await;
+        let mut export = gateway.get("export").await;
+        let pro = json!({"groups": ["pro"], "metadata": {"seats": 5, "card": "on file"}});
+        gateway.patch_ann(pro).await;
+
+        export["consumers"][0]["metadata"]["note"] = "edited".into();
+        gateway.deploy(way, &export).await;
+        let ann = gateway.get(ANN).await;
+        assert_eq!(ann["groups"], json!(["pro"]), "{way:?}");
+        let expected = json!({"seats": 5, "card": "on file", "note": "edited"});
+        assert_eq!(ann["metadata"], expected, "{way:?}");
+
+        export["consumers"][0]["groups"] = json!(["enterprise"]);
+        gateway.deploy(way, &export).await;
+        let ann = gateway.get(ANN).await;
+        assert_eq!(ann["groups"], json!(["enterprise"]), "{way:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_older_export_does_not_reset_a_customer_that_signed_up_again() {
+    let gateway = Gateway::new();
+    gateway.put(ANN, json!({"groups": ["free"]})).await;
+    let export = gateway.get("export").await;
+    gateway.expect_status("DELETE", ANN, None, 200).await;
+    gateway.put(ANN, json!({"groups": ["pro"]})).await;
+    gateway.apply("", &export).await;
+    assert_eq!(gateway.get(ANN).await["groups"], json!(["pro"]));
+}
+
+#[tokio::test]
+async fn a_revoked_key_stays_revoked_in_another_namespace() {
+    let gateway = Gateway::new();
+    let mut files = ann_with_keys(&[FIRST, SECOND]);
+    gateway.deploy(Way::Owner, &files).await;
+    gateway.revoke_key(FIRST).await;
+    files["namespaces"] = json!([{"name": "shop"}]);
+    files["consumers"][0]["namespace"] = "shop".into();
+    gateway.apply("owner=web&take=true", &files).await;
+    let page = gateway.get("consumer/shop/ann/credential").await;
+    assert_eq!(page["items"].as_array().unwrap().len(), 1, "{page}");
+    assert_eq!(page["items"][0]["id"], id_of(SECOND));
+}
+
+#[tokio::test]
 async fn prune_spares_customers_and_other_owners() {
     let service = |name: &str| json!({"name": name, "urls": [URL]});
     let resources = json!({"services": [service("from-file")]});

@@ -367,7 +367,7 @@ async fn restores_earlier_backup_without_internal_records() {
 
     let new = Process::start(json!({}));
     restore(&new, &backup);
-    let export = ["export", "--with-documents", "--with-customers"];
+    let export = ["export", "--with-documents"];
     assert_eq!(
         assert_succeeds(&client(&new), &export),
         assert_succeeds(&client(&old), &export)

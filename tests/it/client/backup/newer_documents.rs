@@ -87,6 +87,24 @@ async fn a_replacement_that_has_deleted_its_own_document_gets_all_of_the_backup(
     assert_eq!(document_data(&replacement, "pages/2").await, "old");
 }
 
+#[tokio::test]
+async fn the_documents_of_a_deleted_collection_need_an_option() {
+    for on_restore in ["overwrite", "keep_newer"] {
+        let gateway = Process::start(json!({}));
+        apply(&gateway, documents("old", 2, on_restore)).await;
+        let backup = back_up(&gateway);
+        let path = "collection/default/keys?cascade=true";
+        admin_ok(&gateway, "DELETE", path, Value::Null).await;
+
+        let dir = operator(&gateway).file("backup", &backup);
+        assert_restore_is_refused(&dir, "default/keys");
+        assert_succeeds(&dir, &["restore", "backup", "--keep-newer"]);
+        assert_eq!(document_ids(&gateway, "keys").await.len(), 0);
+        restore(&gateway, &backup);
+        assert_eq!(document_ids(&gateway, "keys").await, ["0", "1"]);
+    }
+}
+
 async fn document_ids(gateway: &Process, collection: &str) -> Vec<String> {
     let path = format!("document?namespace=default&collection={collection}&limit=1000");
     let page = admin_ok(gateway, "GET", &path, Value::Null).await;

@@ -50,6 +50,25 @@ fn diff_hides_both_sides_of_changed_value() {
 }
 
 #[test]
+fn diff_hides_a_secret_whose_variable_has_left_the_files() {
+    let gateway = gateway();
+    let files = |value: &str| {
+        format!(
+            "modules: [{{name: m, source: 'export const requestHandler = () => 1;', env: {{PAY: '{value}'}}}}]
+routes: [{{name: r, paths: [/], plugins: [{{name: mock, config: {{headers: {{x-api-key: '{value}'}}}}}}]}}]"
+        )
+    };
+    let dir = client(&gateway).env("TOKEN", "old-token");
+    dir.write("a.yaml", &files("${TOKEN}"));
+    assert_succeeds(&dir, &["apply", "-f", "a.yaml"]);
+    dir.write("a.yaml", &files("literal"));
+    for output in masked_diff_output(&dir, 0) {
+        assert!(output.contains("(old value)"), "{output}");
+        assert!(!output.contains("old-token"), "{output}");
+    }
+}
+
+#[test]
 fn diff_hides_only_fields_with_variables() {
     let gateway = gateway();
     let service_yaml = |tag: &str| {

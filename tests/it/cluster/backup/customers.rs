@@ -1,5 +1,5 @@
 //! Mixes changes of customers with deployments in random order. No withdrawn key may work again,
-//! and no customer, suspension or document may be lost.
+//! and no customer, plan, suspension or document may be lost.
 
 use super::*;
 use dgate_core::consumer::Credential;
@@ -66,6 +66,8 @@ struct Shop {
     keys: BTreeMap<String, String>,
     withdrawn_keys: BTreeSet<String>,
     suspended: BTreeSet<String>,
+    /// The group of each customer that exists.
+    plans: BTreeMap<String, String>,
     documents: BTreeMap<String, usize>,
     export: Option<String>,
     backup: Option<String>,
@@ -99,6 +101,37 @@ impl Shop {
         self.write("POST", "apply?prune=true", Some(files)).await;
     }
 
+    /// Moves the first customer to another plan.
+    async fn buy_plan(&mut self) {
+        let Some((name, plan)) = self.plans.iter_mut().next() else {
+            return;
+        };
+        *plan = format!("plan-{}", self.count);
+        let path = format!("consumer/default/{name}");
+        let body = json!({"groups": [plan]});
+        let response = call_with_retry(&self.nodes[0], "PATCH", &path, Some(body)).await;
+        assert!(response.status < 300, "{}", response.text());
+    }
+
+    /// An owner applies the customers of an export, and then files without them.
+    async fn apply_customers_as_owner(&self, export: &str) {
+        let mut export: Value = serde_json::from_str(export).unwrap();
+        let mut customers = export["consumers"].take();
+        let Some(list) = customers.as_array_mut() else {
+            return;
+        };
+        list.retain(|consumer| !consumer["name"].as_str().unwrap().starts_with(PARTNER));
+        let namespaces = json!([{"name": "git"}]);
+        for files in [
+            json!({"namespaces": namespaces, "consumers": customers}),
+            json!({"namespaces": namespaces}),
+        ] {
+            let response =
+                call_with_retry(&self.nodes[0], "POST", "apply?owner=git", Some(files)).await;
+            assert!(response.status < 300, "{}", response.text());
+        }
+    }
+
     /// Returns a valid key with its consumer.
     fn any_key(&mut self) -> Option<(String, String)> {
         let (key, consumer) = self.random.choice(&self.keys)?;
@@ -122,7 +155,10 @@ impl Shop {
         match step {
             Step::SignUp => {
                 let name = format!("customer-{count}");
-                let body = json!({"credentials": [{"key": self.new_key(&name)}]});
+                self.buy_plan().await;
+                self.plans.insert(name.clone(), "free".to_owned());
+                let body =
+                    json!({"credentials": [{"key": self.new_key(&name)}], "groups": ["free"]});
                 self.write("PUT", &format!("consumer/default/{name}"), Some(body))
                     .await;
             }
@@ -149,6 +185,7 @@ impl Shop {
                 {
                     self.write("DELETE", &format!("consumer/default/{name}"), None)
                         .await;
+                    self.plans.remove(&name);
                     self.withdraw(key);
                 }
             }
@@ -217,12 +254,13 @@ impl Shop {
             }
             Step::Export => {
                 let dir = client(self.any_node());
-                self.export = Some(assert_succeeds(&dir, &["export"]));
+                self.export = Some(assert_succeeds(&dir, &["export", "-o", "json"]));
             }
             Step::ApplyExport => {
                 if let Some(export) = self.export.clone() {
                     let dir = client(self.any_node()).file("export.yaml", &export);
                     assert_succeeds(&dir, &["apply", "-f", "export.yaml"]);
+                    self.apply_customers_as_owner(&export).await;
                 }
             }
             Step::Restart => {
@@ -262,6 +300,16 @@ impl Shop {
                     call(node.addr(), "GET", "/", &[("apikey", key.as_str())], None).await;
                 assert_eq!(response.status, *status, "{key} after {context}");
             }
+            let page = node.call_api("GET", "consumer", None).await.json();
+            let mut plans = BTreeMap::new();
+            for consumer in page["items"].as_array().unwrap() {
+                let name = consumer["name"].as_str().unwrap();
+                if !name.starts_with(PARTNER) {
+                    let plan = consumer["groups"][0].as_str().unwrap();
+                    plans.insert(name.to_owned(), plan.to_owned());
+                }
+            }
+            assert_eq!(plans, self.plans, "after {context}");
             for (path, data) in &self.documents {
                 let document = node.call_api("GET", path, None).await.json();
                 assert_eq!(document["data"], *data, "{path} after {context}");
@@ -284,6 +332,7 @@ async fn run_random_steps(nodes: Vec<Process>, seed: u64) {
         keys: BTreeMap::new(),
         withdrawn_keys: BTreeSet::new(),
         suspended: BTreeSet::new(),
+        plans: BTreeMap::new(),
         documents: BTreeMap::new(),
         export: None,
         backup: None,

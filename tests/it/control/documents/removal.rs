@@ -145,12 +145,13 @@ impl Replica {
             .unwrap()
     }
 
-    /// The keys in the store that start with `prefix`. A document's key is
+    /// The keys in the store that start with `prefix`, without deletion records. A document's key is
     /// `document/NAMESPACE\0COLLECTION\0ID`.
     fn keys(&self, prefix: &str) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
         let mut visit = |key: &[u8], _: &[u8]| {
-            if key.starts_with(prefix.as_bytes()) {
+            let is_deletion_record = String::from_utf8_lossy(key).contains("dgate.deletions");
+            if key.starts_with(prefix.as_bytes()) && !is_deletion_record {
                 keys.push(key.to_vec());
             }
             true

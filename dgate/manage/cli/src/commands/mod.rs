@@ -174,8 +174,8 @@ pub enum Command {
     /// To manage resources in git: dgate export > gateway.yaml, and after each edit: dgate apply -f
     /// gateway.yaml --owner git
     ///
-    /// Documents, sensitive fields and the consumers that the Admin API created are omitted, so
-    /// `dgate apply` keeps them. --with-secrets FILE is the same as `dgate backup FILE`.
+    /// Documents and sensitive fields are omitted, so `dgate apply` keeps them. --with-secrets FILE
+    /// is the same as `dgate backup FILE`.
     Export(history::Export),
     /// Back up a running gateway to one encrypted file
     ///
