@@ -145,6 +145,9 @@ pub struct Snapshot {
     layer_host: Weak<LayerHost>,
     /// The authentication bypasses, computed on first use.
     bypasses: OnceLock<ExposureFindings>,
+    /// Computed on first use, like `handlers_last`, because each status report reads them.
+    outdated_values: OnceLock<Vec<dgate_model::problem::Problem>>,
+    handlers_last: OnceLock<Vec<dgate_model::resource::Key>>,
 }
 
 /// The namespace that serves a host, together with the matching domain's access rules.

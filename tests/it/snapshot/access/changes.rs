@@ -243,6 +243,21 @@ async fn summarizes_warnings_after_first_hundred() {
     assert_eq!(fixture.bypasses().len(), 130);
 }
 
+#[tokio::test]
+async fn stops_counting_routes_that_lose_requests_to_one_route() {
+    let fixture = AccessFixture::new();
+    let tenant = |n: usize| {
+        let fields = json!({"headers": {"x-tenant": format!("t{n}")}});
+        protected_route(&format!("r{n}"), "/**", fields)
+    };
+    let mut routes: Vec<_> = (0..130).map(tenant).collect();
+    fixture.set(json!({"routes": routes})).await;
+    routes.push(public_route("health", "/health", json!({})));
+    let reply = fixture.try_set(json!({"routes": routes})).await;
+    assert_eq!(access_warnings(&reply).len(), 100);
+    assert!(reply.text().contains("not listed (at least 1 more)"));
+}
+
 /// The route `block`, which responds with 403 to every request.
 fn block(path: &str) -> Value {
     let plugins = [plugin("mock", json!({"status": 403}))];

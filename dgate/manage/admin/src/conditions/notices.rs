@@ -5,7 +5,7 @@ use super::{Check, Components, MAX_LISTED, format_count};
 use crate::auth::Caller;
 use dgate_core::condition::Condition;
 use dgate_model::config::settings::Source;
-use dgate_model::resource::{HandlerOrder, Kind, Spec};
+use dgate_model::resource::{Kind, Spec};
 use dgate_model::shipped::copies;
 
 pub(super) const CHECKS: &[Check] = &[
@@ -118,16 +118,15 @@ pub(super) fn check_outdated_copies(node: &Components, caller: &Caller) -> Optio
 
 /// Lists the resources that `request_handlers: last` keeps from running in the listed order.
 pub(super) fn check_handlers_last(node: &Components, caller: &Caller) -> Option<Condition> {
-    let mut resources = node
-        .gateway
-        .control()
-        .snapshot()
-        .load()
-        .order_dependent(None);
-    resources.retain(|key, order| *order == Some(HandlerOrder::Last) && caller.can_read(key));
+    let snapshot = node.gateway.control().snapshot().load_full();
+    let resources: Vec<_> = snapshot
+        .handlers_last()
+        .iter()
+        .filter(|key| caller.can_read(key))
+        .collect();
     let count = format_count(resources.len(), "resource runs its", "resources run their")?;
     let mut detail = String::new();
-    for key in resources.keys().take(MAX_LISTED) {
+    for key in resources.iter().take(MAX_LISTED) {
         detail += &format!("{key}\n");
     }
     if resources.len() > MAX_LISTED {

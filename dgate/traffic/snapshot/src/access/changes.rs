@@ -32,6 +32,10 @@ use std::sync::Arc;
 /// routes, where `N` is this value. That is faster than searching around each affected route.
 const FULL_SCAN_THRESHOLD: usize = 16;
 
+/// The search for the protected routes from which one public route takes requests stops above this
+/// number of findings. A change's result lists no more than that.
+const MAX_MOVES_PER_ROUTE: usize = 100;
+
 /// A namespace before and after a change.
 struct Change<'a> {
     /// `None` for a new namespace.
@@ -264,10 +268,15 @@ impl<'a> Change<'a> {
                     && !self.affected.contains(protected.name())
                     && !wins_by_name(protected, &public)
             };
+            let limit = findings.count() + MAX_MOVES_PER_ROUTE;
             for protected in old
                 .routes_in(public.region(), &is_unchanged_predecessor)
                 .into_values()
             {
+                if findings.count() > limit {
+                    findings.is_cut_short = true;
+                    break;
+                }
                 if may_outrank(&public, &protected) {
                     find_moved_request(&protected, &public, None, findings);
                 }

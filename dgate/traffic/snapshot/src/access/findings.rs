@@ -45,6 +45,8 @@ pub(super) struct Finding<'a> {
 pub(super) struct Findings {
     by_pair: BTreeMap<(Key, String), AccessFinding>,
     notes: Vec<Warning>,
+    /// Whether a search has stopped at a limit of its own.
+    pub(super) is_cut_short: bool,
 }
 
 impl Findings {
@@ -108,13 +110,17 @@ impl Findings {
         }
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.by_pair.len()
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.by_pair.len() >= MAX_FINDINGS
     }
 
     pub(super) fn finish(self) -> ExposureFindings {
         ExposureFindings {
-            is_complete: !self.is_full(),
+            is_complete: !self.is_full() && !self.is_cut_short,
             all: self.by_pair.into_values().collect(),
             notes: self.notes,
         }

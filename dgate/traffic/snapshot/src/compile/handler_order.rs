@@ -46,6 +46,15 @@ impl Snapshot {
         }
         found
     }
+
+    /// The live resources that `request_handlers: last` keeps from running in the listed order.
+    pub fn handlers_last(&self) -> &[Key] {
+        self.handlers_last.get_or_init(|| {
+            let mut found = self.order_dependent(None);
+            found.retain(|_, order| *order == Some(HandlerOrder::Last));
+            found.into_keys().collect()
+        })
+    }
 }
 
 impl Artifacts {

@@ -65,10 +65,13 @@ fn outdated_value(spec: &Spec) -> Option<(&'static str, String)> {
 impl Snapshot {
     /// Returns the outdated values of the live version.
     pub fn outdated_values(&self) -> Vec<Problem> {
-        let live = &self.artifacts;
-        let keys = live.keys_with_outdated_values(&Artifacts::default());
-        let findings = keys.iter().flat_map(|key| live.outdated_values_of(key));
-        findings.map(|finding| finding.problem).collect()
+        let problems = self.outdated_values.get_or_init(|| {
+            let live = &self.artifacts;
+            let keys = live.keys_with_outdated_values(&Artifacts::default());
+            let findings = keys.iter().flat_map(|key| live.outdated_values_of(key));
+            findings.map(|finding| finding.problem).collect()
+        });
+        problems.clone()
     }
 
     /// Returns the outdated values that their resources did not contain in `before`, either live or
