@@ -9,9 +9,11 @@ function setUp(decisions: object[], settings = {}) {
   let respond = () => Response.json({ new: decisions, deleted: null });
   const api = mockFetch(`${URL}/v1/decisions/stream?*`, () => respond());
   // The endpoint without a stream, which the plugin asks after the stream has returned a list.
-  const database = { isDown: false };
+  const database = { status: 200 };
   mockFetch(`${URL}/v1/decisions?scopes=*`, async () =>
-    database.isDown ? new Response(null, { status: 500 }) : Response.json((await respond().json()).new),
+    database.status !== 200
+      ? new Response(null, { status: database.status })
+      : Response.json((await respond().json()).new),
   );
   const gw = gateway({
     plugins: [{ name: "module/crowdsec", config: { url: `${URL}/`, api_key: "key", refresh: "1s", ...settings } }],
@@ -92,12 +94,27 @@ test.each<[string, () => Response]>([
 );
 
 test(
+  "if only the stream is available, a complete download adds bans and lifts none",
+  async () => {
+    const { database, status, update } = setUp([decision(1, "192.0.2.0/28")]);
+    database.status = 404;
+    await update();
+    await update(() => new Response(null, { status: 500 }));
+    await update(() => Response.json({ new: [decision(2, "192.0.2.20")], deleted: null }));
+    expect([await status("192.0.2.1"), await status("192.0.2.20"), await status("192.0.2.21")]).toEqual([
+      403, 403, 200,
+    ]);
+  },
+  slow,
+);
+
+test(
   "a list that a database failure has cut short lifts no ban",
   async () => {
     const { database, status, update } = setUp([decision(1, "192.0.2.1"), decision(2, "192.0.2.2")]);
     await update();
     await update(() => new Response(null, { status: 403 }));
-    database.isDown = true;
+    database.status = 500;
     await update(() => Response.json({ new: [decision(1, "192.0.2.1")], deleted: [] }));
     expect(await status("192.0.2.2")).toBe(403);
     await update(() => Response.json({ new: [decision(1, "192.0.2.1")], deleted: [decision(2, "192.0.2.2", "-1s")] }));

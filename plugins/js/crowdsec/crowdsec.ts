@@ -215,8 +215,8 @@ async function update(config: Config, baseUrl: string, stored: Document<Status> 
   let next: Status;
   try {
     const { added, deleted } = await download(config, baseUrl, isComplete);
-    const hasChanged = await store(baseUrl, added, isComplete ? "all others" : deleted);
-    const lengths = new Set(isComplete ? [] : previous.prefix_lengths);
+    const hasChanged = await store(baseUrl, added, deleted);
+    const lengths = new Set(deleted === "all others" ? [] : previous.prefix_lengths);
     for (const { network } of added) lengths.add(network.length);
     next = {
       attempted_at: now(),
@@ -236,32 +236,42 @@ interface Change extends Decision {
   network: Network;
 }
 
-async function download(config: Config, baseUrl: string, isComplete: boolean) {
-  const changes = await downloadStream(config, baseUrl, isComplete);
-  if (changes) return changes;
-  // This endpoint is more expensive for CrowdSec than the stream, but reports a failure.
-  const all = await getJson<ApiDecision[] | null>(config, `${baseUrl}/v1/decisions?scopes=ip,range`);
-  return { added: toChanges(all), deleted: [] };
+interface Changes {
+  added: Change[];
+  deleted: Change[] | "all others";
 }
 
-/** Returns nothing if a complete download may lack decisions, because storing it would lift their bans. */
-async function downloadStream(config: Config, baseUrl: string, isComplete: boolean) {
+async function download(config: Config, baseUrl: string, isComplete: boolean): Promise<Changes> {
   // Without `dedup=false`, only an address's longest decision is listed, and deleting it would lift the others.
   const url = `${baseUrl}/v1/decisions/stream?startup=${isComplete}&dedup=false`;
-  const body = await getJson<{ new?: ApiDecision[] | null; deleted?: ApiDecision[] | null } | null>(config, url);
+  type Stream = { new?: ApiDecision[] | null; deleted?: ApiDecision[] | null };
+  const body = await readJson<Stream | null>(await get(config, url));
   // Another server's JSON must not count as an empty list.
   if (body?.new === undefined) throw new Error("the response is not a list of decisions; check `url`");
+  if (!isComplete) return { added: toChanges(body.new), deleted: toChanges(body.deleted) };
+  if (body.deleted?.length) return { added: toChanges(body.new), deleted: "all others" };
+
   // If its database fails, the Local API ends `new` early, and leaves `deleted` empty. The status is still 200.
-  if (isComplete && !body.deleted?.length) return undefined;
-  return { added: toChanges(body.new), deleted: isComplete ? [] : toChanges(body.deleted) };
+  // This endpoint is more expensive for CrowdSec than the stream, but reports a failure.
+  const response = await get(config, `${baseUrl}/v1/decisions?scopes=ip,range`);
+  if (response.status === 404) {
+    // A proxy passes only the stream. Its list may be incomplete, so it adds bans and lifts none.
+    await response.body?.cancel();
+    return { added: toChanges(body.new), deleted: [] };
+  }
+  body.new = null; // Two lists may not fit into the memory limit.
+  return { added: toChanges(await readJson<ApiDecision[] | null>(response)), deleted: "all others" };
 }
 
-async function getJson<T>(config: Config, url: string): Promise<T> {
-  const response = await fetch(url, {
+function get(config: Config, url: string): Promise<Response> {
+  return fetch(url, {
     headers: { "x-api-key": config.api_key, "user-agent": "crowdsec-dgate-bouncer/v1" },
     redirect: "manual",
     signal: AbortSignal.timeout(DOWNLOAD_TIMEOUT_MS),
   });
+}
+
+async function readJson<T>(response: Response): Promise<T> {
   if (!response.ok) {
     const suspect = response.status === 403 ? "`api_key`" : "`url` and CrowdSec's log";
     throw new Error(`the response has status ${response.status}; check ${suspect}`);
@@ -300,7 +310,7 @@ function remainingMs(duration: string): number {
 }
 
 /** Applies changes to the shards, and returns whether any shard has changed. */
-async function store(baseUrl: string, added: Change[], deleted: Change[] | "all others"): Promise<boolean> {
+async function store(baseUrl: string, added: Change[], deleted: Changes["deleted"]): Promise<boolean> {
   const byShard = (changes: Change[]) => {
     const lists = Array.from({ length: SHARDS }, (): Change[] => []);
     for (const change of changes) lists[shardNumber(networkKey(change.network))].push(change);
