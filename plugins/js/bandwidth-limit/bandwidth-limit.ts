@@ -58,7 +58,6 @@ interface Config {
 
 /** Small slices keep the speed even, and let concurrent downloads take turns. */
 const SLICES_PER_SECOND = 20;
-const MAX_SLICE_BYTES = 65_536;
 const RECHECK_MS = 500;
 /** A bucket that expires during a download allows one extra burst. */
 const BUCKET_TTL = "1h";
@@ -160,7 +159,7 @@ class Allowance {
   constructor(ctx: HandlerContext<Config>) {
     const { config } = ctx;
     const limit = consumerLimit(ctx) ?? parseSize(config.limit);
-    this.#sliceBytes = Math.min(Math.ceil(limit / SLICES_PER_SECOND), MAX_SLICE_BYTES);
+    this.#sliceBytes = Math.ceil(limit / SLICES_PER_SECOND);
     this.#microsPerByte = 1e6 / limit;
     this.#burstMicros = parseSize(config.burst ?? limit) * this.#microsPerByte;
     const by = config.by ?? (config.limit_from ? "consumer" : "client_ip");
