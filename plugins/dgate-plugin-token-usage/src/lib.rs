@@ -111,10 +111,11 @@ impl Plugin for TokenUsage {
         let hook = config
             .price_with
             .map(|module| setup.cost_hook("/price_with", &module));
-        let prices = Prices::new(config.prices, hook, setup)?;
-        if prices.has_any() {
+        // A hook alone cannot back a budget, because it may fail or return no price.
+        if !config.prices.is_empty() {
             setup.provides(Fact::TokenCost);
         }
+        let prices = Prices::new(config.prices, hook, setup)?;
         setup.outer_layer(errors::layer());
         Ok(Self {
             prices: Arc::new(prices),

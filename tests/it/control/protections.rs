@@ -70,6 +70,34 @@ fn with_function_and_check(route: Value) -> Value {
     bundle
 }
 
+/// A route with these fields, whose service lists the module `other` with this source. `m` has a
+/// request modifier.
+fn with_inherited(source: &str, route: Value) -> Value {
+    let mut bundle = with_module(CHECK, route);
+    let other = json!({"name": "other", "source": source});
+    bundle["modules"].as_array_mut().unwrap().push(other);
+    bundle["services"][0]["plugins"] = json!(["module/other"]);
+    bundle
+}
+
+fn set_header() -> Value {
+    plugin(
+        "request-transform",
+        json!({"set": {"headers": {"x-role": "admin"}}}),
+    )
+}
+
+/// A route with a cost budget and these `prices`, where `m` prices no call.
+fn with_cost_hook(prices: Value) -> Value {
+    let usage = plugin("token-usage", json!({"price_with": "m", "prices": prices}));
+    let mut limit = budget();
+    limit["config"]["count"] = json!("cost");
+    with_module(
+        "export function tokenCost() {}",
+        json!({"plugins": [usage, limit]}),
+    )
+}
+
 /// Bundles, each with a part of its error.
 fn ineffective_protections() -> Vec<(&'static str, Value)> {
     let protected =
@@ -192,6 +220,30 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             "it never runs",
             with_function_and_check(json!({"plugins": ["module/m"], "modules": ["other"]})),
         ),
+        (
+            "it never runs",
+            with_inherited(FUNCTION, json!({"plugins": ["csrf"]})),
+        ),
+        (
+            "it never runs",
+            with_inherited(FUNCTION, json!({"modules": ["m"]})),
+        ),
+        (
+            "inherited request handler",
+            with_inherited(GUARD, json!({"plugins": ["module/m", allowlist()]})),
+        ),
+        (
+            "inherited request handler",
+            with_inherited(
+                GUARD,
+                json!({"plugins": [set_header()], "request_handlers": "last"}),
+            ),
+        ),
+        (
+            "inherited request handler",
+            with_inherited(GUARD, json!({"modules": ["m"], "request_handlers": "last"})),
+        ),
+        ("calls can be free", with_cost_hook(json!({}))),
         ("too early", early_denylist),
         ("white space", deny("a ")),
         ("regular expression", deny("a|b")),
@@ -318,8 +370,19 @@ async fn stored_value_has_a_condition_and_blocks_no_other_change() {
 async fn similar_values_that_work_are_accepted() {
     let maintenance = plugin("mock", json!({"status": 503}));
     let as_plugin = |source: &str| with_module(source, json!({"plugins": ["module/m"]}));
+    let mut chosen_by_owner = with_inherited(GUARD, json!({"plugins": ["module/m"]}));
+    chosen_by_owner["services"][0]["request_handlers"] = json!("last");
     let gateway = TestGateway::start(json!({}));
     for bundle in [
+        chosen_by_owner,
+        with_inherited(GUARD, json!({"plugins": [allowlist(), "module/m"]})),
+        with_inherited(GUARD, json!({"plugins": [set_header(), allowlist()]})),
+        with_inherited(FUNCTION, json!({"plugins": ["module/m", allowlist()]})),
+        with_inherited(
+            FUNCTION,
+            json!({"plugins": ["csrf"], "request_handlers": "last"}),
+        ),
+        with_cost_hook(json!({"*": {"input": 5, "output": 25}})),
         with_plugins(json!([allowlist(), "mock"])),
         with_plugins(json!([maintenance, allowlist()])),
         with_function_and(GUARD, json!(["module/other", "module/m"])),

@@ -86,7 +86,8 @@ async fn reservation_lasts_until_slow_hook_has_priced_call() {
     let source = "export async function tokenCost() { await new Promise((done) => setTimeout(done, 100)); return 0.0225; }";
     let mut resources = budget_bundle(&provider, "cost", 0.1);
     resources["modules"] = json!([{"name": "costs", "source": source}]);
-    resources["services"][0]["plugins"][0]["config"] = json!({"price_with": "costs"});
+    resources["services"][0]["plugins"][0]["config"] =
+        json!({"price_with": "costs", "prices": {"*": {"input": 0, "output": 0}}});
     assert_five_of_thirty_pass(&start(resources)).await;
 }
 

@@ -79,6 +79,9 @@ impl Compilation<'_> {
             if let Some(problem) = self.check_changed_body(key) {
                 self.report_outdated(problem);
             }
+            if let Some(problem) = self.check_inherited_guards(key) {
+                self.report_outdated(problem);
+            }
             #[cfg(feature = "js")]
             if let Some(problem) = self.check_module_after_function(key) {
                 self.report_outdated(problem);
@@ -114,12 +117,7 @@ impl Compilation<'_> {
             return None;
         }
         let service = route.info.service.clone();
-        let mut causes = vec![Key::namespace(&key.namespace), key.clone()];
-        causes.extend(
-            service
-                .as_deref()
-                .map(|name| Key::new(Kind::Service, &*key.namespace, name)),
-        );
+        let mut causes = list_owners(key, service.as_deref());
         let listed = self.artifacts.plugins_for(causes.iter().cloned());
         let members = route.order.arrange(&self.members(&key.namespace, &listed));
         let mut problems = find_plugin_problems(
@@ -188,8 +186,8 @@ impl Compilation<'_> {
         })
     }
 
-    /// Detects a request modifier in a route's `modules` that never runs, because the route lists an
-    /// earlier request handler that passes no request on.
+    /// Detects a request modifier in a route's `modules` that never runs, because an earlier
+    /// request handler passes no request on.
     #[cfg(feature = "js")]
     fn check_module_after_function(&self, key: &Key) -> Option<Problem> {
         use dgate_core::HookSet;
@@ -200,7 +198,8 @@ impl Compilation<'_> {
             return None;
         }
         let compiled = &self.artifacts.modules.get(&key.namespace)?.compiled;
-        let listed = self.artifacts.plugins_for([key.clone()].into_iter());
+        let owners = list_owners(key, artifact.route.info.service.as_deref());
+        let listed = self.artifacts.plugins_for(owners.into_iter());
         let members = self.members(&key.namespace, &listed);
         let function_at = |entry: usize| {
             let Some(plugin) = order.plugins().get(entry) else {
@@ -210,8 +209,7 @@ impl Compilation<'_> {
             let member = members
                 .iter()
                 .find(|member| Arc::ptr_eq(&member.plugged.hooks, &plugin.hooks))?;
-            let is_function =
-                member.listing.owner == Some(Kind::Route) && member.settings.handler_never_forwards;
+            let is_function = member.settings.handler_never_forwards;
             member.module_name().filter(|_| is_function)
         };
         let mut stages = order.plan().stages().iter();
@@ -318,6 +316,14 @@ impl Compilation<'_> {
         }
         counts
     }
+}
+
+/// Returns the resources whose plugin lists apply to a route, in the order of those lists.
+pub(super) fn list_owners(route: &Key, service: Option<&str>) -> Vec<Key> {
+    let mut owners = vec![Key::namespace(&route.namespace)];
+    owners.extend(service.map(|name| Key::new(Kind::Service, &*route.namespace, name)));
+    owners.push(route.clone());
+    owners
 }
 
 /// Detects a denied group that matches no consumer because of a typing error.

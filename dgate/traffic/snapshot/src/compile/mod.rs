@@ -31,6 +31,7 @@ mod errors;
 mod handler_order;
 mod identity_headers;
 mod ineffective_plugins;
+mod inherited_guards;
 #[cfg(feature = "js")]
 mod jobs;
 mod likely_mistakes;

@@ -235,6 +235,20 @@ impl<'a> ChainMember<'a> {
             && hooks.handler_position() == Position::Listed
     }
 
+    /// Returns whether the plugin's own request handler may reject some requests and pass others on.
+    pub(super) fn guards_in_handler(&self) -> bool {
+        let exported = self.settings.module_hooks;
+        self.is_guard()
+            && self.protects()
+            && !self.settings.handler_never_forwards
+            && exported.is_none_or(|hooks| hooks.contains(HookSet::REQUEST_HANDLER))
+    }
+
+    /// Like [`Self::guards_in_handler`], for a plugin that is not built in.
+    pub(crate) fn is_custom_guard(&self) -> bool {
+        !self.is_built_in && self.guards_in_handler()
+    }
+
     /// Returns whether the plugin authenticates requests, even optionally, or has a rule for
     /// consumers or IP addresses.
     pub(crate) fn declares_access_control(&self) -> bool {

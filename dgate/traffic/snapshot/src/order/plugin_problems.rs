@@ -367,20 +367,21 @@ fn check_unmeasured_usage(
     member: &ChainMember<'_>,
     input: &Input,
 ) -> Option<PluginProblem> {
-    let (usage, advice) = match input.fact {
-        Fact::TokenUsage => (Usage::Tokens, "tokens: add `token-usage`"),
+    let (usage, problem) = match input.fact {
+        Fact::TokenUsage => (
+            Usage::Tokens,
+            "it never rejects a request, because no plugin reports tokens: add `token-usage`",
+        ),
         Fact::TokenCost => (
             Usage::Cost,
-            "a cost: add `token-usage` with `prices` or `price_with`",
+            "calls can be free, because no plugin has a price for every model: add `token-usage` with `prices`, which also cover the calls that `price_with` does not price",
         ),
         _ => return None,
     };
     if active_plugins.iter().any(|other| other.sets(&input.fact)) {
         return None;
     }
-    let detail = format!(
-        "it never rejects a request, because no plugin reports {advice}, or remove this limit"
-    );
+    let detail = format!("{problem}, or remove this limit");
     Some(PluginProblem {
         is_acceptable_on_some_routes: true,
         missing_usage: Some(usage),
@@ -409,32 +410,24 @@ fn check_plugins_after_function(
     let handlers = after.iter().filter(|stage| stage.is_handler());
     for guard in handlers
         .filter_map(member)
-        .filter(|it| guards_in_handler(it))
+        .filter(|it| it.guards_in_handler())
     {
-        let is_same_list = guard.listing.owner == function.listing.owner;
         let detail = format!("its request handler never runs, {cause}, or remove it");
-        problems.push(PluginProblem {
-            is_acceptable_on_some_routes: !is_same_list,
-            defeats_protection: is_same_list,
-            ..PluginProblem::new(guard, "", &detail)
-        });
+        problems.push(PluginProblem::new(guard, "", &detail).defeating_protection(true));
     }
     let detail = format!("it never runs, {cause}, or set `request_handlers: last`");
     let skipped = after
         .iter()
         .filter(|stage| !stage.is_handler() && before.iter().all(|it| it.entry != stage.entry))
         .filter_map(member)
-        .filter(|it| !guards_in_handler(it))
+        .filter(|it| !it.guards_in_handler())
         // An outer layer wraps all plugins, and a plugin such as `cache` only prepares its handler.
         .filter(|it| {
             let is_listed = it.plugged.hooks.handler_position() == Position::Listed;
             it.declared.outer.is_empty() && (is_listed || exports_modifier(it))
         });
     for member in skipped {
-        // Users cannot interleave lists.
-        let is_same_list = member.listing.owner == function.listing.owner;
-        let is_guard = member.protects() && (member.has_request_hook || !member.may_reject);
-        let is_error = is_same_list && is_guard;
+        let is_error = member.protects() && (member.has_request_hook || !member.may_reject);
         problems.push(PluginProblem {
             is_acceptable_on_some_routes: !is_error,
             defeats_protection: is_error,
@@ -450,15 +443,6 @@ fn exports_modifier(member: &ChainMember<'_>) -> bool {
     member.settings.module_hooks.is_some_and(|hooks| {
         hooks.contains(HookSet::REQUEST_MODIFIER) || hooks.contains(HookSet::RESPONSE_MODIFIER)
     })
-}
-
-/// Returns whether a plugin's own request handler may reject some requests and pass others on.
-fn guards_in_handler(member: &ChainMember<'_>) -> bool {
-    let exported = member.settings.module_hooks;
-    member.is_guard()
-        && member.protects()
-        && !member.settings.handler_never_forwards
-        && exported.is_none_or(|hooks| hooks.contains(HookSet::REQUEST_HANDLER))
 }
 
 /// Detects a guard that never runs, because an earlier plugin in the same list always responds.
