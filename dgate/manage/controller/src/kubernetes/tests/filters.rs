@@ -181,6 +181,23 @@ async fn an_invalid_or_forbidden_filter_affects_only_its_rule() {
 }
 
 #[tokio::test]
+async fn a_rule_fails_closed_while_its_filter_is_missing() {
+    let mut fixture = fixture_with_filter().await;
+    fixture.expect(&[("/mine", "500"), ("/", "a")]).await;
+    fixture.put("Filter mine", "{plugins: [key-auth]}");
+    fixture.expect(&[("/mine", "401")]).await;
+    fixture.delete("Filter mine");
+    fixture.expect(&[("/mine", "500"), ("/", "a")]).await;
+}
+
+#[tokio::test]
+async fn an_ingress_fails_closed_while_its_filter_is_missing() {
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("web", "{dgate.io/filters: login}", &["Prefix / a"]);
+    fixture.expect(&[("/", "500")]).await;
+}
+
+#[tokio::test]
 async fn an_ingress_uses_filters_only_in_an_allowed_namespace() {
     let mut fixture = Fixture::new().await;
     fixture.put("Filter login", "{plugins: [key-auth]}");
