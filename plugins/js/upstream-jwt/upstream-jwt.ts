@@ -87,16 +87,18 @@ interface DailyState {
   day: number;
   /** Today's key comes first. */
   keys: Promise<SigningKey[]>;
-  /** Signed tokens by their claims. */
-  tokens: Map<string, string>;
 }
 
 const DAY_MS = 86_400_000;
-const MAX_CACHED_TOKENS = 1000;
+/** The total length of the cached tokens and their claims: about 10,000 tokens. */
+const MAX_CACHED_LENGTH = 5_000_000;
 /** `iat` is set back, because libraries such as PyJWT reject a token from the future, and clocks differ. */
 const BACKDATE_SECONDS = 30;
 
 const states = new WeakMap<Config, DailyState>();
+/** The signed tokens of all plugin entries, by the key's ID and the claims. */
+const tokens = new Map<string, string>();
+let cachedLength = 0;
 
 // The keys are public, so they are served before the authentication plugins that follow in the list.
 export function requestModifier({ config, request }: RequestContext<Config>) {
@@ -140,18 +142,22 @@ function claimsOf({ config, service, route }: HandlerContext<Config>, consumer: 
 }
 
 async function tokenFor(config: Config, claims: object): Promise<string> {
-  const { keys, tokens } = dailyState(config);
+  const [{ privateKey, jwk }] = await dailyState(config).keys;
   const payload = JSON.stringify(claims);
-  const cached = tokens.get(payload);
+  const cacheKey = jwk.kid + payload;
+  const cached = tokens.get(cacheKey);
   if (cached) return cached;
 
-  const [{ privateKey, jwk }] = await keys;
   const header = JSON.stringify({ alg: "ES256", typ: "JWT", kid: jwk.kid });
   const content = [header, payload].map((json) => Buffer.from(json).toString("base64url")).join(".");
   const signature = await crypto.subtle.sign({ name: "ECDSA", hash: "SHA-256" }, privateKey, Buffer.from(content));
   const token = `${content}.${Buffer.from(signature).toString("base64url")}`;
-  if (tokens.size >= MAX_CACHED_TOKENS) tokens.clear();
-  tokens.set(payload, token);
+  if (cachedLength >= MAX_CACHED_LENGTH) {
+    tokens.clear();
+    cachedLength = 0;
+  }
+  tokens.set(cacheKey, token);
+  cachedLength += cacheKey.length + token.length;
   return token;
 }
 
@@ -159,7 +165,7 @@ function dailyState(config: Config): DailyState {
   const day = Math.floor(Date.now() / DAY_MS);
   const known = states.get(config);
   if (known?.day === day) return known;
-  const state = { day, keys: publishedKeys(config, day), tokens: new Map() };
+  const state = { day, keys: publishedKeys(config, day) };
   states.set(config, state);
   return state;
 }
