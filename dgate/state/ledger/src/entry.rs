@@ -141,6 +141,7 @@ impl Entry {
                 **command,
                 RolloutCommand::Start(_) | RolloutCommand::Replace { .. }
             ),
+            Command::MigrateHandlerOrder(_) => false,
             _ => self.options.strict || self.options.scope.is_some(),
         }
     }
