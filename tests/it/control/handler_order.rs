@@ -126,6 +126,19 @@ async fn first_start_changes_only_the_affected_routes_once() {
 }
 
 #[tokio::test]
+async fn migration_keeps_an_order_that_new_input_cannot_choose() {
+    let mut all = resources(FUNCTION);
+    all["services"][0]["plugins"] = json!(["module/function"]);
+    all["routes"][0]["plugins"] = json!(["module/check"]);
+    let (storage, _) = older_storage([all]).await;
+    let gateway = storage.serve();
+    assert_eq!(setting(&gateway, "route/default/r").await, "last");
+    assert_eq!(status(&gateway, "/r").await, PROTECTED);
+    let problems = read(&gateway, "status").await["problems"].to_string();
+    assert!(problems.contains("inherited request handler"), "{problems}");
+}
+
+#[tokio::test]
 async fn unaffected_storage_gets_no_revision() {
     let (storage, revisions) = older_storage([resources(MODIFIER)]).await;
     let gateway = storage.serve();
