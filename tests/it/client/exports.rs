@@ -81,7 +81,7 @@ async fn applying_an_export_touches_no_customer() {
     assert_succeeds(&dir, &["patch", "consumer", "ann", "groups=pro"]);
     assert_succeeds(&dir, &["delete", "consumer", "bob"]);
 
-    let apply = ["apply", "--owner", "git", "--prune", "-f", "export.yaml"];
+    let apply = ["apply", "--owner", "git", "-f", "export.yaml"];
     let warnings = dir.run(&apply).stderr;
     for expected in ["`groups` is not applied", "default/bob: not created"] {
         assert!(warnings.contains(expected), "{warnings}");

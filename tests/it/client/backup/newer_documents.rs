@@ -100,7 +100,7 @@ async fn the_documents_of_a_deleted_collection_need_an_option() {
         assert_restore_is_refused(&dir, "default/keys");
         assert_succeeds(&dir, &["restore", "backup", "--keep-newer"]);
         assert_eq!(document_ids(&gateway, "keys").await.len(), 0);
-        restore(&gateway, &backup);
+        assert_succeeds(&dir, &["restore", "backup", "--overwrite", "default/keys"]);
         assert_eq!(document_ids(&gateway, "keys").await, ["0", "1"]);
     }
 }
