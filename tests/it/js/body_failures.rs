@@ -208,9 +208,10 @@ async fn logged_status(gateway: &Process, id: &str) -> Value {
 }
 
 #[tokio::test]
-async fn responds_408_when_upload_stalls_until_wall_limit() {
+async fn responds_408_when_upload_stalls() {
     let upstream = RawUpstream::silent();
-    let gateway = start_upload_readers(&upstream, json!({"wall": "500ms"}), json!({}));
+    let timeouts = json!({"timeouts": {"request": "600ms"}});
+    let gateway = start_upload_readers(&upstream, json!({"wall": "500ms"}), timeouts);
     for (name, _) in UPLOAD_READERS {
         let mut client = start_upload(&gateway, name, name, PARTIAL_SIZED_BODY).await;
         assert_problem(&client.read_response().await, 408, "request_timeout");

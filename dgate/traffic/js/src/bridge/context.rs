@@ -94,6 +94,15 @@ impl<'js> Context<'js> {
             Some(entry) => vm.entry_prototypes.get(entry, &*vm.glue()?)?,
             None => vm.glue()?.context.clone(),
         };
+        self.memory = Some(match vm.exempt_messages.take() {
+            Some(memory) => memory,
+            None => vm.charge_message(prototype.ctx(), self.size())?,
+        });
+        Class::instance_proto(self, prototype)
+    }
+
+    /// Estimates the memory of this object and the incoming request.
+    fn size(&self) -> usize {
         let request_size = self.incoming.as_ref().map_or(0, |incoming| {
             let head = &incoming.head;
             let target = head
@@ -102,8 +111,7 @@ impl<'js> Context<'js> {
                 .map_or(0, |target| target.as_str().len());
             READ_BUFFER_BYTES + target + map_size(&head.headers)
         });
-        self.memory = Some(vm.charge_message(prototype.ctx(), CONTEXT_BYTES + request_size)?);
-        Class::instance_proto(self, prototype)
+        CONTEXT_BYTES + request_size
     }
 
     fn cached(&mut self) -> &mut CachedProperties<'js> {

@@ -40,7 +40,7 @@ impl FetchResponse {
 fn received<'js>(ctx: &Ctx<'js>, response: Response<'js>) -> Result<Value<'js>> {
     let vm = vm(ctx)?;
     response.body.share_with_current_call(&vm);
-    let response = response.charged(ctx)?;
+    let response = response.charged_on_arrival(ctx, &vm)?;
     instance(&vm, |glue| &glue.response, response).map(Class::into_value)
 }
 

@@ -104,9 +104,19 @@ impl<'js> Response<'js> {
         }
     }
 
+    /// Like [`Self::charged`], for a response that has just arrived.
+    #[inline]
+    pub(crate) fn charged_on_arrival(mut self, ctx: &Ctx<'js>, vm: &Vm<'js>) -> Result<Self> {
+        let Some(memory) = vm.exempt_messages.take() else {
+            return self.charged(ctx);
+        };
+        self.headers.set_memory(Some(memory));
+        Ok(self)
+    }
+
     /// Charges a response that JavaScript is about to get to the memory limit.
     #[inline]
-    pub(crate) fn charged(mut self, ctx: &Ctx<'js>) -> Result<Self> {
+    fn charged(mut self, ctx: &Ctx<'js>) -> Result<Self> {
         let received_size = match &self.kind {
             ResponseKind::Fetched { url, .. } => READ_BUFFER_BYTES + url.len(),
             ResponseKind::Original => READ_BUFFER_BYTES,

@@ -6,6 +6,7 @@ use crate::engine::call::{Call, Wait};
 use crate::engine::waits::WaitKind;
 use bytes::Bytes;
 use dgate_core::Body;
+use dgate_core::body::with_read_timeout;
 use http_body::{Frame, SizeHint};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,10 +27,21 @@ pub(super) fn buffering<F: Future>(
     }
 }
 
+/// Limits each pause of a streamed upload, during which `limits.wall` is suspended. The limit is the
+/// route's `timeouts.request`, but at least `limits.wall`.
+pub(super) fn with_pause_limit(call: &Call, body: Body) -> Body {
+    let wall = call.module.limits.wall;
+    let limit = match call.exchange().route() {
+        Some(route) => route.body_timeout.map(|timeout| timeout.max(wall)),
+        None => Some(wall),
+    };
+    with_read_timeout(body, limit)
+}
+
 /// Wraps an upload that a hook passes to `fetch`.
 pub(super) fn fetching(call: Arc<Call>, body: Body) -> Body {
     Body::new(FetchedUpload {
-        body,
+        body: with_pause_limit(&call, body),
         call,
         wait: None,
     })
@@ -42,6 +54,14 @@ struct FetchedUpload {
     wait: Option<Wait>,
 }
 
+impl Drop for FetchedUpload {
+    fn drop(&mut self) {
+        if self.wait.take().is_some() {
+            self.call.waker.wake();
+        }
+    }
+}
+
 impl http_body::Body for FetchedUpload {
     type Data = Bytes;
     type Error = axum_core::Error;
@@ -51,10 +71,17 @@ impl http_body::Body for FetchedUpload {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
+        let was_waiting = self.wait.is_some();
         if polled.is_ready() {
             self.wait = None;
-        } else if self.wait.is_none() {
-            self.wait = Wait::begin(&self.call, WaitKind::Upload);
+            self.call.record_chunk();
+        } else if !was_waiting {
+            self.wait = Wait::begin(&self.call, WaitKind::UploadChunk);
+        }
+        // A connection's task polls this body, so the invocation must be told to suspend or resume
+        // its clock.
+        if was_waiting != self.wait.is_some() {
+            self.call.waker.wake();
         }
         polled
     }

@@ -109,7 +109,10 @@ fn open(cursor: BodyCursor, call: &Call) -> std::result::Result<OpenBody, Error>
             let body = super::idle::with_read_timeout(call, body);
             (body, Some(WaitKind::FetchedChunk))
         }
-        _ if source.is_upload() => (body, Some(WaitKind::Upload)),
+        _ if source.is_upload() => {
+            let body = super::slow_upload::with_pause_limit(call, body);
+            (body, Some(WaitKind::UploadChunk))
+        }
         _ => (body, None),
     };
     Ok(OpenBody {

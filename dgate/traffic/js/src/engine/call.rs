@@ -464,11 +464,8 @@ impl Call {
 
     /// Whether a stream that is being sent [waits for a peer](Channel::waits_for_peer).
     pub(crate) fn has_stream_waiting_for_peer(&self) -> bool {
-        let waits_for_upload = self.waits.has(WaitKind::Upload);
         let streams = self.streams.lock();
-        streams
-            .iter()
-            .any(|stream| stream.waits_for_peer(waits_for_upload))
+        streams.iter().any(|stream| stream.waits_for_peer())
     }
 
     /// Whether `waitUntil` work is pending, or a stream still has its receiver.
@@ -652,7 +649,7 @@ impl Wait {
     /// Starts a wait. Returns `None` if the module sets `limits.wall` explicitly, because that
     /// includes all waits. A wait for the upload is always tracked.
     pub(crate) fn begin(call: &Arc<Call>, wait_kind: WaitKind) -> Option<Self> {
-        let is_upload = matches!(wait_kind, WaitKind::Upload);
+        let is_upload = matches!(wait_kind, WaitKind::Upload | WaitKind::UploadChunk);
         if !is_upload && !call.module.limits.is_default_wall_limit {
             return None;
         }

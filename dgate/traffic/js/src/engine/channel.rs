@@ -103,16 +103,14 @@ impl Channel {
         wake(&mut state.watcher);
     }
 
-    /// Whether the body waits for a peer whose pauses have their own timeout: for its receiver, or
-    /// for the upload that it passes to a service.
-    pub(crate) fn waits_for_peer(&self, waits_for_upload: bool) -> bool {
+    /// Whether the body waits for a receiver whose pauses have their own timeout.
+    pub(crate) fn waits_for_peer(&self) -> bool {
         let state = self.0.lock();
         if state.receiver_dropped || state.end.is_some() {
             return false;
         }
         match state.read_by {
-            BodyReceiver::Client => state.chunk.is_some(),
-            BodyReceiver::Service => state.chunk.is_some() || waits_for_upload,
+            BodyReceiver::Client | BodyReceiver::Service => state.chunk.is_some(),
             BodyReceiver::Fetch => false,
         }
     }

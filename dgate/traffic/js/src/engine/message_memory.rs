@@ -3,6 +3,9 @@
 //! A hook's first few objects are charged only if they still exist when its invocation ends. Most
 //! hooks therefore charge nothing, and clients cannot exhaust an engine's memory by keeping many
 //! requests with large headers open.
+//!
+//! An engine's first few objects are not even measured. An engine whose hooks finish immediately
+//! never has more, so these hooks do no bookkeeping.
 
 use super::raw::{Memory, MemoryCharge};
 use parking_lot::Mutex;
@@ -12,6 +15,12 @@ use std::sync::{Arc, OnceLock};
 /// How many objects of an invocation may be charged later, and the maximum size of each.
 const MAX_DEFERRED_OBJECTS: usize = 8;
 const MAX_DEFERRED_BYTES: usize = 128 * 1024;
+
+/// How many objects of an engine are never charged.
+const MAX_EXEMPT_OBJECTS: usize = 16;
+/// The maximum size of an exempt object that a module creates. The limits for headers bound the
+/// size of a received one.
+pub(super) const MAX_EXEMPT_BYTES: usize = 16 * 1024;
 
 /// The memory of one message. The objects that refer to the message share it.
 #[derive(Clone)]
@@ -31,6 +40,25 @@ impl MessageMemory {
     /// The size in bytes.
     pub(crate) fn size(&self) -> usize {
         self.0.size
+    }
+}
+
+/// Counts the exempt messages of an engine, which all refer to one empty usage.
+pub(crate) struct Exemptions(MessageMemory);
+
+impl Default for Exemptions {
+    fn default() -> Self {
+        let charge = OnceLock::new();
+        Self(MessageMemory(Arc::new(Usage { size: 0, charge })))
+    }
+}
+
+impl Exemptions {
+    /// Returns `None` if too many exempt messages still exist.
+    #[inline]
+    pub(crate) fn take(&self) -> Option<MessageMemory> {
+        let Self(memory) = self;
+        (Arc::strong_count(&memory.0) <= MAX_EXEMPT_OBJECTS).then(|| memory.clone())
     }
 }
 

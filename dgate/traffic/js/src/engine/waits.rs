@@ -12,14 +12,16 @@ pub(crate) enum WaitKind {
     ServiceChunk,
     /// A chunk of the response to a `fetch`.
     FetchedChunk,
-    /// Data of the client's request body. This time does count, but if `limits.wall` expires
-    /// meanwhile, the client is at fault.
+    /// A chunk of the client's request body. Even an explicit `limits.wall` excludes this time.
+    UploadChunk,
+    /// The client's whole request body. This time does count, because the buffer occupies memory,
+    /// but if `limits.wall` expires meanwhile, the client is at fault.
     Upload,
 }
 
 /// The number of active waits of each kind.
 #[derive(Default)]
-pub(crate) struct WaitCounts([AtomicU16; 4]);
+pub(crate) struct WaitCounts([AtomicU16; 5]);
 
 impl WaitCounts {
     pub(super) fn add(&self, kind: WaitKind) {

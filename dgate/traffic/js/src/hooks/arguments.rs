@@ -64,7 +64,7 @@ impl Arguments {
                 ExtraArgument::Response(original) => {
                     let response =
                         Response::original(original.status, original.headers, original.body)
-                            .charged(ctx)?;
+                            .charged_on_arrival(ctx, vm)?;
                     (Some(instance(vm, |glue| &glue.response, response)?), None)
                 }
                 ExtraArgument::Error(error) => (None, Some(error.into_value(ctx)?)),

@@ -148,7 +148,11 @@ impl Invocation {
         if reads_service && is_running {
             return true;
         }
-        let reads = reads_service || waits.has(WaitKind::FetchedChunk);
+        let reads_upload = waits.has(WaitKind::UploadChunk);
+        if reads_upload && is_running {
+            return true;
+        }
+        let reads = reads_service || reads_upload || waits.has(WaitKind::FetchedChunk);
         reads && self.call.open_streams() > 0
     }
 }

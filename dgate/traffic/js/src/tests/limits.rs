@@ -64,7 +64,7 @@ async fn kept_messages_count_as_memory() {
         module.limits.memory = Some(Size::mib(4));
         let module = compiled(&module);
         let mut failure = None;
-        for _ in 0..80 {
+        for _ in 0..100 {
             failure = failure.or(call_with_large_cookie(&module).await.err());
         }
         let error = failure.expect(make);

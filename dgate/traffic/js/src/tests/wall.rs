@@ -89,3 +89,26 @@ async fn no_limit_includes_waiting_for_the_client() {
         assert_eq!(text(response).await.unwrap(), "aaaaa");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_limit_includes_pauses_of_a_streamed_upload() {
+    // Each pause is shorter than the limit, but a pause and the sleep together are longer.
+    let mut module = module(
+        "import { sleep } from 'dgate';
+        export async function requestHandler(ctx) {
+            await sleep(8000);
+            for await (const _ of ctx.request.body);
+            return 'read';
+        }",
+    );
+    module.limits.wall = Some(dgate_core::units::Duration::from_secs(10));
+    let module = compiled(&module);
+    let chunks = stream::iter(["a", "b"]).then(|chunk| async move {
+        tokio::time::sleep(Duration::from_secs(9)).await;
+        Ok::<_, Error>(chunk)
+    });
+    let request = Request::new(Body::from_stream(chunks));
+    let exchange = exchange();
+    let response = module.request_handler(&exchange, request).await;
+    assert_eq!(text(response).await.unwrap(), "read");
+}

@@ -21,7 +21,7 @@ use super::header_strings::HeaderStringCache;
 use super::host_environment::HostEnvironment;
 use super::json::Parser;
 use super::keys::KeyCache;
-use super::message_memory::MessageMemory;
+use super::message_memory::{Exemptions, MAX_EXEMPT_BYTES, MessageMemory};
 use super::missing_members::MissingMembers;
 use super::operation::{Outcome, Resolvers, StartedOperation, dom_exception, throw_dom};
 use super::plugin_entry::EntryPrototypes;
@@ -192,6 +192,7 @@ pub(crate) struct Vm<'js> {
     /// Cached `env` objects, by `Env::id`.
     pub(crate) envs: RefCell<BTreeMap<u64, Object<'js>>>,
     pub(crate) entry_prototypes: EntryPrototypes<'js>,
+    pub(crate) exempt_messages: Exemptions,
     pub(crate) missing_members: MissingMembers,
     pub(crate) states: RefCell<RetainedStates<'js>>,
     /// The stack pointer at the time the engine was entered.
@@ -247,6 +248,7 @@ impl<'js> Vm<'js> {
             isolated,
             envs: RefCell::default(),
             entry_prototypes: EntryPrototypes::default(),
+            exempt_messages: Exemptions::default(),
             missing_members: MissingMembers::default(),
             states: RefCell::default(),
             stack_top: Cell::default(),
@@ -324,6 +326,11 @@ impl<'js> Vm<'js> {
     /// Like [`Self::charge`], for a message. See `message_memory.rs`.
     #[inline]
     pub(crate) fn charge_message(&self, ctx: &Ctx<'js>, size: usize) -> Result<MessageMemory> {
+        if size <= MAX_EXEMPT_BYTES
+            && let Some(memory) = self.exempt_messages.take()
+        {
+            return Ok(memory);
+        }
         if let Some(call) = &*self.current.borrow()
             && call.role == Role::Hook
             && !call.closed.load(Relaxed)
