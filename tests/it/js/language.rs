@@ -142,6 +142,8 @@ async fn compares_strings_by_collation() {
             '-2'.localeCompare('1', undefined, { numeric: true }),
             sorted('ка йа ик Иа Þór zoo'),
             ['a-b'.localeCompare('ab', 'en', { ignorePunctuation: true }), 'a\\u200bb'.localeCompare('ab'), '0'.localeCompare('1')],
+            ['a10'.localeCompare('a2', 'en-u-kn'), 'a10'.localeCompare('a2', 'en-u-kn-true', { numeric: false }),
+                'a'.localeCompare('A', 'en-u-kf-upper'), '€'.localeCompare('₹')],
         ];";
     let expected = json!([
         "_x 1 apple Apple Banana éclair pear Quince",
@@ -152,6 +154,7 @@ async fn compares_strings_by_collation() {
         -1,
         "zoo Þór Иа ик йа ка",
         [0, 0, -1],
+        [1, -1, 1, -1],
     ]);
     assert_eq!(value_of(body).await, expected);
 }

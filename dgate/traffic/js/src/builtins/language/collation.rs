@@ -231,6 +231,9 @@ impl<'t> Elements<'t> {
         if let Some(rank) = CURRENCIES.find(character) {
             return Some(Base::Currency(rank));
         }
+        if category == GeneralCategory::CurrencySymbol {
+            return Some(Base::Currency(character as usize));
+        }
         if matches!(category, GeneralCategory::Control | GeneralCategory::Format) {
             return None;
         }
