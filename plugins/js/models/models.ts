@@ -491,11 +491,11 @@ function errorResponse(status: number, code: string, message: string): Response 
 // Request bodies
 
 /** Finds each number that JavaScript may write differently. A match inside a string only costs time. */
-const FRAGILE_NUMBER = /(?=[-\d])(?<=[:,[]\s*)(?:-?\d+[.eE][\d.eE+-]*|-?\d{16,}|-0)/g;
+const FRAGILE_NUMBER = /[:,[]\s*(-?\d+[.eE][\d.eE+-]*|-?\d{16,}|-0)/g;
 
 /** Parses JSON with `keepDigits`, but only if a number needs it, because a reviver is slow. */
 function parseJson(text: string): any {
-  for (const [source] of text.matchAll(FRAGILE_NUMBER)) {
+  for (const [, source] of text.matchAll(FRAGILE_NUMBER)) {
     if (String(Number(source)) !== source) return JSON.parse(text, keepDigits);
   }
   return JSON.parse(text);
