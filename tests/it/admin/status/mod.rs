@@ -85,6 +85,25 @@ async fn reports_healthy_gateway() {
 }
 
 #[tokio::test]
+async fn minimal_status_has_version_but_runs_no_checks() {
+    let upstream = status_by_path_upstream();
+    let process = start_with_all_listeners(&upstream);
+    let headers = [("prefer", "return=minimal")];
+    let reply = call(
+        process.admin_addr(),
+        "GET",
+        "/api/v1/status",
+        &headers,
+        None,
+    )
+    .await;
+    let status = reply.json();
+    assert_eq!(status["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(status["summary"], "Problems were not checked");
+    assert_eq!(status["notices"], json!([]));
+}
+
+#[tokio::test]
 async fn lists_listeners() {
     let upstream = status_by_path_upstream();
     let process = start_with_all_listeners(&upstream);

@@ -324,7 +324,10 @@ impl Api {
         }
         // This read is part of a write, so it gets the write's time limit.
         let line = STATUS.line_with_path(&[]);
-        let response = self.agent.run(self.request(&line, "application/json"));
+        let mut request = self.request(&line, "application/json");
+        let minimal = HeaderValue::from_static("return=minimal");
+        request.headers_mut().insert("prefer", minimal);
+        let response = self.agent.run(request);
         let response = response.map_err(|error| unreachable(&self.base, &line, &error))?;
         let response = self.read_response(&line, response)?;
         let lacks_endpoint = response.from_gateway && response.status == StatusCode::NOT_FOUND;

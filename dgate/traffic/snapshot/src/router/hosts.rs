@@ -6,10 +6,11 @@
 //! [`HostSet`].
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use dgate_core::internal::buckets::Buckets;
+use dgate_model::resource::SharedMap;
 use http::Method;
 use smallvec::SmallVec;
 
@@ -21,6 +22,7 @@ use super::{
     hash,
 };
 use dgate_pattern::host::{DomainPattern, Kind, normalize_host};
+use dgate_pattern::route::Segment;
 
 /// A router entry restricted to certain hosts, ports and clients.
 pub(crate) struct ScopedEntry<T> {
@@ -42,6 +44,15 @@ pub(crate) struct HostRouter<T> {
     other_patterns: HostSet,
     /// The routes without hosts.
     any_host: Trie<T>,
+    /// Lets [`Self::near`] skip the hosts whose paths all start differently.
+    by_first_literal: SharedMap<FirstLiteral, Arc<DomainPattern>>,
+}
+
+/// A host pattern for which [`Trie::has_first_literal`] is true.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct FirstLiteral {
+    literal: Option<String>,
+    host: String,
 }
 
 /// The routes of one host pattern.
@@ -97,6 +108,7 @@ impl<T> Default for HostRouter<T> {
             others: Buckets::default(),
             other_patterns: HostSet::default(),
             any_host: Trie::default(),
+            by_first_literal: SharedMap::default(),
         }
     }
 }
@@ -147,13 +159,16 @@ impl<T: Clone> HostRouter<T> {
             others: self.others.clone(),
             other_patterns: self.other_patterns.clone(),
             any_host: change(&self.any_host, any_host),
+            by_first_literal: self.by_first_literal.clone(),
         };
         let empty = Trie::default();
         let mut removed_patterns = HashSet::new();
         let mut added_patterns = Vec::new();
         for (pattern, edits) in by_host.into_values() {
             let old = self.host(pattern);
+            let literals: BTreeSet<_> = edits.iter().copied().map(Edit::first_literal).collect();
             let trie = change(old.map_or(&empty, |host| &host.trie), edits);
+            next.update_first_literals(pattern, &trie, literals);
             if hash_key(pattern).is_none() {
                 if trie.priority().is_none() {
                     removed_patterns.insert(pattern.as_str());
@@ -166,6 +181,26 @@ impl<T: Clone> HostRouter<T> {
         next.other_patterns
             .update(&removed_patterns, added_patterns);
         (next, conflicts)
+    }
+
+    fn update_first_literals(
+        &mut self,
+        pattern: &DomainPattern,
+        trie: &Trie<T>,
+        edited: BTreeSet<Option<&str>>,
+    ) {
+        let shared = Arc::new(pattern.clone());
+        for literal in edited {
+            let key = FirstLiteral {
+                literal: literal.map(str::to_owned),
+                host: pattern.text.clone(),
+            };
+            if trie.has_first_literal(literal) {
+                self.by_first_literal.insert(key, shared.clone());
+            } else {
+                self.by_first_literal.remove(&key);
+            }
+        }
     }
 
     /// Replaces the routes of a pattern. A pattern without routes is removed.
@@ -364,7 +399,7 @@ impl<T> HostRouter<T> {
                 .iter()
                 .any(|pattern| !matches!(pattern.kind, Kind::Exact))
         {
-            for host in self.all_hosts() {
+            for host in self.hosts_near(path) {
                 let overlaps = |pattern: &DomainPattern| may_overlap(pattern, &host.pattern);
                 if hosts.is_empty() || hosts.iter().any(overlaps) {
                     host.trie.near(path, visit);
@@ -378,6 +413,26 @@ impl<T> HostRouter<T> {
         {
             host.trie.near(path, visit);
         }
+    }
+
+    /// The hosts that may have a route near `path`.
+    fn hosts_near(&self, path: &Pattern) -> Vec<&Host<T>> {
+        let Some(Segment::Static(literal)) = path.segments.first() else {
+            return self.all_hosts().collect();
+        };
+        let mut found = BTreeMap::new();
+        for literal in [None, Some(literal.clone())] {
+            let start = FirstLiteral {
+                literal,
+                host: String::new(),
+            };
+            let entries = self.by_first_literal.iter_from(&start);
+            for (key, pattern) in entries.take_while(|(key, _)| key.literal == start.literal) {
+                found.insert(&key.host, pattern);
+            }
+        }
+        let patterns = found.into_values();
+        patterns.filter_map(|pattern| self.host(pattern)).collect()
     }
 
     fn all_hosts(&self) -> impl Iterator<Item = &Host<T>> {

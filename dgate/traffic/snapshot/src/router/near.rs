@@ -17,6 +17,21 @@ impl<T> Trie<T> {
             .near(&pattern.segments, pattern.rest.is_some(), visit);
     }
 
+    /// Whether a route's path starts with this static segment or, for `None`, without one.
+    pub(super) fn has_first_literal(&self, literal: Option<&str>) -> bool {
+        let root = &self.root;
+        match literal {
+            Some(literal) => root
+                .child(literal)
+                .is_some_and(|child| child.priority.is_some()),
+            None => {
+                !self.regex_routes.is_empty()
+                    || !root.terminal_routes.is_empty()
+                    || !root.is_static()
+            }
+        }
+    }
+
     /// Returns every entry in the trie, labelled with `host`.
     pub(super) fn entries<'r>(&'r self, host: Option<&'r str>) -> Vec<Candidate<'r, T>> {
         let mut routes: Vec<_> = self.regex_routes.iter().map(|route| &**route).collect();

@@ -124,6 +124,14 @@ impl<T> Edit<T> {
         }
     }
 
+    /// The path's first segment, if it is static.
+    pub(super) fn first_literal(&self) -> Option<&str> {
+        match self.segments.as_ref()?.first()? {
+            Segment::Static(literal) => Some(literal),
+            _ => None,
+        }
+    }
+
     pub(super) fn remove(name: String, pattern: Pattern) -> Self {
         Self {
             segments: (!pattern.is_whole_path_regex()).then_some(pattern.segments),

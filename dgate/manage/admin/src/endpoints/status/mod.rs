@@ -25,7 +25,7 @@ use dgate_model::resource::rfc3339;
 use dgate_model::resource::rollout::{Rollout, Status};
 use std::cmp::Reverse;
 
-pub(super) async fn get(Call { shared, .. }: Call) -> ApiResult<GatewayStatus> {
+pub(super) async fn get(Call { shared, head, .. }: Call) -> ApiResult<GatewayStatus> {
     let policy = shared.policy.load_full();
     #[deny(clippy::wildcard_enum_match_arm)]
     let auth = match policy.config.auth {
@@ -43,7 +43,21 @@ pub(super) async fn get(Call { shared, .. }: Call) -> ApiResult<GatewayStatus> {
         grants: caller.grants().iter().map(to_status_grant).collect(),
     };
     let has_only_data_grants = caller.require_grant().is_err();
-    let status = run_blocking(move || build_status(&shared, &caller, caller_info)).await?;
+    // The command line reads the version before each change, which must not start an audit.
+    let preference = head.headers.get("prefer");
+    let is_minimal = preference.is_some_and(|value| value == "return=minimal");
+    let build = move || {
+        if is_minimal {
+            return Ok(GatewayStatus {
+                summary: "Problems were not checked".to_owned(),
+                ..build_status(&shared, &caller, caller_info, Vec::new())?
+            });
+        }
+        let registry = shared.gateway.control().conditions();
+        let conditions = registry.current(caller.visible_namespaces().as_ref());
+        build_status(&shared, &caller, caller_info, conditions)
+    };
+    let status = run_blocking(build).await?;
     if !has_only_data_grants {
         return Ok(status);
     }
@@ -84,10 +98,9 @@ fn build_status(
     shared: &Shared,
     caller: &Caller,
     caller_info: StatusCaller,
+    conditions: Vec<Condition>,
 ) -> ApiResult<GatewayStatus> {
     let state = shared.gateway.control().state();
-    let registry = shared.gateway.control().conditions();
-    let conditions = registry.current(caller.visible_namespaces().as_ref());
     let (notices, problems): (Vec<_>, Vec<_>) = conditions
         .into_iter()
         .partition(|condition| condition.severity == Severity::Notice);

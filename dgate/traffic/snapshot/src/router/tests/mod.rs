@@ -689,3 +689,39 @@ fn many_header_conditions_select_the_same_route_as_a_scan() {
         }
     }
 }
+
+#[test]
+fn a_path_without_hosts_is_near_the_routes_of_all_hosts() {
+    let scoped = |name, host, path| ScopedEntry {
+        hosts: vec![dgate_pattern::host::DomainPattern::parse(host).unwrap()],
+        audience: Arc::default(),
+        entry: entry(test_route(name, path)),
+    };
+    let near = |router: &HostRouter<String>, path: &str| {
+        let mut names = Vec::new();
+        router.near(&[], &Pattern::parse(path).unwrap(), &mut |name| {
+            names.push(name.clone())
+        });
+        names.sort();
+        names.join(" ")
+    };
+    let routes = vec![
+        scoped("all", "a.test", "/**"),
+        scoped("api", "*.b.test", "/api/**"),
+        scoped("item", "/^c/", "/{shop}/item"),
+        scoped("item2", "d.test", "/api/item"),
+        scoped("other", "d.test", "/other"),
+        scoped("regex", "e.test", "~item$"),
+        scoped("web", "*.b.test", "/web"),
+    ];
+    let (router, _) = HostRouter::default().with_changes(Vec::new(), routes);
+    assert_eq!(near(&router, "/api/item"), "all api item item2 regex");
+    assert_eq!(near(&router, "/{name}"), "all api other regex web");
+    let removed = vec![
+        scoped("all", "a.test", "/**"),
+        scoped("api", "*.b.test", "/api/**"),
+    ];
+    let (router, _) = router.with_changes(removed, vec![scoped("new", "a.test", "/api")]);
+    assert_eq!(near(&router, "/api/item"), "item item2 new regex");
+    assert_eq!(near(&router, "/web"), "regex web");
+}
