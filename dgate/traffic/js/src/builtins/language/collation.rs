@@ -6,6 +6,7 @@
 
 use crate::engine::long_calls::{self, estimate_for_text};
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
+use crate::engine::raw::with_bytes;
 use crate::engine::text::coerced;
 use icu_normalizer::DecomposingNormalizerBorrowed;
 use icu_properties::props::{GeneralCategory, GeneralCategoryGroup, VariationSelector};
@@ -21,6 +22,9 @@ const SYMBOLS: &str = "`´¨^¯°©®+±÷×<=>¬|¦~";
 const CURRENCIES: &str = "¤¢$£¥€";
 const ACCENTS: &str = "\u{301}\u{300}\u{306}\u{302}\u{30c}\u{30a}\u{308}\u{30b}\u{303}\u{307}\u{338}\u{327}\u{328}\u{304}\u{335}";
 
+/// How far the fast path searches for a difference.
+const MAX_COMMON_PREFIX: usize = 256;
+
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("collate", native::function(ctx, 2, collate)?)
 }
@@ -28,8 +32,6 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 fn collate<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     let ctx = call.ctx();
     let [left, right] = call.arguments()?;
-    let left = coerced(ctx, &left)?;
-    let right = coerced(ctx, &right)?;
     let is_set = |index| call.optional(index).and_then(|value| value.as_bool()) == Some(true);
     let rules = Rules {
         ignore_accents: is_set(2),
@@ -38,6 +40,16 @@ fn collate<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         numeric: is_set(5),
         ignore_punctuation: is_set(6),
     };
+    if let Some(left) = left.as_string()
+        && let Some(right) = right.as_string()
+        && let Some(order) = with_bytes(left, |left| {
+            with_bytes(right, |right| rules.compare_ascii(left, right))
+        })??
+    {
+        return NativeReturn::new(ctx, order as i32);
+    }
+    let left = coerced(ctx, &left)?;
+    let right = coerced(ctx, &right)?;
     // The strings are normalized once, and read up to three times.
     let estimate = estimate_for_text((left.len() + right.len()).saturating_mul(4));
     let order = long_calls::run(ctx, estimate, move || rules.compare(&left, &right))?;
@@ -54,6 +66,23 @@ struct Rules {
 }
 
 impl Rules {
+    /// The fast path. It decides if the first difference, apart from case, is between an ASCII letter
+    /// or digit and another ASCII character or the end of a string.
+    fn compare_ascii(self, left: &[u8], right: &[u8]) -> Option<Ordering> {
+        let pairs = left.iter().zip(right).take(MAX_COMMON_PREFIX);
+        let common = pairs.take_while(|(a, b)| a.eq_ignore_ascii_case(b)).count();
+        // Punctuation and symbols share a rank, because their order differs from ASCII.
+        let rank = |text: &[u8]| match text.get(common) {
+            None => Some(0),
+            Some(b'0'..=b'9') if self.numeric => None,
+            Some(byte) if byte.is_ascii_alphanumeric() => Some(byte.to_ascii_lowercase()),
+            Some(b' '..=b'~') if !self.ignore_punctuation => Some(1),
+            Some(_) => None,
+        };
+        let order = rank(left)?.cmp(&rank(right)?);
+        order.is_ne().then_some(order)
+    }
+
     fn compare(self, left: &str, right: &str) -> Ordering {
         let left = decompose(left);
         let right = decompose(right);
@@ -280,5 +309,35 @@ fn expansion(letter: char) -> &'static str {
         'ð' => "d\u{36f}",
         'ς' => "σ",
         _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fast_path_agrees_with_the_full_comparison() {
+        let parts = ["", "a", "B", "0", "1", " ", "~", "\0", "é", "\u{301}"];
+        let texts: Vec<String> = parts
+            .iter()
+            .flat_map(|first| parts.map(|second| format!("{first}{second}")))
+            .collect();
+        for options in 0..4 {
+            let rules = Rules {
+                ignore_accents: false,
+                ignore_case: false,
+                upper_first: false,
+                numeric: options & 1 != 0,
+                ignore_punctuation: options & 2 != 0,
+            };
+            for left in &texts {
+                for right in &texts {
+                    if let Some(order) = rules.compare_ascii(left.as_bytes(), right.as_bytes()) {
+                        assert_eq!(order, rules.compare(left, right), "{left:?} {right:?}");
+                    }
+                }
+            }
+        }
     }
 }
