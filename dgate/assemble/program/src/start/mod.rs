@@ -1,7 +1,7 @@
 //! Builds a gateway and runs it as a process: listeners, Admin API, reloads and signals.
 //!
-//! Every call that opens listeners goes from `running.rs` through `run.rs` to `shutdown.rs`.
-//! `overrides.rs` contains the differences between the calls.
+//! Every call that opens listeners goes from `running.rs` through `run.rs` and `servers.rs` to
+//! `shutdown.rs`. `overrides.rs` contains the differences between the calls.
 //!
 //! Storage is always opened from the configuration (`storage.rs`), even in embedding applications,
 //! because its directory, key, history and lock belong together and `dgate storage rotate-key` must
@@ -27,7 +27,7 @@ mod orphans;
 mod out_of_service;
 mod overrides;
 pub(crate) mod prepare;
-#[cfg(feature = "cli")]
+#[cfg_attr(not(feature = "cli"), path = "process_without_cli.rs")]
 mod process;
 #[cfg(feature = "tls")]
 mod random;
@@ -46,6 +46,8 @@ mod reset_secret;
 mod route_match;
 mod run;
 mod running;
+mod servers;
+#[cfg(feature = "cli")]
 mod serving;
 pub(crate) mod shutdown;
 pub(crate) mod signals;

@@ -3,6 +3,7 @@
 //! Without its feature, the type of a part is [`Absent`], so the steps are the same code in every
 //! build. `shutdown.rs` defines their order.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -30,6 +31,10 @@ pub(super) struct OptionalParts {
 }
 
 impl OptionalParts {
+    pub(super) fn admin_address(&self) -> Option<SocketAddr> {
+        self.admin.as_ref().map(AdminApi::address)
+    }
+
     /// Makes `/readyz` return 503, and tells the other cluster nodes that this node is stopping.
     pub(super) fn announce_stop(&self) {
         if let Some(status) = &self.status {
@@ -80,6 +85,10 @@ pub(super) enum Absent {}
 
 #[allow(dead_code, reason = "the features decide which methods are used")]
 impl Absent {
+    fn address(&self) -> SocketAddr {
+        match *self {}
+    }
+
     fn set_draining(&self) {
         match *self {}
     }

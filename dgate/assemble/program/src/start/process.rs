@@ -1,14 +1,14 @@
 //! The steps that the `cli` feature adds to the startup in `run.rs`: logging, the file watcher, the
-//! predecessor's report, `--domain` and `--demo`.
+//! predecessor's report, `--domain` and `--demo`. `serving.rs` has those around the servers.
 
 use super::builder::ConfigFile;
 use super::overrides::Overrides;
 use super::reloader::start_watch;
-use super::serving::StartConfig;
+use super::run::Ended;
 use super::site::{self, Site};
 use super::successor_report::ReportChannel;
 use super::watch::Watch;
-use super::{Builder, demo, warnings};
+use super::{Builder, demo};
 use dgate_gateway::{DeclaredBundle, Gateway, apply_bundle};
 use dgate_model::StartError;
 use dgate_model::config::settings::ServerSettings;
@@ -19,6 +19,8 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 use std::time::{Instant, SystemTime};
 use tokio::runtime::Runtime;
+
+pub(super) use super::serving::StartPlan;
 
 const LOG_TARGET: &str = "dgate::start::run";
 
@@ -95,76 +97,79 @@ impl Builder {
         };
         Ok(Some(site))
     }
-
-    /// The process that has started this one for `dgate reload --replace`.
-    pub(super) fn predecessor(&self) -> Option<u32> {
-        dgate_server::predecessor().filter(|_| !self.is_embedded())
-    }
-
-    /// Opens the channel on which a failed startup is reported to the predecessor.
-    pub(super) fn connect_to_predecessor(&self, runtime: &Runtime) -> Option<ReportChannel> {
-        let pid = self.predecessor()?;
-        let _entered = runtime.enter();
-        ReportChannel::connect(pid).ok()
-    }
 }
 
-/// What these steps keep during startup.
+/// What these steps keep from the start to the end.
 pub(super) struct Process {
+    /// Whether the process ID and the service manager belong to the application.
+    pub(super) is_embedded: bool,
+    pub(super) is_demo: bool,
     site: Option<Site>,
-    is_demo: bool,
     load_began: SystemTime,
+    /// The process that has started this one for `dgate reload --replace`.
+    pub(super) predecessor: Option<u32>,
+    /// Tells the predecessor why the startup has failed.
+    report: Option<ReportChannel>,
     /// The binary that `--replace` starts.
     pub(super) executable: Option<PathBuf>,
     /// What a reload reads.
     pub(super) file: Option<ConfigFile>,
     pub(super) watch: Option<Watch>,
+    log: Option<logging::Guard>,
     pub(super) log_ring: LogRing,
 }
 
 impl Process {
+    pub(super) fn new(builder: &Builder, runtime: &Runtime) -> Self {
+        let is_embedded = builder.is_embedded();
+        let predecessor = dgate_server::predecessor().filter(|_| !is_embedded);
+        let _entered = runtime.enter();
+        Self {
+            is_embedded,
+            is_demo: builder.demo,
+            site: None,
+            load_began: SystemTime::now(),
+            predecessor,
+            report: predecessor.and_then(|pid| ReportChannel::connect(pid).ok()),
+            executable: super::replace::executable(),
+            file: None,
+            watch: None,
+            log: None,
+            log_ring: LogRing::default(),
+        }
+    }
+
     /// Adds the command line's defaults to the builder's file, so it must precede the first load.
-    pub(super) fn new(builder: &mut Builder, overrides: &Overrides) -> Result<Self, StartError> {
-        let site = builder.check_site()?;
+    pub(super) fn add_defaults(
+        &mut self,
+        builder: &mut Builder,
+        overrides: &Overrides,
+    ) -> Result<(), StartError> {
+        self.site = builder.check_site()?;
         if builder.stores_by_default {
             builder.file = builder.file.take().map(ConfigFile::with_default_storage);
         }
         let file = builder.file.clone().filter(ConfigFile::is_on_disk);
-        Ok(Self {
-            site,
-            is_demo: builder.demo,
-            load_began: SystemTime::now(),
-            executable: super::replace::executable(),
-            file: file.map(|file| ConfigFile::WithOverrides(file.into(), overrides.clone().into())),
-            watch: None,
-            log_ring: LogRing::default(),
-        })
+        self.file =
+            file.map(|file| ConfigFile::WithOverrides(file.into(), overrides.clone().into()));
+        Ok(())
     }
 
-    /// Starts logging and raises the open file limit, unless the process is the application's.
-    pub(super) fn set_up(
-        &mut self,
-        builder: &Builder,
-        config: &Config,
-    ) -> Result<Option<logging::Guard>, StartError> {
-        if builder.is_embedded() {
-            return Ok(None);
-        }
+    /// Starts logging and raises the open file limit.
+    pub(super) fn set_up(&mut self, config: &Config) -> Result<(), StartError> {
         let (log, log_ring) = logging::init(&config.log)?;
+        self.log = Some(log);
         self.log_ring = log_ring;
         dgate_server::raise_descriptor_limit();
-        Ok(Some(log))
+        Ok(())
     }
 
-    /// Starts the watcher for `reload: watch`.
-    pub(super) fn watch(&mut self, loaded: &Loaded) {
+    /// Starts the watcher for `reload: watch`, removes the storage for `--demo`, and rejects
+    /// `--domain` in a cluster.
+    pub(super) fn adjust(&mut self, loaded: &mut Loaded) -> Result<(), StartError> {
         if self.file.is_some() {
             self.watch = start_watch(loaded, self.load_began);
         }
-    }
-
-    /// Removes the storage for `--demo`, and rejects `--domain` in a cluster.
-    pub(super) fn adjust(&self, loaded: &mut Loaded) -> Result<(), StartError> {
         if self.is_demo {
             remove_storage_for_demo(loaded);
         }
@@ -175,17 +180,9 @@ impl Process {
         Ok(())
     }
 
-    /// Warns of a storage that the file does not use. Returns whether the status checks that too.
-    pub(super) fn report_unused_storage(&self, start: &StartConfig) -> bool {
-        let applies = !self.is_demo && start.path.is_some();
-        if applies && let Some(warning) = warnings::unused_storage(&start.config, &start.base_dir) {
-            tracing::warn!(target: LOG_TARGET, "{warning}");
-        }
-        applies
-    }
-
-    /// Adds the flags to the settings that the Admin API shows.
-    pub(super) fn describe(&self, settings: &mut ServerSettings) {
+    /// Adds the resources of `--demo` and `--domain`, and lists the flags in the Admin API's settings.
+    pub(super) async fn apply_flags(&self, gateway: &Gateway) -> Result<(), StartError> {
+        let mut settings = ServerSettings::clone(&gateway.server_settings());
         settings
             .flags
             .extend(self.site.iter().flat_map(Site::flags));
@@ -193,10 +190,7 @@ impl Process {
             settings.flags.insert("--demo".to_owned(), String::new());
             settings.exclude("storage");
         }
-    }
-
-    /// Adds the resources of `--demo` and `--domain`.
-    pub(super) async fn add_resources(&self, gateway: &Gateway) -> Result<(), StartError> {
+        gateway.set_server_settings(settings);
         if self.is_demo {
             start_demo(gateway).await?;
         }
@@ -205,10 +199,21 @@ impl Process {
         }
         Ok(())
     }
+
+    /// Flushes the log, and reports a failed startup to the predecessor.
+    pub(super) fn end(self, ended: &Ended) {
+        match (self.log, ended) {
+            (Some(log), Ok(Some(deadline))) => flush_until(log, *deadline),
+            (log, _) => drop(log),
+        }
+        if let (Some(report), Err(error)) = (self.report, ended) {
+            report.send(error);
+        }
+    }
 }
 
 /// Flushes the log, giving up at `deadline` if the log's reader is too slow.
-pub(super) fn flush_until(log: logging::Guard, deadline: Instant) {
+fn flush_until(log: logging::Guard, deadline: Instant) {
     // Nothing is sent. The channel closes when the log is written.
     let (held_while_flushing, flushed) = mpsc::channel::<()>();
     let thread = std::thread::Builder::new().name("dgate-flush".to_owned());
