@@ -66,7 +66,7 @@ function notes(folder, ...words) {
   return stderr.split("\n").filter((line) => line.includes(": note: "));
 }
 
-test("names each affected route once, and only with --upgrade", (t) => {
+test("names each affected route once, and without --upgrade only those with another order", (t) => {
   const routes = CASES.map(([fields], at) => ({ name: `r${at}`, paths: [`/r${at}`], service: "app", ...fields }));
   const resources = { ...RESOURCES, routes };
   const folder = project(t, {
@@ -82,7 +82,7 @@ test("names each affected route once, and only with --upgrade", (t) => {
     }
     assert.equal(all.length, CASES.flatMap(([, ...expected]) => expected).length, all.join("\n"));
   }
-  assert.deepEqual(notes(folder, "dgate.yaml", "stored.yaml"), []);
+  assert.match(notes(folder, "stored.yaml").join("\n"), /^.*route `default\/r1`.*`request_handlers`.*$/);
 });
 
 test("checks the settings, and an export with the global plugins", (t) => {

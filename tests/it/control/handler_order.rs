@@ -428,7 +428,7 @@ fn check_names_affected_routes_without_a_setting() {
     all["routes"].as_array_mut().unwrap().push(decided);
     let output = TestDir::new()
         .file("bundle.yaml", &all.to_string())
-        .run(&["check", "--upgrade", "bundle.yaml"]);
+        .run(&["check", "bundle.yaml"]);
     assert_eq!(output.code, Some(0), "{output:?}");
     let notes: Vec<_> = output
         .stderr

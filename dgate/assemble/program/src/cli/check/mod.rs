@@ -106,6 +106,9 @@ impl Report {
                 if !self.is_silent {
                     warnings.extend(findings.audit_notes);
                     warnings.iter().for_each(|warning| eprintln!("{warning}"));
+                    if let Some(gateway) = &findings.gateway {
+                        print_order_notes(name, gateway);
+                    }
                     eprintln!("{}: ok{kind}", name.display());
                 }
                 self.warnings.extend(warnings);
@@ -138,6 +141,14 @@ impl Report {
             ..Findings::default()
         });
         self.add_file_result(file, findings);
+    }
+}
+
+/// Names the resources that release 3.5 ran in another order, unless they choose one.
+fn print_order_notes(file: &Path, gateway: &Gateway) {
+    let dependent = gateway.control().snapshot().load().order_dependent(None);
+    for (key, _) in dependent.iter().filter(|(_, order)| order.is_none()) {
+        eprintln!("{}: note: {key}: {}", file.display(), upgrade::ORDER);
     }
 }
 

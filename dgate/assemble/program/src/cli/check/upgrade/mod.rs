@@ -1,7 +1,8 @@
 //! `dgate check --upgrade`: checks bundles on top of a configuration file, as the upgraded gateway
 //! would have them, and names the places that release 3.5 ran differently.
 //!
-//! The notes also apply to a correct configuration, so no other command prints them.
+//! The notes also apply to a correct configuration, so no other command prints them. The
+//! exception is [`ORDER`], which a setting ends.
 
 use super::{
     BUNDLE_SUFFIX, Findings, Report, bundles, check_config, is_module, pointers, read_file,
@@ -18,6 +19,8 @@ use std::path::{Path, PathBuf};
 
 mod changes;
 mod paths;
+
+pub(super) use changes::ORDER;
 
 /// The state of one run.
 pub(super) struct UpgradeCheck<'a> {
@@ -113,8 +116,10 @@ impl<'a> UpgradeCheck<'a> {
             None => bundles::empty_gateway(self.builder.for_check()),
         };
         let checked = gateway.and_then(|gateway| bundles::check_joined(gateway, &mut joined, None));
-        let findings = checked.map_err(|error| vec![error])?;
+        let mut findings = checked.map_err(|error| vec![error])?;
         self.add_notes(&findings, &joined.bundle, |note| joined.format_error(note));
+        // The report would name the routes with another order again.
+        findings.gateway = None;
         Ok(findings)
     }
 
