@@ -8,12 +8,12 @@ use std::sync::Arc;
 /// Groups resources by kind into a bundle without documents.
 pub(crate) fn resources_json<'a>(
     resources: impl Iterator<Item = (&'a Key, &'a Arc<Stored>)>,
-    to_json: impl Fn(&Spec) -> Value,
+    to_json: impl Fn(&Stored) -> Value,
 ) -> Map<String, Value> {
     let mut bundle = Map::new();
     for (key, stored) in resources {
         if let Value::Array(items) = bundle.entry(key.kind.plural()).or_insert(json!([])) {
-            items.push(to_json(&stored.spec));
+            items.push(to_json(stored));
         }
     }
     bundle

@@ -12,7 +12,7 @@ use dgate_api::messages::{ExportFormat, ExportQuery, MAX_LIMIT};
 use dgate_control::{Control, DocumentQuery, LedgerError, PAGE_BYTES, StoredDocument};
 use dgate_core::BoxError;
 use dgate_model::config::{export_mark, to_yaml};
-use dgate_model::resource::{self, Key, Kind, Spec, masks};
+use dgate_model::resource::{self, Key, Kind, Spec, Stored, masks};
 use dgate_model::shipped::has_working_data;
 use futures_util::stream;
 use http::header;
@@ -75,8 +75,12 @@ pub(super) fn streamed<T: Into<Vec<u8>> + Send + 'static, E: Error + Send + Sync
 }
 
 /// Omits a consumer's `disabled: false`, because applying that would end a later suspension.
-fn exported_json(spec: &Spec) -> Value {
+fn exported_json(stored: &Stored) -> Value {
+    let spec = &stored.spec;
     let mut json = spec.to_json_with_assets();
+    if let Some(updated_at) = stored.exported_version() {
+        json["updated_at"] = updated_at.into();
+    }
     if matches!(spec, Spec::Consumer(consumer) if !consumer.disabled)
         && let Some(fields) = json.as_object_mut()
     {
@@ -110,8 +114,8 @@ impl ExportReader {
             .all()
             .filter(|(key, _)| is_in_namespaces(key, namespaces.as_ref()));
         Self {
-            resources: resources_json(visible, |spec: &Spec| {
-                masks::hidden(exported_json(spec), &schemas)
+            resources: resources_json(visible, |stored: &Stored| {
+                masks::hidden(exported_json(stored), &schemas)
             })
             .into(),
             control,

@@ -6,6 +6,7 @@
 use super::Plan;
 use crate::withdrawals::{self, Withdrawal, ban_id, ban_keys, credentials_in, leave_out};
 use crate::{Change, Rejection};
+use dgate_core::consumer::{Credential, CredentialId};
 use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Consumer, Key, Spec, State};
@@ -13,6 +14,31 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of credentials that a warning names.
 const MAX_LISTED: usize = 5;
+
+/// Where a moved credential may come from. It is identified by its ID, because a moved password gets
+/// a new hash.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Origin<'a> {
+    Namespace(&'a str, CredentialId),
+    /// A consumer with this name in any namespace, because unrelated users can share a username.
+    Consumer(&'a str, CredentialId),
+    Anywhere(CredentialId),
+}
+
+impl<'a> Origin<'a> {
+    /// The nearest origin comes first.
+    fn all(consumer: &'a Key, credential: &Credential) -> [Self; 2] {
+        let elsewhere = if matches!(credential, Credential::Key(_)) {
+            Self::Anywhere(credential.id())
+        } else {
+            Self::Consumer(&consumer.name, credential.id())
+        };
+        [
+            Self::Namespace(&consumer.namespace, credential.id()),
+            elsewhere,
+        ]
+    }
+}
 
 impl Plan<'_> {
     /// Removes from a declared consumer the credentials that were withdrawn manually.
@@ -90,9 +116,9 @@ impl Plan<'_> {
             let remaining = credentials_in(&self.next, key);
             for entry in former.entries() {
                 if !remaining.contains(&entry.credential) {
-                    // The ID, because a moved password gets a new hash.
-                    let place = (&key.namespace, entry.credential.id());
-                    departed.insert(place, (key, stored, entry));
+                    for origin in Origin::all(key, &entry.credential) {
+                        departed.insert(origin, (key, stored, entry.clone()));
+                    }
                 }
             }
         }
@@ -108,9 +134,11 @@ impl Plan<'_> {
             };
             let mut spec = stored.spec.clone();
             for credential in credentials_in(&self.next, key) {
+                let origins = Origin::all(key, credential);
                 if let Some((former_key, former, entry)) =
-                    departed.get(&(&key.namespace, credential.id()))
+                    origins.iter().find_map(|origin| departed.get(origin))
                     && *former_key != key
+                    && !credentials_in(state, key).contains(credential)
                 {
                     state.inherit_restrictions(&mut spec, former, entry);
                 }

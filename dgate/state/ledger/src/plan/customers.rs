@@ -2,11 +2,12 @@
 //! Admin API created. Files manage such a consumer only once they declare its `credentials`.
 
 use super::Plan;
+use super::credentials::consumer;
 use crate::Rejection;
-use crate::change::Part;
+use crate::change::{Change, Part};
 use crate::withdrawals::Withdrawal;
 use dgate_model::problem::Warning;
-use dgate_model::resource::{Key, Kind, ReplacedValues, Spec};
+use dgate_model::resource::{Key, Kind, ReplacedValues, Spec, rfc3339};
 
 /// What a file's consumer is to the gateway.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,24 +25,38 @@ impl Plan<'_> {
         spec: &mut Spec,
     ) -> Result<Listed, Rejection> {
         let options = self.options;
-        let may_be_exported = matches!(spec, Spec::Consumer(consumer) if consumer.credentials.is_none())
-            && options.findings.declarations.contains_key(&key.to_string());
+        let current = self.current;
+        let Some(declaration) = options.findings.declarations.get(&key.to_string()) else {
+            return Ok(Listed::Other);
+        };
+        let stored = current.get(key);
+        if self.tracks_declarations
+            && stored.is_some_and(|stored| stored.has_resumed_since(declaration))
+        {
+            let detail = "not suspended, because the export is older than the end of that suspension: export \
+                 again, or use `dgate patch consumer`";
+            self.withdrawal_warnings.push(Warning {
+                key: key.clone(),
+                detail: detail.to_owned(),
+            });
+        }
+        let may_be_exported =
+            matches!(spec, Spec::Consumer(consumer) if consumer.credentials.is_none());
         // Neither the configuration file nor a controller applies exports.
         let is_from_apply =
             self.applying_owner == options.owner.as_deref() && options.part != Some(Part::Changes);
         if !(self.tracks_declarations && may_be_exported && is_from_apply) {
             return Ok(Listed::Other);
         }
-        let current = self.current;
-        let (listed, detail) = match current.get(key) {
+        let (listed, detail) = match stored {
             Some(stored) if stored.is_customer() => {
-                let fields = stored.keep_newer_values(spec);
+                let fields = stored.keep_newer_values(spec, declaration);
                 if fields.is_empty() {
                     return Ok(Listed::Customer);
                 }
                 let detail = format!(
-                    "the files' `{}` is not applied, because the Admin API has set a newer value: change it \
-                     with `dgate patch consumer`, or remove the consumer from the files",
+                    "the files' `{}` is not applied, because the Admin API has set a newer value: edit a new \
+                     export, use `dgate patch consumer`, or remove the consumer from the files",
                     fields.join("`, `")
                 );
                 (Listed::Customer, detail)
@@ -75,6 +90,22 @@ impl Plan<'_> {
         };
         self.next.set_declarations(key, records.into_stored());
         Ok(())
+    }
+
+    /// Records the end of suspensions, so that an older export does not repeat them.
+    pub(super) fn record_resumed_consumers(&mut self) {
+        if !self.tracks_declarations {
+            return;
+        }
+        for Change { key, .. } in &self.changes {
+            let is_resumed = consumer(self.current, key).is_some_and(|old| old.disabled)
+                && consumer(&self.next, key).is_some_and(|new| !new.disabled);
+            if let Some(written) = self.next.get(key).filter(|_| is_resumed) {
+                let mut records = written.declarations.as_deref().cloned().unwrap_or_default();
+                records.resumed_at = Some(rfc3339(self.now).into());
+                self.next.set_declarations(key, records.into_stored());
+            }
+        }
     }
 
     fn is_deleted_customer(&self, key: &Key) -> Result<bool, Rejection> {

@@ -233,6 +233,7 @@ pub(super) fn plan(
     }
     plan.reconcile_owner(explicit_deletions)?;
     plan.restrict_moved_credentials();
+    plan.record_resumed_consumers();
     plan.record_manual_sources();
     let identity = options.identity.as_ref().filter(|_| may_change_keys);
     if let Some(identity) = identity {

@@ -331,7 +331,13 @@ impl Spec {
             return Err(vec![error]);
         }
         let mut errors = match Self::typed(kind, node, prefix) {
-            Ok((spec, found)) if found.is_empty() => return Ok(spec),
+            Ok((mut spec, found)) if found.is_empty() => {
+                if let Self::Consumer(consumer) = &mut spec {
+                    let updated_at = node.get("updated_at").and_then(Node::as_str);
+                    consumer.copied_version.0 = updated_at.map(Box::from);
+                }
+                return Ok(spec);
+            }
             Ok((_, found)) | Err(found) => found,
         };
         legacy_fields::explain(kind, prefix, &mut errors);

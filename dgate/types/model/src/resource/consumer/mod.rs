@@ -73,6 +73,19 @@ pub struct Consumer {
     /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
+    #[serde(skip)]
+    pub(super) copied_version: CopiedVersion,
+}
+
+/// The `updated_at` of the input, which identifies the version that an export has copied. It is not
+/// part of the consumer, so comparisons ignore it.
+#[derive(Clone, Default)]
+pub(super) struct CopiedVersion(pub(super) Option<Box<str>>);
+
+impl PartialEq for CopiedVersion {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl<'de> Deserialize<'de> for Consumer {
@@ -112,6 +125,7 @@ impl<'de> Deserialize<'de> for Consumer {
             metadata: fields.metadata,
             tags: fields.tags,
             declared: Declared::default(),
+            copied_version: CopiedVersion::default(),
         };
         if let Some(entries) = fields.credentials {
             consumer.set_entries(entries);

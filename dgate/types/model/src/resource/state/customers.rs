@@ -2,10 +2,11 @@
 //!
 //! An export lists customers like any other consumer, and does not show which of its values were
 //! edited. So each customer remembers the values that the Admin API has replaced. A file with such a
-//! value is outdated, and any other value is an edit.
+//! value is outdated, and any other value is an edit. An export with the customer's current
+//! `updated_at` cannot be outdated, so all its values are edits.
 
-use super::Stored;
-use crate::resource::{Consumer, Spec};
+use super::{Declaration, Stored};
+use crate::resource::{Consumer, Spec, rfc3339};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
@@ -114,9 +115,33 @@ impl Stored {
         }
     }
 
+    /// Returns the `updated_at` for an export, if applying that export will depend on its age.
+    pub fn exported_version(&self) -> Option<String> {
+        let is_suspended = matches!(&self.spec, Spec::Consumer(consumer) if consumer.disabled);
+        let has_replaced_values = self.is_customer() && self.replaced_values().is_some();
+        (is_suspended || has_replaced_values).then(|| rfc3339(self.updated_at))
+    }
+
+    /// Whether a file is an export with a suspension that has ended since.
+    pub fn has_resumed_since(&self, declaration: &Declaration) -> bool {
+        let records = self.declarations.as_deref();
+        let resumed_at = records.and_then(|records| records.resumed_at.as_deref());
+        let (Some(exported), Some(resumed_at)) = (declaration.updated_at.as_deref(), resumed_at)
+        else {
+            return false;
+        };
+        // These timestamps have a fixed width and are in UTC, so they sort as strings.
+        declaration.disabled == Some(true)
+            && exported < resumed_at
+            && matches!(&self.spec, Spec::Consumer(consumer) if !consumer.disabled)
+    }
+
     /// Replaces the outdated values in a file's version of this customer with the stored ones.
     /// Returns the names of their fields.
-    pub fn keep_newer_values(&self, spec: &mut Spec) -> Vec<String> {
+    pub fn keep_newer_values(&self, spec: &mut Spec, declaration: &Declaration) -> Vec<String> {
+        if declaration.updated_at.as_deref() == Some(rfc3339(self.updated_at).as_str()) {
+            return Vec::new();
+        }
         let (Spec::Consumer(current), Spec::Consumer(declared), Some(replaced)) =
             (&self.spec, &mut *spec, self.replaced_values())
         else {

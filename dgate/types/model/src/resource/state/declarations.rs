@@ -30,6 +30,9 @@ pub struct Declarations {
     /// The values of a customer that the Admin API has replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced: Option<ReplacedValues>,
+    /// When the consumer's last suspension ended, in the format of `updated_at`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resumed_at: Option<Box<str>>,
     /// Whether the `source:` tag of a route or stream was written by anyone but a controller.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_manual_source: bool,
@@ -77,7 +80,10 @@ pub struct Declaration {
     #[serde(skip_serializing_if = "Option::is_none")]
     credentials: Option<DeclaredCredentials>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    disabled: Option<bool>,
+    pub(super) disabled: Option<bool>,
+    /// The consumer's `updated_at`, if the file is an export.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) updated_at: Option<Box<str>>,
     /// Whether the file's `credentials`, or their absence, must be ignored.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_credentials: bool,
@@ -192,6 +198,7 @@ impl State {
             credentials: has_credentials.then(|| list.into_boxed_slice()),
             // The declared form distinguishes `false` from an omitted field.
             disabled: spec.to_json()["disabled"].as_bool(),
+            updated_at: consumer.copied_version.0.clone(),
             ..Declaration::default()
         })
     }
@@ -300,8 +307,8 @@ impl State {
                     self.merge_credentials(consumer, declared, &mut records, owner);
                 }
                 records.has_owner_record |= owner.is_some();
-                let is_changed =
-                    records.changes_suspension(declared.disabled, stored, owner.is_some());
+                let is_changed = !stored.is_some_and(|stored| stored.has_resumed_since(declared))
+                    && records.changes_suspension(declared.disabled, stored, owner.is_some());
                 if !is_changed
                     && let Some(stored) = stored
                     && let Spec::Consumer(current) = &stored.spec
