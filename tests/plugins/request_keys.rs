@@ -92,3 +92,21 @@ fn a_hidden_credential_keeps_its_hash() {
         );
     }
 }
+
+#[test]
+fn all_spellings_of_a_host_share_a_limit() {
+    for name in ["host", "x-forwarded-host"] {
+        let keys = KeyHasher::new(format!("header:{name}").parse().unwrap());
+        let key_of = |host: &str| {
+            let (ctx, mut head) = request();
+            head.headers.insert(name, host.parse().unwrap());
+            keys.shared("limit", &ctx, &head.headers)
+        };
+        for spelling in ["A.test", "a.test:80", "a.test.", "a.TEST.:080", "[a.test]"] {
+            assert_eq!(key_of(spelling), key_of("a.test"), "{name}: {spelling}");
+        }
+        assert_eq!(key_of("[::A]:80"), key_of("[::a]"), "{name}");
+        assert_ne!(key_of("[::a]"), key_of("[::b]"), "{name}");
+        assert_ne!(key_of("a.test"), key_of("b.test"), "{name}");
+    }
+}

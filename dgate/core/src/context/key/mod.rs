@@ -52,7 +52,8 @@ pub enum Key {
     /// grouped by client IP address.
     Consumer,
     /// Groups requests by a header's value, even if authentication has removed the header.
-    /// Requests without the header are grouped by client IP address.
+    /// Requests without the header are grouped by client IP address. `Host` and `X-Forwarded-Host`
+    /// count without letter case, port and trailing dot.
     Header(HeaderName),
     /// Groups requests by route.
     Route,
@@ -240,6 +241,12 @@ impl KeyHasher {
         {
             return hash(KIND_TEAM, route_namespace(ctx), team.as_bytes());
         }
+        if let Key::Header(name) = &self.by
+            && matches!(name.as_str(), "host" | "x-forwarded-host")
+            && let Some(value) = headers.get(name)
+        {
+            return hash(KIND_BYTES, "", &host_name(value.as_bytes()));
+        }
         match &self.client_key {
             Some(key) => hash_client(ctx, key.value(ctx, headers, None), hash),
             None if self.by == Key::Route => {
@@ -298,6 +305,21 @@ pub(crate) fn stable_digest(purpose: &str, kind: u8, namespace: &str, value: &[u
         .iter()
         .take(16)
         .fold(0, |key: u128, byte| key << 8 | u128::from(*byte))
+}
+
+/// Returns a host as routes compare it: in lower case, and without brackets, port and trailing dot.
+fn host_name(authority: &[u8]) -> Cow<'_, [u8]> {
+    let (rest, end) = match authority.strip_prefix(b"[") {
+        Some(rest) => (rest, b']'),
+        None => (authority, b':'),
+    };
+    let host = rest.split(|byte| *byte == end).next().unwrap_or(rest);
+    let host = host.strip_suffix(b".").unwrap_or(host);
+    if host.iter().any(u8::is_ascii_uppercase) {
+        Cow::Owned(host.to_ascii_lowercase())
+    } else {
+        Cow::Borrowed(host)
+    }
 }
 
 fn route_namespace(ctx: &Exchange) -> &str {
