@@ -143,6 +143,15 @@ impl Log for ClusterLog {
         self.0.cluster().members().get_node(&node).is_some()
     }
 
+    fn select_rules(&self, entry: &mut Entry) {
+        let members = self.0.cluster().members();
+        entry.select_rules(|kind| {
+            members
+                .nodes()
+                .all(|(_, member)| member.commands.contains(kind))
+        });
+    }
+
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection> {
         if entry.changes_only_documents() {
             return Ok(());

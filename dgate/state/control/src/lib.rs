@@ -259,6 +259,11 @@ impl Control {
                 confirm_advance()?;
                 return self.propose(log, entry, globals);
             }
+            // `apply --rollout` deletes what its dry run prunes, so pruning keeps the current rules.
+            if !entry.options.prune && matches!(entry.command, dgate_ledger::Command::Change { .. })
+            {
+                log.select_rules(&mut entry);
+            }
         }
 
         self.ledger.admit(&entry)?;

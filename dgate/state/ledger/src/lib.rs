@@ -224,6 +224,9 @@ pub trait Log: Send + Sync {
     /// Whether a node is a voter or a learner of the cluster.
     fn is_member(&self, node: u64) -> bool;
 
+    /// Gives a dry run the [rules](Entry::select_rules) by which the current members would apply it.
+    fn select_rules(&self, entry: &mut Entry);
+
     /// Checks that all members support the plugins and fields that an entry uses. This call blocks.
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection>;
 

@@ -4,8 +4,9 @@ use super::world::{self, SimulatedCluster, until};
 use super::{network, scheduler};
 use crate::types::Member;
 use crate::wire::MembershipChange;
+use crate::write::ClusterLog;
 use dgate_core::Registry;
-use dgate_ledger::{ChangeSet, Entry, Options};
+use dgate_ledger::{ChangeSet, Entry, Log, Options};
 use dgate_model::config::Node;
 use dgate_model::resource::{Kind, Spec};
 use dgate_plugin_rate_limit::RateLimitLayer;
@@ -82,6 +83,24 @@ async fn record_as_outdated(id: u64) {
         leader.commit_membership(change, true).await
     });
     committed.await.unwrap().unwrap();
+}
+
+#[test]
+fn a_dry_run_has_the_rules_of_the_oldest_member() {
+    scheduler::run(0, async {
+        let _world = SimulatedCluster::new(3).await;
+        sleep(Duration::from_secs(10)).await;
+        let leader = world::leader().unwrap();
+        let has_older_rules = || {
+            let log = ClusterLog(network::with(|network| network.nodes[&leader].clone()));
+            let mut entry = Entry::now(ChangeSet::default(), Options::default());
+            log.select_rules(&mut entry);
+            entry.has_3_5_replicas
+        };
+        assert!(!has_older_rules());
+        record_as_outdated(leader % 3 + 1).await;
+        until("the older rules", async || has_older_rules()).await;
+    });
 }
 
 #[test]

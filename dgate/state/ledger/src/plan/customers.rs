@@ -98,14 +98,35 @@ impl Plan<'_> {
             return;
         }
         for Change { key, .. } in &self.changes {
-            let is_resumed = consumer(self.current, key).is_some_and(|old| old.disabled)
-                && consumer(&self.next, key).is_some_and(|new| !new.disabled);
+            let is_resumed = self.is_resumed(key);
             if let Some(written) = self.next.get(key).filter(|_| is_resumed) {
                 let mut records = written.declarations.as_deref().cloned().unwrap_or_default();
                 records.resumed_at = Some(rfc3339(self.now).into());
                 self.next.set_declarations(key, records.into_stored());
             }
         }
+    }
+
+    /// Names the suspensions that files end. By the rules of release 3.5, omitting `disabled` is
+    /// enough for that.
+    pub(super) fn ended_suspension_warnings(&self) -> Vec<Warning> {
+        let declared = &self.options.findings.declarations;
+        let keys = self.changes.iter().map(|change| &change.key);
+        keys.filter(|key| self.is_resumed(key) && declared.contains_key(&key.to_string()))
+            .map(|key| Warning {
+                key: key.clone(),
+                detail: format!(
+                    "this change re-enables the disabled consumer: to suspend it again, run `dgate patch \
+                     consumer {}/{} disabled=true`",
+                    key.namespace, key.name
+                ),
+            })
+            .collect()
+    }
+
+    fn is_resumed(&self, key: &Key) -> bool {
+        consumer(self.current, key).is_some_and(|old| old.disabled)
+            && consumer(&self.next, key).is_some_and(|new| !new.disabled)
     }
 
     fn is_deleted_customer(&self, key: &Key) -> Result<bool, Rejection> {

@@ -254,6 +254,9 @@ pub(super) fn plan(
     let mut warnings = plan.credential_warnings();
     warnings.append(&mut plan.withdrawal_warnings);
     warnings.extend(plan.consumer_route_warnings());
+    if entry.has_3_5_replicas {
+        warnings.extend(plan.ended_suspension_warnings());
+    }
     if let Some(identity) = identity {
         plan.restore_authors(identity, entry.has_3_5_replicas);
         warnings.extend(plan.restore_rollouts(identity));
