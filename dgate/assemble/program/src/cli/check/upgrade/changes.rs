@@ -19,7 +19,8 @@ pub(super) struct Note {
 }
 
 pub(in crate::cli::check) const ORDER: &str = "a request handler now runs before later entries, and skips them if it responds by itself: follow the changelog's steps for request handlers, and then set `request_handlers` to `listed` or `last`";
-const PLACEHOLDERS: &str = "text such as `{client.ip}` is now a placeholder: write `{{client.ip}}`, or set `placeholders: false`";
+const PLACEHOLDERS: &str =
+    "text such as `{client.ip}` is now a placeholder: set `placeholders: false` to keep it literal";
 const OLD_MEDIA_TYPES: [&str; 5] = [
     "application/javascript",
     "image/x-icon",
