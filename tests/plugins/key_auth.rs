@@ -42,7 +42,7 @@ async fn call_key_auth(config: Value, target: &str, headers: &[(&str, &str)]) ->
                 .headers()
                 .iter()
                 .find(|(name, _)| name == "www-authenticate");
-            assert_eq!(challenge.unwrap().1, "Key");
+            assert!(challenge.unwrap().1.as_bytes().starts_with(b"Key"));
             Err(error.status().as_u16())
         }
     }

@@ -215,6 +215,11 @@ impl KeyAuth {
         if keys > 1 && self.has_different_keys(ctx, req) {
             proof = AuthenticationResult::Wrong("the request has more than one API key");
         }
+        if let AuthenticationResult::Wrong(reason) = proof {
+            // As in RFC 6750, `error` tells a wrong credential from a missing one.
+            let challenge = HeaderValue::from_static("Key error=\"invalid_key\"");
+            return Err(authenticate::unauthorized(&challenge).with_detail(reason));
+        }
         let has_key = !matches!(proof, AuthenticationResult::Missing);
         if let Err(error) = self.access.admit(ctx, req.headers_mut(), proof) {
             if !has_key && error.kind() == ErrorKind::Unauthorized {

@@ -34,6 +34,22 @@ test("bans only the address that an authentication plugin rejects repeatedly", a
   expect(await send("192.0.2.2", 200)).toEqual([401]);
 });
 
+test.each([
+  ["key-auth", { key_names: ["x-token"] }, { "x-token": "wrong" }],
+  ["jwt", { cookie_names: ["session"] }, { cookie: "session=wrong" }],
+  ["hmac-auth", {}, { signature: "a=:AA==:", "signature-input": "wrong" }],
+])("counts the wrong credentials of %s under any name, but not missing ones", async (name, config, headers) => {
+  const gw = start({}, { plugins: [{ name, config }] });
+  expect(await sender(gw, {})("192.0.2.1", 200, 200, 200)).toEqual([401, 401, 401]);
+  expect(await sender(gw, { headers })("192.0.2.1", 200, 200, 200)).toEqual([401, 401, 429]);
+});
+
+test("does not count an upstream's 401 that calls a missing token invalid", async () => {
+  const headers = { "www-authenticate": 'Bearer error="invalid_token"' };
+  const send = sender(start({}, { service: upstream(() => new Response(null, { status: 401, headers })) }), {});
+  expect(await send("192.0.2.1", 401, 401, 401)).toEqual([401, 401, 401]);
+});
+
 test("counts the upstream's 401s, and other responses neither count nor reset", async () => {
   expect(await setUp()("192.0.2.1", 401, 404, 200, 401, 200)).toEqual([401, 404, 200, 401, 429]);
 });

@@ -48,7 +48,7 @@ export const configSchema = {
         "x-expect": "a name of letters, digits, `_`, `.` and `-`",
       },
       default: ["apikey", "x-api-key"],
-      description: "Headers, query parameters and cookies that contain a credential, besides Authorization.",
+      description: "Headers, query parameters and cookies with a credential that the upstream or a module checks.",
     },
     group: {
       type: "string",
@@ -138,7 +138,7 @@ export async function requestComplete(ctx: Context<Config>, result: Completion) 
   const wasUnauthorized = result.error === "unauthorized" || ctx.state.authChallenge !== undefined;
   const statuses = wasUnauthorized ? [401, result.status] : [result.status];
   if (!statuses.some((status) => config.statuses.includes(status))) return;
-  if (wasUnauthorized && isOrdinaryRejection(ctx)) return;
+  if (wasUnauthorized && isOrdinaryRejection(ctx, result)) return;
   const client = clientId(ctx);
   if (!client || cache.getSync(`ban:${client}`) || (await findStoredBan(client))) return;
 
@@ -191,10 +191,13 @@ const SAFE_METHODS = ["GET", "HEAD", "OPTIONS"];
 const FIRST_CHALLENGE = /(^|,)\s*(Basic|Digest|Negotiate|NTLM|Bearer realm="https?)\b/i;
 /** NTLM's second message, or a correct Digest password with an expired nonce. */
 const NEXT_CHALLENGE = /\b(NTLM|Negotiate) TlRMTVNTUAAC|\bDigest .*\bstale="?true/i;
+/** How `jwt` and `key-auth` report a wrong credential. Some upstreams report a missing one in the same way. */
+const WRONG_CREDENTIAL = /\berror="invalid_(token|key)"/;
 
 /** Whether valid users also get this 401, because they are logged out or in the middle of a handshake. */
-function isOrdinaryRejection(ctx: Context<Config>): boolean {
+function isOrdinaryRejection(ctx: Context<Config>, result: Completion): boolean {
   const challenge = ctx.state.authChallenge as string | undefined;
+  if (result.attempts === 0 && WRONG_CREDENTIAL.test(challenge ?? "")) return false;
   if (hasCredential(ctx)) return NEXT_CHALLENGE.test(challenge ?? "");
   if (SAFE_METHODS.includes(ctx.request.method)) return true;
   // The challenge is unknown if a later module has handled the error.
@@ -202,7 +205,7 @@ function isOrdinaryRejection(ctx: Context<Config>): boolean {
 }
 
 function hasCredential({ request: { headers }, query, config }: Context<Config>): boolean {
-  if (headers.has("authorization")) return true;
+  if (headers.has("authorization") || headers.has("signature-input")) return true;
   const cookies = (headers.get("cookie") ?? "").split(";").map((cookie) => cookie.split("=")[0].trim());
   return config.key_names.some((name) => headers.has(name) || query.has(name) || cookies.includes(name));
 }

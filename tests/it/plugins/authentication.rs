@@ -194,11 +194,14 @@ fn start_for_staff() -> (TestGateway, TestUpstream) {
 #[tokio::test]
 async fn rejects_missing_or_unknown_key_with_401_problem() {
     let (gateway, upstream) = start_for_staff();
-    for headers in [&[][..], &[("apikey", "nonsense")]] {
+    for (headers, challenge) in [
+        (&[][..], "Key"),
+        (&[("apikey", "nonsense")][..], "Key error=\"invalid_key\""),
+    ] {
         let rejection = get_with_headers(gateway.addr(), "/", headers).await;
         assert_eq!(
             (rejection.status, rejection.header("www-authenticate")),
-            (401, Some("Key"))
+            (401, Some(challenge))
         );
         assert_eq!(
             rejection.header("content-type"),
