@@ -49,6 +49,7 @@ use locations::TokenLocations;
 use schemars::JsonSchema;
 use scopes::RequiredScopes;
 use serde::Deserialize;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Authenticates requests by a JSON Web Token, from an identity provider or a consumer.
@@ -125,6 +126,38 @@ const KEY_CLAIM: &str = "iss";
 
 /// The value of `issuer`, or the only item of `audiences`, that disables the check.
 const ANY: &str = "*";
+
+/// The domains that public DNS does not resolve.
+const PRIVATE_DOMAINS: [&str; 8] = [
+    ".consul",
+    ".home.arpa",
+    ".internal",
+    ".lan",
+    ".local",
+    ".localhost",
+    ".svc",
+    ".test",
+];
+
+/// Whether a URL may be fetched over the internet without TLS.
+fn is_public_cleartext(url: &str) -> bool {
+    let uri = Uri::try_from(url).unwrap_or_default();
+    if uri.scheme_str() != Some("http") {
+        return false;
+    }
+    let host = uri.host().unwrap_or_default().to_ascii_lowercase();
+    let host = host.trim_matches(['[', ']', '.']);
+    let is_private = match host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+        Ok(IpAddr::V4(ip)) => {
+            // Clusters and VPNs also use the shared address space of RFC 6598.
+            let is_shared = matches!(ip.octets(), [100, 64..128, ..]);
+            ip.is_loopback() || ip.is_private() || ip.is_link_local() || is_shared
+        }
+        Ok(IpAddr::V6(ip)) => ip.is_loopback() || ip.is_unique_local(),
+        Err(_) => !host.contains('.') || PRIVATE_DOMAINS.iter().any(|end| host.ends_with(end)),
+    };
+    !is_private
+}
 
 impl JwtConfig {
     /// Reports the checks that are omitted for a provider's tokens, and then removes the checks that
@@ -250,6 +283,11 @@ impl Plugin for Jwt {
 
     fn new(config: JwtConfig, setup: &Setup) -> Result<Self, BoxError> {
         let config = config.with_explicit_checks(setup);
+        if config.jwks_uri.as_deref().is_some_and(is_public_cleartext) {
+            let detail = "`jwks_uri` is not encrypted, so anyone on the network path can replace the keys and forge tokens: \
+                          use `https`, a private IP address, or an internal name such as `keycloak` or `keycloak.auth.svc`";
+            setup.warn_outdated("/jwks_uri", detail);
+        }
         if config.jwks_uri.is_none() && config.refresh != JwtConfig::default().refresh {
             let detail = "`refresh` has no effect without `jwks_uri`: remove it";
             setup.warn("/refresh", detail);

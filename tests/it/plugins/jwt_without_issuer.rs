@@ -104,6 +104,32 @@ async fn requires_an_issuer_and_audiences() {
     assert_diagnostics("jwt", rows).await;
 }
 
+/// The key set is fetched for the first token, so none of these hosts is contacted.
+#[tokio::test]
+async fn requires_https_for_a_public_key_set() {
+    let gateway = TestGateway::start(json!({}));
+    let upstream = TestUpstream::echo();
+    for (origin, query, status) in [
+        ("http://login.example.com", "", 422),
+        ("HTTP://svc.example.com.", "", 422),
+        ("http://192.0.2.1:8080", "", 422),
+        ("http://[2001:db8::1]", "", 422),
+        ("https://login.example.com", "", 200),
+        ("http://keycloak:8080", "", 200),
+        ("http://keycloak.auth.svc.cluster.local.", "", 200),
+        ("http://10.0.0.1", "", 200),
+        ("http://[::1]", "", 200),
+        ("http://login.example.com", "?restore=true", 200),
+    ] {
+        let config =
+            json!({"jwks_uri": format!("{origin}/keys"), "issuer": "one", "audiences": ["api"]});
+        let bundle = proxy_with_plugins(upstream.url(), json!([{"name": "jwt", "config": config}]));
+        let path = format!("/api/v1/apply{query}");
+        let reply = gateway.admin("POST", &path, Some(bundle)).await;
+        assert_eq!(reply.status, status, "{origin}: {}", reply.text());
+    }
+}
+
 #[tokio::test]
 async fn accepts_any_token_after_an_opt_out_or_with_stored_settings() {
     let (key, provider) = start_provider();
