@@ -54,6 +54,7 @@ pub struct RateLimitConfig {
     pub enforce: bool,
     pub(crate) plans: Option<Plans>,
     has_explicit_window: bool,
+    has_explicit_key: bool,
     /// The configured limit, if `limit` cannot represent it exactly.
     wide_limit: Option<f64>,
     /// The configured burst, if `burst` cannot represent it exactly.
@@ -169,6 +170,7 @@ impl From<Fields> for RateLimitConfig {
             period: fields.period,
             enforce: fields.enforce,
             has_explicit_window: fields.window.is_some(),
+            has_explicit_key: fields.by.is_some(),
             burst: fields.burst.map(Amount::to_nonzero_u32),
             by: fields.by.unwrap_or(default_key),
             scope: fields.scope.unwrap_or(default_scope),
@@ -271,6 +273,7 @@ impl RateLimitConfig {
             period: None,
             enforce: true,
             has_explicit_window: false,
+            has_explicit_key: false,
             wide_limit: None,
             wide_burst: None,
         }
@@ -285,6 +288,7 @@ impl RateLimitConfig {
     /// Sets the key by which requests are counted.
     pub fn by(mut self, key: Key) -> Self {
         self.by = key;
+        self.has_explicit_key = true;
         self
     }
 
@@ -329,6 +333,12 @@ impl RateLimitConfig {
             settings.push(("/window", NOT_STORED));
         }
         settings
+    }
+
+    /// Whether a quota or a budget counts by IP address only because `by` is omitted.
+    pub(crate) fn is_quota_with_default_key(&self) -> bool {
+        let is_quota = self.period.is_some() || self.count != Count::Requests;
+        is_quota && self.by == Key::ClientIp && !self.has_explicit_key
     }
 
     /// Whether accounts belong to consumers, or to teams of consumers.
