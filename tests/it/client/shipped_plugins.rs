@@ -270,6 +270,13 @@ fn mistakes_lead_to_the_shipped_plugin() {
     let dir = client(&gateway);
     let misspelt = ["plugin", "add", "route", "all", "ip-bann"];
     assert_fails(&dir, &misspelt, 1, &["did you mean `ip-ban`?"]);
+    for plugins in [
+        "plugins=key-auth,dgate/ip-ban",
+        r#"plugins:=[{"name": "dgate/ip-ban", "config": {"max_failures": 0}}]"#,
+    ] {
+        let patch = ["patch", "route", "all", plugins];
+        assert_fails(&dir, &patch, 78, &["plugin `dgate/ip-ban`: "]);
+    }
     for plugins in ["plugins=ip-ban", "plugins=module/ip-ban", "plugins=ipban"] {
         let patch = ["patch", "route", "all", plugins];
         assert_fails(&dir, &patch, 78, &["`dgate/ip-ban`"]);

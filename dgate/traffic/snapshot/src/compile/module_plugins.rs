@@ -6,10 +6,22 @@ use super::Compilation;
 use super::plugins::{PluginArtifact, PluginPosition};
 use super::secrets::ConfigWithSecrets;
 use dgate_model::config::PluginUse;
-use dgate_model::resource::Key;
+use dgate_model::resource::{Key, Kind, Spec};
+use dgate_model::shipped;
 use std::sync::Arc;
 
 impl Compilation<'_> {
+    /// Returns `NAME` if the entry is the stored form of `dgate/NAME`.
+    pub(super) fn shipped_name(&self, owner: &Key, usage: &PluginUse) -> Option<&'static str> {
+        let name = usage.module()?;
+        let key = Key::new(Kind::Module, &*owner.namespace, name);
+        let Spec::Module(module) = &self.state.get(&key)?.spec else {
+            return None;
+        };
+        let plugin = shipped::find(module.package.as_deref()?)?;
+        (plugin.name == name).then_some(plugin.name)
+    }
+
     /// Returns the instance to reuse for a plugin whose configuration is unchanged, or `None` if it
     /// must be recreated. `existing` is reusable unless its module was recompiled. In that case, a
     /// rollout's candidate may already have an instance for the new module, and reusing that
@@ -76,9 +88,8 @@ impl Compilation<'_> {
         use crate::order::ConfigSummary;
         use dgate_core::internal::plugin::DeclaredCredential;
         use dgate_core::plugin::{Behavior, Fact, Login, PluginInstance, Setup};
+        use dgate_model::resource::ModuleUsage;
         use dgate_model::resource::masks::{is_mask, marked_fields};
-        use dgate_model::resource::{Kind, ModuleUsage, Spec};
-        use dgate_model::shipped;
 
         let modules = self.artifacts.modules.get(&owner.namespace)?;
         let module = modules.compiled.get(usage.module()?)?;
@@ -178,6 +189,7 @@ impl Compilation<'_> {
         settings.must_see_rejections = module.must_see_rejections();
         settings.handler_never_forwards = !may_forward;
         settings.issues_tokens = token_header.is_some();
+        settings.shipped_name = self.shipped_name(owner, usage);
         if module
             .javascript_hooks()
             .contains(dgate_core::HookSet::REQUEST_MODIFIER)

@@ -261,7 +261,8 @@ impl Compilation<'_> {
                 } else {
                     declared.detail.clone()
                 };
-                let detail = format!("plugin `{}`: {detail}", plugin.usage.name);
+                let name = plugin.settings.display_name(&plugin.usage.name);
+                let detail = format!("plugin `{name}`: {detail}");
                 let pointer = format!("/plugins/{at}/config{}", declared.pointer);
                 if declared.is_outdated {
                     outdated.push(Problem::invalid(key, pointer.clone(), detail.clone()));

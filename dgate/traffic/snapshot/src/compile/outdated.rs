@@ -130,8 +130,9 @@ impl Artifacts {
                 let detail = error.to_string();
                 let detail = hide(&detail, Scope::Namespace(&key.namespace));
                 let value = plugin.usage.config.pointer(error.pointer());
+                let label = plugin.settings.display_name(name);
                 findings.push(Finding {
-                    problem: Problem::invalid(key, pointer, format!("plugin `{name}`: {detail}")),
+                    problem: Problem::invalid(key, pointer, format!("plugin `{label}`: {detail}")),
                     source: ValueSource::Plugin { name, value },
                 });
             }

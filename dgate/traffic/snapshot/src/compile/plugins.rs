@@ -551,6 +551,10 @@ impl Compilation<'_> {
         usage: &PluginUse,
         errors: Vec<Diagnostic>,
     ) {
+        let name = match self.shipped_name(owner, usage) {
+            Some(name) => format!("{}{name}", shipped::PREFIX),
+            None => usage.name.clone(),
+        };
         for error in errors {
             // Adds the name of the field unless the message contains it, because the pointer alone
             // is often not enough.
@@ -561,7 +565,7 @@ impl Compilation<'_> {
             } else {
                 format!("`{}`: {}", field_label(&error.pointer), error.detail)
             };
-            let detail = format!("plugin `{}`: {detail}", usage.name);
+            let detail = format!("plugin `{name}`: {detail}");
             self.report(owner, Diagnostic { detail, ..error });
         }
     }

@@ -71,9 +71,19 @@ pub(crate) struct ConfigSummary {
     pub(crate) handler_never_forwards: bool,
     /// Whether a module's request handler replaces a header with a token for `ctx.service`.
     pub(crate) issues_tokens: bool,
+    /// `NAME`, if the entry is the stored form of `dgate/NAME`.
+    pub(crate) shipped_name: Option<&'static str>,
 }
 
 impl ConfigSummary {
+    /// The name of the entry `listed` in messages, where a shipped plugin is `dgate/NAME`.
+    pub(crate) fn display_name(&self, listed: &str) -> String {
+        match self.shipped_name {
+            Some(name) => format!("{}{name}", dgate_model::shipped::PREFIX),
+            None => listed.to_owned(),
+        }
+    }
+
     pub(crate) fn new(config: &serde_json::Value, has_secrets: bool) -> Self {
         let mut fields: Vec<_> = config.as_object().into_iter().flatten().collect();
         fields.retain(|(name, _)| !NEUTRAL_FIELDS.contains(&name.as_str()));

@@ -49,10 +49,11 @@ impl Usage {
 
 impl PluginProblem {
     pub(crate) fn new(member: &ChainMember<'_>, pointer: &str, detail: &str) -> Self {
+        let name = member.settings.display_name(member.name());
         Self {
             listing: member.listing,
             pointer: pointer.to_owned(),
-            detail: format!("plugin `{}`: {detail}", member.name()),
+            detail: format!("plugin `{name}`: {detail}"),
             is_acceptable_on_some_routes: false,
             missing_usage: None,
             defeats_protection: false,
