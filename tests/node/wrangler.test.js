@@ -231,7 +231,8 @@ test("each host keeps its login when others come and go, and a foreign route kee
   run("put", "route", "shop", "hosts=other.test", 'plugins:=[{"name": "mock", "config": {"body": "other"}}]');
   const deploy = (...patterns) => run("deploy", ...patterns.flatMap((pattern) => ["--route", pattern]));
   assert.match(deploy("admin.test", "www.test/api/*"), /shop\.2 serves \/\*\* on admin\.test/);
-  run("plugin", "add", "route", "shop.2", "key-auth");
+  const added = run("plugin", "add", "route", "shop.2", "key-auth");
+  assert.deepEqual(added.match(/\S+(?= serves the same Worker without key-auth)/g), ["default/shop.3"]);
   for (const patterns of [
     ["a.test/api/*", "admin.test", "www.test/api/*"],
     ["admin.test/api/*", "www.test/api/*"],

@@ -175,6 +175,10 @@ impl Add {
                 "it is listed {explanation}; --before and --after choose another position"
             )));
         }
+        #[cfg(feature = "js")]
+        if target.kind == Kind::Route {
+            next_steps::after_route_plugin(&api, &target, name);
+        }
         if is_human_readable && !self.writer.options.dry_run {
             if let Some(module) = plugin.name.strip_prefix(PREFIX) {
                 note_permissions(&api, &target.namespace(), module);

@@ -145,6 +145,22 @@ impl<'a> StoredRoutes<'a> {
     }
 }
 
+/// Returns the other routes of the Worker that `route` belongs to, among the `stored` routes of its
+/// namespace.
+pub(crate) fn sibling_routes(route: &Json, stored: &[Json]) -> Vec<Json> {
+    let modules = items(&route["modules"]);
+    for module in modules.filter_map(|used| used.as_str().or(used["name"].as_str())) {
+        let routes = StoredRoutes::new(module, stored).worker_routes;
+        let (own, others): (Vec<Json>, Vec<Json>) = routes
+            .into_values()
+            .partition(|other| other["name"] == route["name"]);
+        if !own.is_empty() {
+            return others;
+        }
+    }
+    Vec::new()
+}
+
 /// Whether `pattern` is a wildcard that matches `host`.
 fn covers(pattern: &Json, host: &str) -> bool {
     let suffix = pattern.as_str().and_then(|text| text.strip_prefix('*'));
