@@ -198,9 +198,9 @@ test("the JWT role check and the forwarded claim", async (t) => {
   await put("consumer", "ann", { credentials, metadata: { realm_access: { roles: ["orders-archive"] } } });
   await assertRejects("orders", 403, headers);
 
-  await install(example("plugins/jwt.md", "x-user-email"), { before });
-  await send({ headers: { ...headers, "x-user-email": "bob@example.com", connection: "x-user-email" } });
-  assert.equal(received[0].headers["x-user-email"], "ann@example.com");
+  await install(example("plugins/jwt.md", "x-consumer-email"), { before });
+  await send({ headers: { ...headers, "x-consumer-email": "bob@example.com", connection: "x-consumer-email" } });
+  assert.equal(received[0].headers["x-consumer-email"], "ann@example.com");
 });
 
 test("the Worker's token, even if it is not configured", async (t) => {

@@ -220,7 +220,7 @@ fn in_entry(entry: &Entry<'_>) -> Vec<(bool, &'static str)> {
             (strings(&config["exempt_paths"]).any(|path| path.ends_with("/*")), "`/a/*` in `exempt_paths` no longer matches `/a/`: list both"),
         ],
         "dgate/crowdsec" => vec![(true, "`crowdsec` now also calls `GET /v1/decisions`: allow it in a proxy that restricts the paths of the Local API")],
-        "dgate/ip-ban" => vec![(!entry.has("key_names"), "a 401 for `GET` now counts only with a credential in `Authorization`, `apikey` or `x-api-key`: list other names in `key_names`")],
+        "dgate/ip-ban" => vec![(!entry.has("key_names"), "a 401 for `GET` now counts only with a credential: if the upstream or a module checks one outside `Authorization`, `apikey` and `x-api-key`, list its name in `key_names`")],
         "dgate/oauth2-introspection" => vec![(true, "without `sub`, a consumer is now named after the user instead of `client_id`: update the settings that name such consumers")],
         _ => Vec::new(),
     });
