@@ -1,7 +1,7 @@
 //! Cache keys for `per_consumer` and `vary_headers`. Each consumer and each header value gets a
 //! separate URL key, because the number of variants per URL is limited.
 
-use crate::policy::Policy;
+use crate::policy::{Policy, is_ignored_cookie};
 use crate::vary::{CacheKey, CacheKeyHasher, Seed};
 use dgate_core::{Exchange, cookie};
 use http::{HeaderMap, header};
@@ -68,9 +68,8 @@ pub(crate) fn credentials(
     if policy.has_cookie_rules() {
         return key;
     }
-    let sticky = ctx.route().and_then(|route| route.sticky_cookie.as_deref());
     for cookie in cookie::in_headers(headers) {
-        if sticky.is_none_or(|sticky| cookie.name != sticky.as_bytes()) {
+        if !is_ignored_cookie(ctx, cookie.name) {
             key = seed.key((key, cookie.raw));
         }
     }

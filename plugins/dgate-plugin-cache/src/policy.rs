@@ -108,11 +108,16 @@ fn parse_header_names(field: &str, list: &[String]) -> Result<Vec<HeaderName>, F
     list.iter().enumerate().map(name).collect()
 }
 
-/// Whether a `Cookie` header contains only the load balancer's sticky session cookie, which is not
-/// forwarded and so cannot affect the response.
-fn is_only_sticky(ctx: &Exchange, line: &HeaderValue) -> bool {
+/// Whether a cookie is the load balancer's sticky session cookie or the solution of
+/// `dgate/challenge`. Neither identifies a user or is forwarded, so neither affects the response.
+pub(crate) fn is_ignored_cookie(ctx: &Exchange, name: &[u8]) -> bool {
     let sticky = ctx.route().and_then(|route| route.sticky_cookie.as_deref());
-    sticky.is_some_and(|sticky| cookie_names(line).all(|name| name == sticky.as_bytes()))
+    name == b"dgate_challenge" || sticky.is_some_and(|sticky| name == sticky.as_bytes())
+}
+
+fn has_only_ignored_cookies(ctx: &Exchange, line: &HeaderValue) -> bool {
+    let mut names = cookie_names(line).peekable();
+    names.peek().is_some() && names.all(|name| is_ignored_cookie(ctx, name))
 }
 
 fn cookie_names(line: &HeaderValue) -> impl Iterator<Item = &[u8]> {
@@ -186,7 +191,7 @@ impl Policy {
                 header::AUTHORIZATION | header::PROXY_AUTHORIZATION => {
                     identity_level = IdentityLevel::Authenticated
                 }
-                header::COOKIE if is_only_sticky(ctx, value) => {}
+                header::COOKIE if has_only_ignored_cookies(ctx, value) => {}
                 header::COOKIE if !self.has_cookie_rules() => {
                     identity_level = identity_level.max(IdentityLevel::WithCookies)
                 }

@@ -74,7 +74,7 @@ pub struct RequestTransformConfig {
     pub replace: Values,
     /// Fields to set, overwriting any values from the client.
     pub set: Values,
-    /// Defaults for fields that the client has not sent.
+    /// Fields to add if the client has not sent them.
     pub add: Values,
     /// Values to append, even if the field already exists.
     pub append: Values,
@@ -86,8 +86,8 @@ pub struct RequestTransformConfig {
     /// Sends `Upgrade: websocket` even if the client did not request an upgrade. If the upstream
     /// accepts that upgrade, the client gets 502.
     pub offer_websocket: bool,
-    /// Maximum size of a JSON body to transform. Larger requests get 413 `body_too_large`. Default
-    /// 1MiB.
+    /// Maximum size of a JSON body to transform, or of a URL-encoded form to check. Larger requests
+    /// get 413 `body_too_large`. Default 1MiB.
     pub max_body: Size,
     /// Replaces placeholders such as `{client.ip}` in the values of headers and query parameters.
     /// Default true.

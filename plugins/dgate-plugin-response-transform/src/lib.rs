@@ -65,7 +65,7 @@ pub struct ResponseTransformConfig {
     pub replace: Values,
     /// Fields to set, overwriting any values from the upstream.
     pub set: Values,
-    /// Defaults for fields that the upstream has not sent.
+    /// Fields to add if the upstream has not sent them.
     pub add: Values,
     /// Values to append, even if the field already exists.
     pub append: Values,
@@ -398,15 +398,19 @@ impl Transforms {
         if !self.selection.contains(&res) {
             return Ok(res);
         }
-        let (mut head, body) = res.into_parts();
-        if self.body.applies_to(&head.headers) {
+        let (mut head, mut body) = res.into_parts();
+        if self
+            .body
+            .applies_to_response(&head.headers, &mut body)
+            .await?
+        {
             validators::update_for_transformed_body(
                 &mut head.headers,
                 self.json_hash,
                 body.is_end_stream(),
             );
+            body = self.body.apply_to_response(&mut head.headers, body).await?;
         }
-        let body = self.body.apply(&mut head.headers, body).await?.into_body();
         let body = self.replace_text(ctx, &mut head, body)?;
         urls::replace(&self.urls, ctx, &mut head.headers);
         if head.status == StatusCode::NOT_MODIFIED && !self.adds_to_not_modified {

@@ -133,15 +133,12 @@ export async function requestComplete(ctx: Context<Config>, result: Completion) 
 /** Omits the query and most headers, because they can contain credentials. */
 function toRecord(ctx: Context<Config>, result: Completion) {
   // The client controls `Host`, so `ctx.url` can be invalid.
-  const [, host, path] = /\/\/([^/]*)([^?]*)/.exec(ctx.request.url) ?? [];
+  const [, host] = /\/\/([^/]*)/.exec(ctx.request.url) ?? [];
   return {
     time: new Date().toISOString(),
     id: ctx.id,
-    client: ctx.client.ip,
     method: ctx.request.method,
     host,
-    path,
-    userAgent: ctx.request.headers.get("user-agent") ?? undefined,
     namespace: ctx.namespace.name,
     route: ctx.route.name,
     service: ctx.service?.name,

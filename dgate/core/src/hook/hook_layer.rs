@@ -116,6 +116,9 @@ impl HookLayer {
         }
         stack = self.hooks.with_handler(stack);
         if let Some(plugin) = &self.plugin {
+            if plugin.is_cache && outline.authentication.is_some() {
+                outline.requirements.behind_cache = outline.authentication;
+            }
             stack = plugin.layers.layer(stack);
             outline = outline.with_outer_authentication(plugin.authentication);
         }

@@ -8,9 +8,12 @@ use crate::exchange::CallRecord;
 use crate::exchange::features::completion::CompletionHooks;
 use crate::exchange::{Completion, Exchange, ResponseEnd};
 use crate::layer::trace::Record;
+use crate::layer::trace::policy::mask_ip;
 use crate::layer::trace::request_size::RequestSize;
 use crate::log_limit::LogRateLimit;
 use crate::pipeline::{Answer, Pipeline};
+use crate::secrets::{self, Scope};
+use http::header::USER_AGENT;
 use http::request::Parts;
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,6 +130,10 @@ impl PendingHook {
     fn completion(&self, ctx: &Exchange, end: ResponseEnd) -> Completion {
         let request = ctx.root();
         let upstream = CallRecord::endpoint_name(ctx);
+        let namespace = ctx.namespace();
+        let scope = Scope::from(namespace.as_deref()).without_global_plugins();
+        let redact = |text: &str| secrets::hide(text, scope).into_owned();
+        let user_agent = self.head.headers.get(USER_AGENT);
         Completion {
             status: end.status,
             duration: end.duration,
@@ -141,6 +148,9 @@ impl PendingHook {
             },
             error: end.error,
             upstream,
+            client: ctx.client_ip().and_then(mask_ip),
+            path: redact(self.head.uri.path()),
+            user_agent: user_agent.map(|value| redact(&String::from_utf8_lossy(value.as_bytes()))),
         }
     }
 

@@ -121,7 +121,7 @@ pub mod placeholder {
 
 /// The gateway's side of a plugin's `Setup`.
 pub mod plugin {
-    pub use crate::plugin::binding::bind_layers;
+    pub use crate::plugin::binding::{authentication_behind_cache, bind_layers};
     pub use crate::plugin::config_copy::{ConfigCopier, ConfigProbe};
     pub use crate::plugin::cost_hook::{CostModule, CostModules};
     pub use crate::plugin::credentials::{CredentialLocation, DeclaredCredential};

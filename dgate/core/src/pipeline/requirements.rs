@@ -10,6 +10,8 @@ use std::sync::Arc;
 pub(crate) struct Requirements {
     pub(crate) awaited_lists: AwaitedLists,
     pub(crate) plugins: Vec<RequiredPlugin>,
+    /// An authentication plugin that the hits of an outer cache would skip.
+    pub(crate) behind_cache: Option<&'static str>,
 }
 
 /// The plugin of a layer that uses its gateway. Only `plugin/binding.rs` knows the type.
@@ -26,6 +28,7 @@ impl Requirements {
     /// Adds the requirements of another stack.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.awaited_lists.merge(&other.awaited_lists);
+        self.behind_cache = self.behind_cache.or(other.behind_cache);
         for plugin in &other.plugins {
             if !self.plugins.contains(plugin) {
                 self.plugins.push(plugin.clone());

@@ -83,6 +83,11 @@ pub fn bind_layers(host: &Arc<LayerHost>, stack: &Pipeline, route: Option<&str>)
     }
 }
 
+/// The authentication plugin that the hits of a stack's cache would skip, if there is one.
+pub fn authentication_behind_cache(stack: &Pipeline) -> Option<&'static str> {
+    stack.requirements().behind_cache
+}
+
 /// Logs a plugin's warning, unless only a configured route can tell whether it applies.
 pub(super) fn log_notice(plugin: &str, notice: &PluginWarning) {
     if notice.parameter.is_none() && notice.unless_served.is_none() {

@@ -1,5 +1,6 @@
 //! Buffers a JSON body, applies transform operations to it and updates its headers.
 
+use super::form::ProtectedFields;
 use super::{JsonOperations, sniff};
 use crate::body::Body;
 use crate::content::{ContentType, JsonBody};
@@ -32,6 +33,7 @@ impl Rewritten {
 #[derive(Debug)]
 pub struct BodyTransform {
     operations: JsonOperations,
+    form_fields: ProtectedFields,
     limit: u64,
     too_large: ErrorKind,
     invalid: ErrorKind,
@@ -41,6 +43,7 @@ impl BodyTransform {
     /// Creates a transformation for request bodies. Failures are reported as client errors.
     pub fn for_requests(operations: JsonOperations, max_body: Size) -> Self {
         Self {
+            form_fields: ProtectedFields::new(&operations),
             operations: operations.for_requests(),
             limit: max_body.bytes(),
             too_large: ErrorKind::BodyTooLarge,
@@ -52,6 +55,7 @@ impl BodyTransform {
     pub fn for_responses(operations: JsonOperations, max_body: Size) -> Self {
         Self {
             operations,
+            form_fields: ProtectedFields::default(),
             limit: max_body.bytes(),
             too_large: ErrorKind::UpstreamProtocol,
             invalid: ErrorKind::UpstreamProtocol,
@@ -68,8 +72,9 @@ impl BodyTransform {
         !self.is_empty() && is_json(headers)
     }
 
-    /// Returns whether a request's body may be JSON, whatever its `Content-Type`. If so, pass it to
-    /// [`Self::apply_to_request`]. This may read the start of the body, which it puts back.
+    /// Returns whether a request's body may be JSON, whatever its `Content-Type`, or is a form to
+    /// check. If so, pass it to [`Self::apply_to_request`]. This may read the start of the body,
+    /// which it puts back. A multipart form fails when it reaches a field of `remove` or `set`.
     ///
     /// # Errors
     /// The body fails, or sends nothing for `timeout`.
@@ -82,33 +87,93 @@ impl BodyTransform {
         if self.is_empty() || body.is_end_stream() {
             return Ok(false);
         }
-        if is_json(headers) || crate::content::is_encoded(headers) {
+        if self.form_fields.applies_to_multipart(headers) {
+            *body = self.form_fields.check_multipart(std::mem::take(body));
+        }
+        if is_json(headers)
+            || crate::content::is_encoded(headers)
+            || self.form_fields.applies_to_urlencoded(headers)
+        {
             return Ok(true);
         }
         if Variant::from_headers(headers) == Some(Variant::Native) {
             *body = sniff::require_grpc_message(std::mem::take(body));
             return Ok(false);
         }
-        sniff::starts_like_json(body, timeout).await
+        sniff::starts_like_json(body, sniff::opens_json, timeout).await
     }
 
     /// Like [`Self::apply`], for any `Content-Type`. A body that is neither declared as JSON nor
     /// valid is left unchanged, provided that it cannot contain a field.
     ///
     /// # Errors
-    /// Fails in the same cases as [`rewrite`].
+    /// Fails in the same cases as [`rewrite`], and if a form contains a field of `remove` or `set`.
     pub async fn apply_to_request(
         &self,
         headers: &mut HeaderMap,
         body: Body,
     ) -> Result<Body, Error> {
         let json = read(headers, body, self.limit, self.too_large, self.invalid).await?;
+        if self.form_fields.applies_to_urlencoded(headers) {
+            self.form_fields.check_urlencoded(json.as_bytes())?;
+            if !is_json(headers) && sniff::opens_json(json.as_bytes()) != Some(true) {
+                return Ok(json.into_body());
+            }
+        }
         match replace(&self.operations, headers, &json, self.invalid) {
             Err(_) if !is_json(headers) && !sniff::may_contain_field(json.as_bytes()) => {
                 Ok(json.into_body())
             }
             result => result,
         }
+    }
+
+    /// Returns whether to pass a response's body to [`Self::apply_to_response`]. With `remove`, that
+    /// includes JSON that is declared as text. This may read the start of the body, which it puts
+    /// back.
+    ///
+    /// # Errors
+    /// The body fails, or is a sequence of JSON documents from which `remove` cannot remove fields.
+    pub async fn applies_to_response(
+        &self,
+        headers: &HeaderMap,
+        body: &mut Body,
+    ) -> Result<bool, Error> {
+        if self.applies_to(headers) {
+            return Ok(true);
+        }
+        if !self.operations.has_removals() || body.is_end_stream() {
+            return Ok(false);
+        }
+        if is_json_sequence(headers) {
+            let detail = "`remove.json` cannot filter newline-delimited JSON: give it a route without that operation, or use a module";
+            return Err(Error::new(self.invalid).with_detail(detail));
+        }
+        if !is_inline_text(headers) {
+            return Ok(false);
+        }
+        sniff::starts_like_json(body, sniff::opens_valid_json, None).await
+    }
+
+    /// Like [`Self::apply`], for any `Content-Type`.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`rewrite`].
+    pub async fn apply_to_response(
+        &self,
+        headers: &mut HeaderMap,
+        body: Body,
+    ) -> Result<Body, Error> {
+        if is_json(headers) {
+            return self.apply(headers, body).await.map(Rewritten::into_body);
+        }
+        let json = read(headers, body, self.limit, self.too_large, self.invalid).await?;
+        // The first frame may have been too short to tell.
+        let bytes = json.as_bytes();
+        if sniff::opens_valid_json(bytes) != Some(true) || !sniff::may_contain_field(bytes) {
+            return Ok(json.into_body());
+        }
+        replace(&self.operations, headers, &json, self.invalid)
     }
 
     /// Transforms a JSON body and updates its headers. See [`rewrite`].
@@ -134,6 +199,35 @@ impl BodyTransform {
 /// type is enough.
 pub fn is_json(headers: &HeaderMap) -> bool {
     ContentType::in_headers(headers).any(ContentType::is_json)
+}
+
+/// Whether a message is declared as newline-delimited JSON or as a similar format.
+fn is_json_sequence(headers: &HeaderMap) -> bool {
+    let endings = ["ndjson", "jsonl", "jsonlines", "json-seq"];
+    ContentType::in_headers(headers).any(|media_type| {
+        let name = media_type.name().to_ascii_lowercase();
+        endings
+            .iter()
+            .any(|ending| name.ends_with(ending.as_bytes()))
+    })
+}
+
+/// Whether a response is uncompressed text or has no type, and is neither a download nor an event
+/// stream.
+fn is_inline_text(headers: &HeaderMap) -> bool {
+    let is_download = headers
+        .get(header::CONTENT_DISPOSITION)
+        .is_some_and(|value| {
+            value
+                .as_bytes()
+                .to_ascii_lowercase()
+                .starts_with(b"attachment")
+        });
+    let is_text = ContentType::in_headers(headers).all(|media_type| {
+        let name = media_type.name().to_ascii_lowercase();
+        name.ends_with(b"javascript") || name.starts_with(b"text/") && name != b"text/event-stream"
+    });
+    is_text && !is_download && !crate::content::is_encoded(headers)
 }
 
 /// Applies the operations to a JSON body of at most `limit` bytes, and updates the headers that

@@ -85,6 +85,16 @@ impl JsonOperations {
         self.enforces_set
     }
 
+    pub(super) fn has_removals(&self) -> bool {
+        !self.operations.remove.is_empty()
+    }
+
+    /// The pointers of `remove` and `set`.
+    pub(super) fn removed_or_set(&self) -> impl Iterator<Item = &Vec<String>> {
+        let set = self.operations.set.iter().map(|(segments, _)| segments);
+        self.operations.remove.iter().chain(set)
+    }
+
     /// Whether there are no operations, so that no body has to be read.
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
@@ -206,7 +216,7 @@ fn is_same_ignoring_case(one: &str, other: &str) -> bool {
     fold_case(one).eq(fold_case(other))
 }
 
-fn matches_ignoring_case(pattern: &str, name: &str) -> bool {
+pub(super) fn matches_ignoring_case(pattern: &str, name: &str) -> bool {
     if !pattern.contains('*') {
         return is_same_ignoring_case(pattern, name);
     }

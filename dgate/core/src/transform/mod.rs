@@ -19,6 +19,7 @@
 //! ```
 
 mod body;
+mod form;
 mod headers;
 mod json;
 mod length;

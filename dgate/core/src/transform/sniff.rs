@@ -1,5 +1,6 @@
-//! Detects JSON in a request body whose `Content-Type` says something else. Many servers decode a
-//! body without checking its type, so a client could otherwise avoid a transformation.
+//! Detects JSON in a body whose `Content-Type` says something else. Many servers decode a body
+//! without checking its type, so a client could otherwise avoid a transformation. Some send JSON as
+//! `text/html`, so a removed field would otherwise leak.
 
 use crate::body::{Body, read_timeout_error};
 use crate::error::{Error, ErrorKind};
@@ -7,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use http_body::{Frame, SizeHint};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
+use serde::de::IgnoredAny;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -14,9 +16,10 @@ use std::time::Duration;
 /// A body that starts with more padding than this is treated as JSON.
 const MAX_PADDING: usize = 1024;
 
-/// Reads the start of a body, and puts it back. Returns whether it opens an object or an array.
+/// Reads the start of a body, and puts it back. Returns the first verdict of `test`.
 pub(super) async fn starts_like_json(
     body: &mut Body,
+    test: fn(&[u8]) -> Option<bool>,
     timeout: Option<Duration>,
 ) -> Result<bool, Error> {
     let mut start = BytesMut::new();
@@ -35,7 +38,7 @@ pub(super) async fn starts_like_json(
             Ok(data) => start.extend_from_slice(&data),
             Err(frame) => trailers = Some(frame),
         }
-        if let Some(is_json) = opens_json(&start) {
+        if let Some(is_json) = test(&start) {
             break is_json;
         }
     };
@@ -47,9 +50,9 @@ pub(super) async fn starts_like_json(
     Ok(is_json)
 }
 
-/// Returns `None` while `start` contains only padding: whitespace, a byte order mark, or the null
-/// bytes of UTF-16 and UTF-32.
-fn opens_json(start: &[u8]) -> Option<bool> {
+/// Whether `start` opens an object or an array. Returns `None` while it contains only padding:
+/// whitespace, a byte order mark, or the null bytes of UTF-16 and UTF-32.
+pub(super) fn opens_json(start: &[u8]) -> Option<bool> {
     match start {
         // Two characters in UTF-32.
         [0, 0, _, 1..=255, 0, 0, 0, ..] => {}
@@ -64,6 +67,15 @@ fn opens_json(start: &[u8]) -> Option<bool> {
         Some(first) => Some(b"{[".contains(first)),
         None => (start.len() > MAX_PADDING).then_some(true),
     }
+}
+
+/// Like [`opens_json`], but the text must be valid up to its first string, unlike `[INFO] started`.
+pub(super) fn opens_valid_json(start: &[u8]) -> Option<bool> {
+    let text = start.strip_prefix(b"\xef\xbb\xbf").unwrap_or(start);
+    let mut pieces = text.split_inclusive(|byte| *byte == b'"');
+    let values = serde_json::Deserializer::from_slice(pieces.next().unwrap_or_default());
+    let mut errors = values.into_iter::<IgnoredAny>().filter_map(Result::err);
+    Some(opens_json(start)? && errors.all(|error| error.is_eof()))
 }
 
 /// Whether a lenient parser could find a field in a body that is not valid JSON.

@@ -11,7 +11,7 @@ use dgate_control::{Control, StreamPorts};
 use dgate_core::factory::{Factory, Mode};
 use dgate_core::internal::gateway::GatewayContext;
 use dgate_core::internal::pipeline::AwaitedLists;
-use dgate_core::internal::plugin::bind_layers;
+use dgate_core::internal::plugin::{authentication_behind_cache, bind_layers};
 use dgate_core::layer::RetryConfig;
 use dgate_core::pipeline::CompatibleService;
 use dgate_core::units::Duration;
@@ -941,6 +941,11 @@ fn add_routes(
         let added = target
             .pipeline(compiler, upstream_layers)
             .and_then(|stack| {
+                if let Some(name) = authentication_behind_cache(&stack) {
+                    return Err(format!(
+                        "a cache hit would skip `{name}`: move `{name}` outside `cache`"
+                    ));
+                }
                 let route = route.to_route(stack, has_global_plugins)?;
                 let description = route.matching.name();
                 if !names.insert(description.clone()) {

@@ -192,5 +192,12 @@ fn completion_object<'js>(ctx: &Ctx<'js>, result: Completion) -> rquickjs::Resul
     if let Some(upstream) = result.upstream {
         object.set("upstream", upstream)?;
     }
+    if let Some(client) = result.client {
+        object.set("client", client.to_string())?;
+    }
+    object.set("path", result.path)?;
+    if let Some(user_agent) = result.user_agent {
+        object.set("userAgent", user_agent)?;
+    }
     Ok(object)
 }

@@ -281,6 +281,12 @@ declare module "dgate" {
     readonly error?: ErrorCode;
     /** The endpoint of the last attempt. */
     readonly upstream?: string;
+    /** The client's IP address, masked or omitted as `log.client` specifies. */
+    readonly client?: string;
+    /** The request's path, with secrets redacted. */
+    readonly path: string;
+    /** The request's `User-Agent`, with secrets redacted. */
+    readonly userAgent?: string;
   }
 
   /**

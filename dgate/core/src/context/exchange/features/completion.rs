@@ -9,6 +9,7 @@ use crate::exchange::Exchange;
 use crate::wire::counted::{ByteCounts, CountedIo};
 use http::StatusCode;
 use parking_lot::{Mutex, MutexGuard};
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -36,6 +37,12 @@ pub struct Completion {
     pub error: Option<ErrorKind>,
     /// The endpoint whose response the client received, or else that of the last attempt.
     pub upstream: Option<String>,
+    /// The client's IP address, masked or omitted as `log.client` specifies.
+    pub client: Option<IpAddr>,
+    /// The request's path, with secrets redacted.
+    pub path: String,
+    /// The request's `User-Agent`, with secrets redacted.
+    pub user_agent: Option<String>,
 }
 
 /// The response details that the trace layer passes to listeners, from which a [`Completion`] is
