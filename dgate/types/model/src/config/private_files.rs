@@ -4,9 +4,10 @@
 //! they are read.
 
 use super::Config;
-use crate::input::Node;
+use super::openapi::PLUGIN_OWNERS;
+use crate::input::{Node, Span, Value};
 use dgate_core::content::keep_private;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const KEY_FILES: [&str; 6] = [
     "/admin/tls/key_file",
@@ -48,6 +49,37 @@ pub(super) fn keep_settings_private(settings: &Node, base_dir: &Path) {
     }
     if let Some(backups) = path_at("/backups/path") {
         keep_private(backups.join(BACKUPS));
+    }
+    for file in items(settings, "/proxy/plugins")
+        .iter()
+        .filter_map(users_file)
+    {
+        keep_private(base_dir.join(file));
+    }
+}
+
+/// Marks the password files of a bundle. `basic-auth` does so too, but only after assets are read.
+pub(super) fn keep_users_files_private(bundle: &Node, dir: &dyn Fn(Span) -> PathBuf) {
+    let lists = PLUGIN_OWNERS.map(|list| items(bundle, &format!("/{list}")));
+    let owners = lists.into_iter().flatten();
+    for plugin in owners.flat_map(|owner| items(owner, "/plugins")) {
+        if let Some(file) = users_file(plugin) {
+            keep_private(dir(plugin.span).join(file));
+        }
+    }
+}
+
+fn users_file(plugin: &Node) -> Option<&str> {
+    if plugin.get("name")?.as_str()? != "basic-auth" {
+        return None;
+    }
+    plugin.at("/config/users_file")?.as_str()
+}
+
+fn items<'n>(node: &'n Node, pointer: &str) -> &'n [Node] {
+    match node.at(pointer).map(|list| &list.value) {
+        Some(Value::List(items)) => items,
+        _ => &[],
     }
 }
 

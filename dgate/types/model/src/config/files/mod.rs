@@ -117,6 +117,7 @@ pub(super) fn inline(bundle: &mut Node, dir: &dyn Fn(Span) -> PathBuf) -> (Files
             }
         }
     }
+    super::private_files::keep_users_files_private(bundle, dir);
     errors.extend(inline_assets(bundle, dir, &mut files));
     errors.extend(super::openapi::inline_in_bundle(bundle, dir, &mut files));
     (files, errors)

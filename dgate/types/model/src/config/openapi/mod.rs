@@ -25,7 +25,7 @@ pub const MEDIA_TYPE: &str = "application/openapi+yaml";
 /// The size limit of a document with all its references.
 pub const MAX_BYTES: usize = 16 << 20;
 /// The resources that list plugins.
-const PLUGIN_OWNERS: [&str; 3] = ["namespaces", "services", "routes"];
+pub(super) const PLUGIN_OWNERS: [&str; 3] = ["namespaces", "services", "routes"];
 
 /// Returns a hash of eight hexadecimal digits that is stable across releases.
 pub fn digest(text: &str) -> String {
