@@ -179,6 +179,39 @@ async fn warns_about_rule_that_bypasses_auth() {
 }
 
 #[tokio::test]
+async fn rejects_rule_that_skips_a_restriction_unless_restored() {
+    let acl = json!({"name": "acl", "config": {"allow": ["admins"]}});
+    let allowlist = json!({"name": "ip-restriction", "config": {"allow": ["10.0.0.0/8"]}});
+    for restriction in [acl, allowlist] {
+        let gateway = TestGateway::start(json!({}));
+        let assets = json!({"redirects": "/open /admin/data.txt 200"});
+        let mut bundle = site("", with_files(assets, &["/admin/data.txt"]));
+        bundle["routes"][0]["plugins"] = json!(["key-auth"]);
+        gateway.apply(bundle.clone()).await;
+
+        // The module is unchanged.
+        let admin = json!({"name": "admin", "paths": ["/admin/**"], "modules": ["site"], "plugins": ["key-auth", restriction]});
+        bundle["routes"].as_array_mut().unwrap().push(admin);
+        let rejected = dgate_tests::gateway::call_api(
+            gateway.admin_addr(),
+            "POST",
+            "apply",
+            Some(bundle.clone()),
+        )
+        .await;
+        let detail = rejected.text();
+        assert_eq!(rejected.status, 422, "{detail}");
+        assert!(
+            detail.contains("serves /admin/data.txt at /open"),
+            "{detail}"
+        );
+
+        let warnings = gateway.restore(bundle).await["warnings"].to_string();
+        assert!(warnings.contains("of route `admin`"), "{warnings}");
+    }
+}
+
+#[tokio::test]
 async fn parses_rules_with_any_line_ending() {
     // Lines end with CR, LF, CRLF or a byte order mark (U+FEFF).
     let assets = json!({

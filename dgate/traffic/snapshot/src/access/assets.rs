@@ -15,7 +15,7 @@ use crate::destination::Destination;
 use crate::route_index::{Protection, RewriteQuery};
 use crate::table::Table;
 use dgate_js::{AssetAlias, JsModule};
-use dgate_model::problem::Warning;
+use dgate_model::problem::{Problem, Warning};
 use dgate_model::resource::Key;
 use http::Method;
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,8 +95,12 @@ fn find_get_request(
 
 /// Returns a warning for each pair of a `_redirects` rule and a route whose access check the rule
 /// skips. Unlike the bypass search, this also reports routes that merely have weaker
-/// authentication.
-pub(crate) fn asset_rewrite_warnings(table: &Table, key: &Key, module: &JsModule) -> Vec<Warning> {
+/// authentication. The warning comes with an outdated value, unless only code could check access.
+pub(crate) fn asset_rewrite_warnings(
+    table: &Table,
+    key: &Key,
+    module: &JsModule,
+) -> Vec<(Warning, Option<Problem>)> {
     if !module.has_asset_rewrites() {
         return Vec::new();
     }
@@ -119,21 +123,29 @@ pub(crate) fn asset_rewrite_warnings(table: &Table, key: &Key, module: &JsModule
             if let Some(rule) = rule
                 && let Some(target_route) = route_at(target)
                 && let Some(entry) = route_at(path).filter(|route| uses_module(route, &key.name))
-                && let Some(check) = entry
-                    .order
-                    .checks()
-                    .first_skipped(target_route.order.checks())
             {
+                let passed = entry.order.checks();
+                let required = target_route.order.checks();
+                let restriction = passed
+                    .first_skipped_restriction(required)
+                    .filter(|_| uses_module(target_route, &key.name));
+                let Some(check) = restriction.or_else(|| passed.first_skipped(required)) else {
+                    continue;
+                };
                 let detail = format!(
                     "the rule `{rule}` of `_redirects` serves {target} at {path} on route `{}`, without {} of route `{}`: \
-                     use status 302, or give both routes the same authentication",
+                     use status 302, or give both routes the same checks",
                     entry.info.name,
                     check.title(),
                     target_route.info.name
                 );
+                let outdated =
+                    restriction.map(|_| Problem::invalid(key, "/assets/redirects", detail.clone()));
                 let key = key.clone();
-                let case = (rule, &target_route.info.name);
-                warnings.entry(case).or_insert(Warning { key, detail });
+                let case = (rule, &target_route.info.name, outdated.is_some());
+                warnings
+                    .entry(case)
+                    .or_insert((Warning { key, detail }, outdated));
             }
         }
     }

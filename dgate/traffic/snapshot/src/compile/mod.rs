@@ -193,8 +193,8 @@ pub(super) struct Artifacts {
     /// Warnings about probably unintended values, by resource.
     likely_mistakes: SharedMap<Key, Vec<Warning>>,
     consumer_limits: budgets::ConsumerLimits,
-    /// Warnings about asset rules that bypass authentication, by namespace.
-    asset_rewrites: SharedMap<String, Vec<Warning>>,
+    /// Warnings about asset rules that skip an access check, by namespace. Some are outdated values.
+    asset_rewrites: SharedMap<String, Vec<(Warning, Option<Problem>)>>,
     /// Whether no known listener or proxy serves the target of `redirect_https`.
     pub(super) lacks_https: bool,
     /// Warnings about route hosts and paths that requests are unlikely to reach.
@@ -403,12 +403,13 @@ impl Artifacts {
     pub(super) fn warnings(&self) -> impl Iterator<Item = &Warning> {
         let modules = self.modules.values().flat_map(|m| &m.warnings);
         let services = self.services.values().flat_map(|all| all.values());
+        let asset_rewrites = self.asset_rewrites.values().flatten();
         modules
             .chain(self.domains.iter().flat_map(|all| &all.warnings))
             .chain(self.modules_without_hooks.iter().map(|h| &h.warning))
             .chain(self.likely_mistakes.values().flatten())
             .chain(self.consumer_limits.warnings.values().flatten())
-            .chain(self.asset_rewrites.values().flatten())
+            .chain(asset_rewrites.map(|(warning, _)| warning))
             .chain(self.notices.iter().map(|(warning, _)| warning))
             .chain(services.flat_map(|s| &s.warnings))
     }

@@ -649,7 +649,7 @@ mod tests {
 
 #[cfg(feature = "js")]
 impl Compilation<'_> {
-    /// Warns about `_redirects` rules that bypass authentication in the changed namespaces.
+    /// Reports the `_redirects` rules that skip an access check. Searches only changed namespaces.
     pub(super) fn check_asset_rewrites(&mut self) {
         for namespace in self.changes.namespaces() {
             let artifacts = &mut self.artifacts;
@@ -675,6 +675,11 @@ impl Compilation<'_> {
                     .asset_rewrites
                     .insert(namespace.to_owned(), warnings);
             }
+        }
+        let found = self.artifacts.asset_rewrites.values().flatten();
+        for problem in found.filter_map(|(_, outdated)| outdated.clone()) {
+            let all = &mut self.artifacts.outdated_combinations;
+            all.entry(problem.key.clone()).or_default().push(problem);
         }
     }
 }

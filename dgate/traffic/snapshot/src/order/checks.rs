@@ -355,6 +355,22 @@ impl Checks {
         })
     }
 
+    /// Returns the first authentication, authorization or IP allowlist in `required` that `self`
+    /// lacks. Returns `None` if `self` has none at all, because the bypass search covers that case.
+    #[cfg(feature = "js")]
+    pub(crate) fn first_skipped_restriction<'a>(&self, required: &'a Self) -> Option<&'a Check> {
+        fn restricts(check: &Check) -> bool {
+            check.controls_access && check.is_declared
+                || matches!(check.restriction, Restriction::IpAllowlist)
+        }
+        if !self.unconditional().any(restricts) {
+            return None;
+        }
+        required
+            .iter()
+            .find(|check| restricts(check) && !self.iter().any(|this| this.is_as_strict_as(check)))
+    }
+
     /// Returns the first check in `required` for which `self` has no equally strict counterpart.
     #[cfg(feature = "js")]
     pub(crate) fn first_skipped<'a>(&self, required: &'a Self) -> Option<&'a Check> {
