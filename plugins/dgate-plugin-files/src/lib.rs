@@ -299,7 +299,7 @@ impl Plugin for Files {
             Action::RedirectToFolder => return Ok(self.redirect_to_folder(ctx, head)?),
             Action::ListFolder => {
                 let folder = name.as_deref().unwrap_or_default();
-                return Ok(Box::pin(self.list(folder, &head)).await?);
+                return Ok(Box::pin(self.list(ctx, folder, head)).await?);
             }
             Action::RejectFolder => return Err(self.no_index_error().into()),
             Action::RejectMethod => return Err(self.method_not_allowed().into()),
@@ -543,9 +543,18 @@ impl Files {
         })
     }
 
-    async fn list(&self, folder: &str, head: &Parts) -> Result<Response, Error> {
-        let path = original_path(head).to_string();
-        let response = listing::respond(&self.root, folder, &path).await;
+    async fn list(&self, ctx: &Exchange, folder: &str, head: Parts) -> Result<Response, Error> {
+        let path = original_path(&head).to_string();
+        let files = self.clone();
+        let ctx = ctx.clone();
+        let requested = folder.to_owned();
+        let req = Request::from_parts(head, Body::empty());
+        let is_protected = move |entry: &str| {
+            let name = format!("{requested}/{entry}");
+            let aliases = files.aliases(name.trim_start_matches('/'), &requested);
+            aliases::is_protected(&ctx, &req, &requested, &aliases)
+        };
+        let response = listing::respond(&self.root, folder, &path, is_protected).await;
         let mut response = response.map_err(|error| self.read_error(error))?;
         response.extensions_mut().insert(FromFiles);
         Ok(response)

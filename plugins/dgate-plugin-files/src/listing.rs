@@ -22,19 +22,38 @@ struct Item {
     name: String,
 }
 
+impl Item {
+    fn name_with_slash(&self) -> String {
+        let slash = if self.is_file { "" } else { "/" };
+        format!("{}{slash}", self.name)
+    }
+}
+
 /// Lists `folder`, which is relative to the root. `path` is the client's request path.
-pub(crate) async fn respond(root: &Root, folder: &str, path: &str) -> io::Result<Response> {
+/// `is_protected` receives the name of each entry, with a trailing slash for a folder.
+pub(crate) async fn respond(
+    root: &Root,
+    folder: &str,
+    path: &str,
+    is_protected: impl Fn(&str) -> bool + Send + 'static,
+) -> io::Result<Response> {
     let root = root.clone();
     let folder = folder.to_owned();
     let path = path.to_owned();
-    let page = tokio::task::spawn_blocking(move || page(root.path(), &folder, &path)).await??;
+    let render = move || page(root.path(), &folder, &path, &is_protected);
+    let page = tokio::task::spawn_blocking(render).await??;
     let mut response = Response::new(Body::from(page));
     let html = HeaderValue::from_static("text/html; charset=utf-8");
     response.headers_mut().insert(header::CONTENT_TYPE, html);
     Ok(response)
 }
 
-fn page(root: &Path, folder: &str, path: &str) -> io::Result<String> {
+fn page(
+    root: &Path,
+    folder: &str,
+    path: &str,
+    is_protected: &dyn Fn(&str) -> bool,
+) -> io::Result<String> {
     let root = root.canonicalize()?;
     let folder = root.join(folder).canonicalize()?;
     if !folder.starts_with(&root) {
@@ -45,6 +64,7 @@ fn page(root: &Path, folder: &str, path: &str) -> io::Result<String> {
     for entry in entries.by_ref().take(MAX_ENTRIES) {
         items.extend(item(&root, &entry?));
     }
+    items.retain(|item| !is_protected(&item.name_with_slash()));
     items.sort();
     let title = format!("Index of {}", escape_html(path));
     let mut page = format!("<!doctype html>\n<title>{title}</title>\n<h1>{title}</h1>\n<ul>\n");

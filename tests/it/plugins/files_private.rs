@@ -46,7 +46,7 @@ fn serve_own_directory() -> Process {
         .file("site.js", MODULE)
         .file("users.txt", "public")
         .file("data/www/page.txt", "public")
-        .file(".assetsignore", "/current\n/users\n")
+        .file(".assetsignore", "/current\n")
         .env("DGATE_TOKEN_FILE", "token.txt");
     symlink(".", dir.path().join("current")).unwrap();
     symlink("gate.yaml", dir.path().join("soft.txt")).unwrap();
@@ -159,6 +159,27 @@ async fn protected_file_has_no_public_alias() {
         ["GET /team/index.html", 404, {}],
     ]);
     assert_responses(&gateway, rows).await;
+}
+
+#[tokio::test]
+async fn listings_omit_what_another_route_protects() {
+    let names = "a.txt plan.txt team/a.txt docs/a.txt docs/plan.txt";
+    let site = names
+        .split(' ')
+        .fold(TestDir::new(), |dir, name| dir.file(name, name));
+    let listing = files(json!({"root": site.path(), "listing": true}));
+    let protected = ["/plan.txt", "/team/**", "/docs/plan.txt"];
+    let routes = json!([
+        {"name": "all", "paths": ["/**"], "plugins": [listing]},
+        {"name": "staff", "paths": protected, "plugins": ["key-auth", listing]},
+    ]);
+    let gateway =
+        TestGateway::start(json!({"namespaces": [{"name": "default"}], "routes": routes}));
+    for (path, expected) in [("/", "docs/ a.txt"), ("/docs/", "../ a.txt")] {
+        let page = call(gateway.addr(), "GET", path, &[], None).await.text();
+        let names: Vec<_> = page.split('"').skip(1).step_by(2).collect();
+        assert_eq!(names.join(" "), expected);
+    }
 }
 
 #[tokio::test]
