@@ -190,6 +190,60 @@ async fn transforms_json_of_any_type() {
 }
 
 #[tokio::test]
+async fn form_cannot_supply_a_protected_field() {
+    let config = json!({
+        "remove": {"json": ["/is_admin", "/users/role"]},
+        "set": {"json": {"/source": "web"}},
+    });
+    for (name, is_rejected) in [
+        ("is_admin", true),
+        ("IS%5Fadmin", true),
+        ("is.admin", true),
+        ("is_admin[]", true),
+        ("users[role]", true),
+        ("users[0][role]", true),
+        ("users.role", true),
+        ("source", true),
+        ("is_admin_note", false),
+        ("users[name]", false),
+        ("role", false),
+    ] {
+        let part = format!("--b\r\nContent-Disposition: form-data;\r\n name=\"{name}\"");
+        for (media_type, form) in [
+            ("application/x-www-form-urlencoded", format!("a=1&{name}=1")),
+            (
+                "multipart/form-data; boundary=b",
+                format!("{part}\r\n\r\n1\r\n--b--\r\n"),
+            ),
+        ] {
+            let bytes = form.clone().into_bytes().into_iter();
+            let pieces = bytes.map(|byte| Ok::<_, std::io::Error>(vec![byte]));
+            let body = Body::from_stream(futures_util::stream::iter(pieces));
+            let request = http::Request::post("/").header("content-type", media_type);
+            let result = transform_request(config.clone(), request.body(body).unwrap()).await;
+            let result = result.as_ref().map(|seen| seen.body().as_str());
+            let expected = if is_rejected {
+                Err(400)
+            } else {
+                Ok(form.as_str())
+            };
+            assert_eq!(
+                result.map_err(|error| error.status().as_u16()),
+                expected,
+                "{form}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn transforms_json_that_is_declared_as_a_form() {
+    let request = post("application/x-www-form-urlencoded", r#"{"a":1}"#);
+    let seen = transform_request(json!({"remove": {"json": ["/a"]}}), request).await;
+    assert_eq!(seen.unwrap().body(), "{}");
+}
+
+#[tokio::test]
 async fn json_cannot_pass_as_grpc() {
     let config = json!({"remove": {"json": ["/a"]}});
     let message = "\0\0\0\0\x01{";

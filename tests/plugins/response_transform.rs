@@ -116,6 +116,33 @@ async fn json_bodies() {
 }
 
 #[tokio::test]
+async fn removed_field_does_not_leak_under_another_type() {
+    let config = json!({"remove": {"json": ["/a"]}, "max_body": 20});
+    let page = "<p>a page that is longer than `max_body`</p>";
+    let log = r#"[INFO] a log that is longer than `max_body`: {"a":1}"#;
+    let object = r#"{"a":1,"b":2}"#;
+    for (media_type, body, expected) in [
+        ("text/html; charset=UTF-8", object, Ok(r#"{"b":2}"#)),
+        ("text/plain", r#" [null,{"a":1}]"#, Ok("[null,{}]")),
+        ("text/plain", "{\"a\":1}\n{\"a\":1}\n", Err(502)),
+        ("application/x-ndjson", object, Err(502)),
+        ("text/html", page, Ok(page)),
+        ("text/plain", log, Ok(log)),
+        ("text/event-stream", object, Ok(object)),
+        ("application/octet-stream", object, Ok(object)),
+    ] {
+        let sent = answer(&[("content-type", media_type)], body);
+        let result = transform_response(config.clone(), sent).await;
+        let result = result.as_ref().map(|got| got.body().as_str());
+        assert_eq!(
+            result.map_err(|error| error.status().as_u16()),
+            expected,
+            "{media_type}: {body}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn parses_json_like_browsers() {
     let sent = "\u{feff}{\"secret\":1}";
     for media_type in ["application/problem+json", "text/json; charset=utf-8"] {

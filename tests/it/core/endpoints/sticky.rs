@@ -371,6 +371,11 @@ async fn bypasses_cache_only_for_other_cookies() {
     }
     assert_eq!(a.upstream.requests().len(), 2);
 
+    // The cookie of `dgate/challenge` does not count either.
+    browser.cookie.push_str("; dgate_challenge=1");
+    browser.get(gateway.addr(), "/").await;
+    assert_eq!(a.upstream.requests().len(), 2);
+
     // With another cookie, even a cached path reaches the upstream.
     browser.cookie.push_str("; session=1");
     browser.get(gateway.addr(), "/").await;

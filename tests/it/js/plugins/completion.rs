@@ -203,6 +203,27 @@ async fn http_log_sends_its_last_batch_during_shutdown() {
     assert_eq!(received_reports(&sink)[0][0]["path"], "/last");
 }
 
+#[tokio::test]
+async fn http_log_masks_the_client_and_redacts_secrets() {
+    let upstream = TestUpstream::echo();
+    let sink = TestUpstream::echo();
+    let source = include_str!("../../../../plugins/js/http-log/http-log.ts");
+    let mut resources = reporting_bundle(&upstream, &sink, source);
+    resources["secrets"] = json!([{"name": "token", "data": "a-secret-value-0123456789"}]);
+    let config = json!({"set": {"headers": {"x-token": "${secret:token}"}}});
+    push(
+        &mut resources["routes"][0]["plugins"],
+        plugin("request-transform", config),
+    );
+    let mut process = Process::start(json!({"resources": resources, "log": {"client": "network"}}));
+    get(process.addr(), "/a/a-secret-value-0123456789").await;
+    process.signal("TERM");
+    assert_eq!(process.wait(DEADLINE), Some(0));
+    let record = &received_reports(&sink)[0][0];
+    assert_eq!(record["client"], "127.0.0.0");
+    assert_eq!(record["path"], "/a/<hidden>");
+}
+
 /// The client's text frame `hi`, masked with zeros.
 const CLIENT_FRAME: &[u8] = b"\x81\x82\0\0\0\0hi";
 const SERVER_FRAME: &[u8] = b"\x81\x05hello";

@@ -195,6 +195,22 @@ async fn warns_about_responding_plugin_outside_auth() {
 }
 
 #[tokio::test]
+async fn rejects_route_with_cache_outside_auth() {
+    let build = |stack: Pipeline| DGate::builder().route("/**", stack).build();
+    let Err(error) = build(end().layer(forward_auth()).layer(cache())).await else {
+        panic!("a cache hit would skip authentication");
+    };
+    let message = error.to_string();
+    assert!(
+        message.contains("move `forward-auth` outside `cache`"),
+        "{message}"
+    );
+    build(end().layer(cache()).layer(forward_auth()))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
 async fn warns_about_responding_plugin_around_router() {
     assert_warns_once("wraps the router", || {
         DGate::builder().layer(cache()).build().now_or_never()

@@ -201,8 +201,12 @@ fn in_entry(entry: &Entry<'_>) -> Vec<(bool, &'static str)> {
         "request-transform" => vec![
             (entry.has("remove"), "`remove` now also removes other spellings of a name, such as `is.admin` for `is_admin`: check that the upstream needs none of them"),
             (has_json, "JSON operations now apply to every body that starts like JSON: give newline-delimited JSON, GraphQL documents and compressed bodies their own route, or they get 400"),
+            (!config["remove"]["json"].is_null() || !config["set"]["json"].is_null(), "a form with a field of `remove.json` or `set.json` now gets 400, and a URL-encoded one must fit `max_body`: stop sending those fields, or give forms their own route"),
         ],
-        "response-transform" => vec![(has_json || entry.has("replace_text"), "a transformed response has another `ETag`: clients that send `If-Match` must fetch it again")],
+        "response-transform" => vec![
+            (has_json || entry.has("replace_text"), "a transformed response has another `ETag`: clients that send `If-Match` must fetch it again"),
+            (!config["remove"]["json"].is_null(), "`remove.json` now also filters JSON that is sent as text, and newline-delimited JSON gets 502: set `content_types` to the types that need filtering"),
+        ],
         "compress" => vec![
             (true, "a compressed response has another `ETag`: clients that send `If-Match` must fetch it again"),
             (strings(&config["content_types"]).any(|name| OLD_MEDIA_TYPES.contains(&name)), "files are now served as `text/javascript`, `image/vnd.microsoft.icon`, `application/xml` and `application/yaml`: add those that you need to `content_types`"),
