@@ -261,7 +261,8 @@ impl<'a> StartPlan<'a> {
             Stop::Signal => reloader.drain_delay,
             Stop::FutureDropped | Stop::Replaced => Some(Duration::ZERO),
         };
-        drop((requests, reloader, status));
+        drop((requests, reloader));
+        drop(status);
         // After a replacement, the service continues with another main process.
         if !matches!(stop, Stop::Replaced) {
             service_manager.send_state(&[NotifyState::Stopping]);
