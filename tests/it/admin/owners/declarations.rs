@@ -344,6 +344,53 @@ async fn an_edit_of_an_older_export_keeps_the_customers_newer_values() {
 }
 
 #[tokio::test]
+async fn a_fresh_export_returns_a_customer_to_an_earlier_plan_once() {
+    for way in [Way::Apply, Way::Owner, Way::Rollout] {
+        let gateway = Gateway::new();
+        gateway.put(ANN, json!({"groups": ["free"]})).await;
+        gateway.patch_ann(json!({"groups": ["pro"]})).await;
+        let mut export = gateway.get("export").await;
+        export["consumers"][0]["groups"] = json!(["free"]);
+        gateway.deploy(way, &export).await;
+        assert_eq!(gateway.get(ANN).await["groups"], json!(["free"]), "{way:?}");
+
+        gateway.patch_ann(json!({"groups": ["pro"]})).await;
+        gateway.deploy(way, &export).await;
+        assert_eq!(gateway.get(ANN).await["groups"], json!(["pro"]), "{way:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_older_export_does_not_repeat_a_lifted_suspension() {
+    for way in [Way::Apply, Way::Owner, Way::Rollout] {
+        let gateway = Gateway::new();
+        gateway.put(ANN, json!({"disabled": true})).await;
+        let older = gateway.get("export").await;
+        gateway.patch_ann(json!({"groups": ["pro"]})).await;
+        gateway.patch_ann(json!({"disabled": false})).await;
+        gateway.deploy(way, &older).await;
+        assert!(!gateway.is_ann_suspended().await, "{way:?}");
+
+        let mut fresh = gateway.get("export").await;
+        fresh["consumers"][0]["disabled"] = true.into();
+        gateway.deploy(way, &fresh).await;
+        assert!(gateway.is_ann_suspended().await, "{way:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_suspension_follows_a_consumer_to_another_namespace() {
+    let gateway = Gateway::new();
+    let mut files = ann_with_keys(&[FIRST]);
+    gateway.deploy(Way::Owner, &files).await;
+    gateway.patch_ann(json!({"disabled": true})).await;
+    files["namespaces"] = json!([{"name": "shop"}]);
+    files["consumers"][0]["namespace"] = "shop".into();
+    gateway.apply("owner=web&take=true", &files).await;
+    assert_eq!(gateway.get("consumer/shop/ann").await["disabled"], true);
+}
+
+#[tokio::test]
 async fn an_older_export_does_not_reset_a_customer_that_signed_up_again() {
     let gateway = Gateway::new();
     gateway.put(ANN, json!({"groups": ["free"]})).await;
