@@ -90,7 +90,17 @@ fn expand(arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
         .items
         .push(syn::parse2(quote!(const HOOKS: #core::HookSet = #set;))?);
     block.items.push(syn::parse2(config_copier(&core))?);
+    block.items.push(syn::parse2(config_text(&core))?);
     Ok(quote!(#block))
+}
+
+/// Generates the method through which `plugin::new` finds references to secrets.
+fn config_text(core: &Tokens) -> Tokens {
+    quote! {
+        fn config_text(config: &Self::Config) -> ::core::option::Option<::std::string::String> {
+            #core::internal::plugin::ConfigProbe::new(config).text()
+        }
+    }
 }
 
 /// Generates the method through which a gateway creates its own instance of a layer's plugin. Only

@@ -103,10 +103,6 @@ impl Plugin for Acl {
     type Config = AclConfig;
 
     fn new(config: AclConfig, setup: &Setup) -> Result<Self, BoxError> {
-        // The text of a reference would deny nobody.
-        for group in config.deny.iter().filter(|_| setup.is_layer()) {
-            dgate_core::plugin::reject_secret_reference("/deny", group)?;
-        }
         warn_about_ineffective_settings(&config, setup);
         setup.needs("", Fact::Consumer);
         setup.declare("", Behavior::RejectsWith(ErrorKind::Forbidden.status()));

@@ -198,6 +198,37 @@ async fn module_entry_selects_a_service() {
     assert_eq!(upstream.requests().len(), 1);
 }
 
+#[tokio::test]
+async fn own_entry_cannot_overtake_an_inherited_guard() {
+    let bundle = json!({
+        "namespaces": [{"name": "default", "plugins": ["module/guard"]}],
+        "modules": [
+            {"name": "guard", "source": "export const requestHandler = (ctx) => ctx.next();"},
+            {"name": "change", "source": "export const requestModifier = () => {};"},
+        ],
+    });
+    let allowlist = json!({"name": "ip-restriction", "config": {"allow": ["10.0.0.0/8"]}});
+    let route = orders(json!("module/change")).plugin(allowlist);
+    let builder = DGate::builder().loaded(loaded(bundle, json!({})));
+    let error = builder.route_matching(route, end()).build().await;
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("inherited request handler"), "{error}");
+}
+
+#[tokio::test]
+async fn own_entry_does_not_reach_an_open_admin_api() {
+    let port = dgate_tests::process::ReservedPort::any();
+    let address = port.addr();
+    let bundle = json!({"services": [{"name": "admin", "urls": [format!("http://{address}")]}]});
+    let rules = json!({"rules": [{"backends": [{"service": "admin", "weight": 1}]}]});
+    let config = json!({"proxy": {"listen": "127.0.0.1:0"}, "admin": {"listen": address}});
+    let route = orders(json!({"name": "traffic-split", "config": rules}));
+    let builder = DGate::builder().loaded(loaded(bundle, config));
+    let started = builder.route_matching(route, end()).start_embedded().await;
+    let error = started.err().unwrap().to_string();
+    assert!(error.contains("the address of the Admin API"), "{error}");
+}
+
 fn key_auth_layer() -> dgate::HookLayer {
     dgate::plugin::new::<KeyAuth>(KeyAuthConfig::default()).unwrap()
 }

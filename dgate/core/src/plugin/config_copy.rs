@@ -1,9 +1,10 @@
-//! Copies a plugin's configuration if its type allows that, although `Plugin::Config` has no `Clone`
-//! bound.
+//! Copies or formats a plugin's configuration if its type allows that, although `Plugin::Config` has
+//! no `Clone` or `Debug` bound.
 //!
 //! `#[plugin]` calls `ConfigProbe::new(config).copier()`. If the type lacks the bounds of
 //! [`ConfigProbe::copier`], method resolution continues through `Deref` to [`NotCopyable::copier`].
 
+use std::fmt::Debug;
 use std::ops::Deref;
 
 /// Returns a copy of a configuration for each call.
@@ -30,7 +31,19 @@ impl<C: Clone + Send + Sync + 'static> ConfigProbe<'_, C> {
     }
 }
 
+impl<C: Debug> ConfigProbe<'_, C> {
+    /// Returns the configuration's `Debug` output.
+    pub fn text(&self) -> Option<String> {
+        Some(format!("{:?}", self.0.0))
+    }
+}
+
 impl<C> NotCopyable<'_, C> {
+    /// Returns `None`.
+    pub fn text(&self) -> Option<String> {
+        None
+    }
+
     /// Returns `None`.
     pub fn copier(&self) -> Option<ConfigCopier<C>> {
         None

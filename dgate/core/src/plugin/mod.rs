@@ -136,6 +136,13 @@ pub trait Plugin: Sized + Send + Sync + 'static {
         None
     }
 
+    /// Returns the values in `config` as text, if its type is `Debug`.
+    // Only `#[dgate::plugin]` implements this method, and only `plugin::new` calls it.
+    #[doc(hidden)]
+    fn config_text(_config: &Self::Config) -> Option<String> {
+        None
+    }
+
     /// The name of a consumer that the plugin needs. A configuration without this consumer is
     /// rejected.
     fn consumer(&self) -> Option<&str> {

@@ -23,7 +23,7 @@ pub(crate) fn with_resolved_secrets<T>(parse: impl FnOnce() -> T) -> T {
 }
 
 /// Checks a value of a [layer](super::Setup::is_layer), in which nothing resolves `${secret:NAME}`.
-/// A [`Sensitive`] value and a [template](super::Setup::template) are checked already.
+/// A [`Sensitive`] value is checked already, as is what the configuration's `Debug` output shows.
 ///
 /// # Errors
 /// Returns an error at `pointer` if `text` refers to a secret.

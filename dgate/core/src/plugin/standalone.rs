@@ -2,6 +2,7 @@
 //! from a gateway configuration.
 
 use super::binding::{LayerPlugin, Recreate, log_notice};
+use super::sensitive::reject_secret_reference;
 use super::setup::{Declarations, Setup};
 use super::{CacheRole, FieldError, Plugin, PluginInstance};
 use crate::body::{BoxError, BoxFuture, Request, Response};
@@ -37,8 +38,8 @@ use tower_layer::{Layer, layer_fn};
 /// [needs one](Setup::needs_gateway).
 ///
 /// # Errors
-/// Fails if [`Plugin::new`] fails, or if the configuration refers to a service, a consumer or a
-/// module, which only an entry in a route's `plugins` can do. It also fails if the plugin uses its
+/// Fails if [`Plugin::new`] fails, or if the configuration refers to a secret, a service or a
+/// consumer, which only an entry in a route's `plugins` can do. It also fails if the plugin uses its
 /// gateway, and the configuration is not `Clone + Send + Sync`.
 pub fn new<P: Plugin>(config: P::Config) -> Result<HookLayer, BoxError> {
     let instance = create::<P>(config)?;
@@ -90,6 +91,9 @@ struct FirstInstance {
 }
 
 fn create<P: Plugin>(config: P::Config) -> Result<FirstInstance, BoxError> {
+    if let Some(text) = P::config_text(&config) {
+        reject_secret_reference("", &text)?;
+    }
     let copier = P::config_copier(&config);
     let setup = Setup::for_stand_in(P::NAME);
     let plugin = PluginInstance::new(P::new(config, &setup)?);

@@ -474,14 +474,14 @@ async fn gauge_of_a_layer_counts_once() {
 #[test]
 fn layer_cannot_refer_to_a_secret() {
     let template = json!({"set": {"headers": {"x-key": "${secret:smtp}"}}});
-    let plain = json!({"deny": ["${secret:group}"]});
+    let plain = json!({"key_names": ["${secret:name}"]});
     let oidc =
         json!({"issuer": "https://id.test", "client_id": "a", "client_secret": "${secret:a}"});
     for error in [
         plugin::new::<RequestTransform>(from_value(template).unwrap())
             .unwrap_err()
             .to_string(),
-        plugin::new::<dgate_plugin_acl::Acl>(from_value(plain).unwrap())
+        plugin::new::<dgate_plugin_key_auth::KeyAuth>(from_value(plain).unwrap())
             .unwrap_err()
             .to_string(),
         plugin::new::<dgate_plugin_oidc::Oidc>(from_value(oidc).unwrap())

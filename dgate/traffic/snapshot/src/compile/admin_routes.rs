@@ -122,15 +122,16 @@ impl Artifacts {
                 .filter(|service| service.is_at(admin))
                 .map(|service| service.stored.spec.key())
                 .collect();
-            if !admin_services.is_empty()
-                && let Some(routes) = self.routes.get(namespace)
-            {
-                found.extend(
-                    routes
-                        .values()
-                        .filter_map(|route| self.admin_route(route, &admin_services, admin.port())),
-                );
+            if admin_services.is_empty() {
+                continue;
             }
+            let configured = self.routes.get(namespace).into_iter();
+            let routes = configured
+                .flat_map(|routes| routes.values())
+                .chain(self.app.routes.values());
+            found.extend(
+                routes.filter_map(|route| self.admin_route(route, &admin_services, admin.port())),
+            );
         }
         found.extend(self.admin_streams(admin));
         found

@@ -101,7 +101,11 @@ impl Compilation<'_> {
             problem.key == source.key && problem.kind != ProblemKind::Conflict
                 || is_inherited && source.route.inherits_plugins
         };
+        let artifact = self.artifacts.app.routes.get(&source.key);
+        let mut services = artifact.into_iter().flat_map(RouteArtifact::services);
         self.problems.iter().any(is_cause)
+            || self.artifacts.closed_admin_routes.contains(&source.key)
+            || services.any(|service| self.is_broken(&service.spec.key()))
     }
 
     /// A cache needs a declared end, because a hit would bypass any authentication inside an

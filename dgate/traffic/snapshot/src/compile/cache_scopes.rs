@@ -93,8 +93,8 @@ impl ResponseDependencies {
 
 impl Artifacts {
     fn cached_route(&self, info: &RouteInfo) -> Option<&CachedRoute> {
-        let route = self.routes.get(&*info.namespace)?.get(&*info.name)?;
-        route.cached.as_deref()
+        let key = Key::new(Kind::Route, &*info.namespace, &*info.name);
+        self.route_artifact(&key)?.cached.as_deref()
     }
 
     fn cached_candidate(&self, info: &RouteInfo) -> Option<&CachedRoute> {

@@ -107,6 +107,7 @@ impl<'a> Changes<'a> {
             let routes = base.routes.get(*namespace).into_iter();
             let gives_new_secret = routes
                 .flat_map(|all| all.values())
+                .chain(base.app.routes.values())
                 .any(|route| route.has_modules() && route.secrets().any(is_replaced));
             let has_modules = module_namespaces.contains(namespace)
                 || gives_new_secret

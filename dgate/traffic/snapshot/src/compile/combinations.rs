@@ -73,6 +73,11 @@ impl Compilation<'_> {
         let changes = self.changes;
         let compiler = self.compiler;
         for source in &compiler.app_routes {
+            // Unlike a configured route, this one is checked again with every change.
+            if let Some(problem) = self.check_inherited_guards(&source.key) {
+                let all = &mut self.artifacts.outdated_combinations;
+                all.entry(source.key.clone()).or_default().push(problem);
+            }
             self.update_route_problems(&source.key);
         }
         for key in changes.keys_of_kind(Kind::Route) {

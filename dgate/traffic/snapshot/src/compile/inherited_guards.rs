@@ -44,7 +44,7 @@ struct Writer<'a> {
 impl Compilation<'_> {
     /// Returns the error for the first entry of a route that overtakes an inherited guard.
     pub(super) fn check_inherited_guards(&self, key: &Key) -> Option<Problem> {
-        let artifact = self.artifacts.routes.get(&key.namespace)?.get(&*key.name)?;
+        let artifact = self.artifacts.route_artifact(key)?;
         let order = &artifact.route.order;
         let plan = order.plan();
         if (0..order.plugins().len()).all(|entry| plan.moved_handler(entry).is_none()) {
