@@ -237,6 +237,22 @@ async fn form_cannot_supply_a_protected_field() {
 }
 
 #[tokio::test]
+async fn checked_upload_keeps_its_length() {
+    fn length(body: &impl BodyExt) -> Option<u64> {
+        body.size_hint().exact()
+    }
+    let config = serde_json::from_value(json!({"remove": {"json": ["/a"]}})).unwrap();
+    let stack = Pipeline::builder()
+        .layer(dgate_core::plugin::new::<RequestTransform>(config).unwrap())
+        .service(service_fn(|req: Request| async move {
+            assert_eq!(length(req.body()), Some(5));
+            Ok::<_, BoxError>(Response::new(Body::empty()))
+        }));
+    let upload = post("multipart/form-data; boundary=b", "--b--");
+    send(stack, upload).await.unwrap();
+}
+
+#[tokio::test]
 async fn transforms_json_that_is_declared_as_a_form() {
     let request = post("application/x-www-form-urlencoded", r#"{"a":1}"#);
     let seen = transform_request(json!({"remove": {"json": ["/a"]}}), request).await;

@@ -6,10 +6,12 @@ use crate::body::Body;
 use crate::content::ContentType;
 use crate::error::{Error, ErrorKind};
 use crate::query;
-use futures_util::StreamExt;
+use bytes::Bytes;
 use http::HeaderMap;
-use http_body_util::{BodyStream, StreamBody};
+use http_body::{Frame, SizeHint};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 /// The number of segments of a name that are compared.
 const MAX_DEPTH: usize = 32;
@@ -43,19 +45,12 @@ impl ProtectedFields {
 
     /// Makes the body fail before the value of a protected field. Uploads keep streaming.
     pub(super) fn check_multipart(&self, body: Body) -> Body {
-        let mut scanner = PartScanner {
+        Body::new(PartScanner {
+            body,
             fields: self.clone(),
             line: Vec::new(),
             is_line_complete: false,
-        };
-        let frames = BodyStream::new(body).map(move |frame| {
-            let frame = frame.map_err(|error| Error::classify(error.into_inner()))?;
-            if let Some(data) = frame.data_ref() {
-                scanner.scan(data)?;
-            }
-            Ok::<_, Error>(frame)
-        });
-        Body::new(StreamBody::new(frames))
+        })
     }
 
     fn check_name(&self, name: &str) -> Result<(), Error> {
@@ -108,10 +103,39 @@ fn covers(pointer: &[String], path: &[&str]) -> bool {
 
 /// Finds each `Content-Disposition` line. It ignores boundaries, because parsers disagree on them.
 struct PartScanner {
+    body: Body,
     fields: ProtectedFields,
     /// The start of the current line, with its continuation lines.
     line: Vec<u8>,
     is_line_complete: bool,
+}
+
+impl http_body::Body for PartScanner {
+    type Data = Bytes;
+    type Error = Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
+        let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)) else {
+            return Poll::Ready(None);
+        };
+        let frame = frame.map_err(|error| Error::classify(error.into_inner()))?;
+        if let Some(data) = frame.data_ref() {
+            self.scan(data)?;
+        }
+        Poll::Ready(Some(Ok(frame)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    /// Keeps `Content-Length`, because some upstreams cannot read a chunked upload.
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
 }
 
 impl PartScanner {
