@@ -2,6 +2,7 @@ import { createHash, createHmac } from "dgate/crypto";
 import { expect, gateway, test, upstream } from "dgate/test";
 
 const SECRET = "0123456789abcdef0123456789abcdef";
+const NETWORK = "v4:110000000000000000000010";
 const PAGE = { accept: "text/html" };
 
 function setUp(settings = {}, plugins: (string | { name: string; config: object })[] = []) {
@@ -44,6 +45,20 @@ test("a browser gets the page, and other clients a problem document", async () =
   expect(service.requests).toHaveLength(0);
 });
 
+test("the signature has a stable format", async () => {
+  const { puzzle } = setUp();
+  for (const [ip, network] of [
+    ["192.0.2.1", NETWORK],
+    ["2001:0:0:1::7", `v6:0010000000000001${"0".repeat(47)}1`],
+    ["2001::7", `v6:0010000000000001${"0".repeat(48)}`],
+    ["::1", `v6:${"0".repeat(64)}`],
+  ]) {
+    const [issued, signature] = (await puzzle(ip)).split("-");
+    const expected = createHmac("sha256", SECRET).update(`challenge ${issued} ${network}`).digest("hex");
+    expect(signature).toBe(expected.slice(0, 24));
+  }
+});
+
 test("a pass needs the work, the signature and the network", async () => {
   const { puzzle, status } = setUp();
   const issued = await puzzle();
@@ -69,7 +84,7 @@ test.each([
   [5400, 403],
 ])("with a ttl of 1h30m, a pass from %d s ago gives %d", async (age, expected) => {
   const issued = Math.floor(Date.now() / 1000) - age - 1;
-  const signature = createHmac("sha256", SECRET).update(`challenge ${issued} 192.0.2.0/24`).digest("hex");
+  const signature = createHmac("sha256", SECRET).update(`challenge ${issued} ${NETWORK}`).digest("hex");
   const pass = solve(`${issued}-${signature.slice(0, 24)}-`);
   expect(await setUp({ ttl: "1h30m" }).status("/", cookie(pass))).toBe(expected);
 });

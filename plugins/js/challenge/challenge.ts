@@ -218,8 +218,17 @@ function isSigned(ctx: HandlerContext<Config>, pass: string): boolean {
 
 /** Binds a puzzle to the client's /24 or /64 network, so that a botnet cannot share one solution. */
 function sign({ client, config }: HandlerContext<Config>, issued: string): string {
-  const network = toNetwork(client.ip, { ipv4: 24, ipv6: 64 }) ?? "unknown";
-  return createHmac("sha256", config.secret).update(`challenge ${issued} ${network}`).digest("hex").slice(0, 24);
+  const network = toNetwork(client.ip, { ipv4: 24, ipv6: 64 });
+  const text = `challenge ${issued} ${network ? prefixBits(network) : "unknown"}`;
+  return createHmac("sha256", config.secret).update(text).digest("hex").slice(0, 24);
+}
+
+/** The IP version and the significant bits of a /24 or /64 network. Another notation would invalidate all cookies. */
+function prefixBits(network: string): string {
+  const bits = (parts: string[], radix: number, width: number) =>
+    parts.map((part) => (parseInt(part, radix) || 0).toString(2).padStart(width, "0")).join("");
+  if (network.includes(".")) return `v4:${bits(network.split(".", 3), 10, 8)}`;
+  return `v6:${bits(network.split("::")[0].split(":"), 16, 16).padEnd(64, "0")}`;
 }
 
 /**
