@@ -158,6 +158,7 @@ fn equal_changesets_lead_to_equal_state_and_storage() {
     let gone = ChangeSet::delete(Key::namespace("n"));
     for replica in [&a, &b] {
         replica.apply(16, &gone, &cascade()).unwrap();
+        replica.ledger.remove_deleted(std::time::Duration::MAX);
     }
     assert_eq!(a.all(), b.all());
     assert_eq!(a.ledger.published().hash(), empty);
