@@ -106,8 +106,10 @@ impl Router {
             Ok(pipeline) if SiteConsumers::allow_route(ctx) => pipeline.answer(req),
             Ok(_) => {
                 let detail = "the credential is for other routes: the consumer's namespace or `routes` list does not include this route";
-                let error = Error::new(ErrorKind::Forbidden).with_detail(detail);
-                Box::pin(ready(Err(error.into())))
+                let reason = "the consumer may not use this route";
+                let error =
+                    Error::from_setting(ErrorKind::Forbidden, "`routes` of the consumer", reason);
+                Box::pin(ready(Err(error.with_detail(detail).into())))
             }
             Err(error) => Box::pin(ready(Err(error.into()))),
         }

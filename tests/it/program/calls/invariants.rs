@@ -472,7 +472,9 @@ async fn no_service_receives_the_secret_of_another() {
     let seeds = 0..2 * CHAIN_COUNT;
     let chains = Vec::from_iter(seeds.map(|seed| (seed, linked_services(seed, &backends, &down))));
     let routes = chains.iter().map(|(seed, services)| {
-        let [_, chain, _] = variants(*seed);
+        let [_, mut chain, _] = variants(*seed);
+        // A modifier before authentication would overtake the service's handler, which is rejected.
+        chain.sort_by_key(|name| *name != NATIVE_AUTH);
         let plugins = Vec::from_iter(chain.into_iter().map(entry));
         let host = host(*seed, 0);
         json!({"name": host, "hosts": [host], "paths": ["/**"], "service": services[0]["name"], "plugins": plugins})

@@ -2,9 +2,9 @@
 
 use super::overrides::{Call, Overrides, apply_access_log};
 use super::route_match::RouteMatch;
-use super::run_on_detached_thread;
 use super::signals::ShutdownFuture;
 use super::streams::{self, CustomStream};
+use super::{run_on_detached_thread, warn_developer};
 use crate::gateway::{Built, DGate};
 use crate::start::open_storage;
 use dgate_control::{Control, StreamPorts};
@@ -30,7 +30,6 @@ use std::any::Any;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tower_layer::Layer;
-use tracing::subscriber::NoSubscriber;
 
 const LOG_TARGET: &str = "dgate::start::builder";
 
@@ -902,16 +901,6 @@ impl Builder {
             return self.rehearsed_engine.insert(retaining).clone();
         }
         engine
-    }
-}
-
-/// Logs a warning for the application's developer, or prints it to stderr if no `tracing`
-/// subscriber is installed.
-pub(super) fn warn_developer(message: &str, detail: &str) {
-    if tracing::dispatcher::get_default(|log| log.is::<NoSubscriber>()) {
-        eprintln!("dgate: warning: {detail}");
-    } else {
-        tracing::warn!(target: LOG_TARGET, %detail, "{message}");
     }
 }
 

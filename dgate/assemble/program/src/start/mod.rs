@@ -76,6 +76,7 @@ pub(crate) use storage::open as open_storage;
 use dgate_core::internal::gateway::GatewayContext;
 use dgate_model::StartError;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use tracing::subscriber::NoSubscriber;
 
 /// The typical main-thread stack size. Compiling modules needs more than the default for spawned
 /// threads.
@@ -106,6 +107,16 @@ fn in_scoped_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> Res
         let result = thread.map_err(StartError::io("start"))?.join();
         Ok(result.unwrap_or_else(|panic| resume_unwind(panic)))
     })
+}
+
+/// Logs a warning for the application's developer, or prints it to stderr if no `tracing`
+/// subscriber is installed.
+fn warn_developer(message: &str, detail: &str) {
+    if tracing::dispatcher::get_default(|log| log.is::<NoSubscriber>()) {
+        eprintln!("dgate: warning: {detail}");
+    } else {
+        tracing::warn!(target: "dgate::start::builder", %detail, "{message}");
+    }
 }
 
 fn thread(name: &str) -> std::thread::Builder {

@@ -4,8 +4,8 @@
 //! Startup and every reload use the same [`Overrides`], so the code after them sees only an ordinary
 //! configuration.
 
-use super::builder::warn_developer;
 use super::streams::{self, CustomStream};
+use super::warn_developer;
 #[cfg(feature = "admin")]
 use crate::admin::Admin;
 use dgate_core::layer::trace::policy;

@@ -4,7 +4,7 @@
 use super::builder::ConfigFile;
 use super::overrides::Overrides;
 use super::reloader::start_watch;
-use super::run::Ended;
+use super::running::Ended;
 use super::site::{self, Site};
 use super::successor_report::ReportChannel;
 use super::watch::Watch;
@@ -19,8 +19,6 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 use std::time::{Instant, SystemTime};
 use tokio::runtime::Runtime;
-
-pub(super) use super::serving::StartPlan;
 
 const LOG_TARGET: &str = "dgate::start::run";
 

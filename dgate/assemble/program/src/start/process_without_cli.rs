@@ -10,8 +10,7 @@
 use super::Builder;
 use super::optional_parts::OptionalParts;
 use super::overrides::Overrides;
-use super::run::Ended;
-use super::running::Caller;
+use super::running::{Caller, Ended};
 use super::servers::{Listeners, Startup};
 use super::signals::Signals;
 use dgate_gateway::Gateway;

@@ -3,21 +3,21 @@
 
 use super::overrides::{Call, Overrides, apply_access_log};
 use super::prepare::prepare;
-use super::process::{Process, StartPlan};
-use super::running::{BLOCKING_THREADS_TIMEOUT, Caller};
+use super::process::Process;
+#[cfg(not(feature = "cli"))]
+use super::process::StartPlan;
+use super::running::{BLOCKING_THREADS_TIMEOUT, Caller, Ended};
 use super::servers::Startup;
+#[cfg(feature = "cli")]
+use super::serving::StartPlan;
 use super::{Builder, control_runtime, in_scoped_thread};
 use dgate_model::StartError;
 use dgate_model::config::settings::ServerSettings;
 use dgate_model::config::{Config, Environment, Loaded};
 use dgate_server::InheritedListeners;
-use std::time::Instant;
 use tokio::runtime::Runtime;
 
 const LOG_TARGET: &str = "dgate::start::run";
-
-/// How a gateway has ended: with the deadline for the process to exit, if there is one.
-pub(super) type Ended = Result<Option<Instant>, StartError>;
 
 impl Builder {
     /// Runs the gateway on the current thread until it has shut down.

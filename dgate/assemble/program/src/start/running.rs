@@ -8,12 +8,15 @@ use dgate_core::internal::gateway::GatewayContext;
 use dgate_model::StartError;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 /// How long shutdown waits for blocked threads, for example in a DNS lookup.
 pub(super) const BLOCKING_THREADS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How a gateway has ended: with the deadline for the process to exit, if there is one.
+pub(super) type Ended = Result<Option<Instant>, StartError>;
 
 /// The channels between a gateway and the code that has started it.
 pub(super) struct Caller {

@@ -5,7 +5,6 @@ use super::super::CompiledRoute;
 use super::super::domain::DomainPattern;
 use super::super::router::{Audience, Entry, Methods, Pattern, ScopedEntry, port_list};
 use super::Compilation;
-use super::routes::RouteArtifact;
 use dgate_model::config::join;
 use dgate_model::resource::{self, Key, TrailingSlash};
 use dgate_pattern::matcher::{Matcher, Matchers, PatternError};
@@ -130,7 +129,7 @@ impl Compilation<'_> {
         &mut self,
         key: &Key,
         spec: &resource::Route,
-        artifact: &RouteArtifact,
+        parsed_paths: Option<&[Pattern]>,
     ) -> Matching {
         let problem_count = self.problems.len();
         let mut methods = Methods::default();
@@ -160,7 +159,7 @@ impl Compilation<'_> {
             hosts.clear();
         }
         let texts = spec.effective_paths();
-        let mut paths = match &artifact.paths {
+        let mut paths = match parsed_paths {
             Some(known) => known.to_vec(),
             None => self.parse_list(key, "/paths", &texts, Pattern::parse),
         };

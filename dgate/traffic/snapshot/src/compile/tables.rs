@@ -140,7 +140,7 @@ impl Compilation<'_> {
                 if let Some(artifact) = artifact
                     && let Spec::Route(spec) = &artifact.stored.spec
                 {
-                    let matching = run.matching(&key, spec, artifact);
+                    let matching = run.matching(&key, spec, artifact.paths.as_deref());
                     entries = matching.entries(name, &artifact.route);
                     entries.extend(plugin_paths.entries(&artifact.route, &matching));
                 }

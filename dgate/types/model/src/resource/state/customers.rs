@@ -5,24 +5,14 @@
 //! value is outdated, and any other value is an edit. An export with the customer's current
 //! `updated_at` cannot be outdated, so all its values are edits.
 
-use super::{Declaration, Stored};
+use super::{Declaration, ReplacedValues, Stored};
 use crate::resource::{Consumer, Spec, rfc3339};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
 /// The maximum number of replaced values that a customer remembers.
 const MAX_REPLACED: usize = 64;
-
-/// The values of a customer that the Admin API has replaced.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ReplacedValues {
-    Digests(Vec<u32>),
-    /// Any value may be outdated.
-    Unknown,
-}
 
 /// A part of a consumer that is compared as a whole.
 enum Field {

@@ -6,7 +6,7 @@
 //! owner's record is part of their [`Ownership`].
 
 use super::owner::DIGEST_HEX_LEN;
-use super::{Ownership, ReplacedValues, State, Stored};
+use super::{Ownership, State, Stored};
 use crate::resource::consumer::Entry;
 use crate::resource::{Consumer, Key, Kind, Spec};
 use dgate_core::consumer::Credential;
@@ -15,6 +15,15 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use time::OffsetDateTime;
+
+/// The values of a customer that the Admin API has replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplacedValues {
+    Digests(Vec<u32>),
+    /// Any value may be outdated.
+    Unknown,
+}
 
 /// The declarations that are stored with a consumer, a secret or a document.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,8 +13,7 @@ mod owner;
 mod rollouts;
 
 pub use authorship::Authorship;
-pub use customers::ReplacedValues;
-pub use declarations::{Declaration, Declarations};
+pub use declarations::{Declaration, Declarations, ReplacedValues};
 pub use keys::{KeyRing, StateKey};
 pub use owner::{ManualChange, Owner, Ownership};
 
