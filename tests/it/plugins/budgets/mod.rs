@@ -312,11 +312,11 @@ async fn rejects_budget_that_is_never_charged() {
         let text = reply.text();
         if let Some(expected) = case["error"].as_str() {
             assert_eq!(reply.status, 422, "{case}: {text}");
-            assert!(text.contains("never rejects"), "{case}: {text}");
+            assert!(text.contains("remove this limit"), "{case}: {text}");
             assert!(text.contains(expected), "{case}: {text}");
         } else {
             assert_eq!(reply.status, 200, "{case}: {text}");
-            assert!(!text.contains("never rejects"), "{case}: {text}");
+            assert!(!text.contains("remove this limit"), "{case}: {text}");
         }
     }
 }
