@@ -1,4 +1,4 @@
-# The project's commands. `just verify` is exactly what CI runs.
+# The project's commands. `just verify` is what `.ci/run` runs.
 
 set shell := ["bash", "-euo", "pipefail", "-c"]
 
@@ -10,7 +10,7 @@ export DGATE_TEST_LIMITS := "1"
 @default:
     just --list --unsorted
 
-# Run all CI checks without changing files, and print the time of each stage; the tests run last
+# Run the CI checks except `memcheck` and `image`, without changing files, and print the time of each stage; the tests run last
 verify:
     #!/usr/bin/env bash
     set -euo pipefail
@@ -31,7 +31,7 @@ verify:
     trap wait EXIT
     (renice -n 19 -p $BASHPID >/dev/null && stages build-tests clippy check-fuzz api check-minimal program) >"$logs/builds" &
     builds=$!
-    stages node memcheck install image python kubernetes programs
+    stages node install python kubernetes programs
     wait $builds || { cat "$logs/builds"; exit 1; }
     cat "$logs/builds"
     stages rust

@@ -1,4 +1,4 @@
-# Runs the stages of `bash .ci/run` as parallel jobs. Stages that share a build share a job.
+# Runs the stages of `bash .ci/run`, with `memcheck` and `image`, as parallel jobs. Stages that share a build share a job.
 name: CI
 
 on:
