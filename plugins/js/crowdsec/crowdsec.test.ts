@@ -1,5 +1,5 @@
 import { sleep } from "dgate";
-import { expect, gateway, mockFetch, test, upstream } from "dgate/test";
+import { afterEach, expect, gateway, mockFetch, test, upstream, vi } from "dgate/test";
 
 const URL = "https://crowdsec.test";
 const decision = (id: number, value: string, duration = "3h59m58.5s") => ({ id, value, duration, scenario: "probing" });
@@ -36,6 +36,8 @@ function setUp(decisions: object[], settings = {}) {
 }
 
 const slow = { timeout: "60s" } as const;
+
+afterEach(() => void vi.useRealTimers());
 
 test.each([
   ["192.0.2.1", "192.0.2.1", "192.0.2.2"],
@@ -170,6 +172,35 @@ test(
     expect(items.map(({ id }) => id)).toEqual([`${URL}#156`, `${URL}#status`]);
     expect(items[0].data).toEqual({ "ipv4:0a/104": { 7: { scenario: "probing", expires_at: expect.any(Number) } } });
     expect(items[1].data).toMatchObject({ prefix_lengths: [104], updated_at: expect.any(Number) });
+  },
+  slow,
+);
+
+test(
+  "an allowed address is banned by the next update, even if an exempt request starts the update",
+  async () => {
+    const { status, update } = setUp([], { exempt: ["127.0.0.1"] });
+    await update();
+    expect([await status("192.0.2.1"), await status("192.0.2.1")]).toEqual([200, 200]);
+    await update(() => Response.json({ new: [decision(1, "192.0.2.1")], deleted: null }));
+    expect([await status("192.0.2.1"), await status("192.0.2.1")]).toEqual([403, 403]);
+  },
+  slow,
+);
+
+test(
+  "changes to the shared copy apply before the entry's own update is due",
+  async () => {
+    const { gw, status, update } = setUp([], { refresh: "1h" });
+    await update();
+    vi.useFakeTimers();
+    expect([await status("10.0.0.1"), await status("10.0.0.1")]).toEqual([200, 200]);
+    const copy = gw.collection("crowdsec-decisions");
+    const time = Date.now() + 1;
+    await copy.put(`${URL}#156`, { "ipv4:0a/104": { 7: { scenario: "probing", expires_at: time + 60_000 } } });
+    await copy.put(`${URL}#status`, { attempted_at: time, updated_at: time, changed_at: time, prefix_lengths: [104] });
+    vi.advanceTimersByTime(51);
+    expect(await status("10.0.0.1")).toBe(403);
   },
   slow,
 );

@@ -107,7 +107,12 @@ interface Entry {
   exempt: NetworkSet;
   /** The shards that have been read since `changedAt`. */
   shards: Map<number, Shard>;
+  /** IP addresses that have no decision in `shards`. */
+  allowed: Set<string>;
   changedAt?: number;
+  /** The status that was read last, which is used until `statusExpiresAt`. */
+  status?: Status;
+  statusExpiresAt: number;
   reportedVersion?: number;
   nextAttempt: number;
 }
@@ -119,6 +124,9 @@ const UPDATE_LEASE_MS = 60_000;
 /** Changes can be lost, for example to another bouncer with the same key, so all decisions are downloaded regularly. */
 const DOWNLOAD_INTERVAL_MS = 3_600_000;
 const MAX_WAIT_MS = 1000;
+/** The status can change before an update is due, because an entry with a shorter `refresh` can share the copy. */
+const MAX_STATUS_AGE_MS = 50;
+const MAX_ALLOWED_ADDRESSES = 4096;
 /** About 350,000 decisions, which fit into the `memory` limit in plugin.json. */
 const MAX_DOWNLOAD_BYTES = 64 * 1024 * 1024;
 
@@ -126,40 +134,51 @@ const statuses = collection<Status>("crowdsec-decisions");
 const shards = collection<Shard>("crowdsec-decisions");
 const entries = new WeakMap<Config, Entry>();
 
-export async function requestModifier(ctx: RequestContext<Config>) {
-  const entry = entryFor(ctx.config);
-  const status = await currentStatus(ctx, entry);
+export function requestModifier(ctx: RequestContext<Config>) {
+  const entry = entries.get(ctx.config) ?? addEntry(ctx.config);
+  const status = now() < entry.statusExpiresAt ? entry.status : undefined;
+  if (status && status.changed_at === entry.changedAt && entry.allowed.has(ctx.client.ip ?? "")) return;
+  return checkClient(ctx, entry, status);
+}
+
+async function checkClient(ctx: RequestContext<Config>, entry: Entry, cachedStatus?: Status): Promise<void> {
+  const status = cachedStatus ?? (await currentStatus(ctx, entry));
   if (entry.exempt.has(ctx.client.ip)) return;
   if (!status?.updated_at) {
     if (ctx.config.fail_open) return;
     throw new HttpError(503, { reason: "CrowdSec's decisions are not loaded yet", headers: { "retry-after": "5" } });
   }
 
-  const client = storedNetwork(ctx.client.ip);
-  const decision = client && (await findDecision(entry, status, client));
+  const decision = await findDecision(entry, status, ctx.client.ip ?? "");
   if (!decision) return;
   ctx.log.crowdsec_scenario = decision.scenario;
   throw new HttpError(403, { detail: "This IP address is banned.", headers: { "cache-control": "no-store" } });
 }
 
-function entryFor(config: Config): Entry {
-  const entry = entries.get(config) ?? {
+function addEntry(config: Config): Entry {
+  const entry: Entry = {
     baseUrl: config.url.replace(/\/+$/, ""),
     refreshMs: parseDuration(config.refresh),
     exempt: new NetworkSet(config.exempt),
     shards: new Map(),
+    allowed: new Set(),
+    statusExpiresAt: 0,
     nextAttempt: 0,
   };
   entries.set(config, entry);
   return entry;
 }
 
-async function findDecision(entry: Entry, status: Status, client: Network): Promise<Decision | undefined> {
+async function findDecision(entry: Entry, status: Status, ip: string): Promise<Decision | undefined> {
+  const client = storedNetwork(ip);
+  if (!client) return;
   if (entry.changedAt !== status.changed_at) {
     entry.changedAt = status.changed_at;
     entry.shards = new Map();
+    entry.allowed = new Set();
   }
-  const loaded = entry.shards;
+  // Another request can replace both while this one waits for a shard.
+  const { shards: loaded, allowed } = entry;
   for (const length of status.prefix_lengths ?? []) {
     if (isIpv4(client) && length < IPV4_PREFIX_LENGTH) continue;
     const key = networkKey({ hex: client.hex, length });
@@ -169,6 +188,8 @@ async function findDecision(entry: Entry, status: Status, client: Network): Prom
     const decision = shard[key] && Object.values(shard[key]).find(({ expires_at }) => expires_at > now());
     if (decision) return decision;
   }
+  if (allowed.size >= MAX_ALLOWED_ADDRESSES) allowed.clear();
+  allowed.add(ip);
 }
 
 /** Reads the status of the copy, and starts an update if one is due. */
@@ -193,7 +214,15 @@ async function currentStatus(ctx: RequestContext<Config>, entry: Entry): Promise
     if (stored.data.error) reportFailure(stored.data.error, stored.data);
     else if (!stored.data.updating) clear("crowdsec_outdated");
   }
-  return stored?.data;
+  entry.status = stored?.data;
+  entry.statusExpiresAt = statusExpiry(entry);
+  return entry.status;
+}
+
+/** Once an update is due or running, each request reads the status, so that new decisions apply immediately. */
+function statusExpiry({ status, refreshMs }: Entry): number {
+  if (!status || status.updating) return 0;
+  return Math.min(status.attempted_at + refreshMs, now() + MAX_STATUS_AGE_MS);
 }
 
 function reportFailure(cause: string, status?: Status): void {
