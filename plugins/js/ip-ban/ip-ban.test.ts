@@ -1,4 +1,4 @@
-import { expect, type GatewayOptions, gateway, test, upstream } from "dgate/test";
+import { afterEach, expect, type GatewayOptions, gateway, test, upstream, vi } from "dgate/test";
 
 const BANS = "ip-ban-list";
 
@@ -27,6 +27,8 @@ function sender(gw: ReturnType<typeof gateway>, init: RequestInit = { headers: {
     return received;
   };
 }
+
+afterEach(() => void vi.useRealTimers());
 
 test("bans only the address that an authentication plugin rejects repeatedly", async () => {
   const send = setUp({}, ["key-auth"]);
@@ -141,4 +143,34 @@ test("bans and counts expire", async () => {
   await new Promise((resolve) => setTimeout(resolve, 1100));
   expect(await shortBan("192.0.2.1", 401, 200)).toEqual([401, 200]);
   expect(await shortWindow("192.0.2.2", 401, 200)).toEqual([401, 200]);
+});
+
+test.each([1, 150])(
+  "with many clients, %d stored bans apply, and so does a later one",
+  async (count) => {
+    vi.useFakeTimers();
+    const gw = start();
+    const send = sender(gw);
+    const bans = gw.collection(BANS);
+    for (let i = 1; i < count; i++) await bans.put(`10.0.0.${i}`, {});
+    await bans.put("192.0.2.1", {});
+    for (let i = 0; i < 110; i++) expect(await send(`198.51.100.${i}`, 200)).toEqual([200]);
+    expect(await send("192.0.2.1", 200)).toEqual([429]);
+    expect(await send("192.0.2.2", 401, 401, 200)).toEqual([401, 401, 429]);
+    await bans.put("192.0.2.3", {});
+    vi.advanceTimersByTime(251);
+    expect(await send("192.0.2.3", 200)).toEqual([429]);
+  },
+  { timeout: "60s" },
+);
+
+test.each([
+  ["apikey", 429],
+  ["page", 401],
+])("a 401 for the query parameter %s is followed by %d", async (name, status) => {
+  const gw = start({ max_failures: 1 });
+  const send = () => gw.fetch(`/?${name}=401`, { client: { ip: "192.0.2.1" } });
+  await (await send()).text();
+  await gw.settled();
+  expect((await send()).status).toBe(status);
 });

@@ -80,30 +80,46 @@ interface Ban {
 const MAX_SECONDS = 36_500 * 86_400;
 const MAX_STORED_BANS = 10_000;
 const RECHECK_MS = 250;
+/** Listing this many bans costs less than reading the bans of as many clients one by one. */
+const LIST_SIZE = 100;
 
 /** The documents that ban clients on all nodes. `dgate/cache` has a node's counts, and the bans that are not stored. */
 const bans = collection<Ban | null>("ip-ban-list");
 /** Permissions do not change during an engine's life. */
 let mayUseCollection = true;
 
-/** The clients that this engine has just found without a ban. Their next requests need no read of the collection. */
-const recentlyAllowed = new Set<string>();
-let recheckAt = 0;
+/** What this engine has just read from the collection, and need not read again before `recheckAt`. */
+interface RecentReads {
+  recheckAt: number;
+  /** The clients that were found without a ban. */
+  allowed: Set<string>;
+  /** The IDs of all stored bans, if they were listed and fit into one page. */
+  banned?: Set<string>;
+}
+
+let recent: RecentReads = { recheckAt: 0, allowed: new Set() };
 
 export function requestModifier(ctx: Context<Config>) {
   const client = clientId(ctx);
   if (!client) return;
-  if (performance.now() >= recheckAt) {
-    recentlyAllowed.clear();
-    recheckAt = performance.now() + RECHECK_MS;
-  }
+  const now = performance.now();
+  if (now >= recent.recheckAt) recent = { recheckAt: now + RECHECK_MS, allowed: new Set() };
   const unstored = cache.getSync<Ban>(`ban:${client}`);
   if (unstored) throw rejection(unstored);
-  if (!mayUseCollection || recentlyAllowed.has(client)) return;
-  return findStoredBan(client).then((ban) => {
-    if (ban) throw rejection(ban);
-    recentlyAllowed.add(client);
-  });
+  if (!mayUseCollection || recent.allowed.has(client)) return;
+  if (recent.banned && !recent.banned.has(client)) return;
+  return checkStoredBan(client, recent);
+}
+
+async function checkStoredBan(client: string, reads: RecentReads): Promise<void> {
+  const ban = await findStoredBan(client);
+  if (ban) throw rejection(ban);
+  if (reads.allowed.has(client)) return;
+  reads.allowed.add(client);
+  if (reads.allowed.size !== LIST_SIZE) return;
+  // Without a complete list, each client's ban is still read separately.
+  const page = await bans.list({ limit: LIST_SIZE }).catch(() => undefined);
+  if (page && !page.next) reads.banned = new Set(page.items.map(({ id }) => id));
 }
 
 function rejection({ until }: Ban): HttpError {
@@ -132,13 +148,17 @@ function saveChallenge(ctx: Context<Config>, outcome: Response | GatewayError): 
   if (outcome.status === 401) ctx.state.authChallenge = outcome.headers.get("www-authenticate") ?? "";
 }
 
-export async function requestComplete(ctx: Context<Config>, result: Completion) {
+export function requestComplete(ctx: Context<Config>, result: Completion) {
   const { config } = ctx;
   // An error handler may have changed the status, for example to redirect to a login page.
   const wasUnauthorized = result.error === "unauthorized" || ctx.state.authChallenge !== undefined;
-  const statuses = wasUnauthorized ? [401, result.status] : [result.status];
-  if (!statuses.some((status) => config.statuses.includes(status))) return;
-  if (wasUnauthorized && isOrdinaryRejection(ctx, result)) return;
+  const isFailure = config.statuses.includes(result.status) || (wasUnauthorized && config.statuses.includes(401));
+  if (!isFailure || (wasUnauthorized && isOrdinaryRejection(ctx, result))) return;
+  return countFailure(ctx);
+}
+
+async function countFailure(ctx: Context<Config>): Promise<void> {
+  const { config } = ctx;
   const client = clientId(ctx);
   if (!client || cache.getSync(`ban:${client}`) || (await findStoredBan(client))) return;
 
@@ -204,10 +224,13 @@ function isOrdinaryRejection(ctx: Context<Config>, result: Completion): boolean 
   return challenge === undefined || FIRST_CHALLENGE.test(challenge);
 }
 
-function hasCredential({ request: { headers }, query, config }: Context<Config>): boolean {
+function hasCredential(ctx: Context<Config>): boolean {
+  const { headers, url } = ctx.request;
   if (headers.has("authorization") || headers.has("signature-input")) return true;
-  const cookies = (headers.get("cookie") ?? "").split(";").map((cookie) => cookie.split("=")[0].trim());
-  return config.key_names.some((name) => headers.has(name) || query.has(name) || cookies.includes(name));
+  const query = url.includes("?") ? ctx.query : undefined;
+  const cookies = headers.get("cookie")?.split(";");
+  const cookieNames = cookies?.map((cookie) => cookie.split("=")[0].trim());
+  return ctx.config.key_names.some((name) => headers.has(name) || query?.has(name) || cookieNames?.includes(name));
 }
 
 /** The parsed `exempt` setting of each plugin entry. */
@@ -221,6 +244,7 @@ function clientId({ client: { ip }, config }: Context<Config>): string | undefin
     if (exempt.has(ip)) return undefined;
   }
   // One IPv6 client can use a whole /64 network.
-  const address = toNetwork(ip, { ipv6: 64 })?.split("/")[0];
-  return address && (config.group === "default" ? address : `${address}@${config.group}`);
+  const address = ip?.includes(":") ? toNetwork(ip, { ipv6: 64 })?.split("/")[0] : ip;
+  if (!address) return undefined;
+  return config.group === "default" ? address : `${address}@${config.group}`;
 }
