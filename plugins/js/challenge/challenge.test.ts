@@ -1,5 +1,5 @@
 import { createHash, createHmac } from "dgate/crypto";
-import { expect, gateway, test, upstream } from "dgate/test";
+import { afterEach, expect, gateway, test, upstream, vi } from "dgate/test";
 
 const SECRET = "0123456789abcdef0123456789abcdef";
 const NETWORK = "v4:110000000000000000000010";
@@ -34,6 +34,8 @@ function solve(puzzle: string, start = /^0/): string {
 }
 
 const cookie = (...passes: string[]) => ({ cookie: `a=b; dgate_challenge=${passes.join(".")}` });
+
+afterEach(() => void vi.useRealTimers());
 
 test("a browser gets the page, and other clients a problem document", async () => {
   const { gw, service } = setUp({ title: "<b>Wait</b>" });
@@ -174,4 +176,30 @@ test("the cache serves only clients with a pass, and never the page", async () =
 test("error-pages does not replace the page", async () => {
   const { puzzle } = setUp({}, [{ name: "error-pages", config: { pages: { "4xx": { body: "sorry" } } } }]);
   expect(await puzzle()).not.toBe("");
+});
+
+test("an accepted pass still expires", async () => {
+  vi.useFakeTimers();
+  const { puzzle, status } = setUp({ ttl: "1m" });
+  const pass = cookie(solve(await puzzle()));
+  expect([await status("/", pass), await status("/", pass)]).toEqual([200, 200]);
+  vi.advanceTimersByTime(60_000);
+  expect(await status("/", pass)).toBe(403);
+});
+
+test.each([{ difficulty: 5 }, { secret: `other ${SECRET}` }])(
+  "a pass that one entry has accepted does not satisfy an entry with %j",
+  async (settings) => {
+    const second = { name: "module/challenge", config: { secret: SECRET, difficulty: 4, ...settings } };
+    const { puzzle, status } = setUp({}, [second]);
+    expect(await status("/", cookie(solve(await puzzle(), /^0f/)))).toBe(403);
+  },
+);
+
+test("only the first cookie with the exact name counts", async () => {
+  const { puzzle, status } = setUp();
+  const pass = solve(await puzzle());
+  expect(await status("/", { cookie: `dgate_challenge=${pass};a=b` })).toBe(200);
+  expect(await status("/", { cookie: `a=dgate_challenge=${pass}; x_dgate_challenge=${pass}` })).toBe(403);
+  expect(await status("/", { cookie: `dgate_challenge=; dgate_challenge=${pass}` })).toBe(403);
 });

@@ -110,6 +110,7 @@ interface Config {
 }
 
 const COOKIE = "dgate_challenge";
+const COOKIE_VALUE = new RegExp(`(?:^|; *)${COOKIE}=([^;]*)`);
 /** A browser that alternates between networks, such as IPv4 and IPv6, keeps a pass for each. */
 const MAX_PASSES = 4;
 const PASS_SYNTAX = /^(\d{1,11})-([0-9a-f]{24})-\d{1,12}$/;
@@ -121,6 +122,7 @@ const FEED_PATHS = ["/feed", "/feed/", "/rss", "/rss/", "/{name}.atom", "/{name}
 const MANIFEST_PATHS = new PathSet(["~manifest[^/]*$"]);
 /** Few large regular expressions compile faster than many small ones, but their size is limited. */
 const GLOBS_PER_REGEX = 20;
+const MAX_VERIFIED_PASSES = 4096;
 
 /** The parsed settings of a plugin entry. */
 interface Rules {
@@ -128,35 +130,44 @@ interface Rules {
   paths: PathSet;
   networks: NetworkSet;
   userAgents: string[];
+  /** The parts of the page before and after the attributes that depend on the request. */
+  pageStart: string;
+  pageEnd: string;
 }
 
 const parsedRules = new WeakMap<Config, Rules>();
+/** For each `IP PASS` with a correct signature and solution, the settings that it was verified with. */
+const verifiedPasses = new Map<string, Config>();
 
 // A request handler runs after all authentication, so `exempt_groups` works in any order of plugins.
 export function requestHandler(ctx: HandlerContext<Config>) {
   const { config, request } = ctx;
-  const rules = parsedRules.get(config) ?? parseRules(config);
-  parsedRules.set(config, rules);
-  if (hasValidPass(ctx, rules) || isExempt(ctx, rules)) return ctx.next();
+  const rules = parsedRules.get(config) ?? addRules(config);
+  const passes = readPasses(request);
+  if (hasValidPass(ctx, rules, passes) || isExempt(ctx, rules)) return ctx.next();
 
   const isPage = request.headers.get("accept")?.includes("text/html");
   ctx.log.challenge = isPage ? "page" : "rejected";
   count("challenges", 1, { result: isPage ? "page" : "rejected" });
-  if (isPage) return challengePage(ctx);
+  if (isPage) return challengePage(ctx, rules, passes);
   throw new HttpError(403, {
     detail: "Open this site in a browser, to pass its check against crawlers.",
     headers: { "cache-control": "no-store" },
   });
 }
 
-function parseRules(config: Config): Rules {
+function addRules(config: Config): Rules {
   const paths = [...PUBLIC_PATHS, ...(config.exempt_feeds ? FEED_PATHS : []), ...routePatterns(config.exempt_paths)];
-  return {
+  const rules = {
     ttlSeconds: parseDuration(config.ttl) / 1000,
     paths: new PathSet(paths),
     networks: new NetworkSet(config.exempt),
     userAgents: config.exempt_user_agents.map((name) => name.toLowerCase()),
+    pageStart: pageStart(config),
+    pageEnd: pageEnd(config),
   };
+  parsedRules.set(config, rules);
+  return rules;
 }
 
 /** Unlike a route, `exempt_paths` allows wildcards anywhere. Such globs become `~regex` patterns. */
@@ -189,20 +200,34 @@ function isExempt({ client, config, consumer, request }: HandlerContext<Config>,
   if (rules.paths.match(request.url) === "yes" || rules.networks.has(client.ip)) return true;
   if (request.headers.get("sec-fetch-dest") === "manifest" && MANIFEST_PATHS.match(request.url) === "yes") return true;
   if (consumer?.groups.some((group) => config.exempt_groups.includes(group))) return true;
+  if (rules.userAgents.length === 0) return false;
   const userAgent = request.headers.get("user-agent")?.toLowerCase() ?? "";
   return rules.userAgents.some((name) => userAgent.includes(name));
 }
 
-function hasValidPass(ctx: HandlerContext<Config>, rules: Rules): boolean {
-  return passes(ctx).some((pass) => {
+function hasValidPass(ctx: HandlerContext<Config>, rules: Rules, passes: string[]): boolean {
+  for (const pass of passes) {
     const isCurrent = now() / 1000 < parseInt(pass, 10) + rules.ttlSeconds;
-    return isCurrent && zeroBits(pass) >= ctx.config.difficulty && isSigned(ctx, pass);
-  });
+    if (isCurrent && isSolved(ctx, pass)) return true;
+  }
+  return false;
 }
 
-function passes({ request }: HandlerContext<Config>): string[] {
-  const cookie = (request.headers.get("cookie") ?? "").split(/; */).find((pair) => pair.startsWith(`${COOKIE}=`));
-  return cookie?.slice(COOKIE.length + 1).split(".", MAX_PASSES) ?? [];
+function readPasses({ headers }: Request): string[] {
+  const cookies = headers.get("cookie");
+  if (!cookies) return [];
+  return COOKIE_VALUE.exec(cookies)?.[1].split(".", MAX_PASSES) ?? [];
+}
+
+function isSolved(ctx: HandlerContext<Config>, pass: string): boolean {
+  const { client, config } = ctx;
+  const key = `${client.ip} ${pass}`;
+  const verifiedWith = verifiedPasses.get(key);
+  if (verifiedWith?.secret === config.secret && verifiedWith.difficulty >= config.difficulty) return true;
+  if (zeroBits(pass) < config.difficulty || !isSigned(ctx, pass)) return false;
+  if (verifiedPasses.size >= MAX_VERIFIED_PASSES) verifiedPasses.clear();
+  verifiedPasses.set(key, config);
+  return true;
 }
 
 function zeroBits(pass: string): number {
@@ -225,18 +250,23 @@ function sign({ client, config }: HandlerContext<Config>, issued: string): strin
 
 /** The IP version and the significant bits of a /24 or /64 network. Another notation would invalidate all cookies. */
 function prefixBits(network: string): string {
-  const bits = (parts: string[], radix: number, width: number) =>
-    parts.map((part) => (parseInt(part, radix) || 0).toString(2).padStart(width, "0")).join("");
-  if (network.includes(".")) return `v4:${bits(network.split(".", 3), 10, 8)}`;
-  return `v6:${bits(network.split("::")[0].split(":"), 16, 16).padEnd(64, "0")}`;
+  if (network.includes(".")) {
+    const octets = network.split(".", 3);
+    const prefix = (Number(octets[0]) << 16) | (Number(octets[1]) << 8) | Number(octets[2]);
+    return `v4:${prefix.toString(2).padStart(24, "0")}`;
+  }
+  const groups = network.split("::")[0].split(":");
+  const bits = groups.map((group) => (parseInt(group, 16) || 0).toString(2).padStart(16, "0"));
+  return `v6:${bits.join("").padEnd(64, "0")}`;
 }
 
 /**
  * The pass that the next solution replaces in a full cookie. Otherwise, a route with a short `ttl` would displace the
  * passes for other networks, secrets and difficulties.
  */
-function weakestPass(ctx: HandlerContext<Config>): string {
-  const signed = passes(ctx).filter((pass) => isSigned(ctx, pass));
+function weakestPass(ctx: HandlerContext<Config>, passes: string[]): string {
+  if (passes.length === 0) return "";
+  const signed = passes.filter((pass) => isSigned(ctx, pass));
   return signed.sort((a, b) => zeroBits(a) - zeroBits(b))[0] ?? "";
 }
 
@@ -250,25 +280,37 @@ type Repeat = "navigate" | "navigate-cross-site" | "reload" | "never";
 function howToRepeat({ headers, method, url }: Request): Repeat {
   const site = headers.get("sec-fetch-site");
   // Browsers send `Sec-Fetch-Site` only over HTTPS. A missing `Origin` or `Referer` proves nothing.
-  const source = headers.get(method === "GET" ? "referer" : "origin") ?? "";
-  const isOwnHost = URL.canParse(source) && URL.canParse(url) && new URL(source).host === new URL(url).host;
+  const source = headers.get(method === "GET" ? "referer" : "origin");
   // `none` means that the user has caused the request, for example with a search in the address bar.
-  const isOwnRequest = site ? site === "same-origin" || site === "none" : isOwnHost;
+  const isOwnRequest = site ? site === "same-origin" || site === "none" : source !== null && isSameHost(source, url);
   if (method !== "GET") return isOwnRequest ? "reload" : "never";
   return isOwnRequest || site === "same-site" ? "navigate" : "navigate-cross-site";
 }
 
-function challengePage(ctx: HandlerContext<Config>): Response {
-  const { title, message, language, difficulty } = ctx.config;
+function isSameHost(first: string, second: string): boolean {
+  return URL.canParse(first) && URL.canParse(second) && new URL(first).host === new URL(second).host;
+}
+
+function challengePage(ctx: HandlerContext<Config>, rules: Rules, passes: string[]): Response {
   const issued = String(Math.floor(now() / 1000));
-  const html = `<!doctype html>
+  const attributes = `data-puzzle="${issued}-${sign(ctx, issued)}-" data-difficulty="${ctx.config.difficulty}"
+ data-repeat="${howToRepeat(ctx.request)}" data-weakest="${weakestPass(ctx, passes)}"`;
+  // With a status of 200, search engines and feed readers would store this page as the content.
+  return new Response(rules.pageStart + attributes + rules.pageEnd, { status: 403, headers: PAGE_HEADERS });
+}
+
+function pageStart({ title, language }: Config): string {
+  return `<!doctype html>
 <html lang="${language}">
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <title>${escapeHtml(title)}</title>
 <style>${STYLE}</style>
-<main data-puzzle="${issued}-${sign(ctx, issued)}-" data-difficulty="${difficulty}"
- data-repeat="${howToRepeat(ctx.request)}" data-weakest="${weakestPass(ctx)}">
+<main `;
+}
+
+function pageEnd({ title, message }: Config): string {
+  return `>
 <h1>${escapeHtml(title)}</h1>
 <p>${escapeHtml(message)}</p>
 <progress hidden></progress>
@@ -277,8 +319,6 @@ function challengePage(ctx: HandlerContext<Config>): Response {
 <script>${SCRIPT}</script>
 </html>
 `;
-  // With a status of 200, search engines and feed readers would store this page as the content.
-  return new Response(html, { status: 403, headers: PAGE_HEADERS });
 }
 
 function escapeHtml(text: string): string {
