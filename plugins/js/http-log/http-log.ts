@@ -90,6 +90,7 @@ const MAX_DELIVERY_MS = 24_000;
 /** A mistaken `Retry-After` must not stop the log for longer. */
 const MAX_PAUSE_MS = 300_000;
 const WARNING_INTERVAL_MS = 10_000;
+const AUTHORITY = /\/\/([^/]*)/;
 
 interface Batch {
   records: string[];
@@ -109,11 +110,10 @@ interface Queue {
 /** Each worker has one queue for each plugin entry. */
 const queues = new WeakMap<Config, Queue>();
 
-export async function requestComplete(ctx: Context<Config>, result: Completion) {
+export function requestComplete(ctx: Context<Config>, result: Completion) {
   const { config } = ctx;
   const record = JSON.stringify(toRecord(ctx, result));
-  const queue: Queue = queues.get(config) ?? { pending: new Set(), nextWarning: 0, pausedUntil: 0 };
-  queues.set(config, queue);
+  const queue = queues.get(config) ?? addQueue(config);
 
   const now = performance.now();
   queue.filling ??= { records: [], length: 0, deadline: now + config.flush_ms };
@@ -122,23 +122,27 @@ export async function requestComplete(ctx: Context<Config>, result: Completion) 
   batch.length += record.length;
 
   if (batch.records.length >= config.batch_size || batch.length >= MAX_BATCH_LENGTH || now >= batch.deadline) {
-    await flush(config, queue, batch);
-  } else if (batch.records.length === 1) {
-    // Graceful shutdown waits for this hook, and therefore for the last batch.
-    await sleep(config.flush_ms);
-    if (queue.filling === batch) await flush(config, queue, batch);
+    return flush(config, queue, batch);
   }
+  // Graceful shutdown waits for this hook, and therefore for the last batch.
+  if (batch.records.length === 1) return flushLater(config, queue, batch);
+}
+
+function addQueue(config: Config): Queue {
+  const queue: Queue = { pending: new Set(), nextWarning: 0, pausedUntil: 0 };
+  queues.set(config, queue);
+  return queue;
 }
 
 /** Omits the query and most headers, because they can contain credentials. */
 function toRecord(ctx: Context<Config>, result: Completion) {
-  // The client controls `Host`, so `ctx.url` can be invalid.
-  const [, host] = /\/\/([^/]*)/.exec(ctx.request.url) ?? [];
+  const { method, url } = ctx.request;
   return {
     time: new Date().toISOString(),
     id: ctx.id,
-    method: ctx.request.method,
-    host,
+    method,
+    // The client controls `Host`, so `ctx.url` can be invalid.
+    host: AUTHORITY.exec(url)?.[1],
     namespace: ctx.namespace.name,
     route: ctx.route.name,
     service: ctx.service?.name,
@@ -146,6 +150,11 @@ function toRecord(ctx: Context<Config>, result: Completion) {
     ...result,
     fields: { ...ctx.log },
   };
+}
+
+async function flushLater(config: Config, queue: Queue, batch: Batch) {
+  await sleep(config.flush_ms);
+  if (queue.filling === batch) await flush(config, queue, batch);
 }
 
 async function flush(config: Config, queue: Queue, batch: Batch) {
