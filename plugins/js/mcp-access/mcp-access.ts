@@ -97,7 +97,8 @@ export async function requestHandler(ctx: Context<Config | undefined>): Promise<
     return filterResponse(await ctx.next(), null, listFilter(config, isAllowed));
   }
 
-  const message = await readMessage(request);
+  if (!hasJsonType(request)) return invalidRequest(null, "Content-Type must be application/json");
+  const message = parseMessage(await request.text());
   if (message instanceof Response) return message;
   const id = requestId(message);
   const problem = findAmbiguity(message);
@@ -115,8 +116,9 @@ export async function requestHandler(ctx: Context<Config | undefined>): Promise<
       return rpcError(200, id, INVALID_PARAMS, `Unknown tool: ${JSON.stringify(tool)}`);
     }
   }
-  const response = await ctx.next(withBody(request, message));
-  return message.method === "tools/list" ? filterResponse(response, id, listFilter(config, isAllowed)) : response;
+  const response = await ctx.next(request, jsonContent(request, message));
+  if (message.method !== "tools/list") return response;
+  return await filterResponse(response, id, listFilter(config, isAllowed));
 }
 
 /** In a route's `modules`, there is no `config`, so the tools come from `env`. */
@@ -185,6 +187,7 @@ function insufficientScope({ step_up }: Config, consumer: Context["consumer"], i
 
 /** Authorization servers use `scope` or `scp`, either as a list or as a string with spaces. */
 function scopesIn(claims: any): string[] {
+  if (claims?.scope === undefined && claims?.scp === undefined) return [];
   const values = [claims?.scope, claims?.scp].flat().filter((value) => typeof value === "string");
   return values.flatMap((value) => value.split(" "));
 }
@@ -215,8 +218,9 @@ function findMismatchedHeader({ method = "", params }: Message, headers: Headers
   const parameter = NAME_PARAMETERS.get(method);
   if (parameter === undefined) return undefined;
   const name = String(params?.[parameter]);
-  const encoded = `=?base64?${Buffer.from(name).toString("base64")}?=`;
-  return [null, name, encoded].includes(headers.get("mcp-name")) ? undefined : "Mcp-Name";
+  const header = headers.get("mcp-name");
+  if (header === null || header === name) return undefined;
+  return header === `=?base64?${Buffer.from(name).toString("base64")}?=` ? undefined : "Mcp-Name";
 }
 
 async function filterResponse(response: Response, id: unknown, isAllowed: IsAllowed): Promise<Response> {
@@ -245,7 +249,7 @@ async function* filterEvents(stream: AsyncIterable<ServerEvent>, isAllowed: IsAl
 /** Removes hidden tools and preserves the pagination cursor. Throws if `text` is not JSON. */
 function filterMessage(text: string, isAllowed: IsAllowed): string {
   const parsed = parseJson(text);
-  for (const { result } of [parsed].flat()) {
+  for (const { result } of Array.isArray(parsed) ? parsed : [parsed]) {
     if (!Array.isArray(result?.tools)) continue;
     result.tools = result.tools.filter((tool: { name?: unknown }) => isAllowed(tool.name));
     // The list now depends on the consumer.
@@ -268,8 +272,10 @@ const FRAGILE_NUMBER = /[:,[]\s*(-?\d+[.eE][\d.eE+-]*|-?\d{16,}|-0)/g;
 
 /** Parses JSON with `keepDigits`, but only if a number needs it, because a reviver is slow. */
 function parseJson(text: string): any {
-  for (const [, source] of text.matchAll(FRAGILE_NUMBER)) {
-    if (String(Number(source)) !== source) return JSON.parse(text, keepDigits);
+  // `matchAll` would compile the pattern again for each call.
+  FRAGILE_NUMBER.lastIndex = 0;
+  for (let match = FRAGILE_NUMBER.exec(text); match !== null; match = FRAGILE_NUMBER.exec(text)) {
+    if (String(Number(match[1])) !== match[1]) return JSON.parse(text, keepDigits);
   }
   return JSON.parse(text);
 }
@@ -279,25 +285,25 @@ function keepDigits(_key: string, value: unknown, { source }: { source: string }
   return typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value;
 }
 
-/** Parses the request body as one message. Returns the error response for any other body. */
-async function readMessage(request: Request): Promise<Message | Response> {
-  if (!request.headers.get("content-type")?.toLowerCase().startsWith("application/json")) {
-    return invalidRequest(null, "Content-Type must be application/json");
-  }
-  const text = await request.text();
+function hasJsonType({ headers }: Request): boolean {
+  return /^application\/json/i.test(headers.get("content-type") ?? "");
+}
+
+/** Parses a request body as one message. Returns the error response for any other body. */
+function parseMessage(text: string): Message | Response {
   try {
     const message = parseJson(text);
-    const isObject = text.trimStart().startsWith("{");
+    const isObject = /^\s*\{/.test(text);
     return isObject ? message : invalidRequest(null, "the body must be one JSON-RPC message, not a batch");
   } catch {
     return rpcError(400, null, PARSE_ERROR, "Parse error: the body is not valid JSON");
   }
 }
 
-/** Copies the request with a reserialized body, so the upstream parses exactly what was checked, even if the original had duplicate keys. */
-function withBody(request: Request, body: object): Request {
-  const changed = new Request(request, { body: JSON.stringify(body) });
-  changed.headers.set("content-type", "application/json");
-  changed.headers.delete("content-encoding");
-  return changed;
+/** Reserializes the body, so the upstream parses exactly what was checked, even if the original had duplicate keys. */
+function jsonContent(request: Request, body: object): { headers: Headers; body: string } {
+  const headers = new Headers(request.headers);
+  headers.set("content-type", "application/json");
+  headers.delete("content-encoding");
+  return { headers, body: JSON.stringify(body) };
 }

@@ -348,3 +348,12 @@ test("extra_paths serves further paths, with the allowlist and the provider's pr
   expect([await status("/v1/rerank", "other"), await status("/v1/files", "open")]).toEqual([404, 404]);
   expect(new URL(provider.requests[0].url).pathname).toBe("/openai/rerank");
 });
+
+test("a number keeps its digits, wherever the previous request had one", async () => {
+  const first = upstream();
+  const { post } = setUp(first);
+  await post('{"model":"open","top_p":0.5,"temperature":1.0}');
+  await post('{"temperature":1.0,"model":"open"}');
+  expect(await first.requests[0].text()).toBe('{"model":"one","top_p":0.5,"temperature":1.0}');
+  expect(await first.requests[1].text()).toBe('{"temperature":1.0,"model":"one"}');
+});

@@ -155,7 +155,8 @@ const OPENING_EVENTS = ["message_start", "ping", "response.created", "response.i
 export async function requestHandler(ctx: Context<Config | undefined>): Promise<Response> {
   const config = readConfig(ctx);
   const groups = ctx.consumer?.groups ?? [];
-  const { method } = ctx.request;
+  const { request } = ctx;
+  const { method } = request;
   const path = ctx.url.pathname;
   if (method === "GET" && path === LIST_PATH) return list(config, groups);
   if (method === "GET" && path.startsWith(`${LIST_PATH}/`)) return describe(config, groups, path);
@@ -164,7 +165,7 @@ export async function requestHandler(ctx: Context<Config | undefined>): Promise<
   if (method !== "POST" || !(isApiPath(config, path) || isInteraction || modelInPath !== undefined))
     return errorResponse(404, "unknown_url", `Unknown endpoint: ${method} ${path}`);
 
-  const body = await readObject(ctx.request);
+  const body = hasJsonType(request) ? parseObject(await request.text()) : undefined;
   if (body !== undefined && modelInPath !== undefined) body.model = modelInPath;
   if (typeof body?.model !== "string")
     return errorResponse(400, "invalid_body", "The body must be a JSON object with `model`.");
@@ -176,10 +177,11 @@ export async function requestHandler(ctx: Context<Config | undefined>): Promise<
   const name = allowedEntry(config, groups, body.model);
   if (name === undefined) return unknownModel();
   for (const field of FIELDS_WITH_MODELS) {
+    if (body[field] === undefined) continue;
     const isAllowed = modelsIn(body[field]).every((model) => allowedEntry(config, groups, model) !== undefined);
     if (!isAllowed) return unknownModel(`A model in \`${field}\``);
   }
-  return tryProviders(ctx, config, name, body);
+  return await tryProviders(ctx, config, name, body);
 }
 
 function isApiPath(config: Config, path: string): boolean {
@@ -198,12 +200,10 @@ function readConfig(ctx: Context<Config | undefined>): Config {
 
 /** Returns the key in `models` for a requested name, if one of the groups may use it. */
 function allowedEntry({ models }: Config, groups: readonly string[], requested: string): string | undefined {
-  const isAllowed = (model: Model) =>
-    model.groups === undefined || groups.some((group) => [model.groups].flat().includes(group));
   const { patterns, namesByLowerCase } = catalogueOf(models);
   const isExact = !requested.includes("*") && Object.hasOwn(models, requested);
   const name = isExact ? requested : patterns.find((pattern) => matches(pattern, requested));
-  if (name === undefined || !isAllowed(models[name]) || models[name].providers.length === 0) return undefined;
+  if (name === undefined || !mayUse(groups, models[name]) || models[name].providers.length === 0) return undefined;
   if (isExact) return name;
 
   // The client chooses what the provider gets here. Some providers ignore case and surrounding spaces, so another
@@ -212,7 +212,11 @@ function allowedEntry({ models }: Config, groups: readonly string[], requested: 
   const lowerCase = requested.toLowerCase();
   const nameInAnyCase =
     namesByLowerCase.get(lowerCase) ?? patterns.find((pattern) => matches(pattern.toLowerCase(), lowerCase));
-  return isAllowed(models[nameInAnyCase ?? name]) ? name : undefined;
+  return mayUse(groups, models[nameInAnyCase ?? name]) ? name : undefined;
+}
+
+function mayUse(groups: readonly string[], model: Model): boolean {
+  return model.groups === undefined || groups.some((group) => [model.groups].flat().includes(group));
 }
 
 function modelsIn(items: unknown): string[] {
@@ -263,13 +267,13 @@ async function tryProviders(ctx: Context, config: Config, name: string, body: Re
   const client = ctx.consumer?.name ?? ctx.client.ip ?? "";
   const providers = coolingDownLast(inWeightedOrder(config.models[name].providers, client), body.model);
   const failures: Response[] = [];
-  const failedProviders = new Map<Provider, Response>();
+  const failedProviders: { provider: Provider; failure: Response }[] = [];
   let chosen: Response | undefined;
-  for (const [index, provider] of providers.entries()) {
+  for (const provider of providers) {
     const response = await callProvider(ctx, provider, body);
-    const isLast = index === providers.length - 1;
+    const isLast = failures.length === providers.length - 1;
     const isFailure = hasFallbackStatus(config, response);
-    if (!isFailure && (isLast || (await startsWithContent(response)))) {
+    if (!isFailure && (isLast || !isEventStream(response) || (await startsWithContent(response)))) {
       chosen = response;
       recordSuccess("model_provider_failing", providerKey(name, provider));
       break;
@@ -277,14 +281,14 @@ async function tryProviders(ctx: Context, config: Config, name: string, body: Re
     failures.push(response);
     if (!(await isGatewayRejection(response, ctx.id))) {
       startCooldown(provider, body.model, response);
-      failedProviders.set(provider, response);
+      failedProviders.push({ provider, failure: response });
     }
     if (isLast) break;
     // Only a 429 can still become the client's response.
     if (response.status !== 429) discard(response);
     count("model_fallbacks", 1, { model: name, service: provider.service });
   }
-  for (const [provider, failure] of failedProviders) reportFailure(name, provider, failure, chosen?.ok ?? false);
+  for (const { provider, failure } of failedProviders) reportFailure(name, provider, failure, chosen?.ok ?? false);
   chosen ??= mostUsefulFailure(failures);
   for (const failure of failures) if (failure !== chosen) discard(failure);
   return chosen;
@@ -308,16 +312,24 @@ function reportFailure(name: string, provider: Provider, { ok, status }: Respons
 }
 
 function callProvider(ctx: Context, provider: Provider, body: Record<string, any>): Promise<Response> {
-  // `ctx.url` contains the normalized path that was checked.
-  const url = new URL(ctx.url);
   const model = provider.model ?? body.model;
-  const hasModelInPath = GEMINI_PATH.test(url.pathname);
-  if (hasModelInPath) url.pathname = url.pathname.replace(/[^/]+(?=:)/, () => model);
-  else if (provider.prefix !== undefined && isApiPath(readConfig(ctx), url.pathname))
-    url.pathname = provider.prefix.replace(/\/$/, "") + url.pathname.slice("/v1".length);
-  const request = new Request(url, { method: "POST", headers: ctx.request.headers });
-  const providerBody = hasModelInPath ? geminiBody(body, model) : { ...body, model };
-  return ctx.next(withBody(request, providerBody), { service: provider.service });
+  // `ctx.url` contains the normalized path that was checked.
+  const { pathname } = ctx.url;
+  const hasModelInPath = GEMINI_PATH.test(pathname);
+  let path = pathname;
+  if (hasModelInPath) path = pathname.replace(/[^/]+(?=:)/, () => model);
+  else if (provider.prefix !== undefined && isApiPath(readConfig(ctx), pathname))
+    path = provider.prefix.replace(/\/$/, "") + pathname.slice("/v1".length);
+  const content = jsonContent(ctx.request, hasModelInPath ? geminiBody(body, model) : { ...body, model });
+  const url = withPath(ctx.url, path);
+  return ctx.next(url, { service: provider.service, method: "POST", headers: content.headers, body: content.body });
+}
+
+function withPath(url: URL, path: string): string {
+  if (path === url.pathname) return url.href;
+  const changed = new URL(url);
+  changed.pathname = path;
+  return changed.href;
 }
 
 /** Leaves the model to the path, except in a batch of embeddings, where each request must repeat it. */
@@ -383,7 +395,7 @@ async function isGatewayRejection(response: Response, requestId: string): Promis
 }
 
 function hasFallbackStatus({ fallback_on }: Config, { status }: Response): boolean {
-  return fallback_on.includes(status) || fallback_on.includes(`${Math.floor(status / 100)}xx`);
+  return status >= 400 && (fallback_on.includes(status) || fallback_on.includes(`${Math.floor(status / 100)}xx`));
 }
 
 /** The last failure, or if all providers are rate limited, the one that lets the client retry soonest. */
@@ -400,12 +412,15 @@ function discard(response: Response): void {
 
 // Streams
 
+function isEventStream({ ok, headers }: Response): boolean {
+  return ok && (headers.get("content-type")?.startsWith("text/event-stream") ?? false);
+}
+
 /**
  * Returns false for a stream that fails before its first content. Only a clone is read, so the original can bypass
  * JavaScript.
  */
 async function startsWithContent(response: Response): Promise<boolean> {
-  if (!response.ok || !response.headers.get("content-type")?.startsWith("text/event-stream")) return true;
   const stream = events(response.clone());
   let isSlow = false;
   const timer = setTimeout(() => {
@@ -495,8 +510,10 @@ const FRAGILE_NUMBER = /[:,[]\s*(-?\d+[.eE][\d.eE+-]*|-?\d{16,}|-0)/g;
 
 /** Parses JSON with `keepDigits`, but only if a number needs it, because a reviver is slow. */
 function parseJson(text: string): any {
-  for (const [, source] of text.matchAll(FRAGILE_NUMBER)) {
-    if (String(Number(source)) !== source) return JSON.parse(text, keepDigits);
+  // `matchAll` would compile the pattern again for each call.
+  FRAGILE_NUMBER.lastIndex = 0;
+  for (let match = FRAGILE_NUMBER.exec(text); match !== null; match = FRAGILE_NUMBER.exec(text)) {
+    if (String(Number(match[1])) !== match[1]) return JSON.parse(text, keepDigits);
   }
   return JSON.parse(text);
 }
@@ -506,21 +523,23 @@ function keepDigits(_key: string, value: unknown, { source }: { source: string }
   return typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value;
 }
 
-/** Parses the request body as a JSON object. Returns undefined for any other body. */
-async function readObject(request: Request): Promise<Record<string, any> | undefined> {
-  if (!request.headers.get("content-type")?.toLowerCase().startsWith("application/json")) return undefined;
-  const text = await request.text();
+function hasJsonType({ headers }: Request): boolean {
+  return /^application\/json/i.test(headers.get("content-type") ?? "");
+}
+
+/** Returns undefined unless the text is a JSON object. */
+function parseObject(text: string): Record<string, any> | undefined {
   try {
-    return text.trimStart().startsWith("{") ? parseJson(text) : undefined;
+    return /^\s*\{/.test(text) ? parseJson(text) : undefined;
   } catch {
     return undefined;
   }
 }
 
-/** Copies the request with a reserialized body, so the upstream parses exactly what was checked, even if the original had duplicate keys. */
-function withBody(request: Request, body: object): Request {
-  const changed = new Request(request, { body: JSON.stringify(body) });
-  changed.headers.set("content-type", "application/json");
-  changed.headers.delete("content-encoding");
-  return changed;
+/** Reserializes the body, so the upstream parses exactly what was checked, even if the original had duplicate keys. */
+function jsonContent(request: Request, body: object): { headers: Headers; body: string } {
+  const headers = new Headers(request.headers);
+  headers.set("content-type", "application/json");
+  headers.delete("content-encoding");
+  return { headers, body: JSON.stringify(body) };
 }
