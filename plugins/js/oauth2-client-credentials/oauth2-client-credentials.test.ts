@@ -83,3 +83,10 @@ test("renews early, and keeps the old token until it expires while the provider 
   }
   expect(sent).toEqual(["first", "first", "second", "second", "second", undefined]);
 });
+
+test.each([5, 2_000_000])("a streamed body of %d bytes is not repeated", async (length) => {
+  const { service, gw } = setUp({ rejected: /t1/ });
+  const body = new Blob([new Uint8Array(length)]).stream();
+  expect((await gw.fetch("/", { method: "POST", body })).status).toBe(401);
+  expect(service.requests).toHaveLength(1);
+});

@@ -73,6 +73,11 @@ class TokenSource {
   /** Why the last token request failed. */
   failure = "the token has expired";
 
+  /** Returns the token unless it is due for renewal. Unlike `get`, this needs no promise. */
+  fresh(): string | undefined {
+    return this.#token && Date.now() < this.#token.renewAt ? this.#token.value : undefined;
+  }
+
   /** Returns a valid token, or undefined if none can be obtained. */
   async get(ctx: Context<Config>): Promise<string | undefined> {
     if (Date.now() >= Math.max(this.#token?.renewAt ?? 0, this.#retryAt) && !this.#pending) {
@@ -129,22 +134,28 @@ function cacheKey({ url, client_id, client_secret, auth_method, scopes, paramete
 
 const sources = new WeakMap<object, TokenSource>();
 
+function sourceFor(config: Config): TokenSource {
+  let source = sources.get(config);
+  if (source !== undefined) return source;
+  source = new TokenSource();
+  sources.set(config, source);
+  return source;
+}
+
 // The handler runs directly before the service, so no other plugin sees the token, and a rejected client never causes
 // a token request.
 export const position = "last";
 
 export async function requestHandler(ctx: Context<Config>) {
-  const source = sources.get(ctx.config) ?? new TokenSource();
-  sources.set(ctx.config, source);
-  const token = await source.get(ctx);
+  const source = sourceFor(ctx.config);
+  const token = source.fresh() ?? (await source.get(ctx));
   if (!token) throw new HttpError(503, { reason: source.failure, headers: { "retry-after": "1" } });
 
-  const hasBody = ctx.request.body !== null;
   const response = await send(ctx, token);
   if (response.status !== 401) return response;
   source.discard(token);
   // The body was streamed, so it cannot be sent again.
-  if (hasBody) return response;
+  if (ctx.request.body !== null) return response;
   const replacement = await source.get(ctx);
   if (!replacement || replacement === token) return response;
   await response.body?.cancel();

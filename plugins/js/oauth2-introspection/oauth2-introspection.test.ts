@@ -1,4 +1,4 @@
-import { expect, gateway, mockFetch, test, upstream } from "dgate/test";
+import { afterEach, expect, gateway, mockFetch, test, upstream, vi } from "dgate/test";
 
 const url = "https://id.example.com/introspect";
 const active = { active: true, sub: "ann", aud: ["orders"], scope: "read write" };
@@ -11,6 +11,8 @@ function setUp(respond: () => Response, settings = {}) {
   const send = (authorization = "Bearer abc") => gw.fetch("/", { headers: { authorization } });
   return { provider, service, send };
 }
+
+afterEach(() => vi.useRealTimers());
 
 test("identifies the consumer with one call for concurrent and later requests", async () => {
   const { provider, service, send } = setUp(() => Response.json(active));
@@ -113,4 +115,26 @@ test.each([
   expect((await send()).status).toBe(503);
   isDown = false;
   expect((await send()).status).toBe(200);
+});
+
+test("a revoked token is rejected after cache_seconds, however often it was used", async () => {
+  vi.useFakeTimers();
+  let isActive = true;
+  const { send } = setUp(() => Response.json({ ...active, active: isActive }));
+  await send();
+  isActive = false;
+  expect([(await send()).status, (await send()).status]).toEqual([200, 200]);
+  await vi.advanceTimersByTimeAsync(61_000);
+  expect([(await send()).status, (await send()).status]).toEqual([401, 401]);
+});
+
+test("tokens keep their own consumers when there are too many to remember their cache keys", async () => {
+  let issued = 0;
+  const { provider, service, send } = setUp(() => Response.json({ ...active, sub: `user-${issued++}` }));
+  const count = 80;
+  for (let index = 0; index < 3 * count; index++) {
+    await send(`Bearer ${String(index % count).padEnd(7000, "x")}`);
+    expect(service.requests[index].headers.get("x-consumer-username")).toBe(`user-${index % count}`);
+  }
+  expect(provider.requests).toHaveLength(count);
 });

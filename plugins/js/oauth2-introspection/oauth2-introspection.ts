@@ -98,35 +98,55 @@ interface Claims {
 /** The longest `ttl` of a cached value. */
 const MAX_CACHE_SECONDS = 36_500 * 86_400;
 
+/** The total length of the tokens and keys in `knownKeys`: about 6,000 tokens. */
+const MAX_KNOWN_LENGTH = 500_000;
+
+/** The cache keys of each plugin entry's active tokens, which saves an HMAC. The claims expire in `dgate/cache`. */
+let knownKeys = new WeakMap<Config, Map<string, string>>();
+let knownLength = 0;
+
 /** Calls in progress by cache key, so that concurrent requests with the same token share one. */
 const pending = new Map<string, Promise<Claims>>();
 
-export async function authenticate(ctx: Context<Config>) {
+export function authenticate(ctx: Context<Config>) {
   const { config, request } = ctx;
   const token = /^Bearer +([\w.~+/-]+=*)$/i.exec(request.headers.get("authorization") ?? "")?.[1];
   if (!token) throw challenge(401, "the request has no bearer token");
 
-  let claims: Claims;
-  try {
-    claims = await lookUp(token, ctx);
-  } catch (error) {
-    throw new HttpError(503, { reason: `token introspection failed: ${error}`, headers: { "retry-after": "5" } });
+  const knownKey = knownKeys.get(config)?.get(token);
+  const key = knownKey ?? cacheKey(token, config);
+  const cached = cache.getSync<Claims>(key);
+  if (cached) {
+    if (knownKey === undefined) rememberKey(token, key, config);
+    // Cached claims are checked too, because each route can have its own audience and scopes.
+    return identify(cached, config);
   }
+  knownKeys.get(config)?.delete(token);
+  return introspectOnce(token, key, ctx).then(
+    (claims) => identify(claims, config),
+    (error) => {
+      throw new HttpError(503, { reason: `token introspection failed: ${error}`, headers: { "retry-after": "5" } });
+    },
+  );
+}
 
-  // Cached claims are checked too, because each route can have its own audience and scopes.
+/** Returns the consumer, or throws if the claims do not satisfy the configuration. */
+function identify(claims: Claims, config: Config) {
   const problem = tokenProblem(claims, config) ?? audienceProblem(claims, config);
   if (problem) throw challenge(401, problem, "invalid_token");
   const name = consumerName(claims);
   if (!name) throw challenge(401, "the token has no `sub`, `username` or `client_id`", "invalid_token");
-  const scopes = [claims.scope].flat().join(" ").split(" ").filter(Boolean);
+  const scopeList = typeof claims.scope === "string" ? claims.scope : [claims.scope].flat().join(" ");
+  const scopes = scopeList.split(" ").filter(Boolean);
   const missing = config.scopes.filter((scope) => !scopes.includes(scope));
   if (missing.length > 0) throw challenge(403, `the token lacks the scope ${missing.join(", ")}`, "insufficient_scope");
 
-  return { name, groups: scopes, metadata: { ...claims } };
+  return { name, groups: scopes, metadata: claims };
 }
 
 /** Only a token without a user identifies its application, or all its users would be one consumer. */
 function consumerName(claims: Claims): string | undefined {
+  if (typeof claims.sub === "string" && claims.sub !== "") return claims.sub;
   // In an application's own token, WSO2's `username` is the developer who has registered it.
   const users = claims.aut === "APPLICATION" ? [] : [claims.username, claims.user_name, claims.user_id];
   const name: unknown = [claims.sub, ...users, claims.client_id].find((value) => (value ?? "") !== "");
@@ -137,9 +157,10 @@ const ACCESS_TOKEN_TYPE = /^(bearer|access|(urn:ietf:params:oauth:token-type:)?a
 /** All that Django OAuth Toolkit reports. It knows only access tokens, so it names no type. */
 const DJANGO_CLAIMS = ["active", "aud", "client_id", "exp", "scope", "username"];
 
-function isAccessTokenType(type: string): boolean {
+function isOtherType(type: string | undefined): boolean {
+  if (!type) return false;
   // WSO2 reports the format of an access token, and `Refresh` for a refresh token.
-  return ACCESS_TOKEN_TYPE.test(type) || /^jwt$/i.test(type);
+  return !ACCESS_TOKEN_TYPE.test(type) && !/^jwt$/i.test(type);
 }
 
 function tokenProblem(claims: Claims, { leeway_seconds: leeway }: Config): string | undefined {
@@ -150,11 +171,12 @@ function tokenProblem(claims: Claims, { leeway_seconds: leeway }: Config): strin
   if (!(now - leeway < (claims.exp ?? Infinity))) return "the token has expired";
   if (claims.cnf) return "the token is bound to a key, and needs a proof of possession";
   // Providers also report refresh and ID tokens as active.
-  const hasOtherType = [claims.token_type, claims.token_use].some((type) => type && !isAccessTokenType(type));
+  const hasOtherType = isOtherType(claims.token_type) || isOtherType(claims.token_use);
   if (hasOtherType || /^(id|refresh|offline)$/i.test(claims.typ ?? "")) return "the token is not an access token";
 }
 
 function audienceProblem(claims: Claims, config: Config): string | undefined {
+  if (config.audience && claims.aud === config.audience) return undefined;
   const audiences = [claims.aud ?? []].flat();
   if (config.audience && audiences.includes(config.audience)) return undefined;
   if (audiences.length > 0) return `the token is for ${audiences.join(", ")}, which does not match \`audience\``;
@@ -165,19 +187,30 @@ function audienceProblem(claims: Claims, config: Config): string | undefined {
   return "the token has neither `aud` nor `token_type`, so it may be a refresh token";
 }
 
-async function lookUp(token: string, { config, waitUntil }: Context<Config>): Promise<Claims> {
-  // A copy of this plugin shares the namespace's cache. Without the secret, no module can find or forge an entry.
+/** A copy of this plugin shares the namespace's cache. Without the secret, no module can find or forge an entry. */
+function cacheKey(token: string, config: Config): string {
   const inputs = JSON.stringify([config.url, config.client_id, config.cache_seconds, token]);
-  const key = createHmac("sha256", config.client_secret).update(inputs).digest("base64");
-  const cached = cache.getSync<Claims>(key);
-  if (cached) return cached;
+  return createHmac("sha256", config.client_secret).update(inputs).digest("base64");
+}
 
+function rememberKey(token: string, key: string, config: Config): void {
+  if (knownLength >= MAX_KNOWN_LENGTH) {
+    knownKeys = new WeakMap();
+    knownLength = 0;
+  }
+  const keys = knownKeys.get(config) ?? new Map<string, string>();
+  keys.set(token, key);
+  knownKeys.set(config, keys);
+  knownLength += token.length + key.length;
+}
+
+function introspectOnce(token: string, key: string, ctx: Context<Config>): Promise<Claims> {
   let call = pending.get(key);
   if (!call) {
-    call = introspect(token, key, config).finally(() => pending.delete(key));
+    call = introspect(token, key, ctx.config).finally(() => pending.delete(key));
     pending.set(key, call);
     // Other requests still need the result if this client disconnects.
-    waitUntil(call.catch(() => {}));
+    ctx.waitUntil(call.catch(() => {}));
   }
   return call;
 }

@@ -1,4 +1,4 @@
-import { expect, type GatewayOptions, gateway, test, upstream } from "dgate/test";
+import { afterEach, expect, type GatewayOptions, gateway, test, upstream, vi } from "dgate/test";
 import { publishedKeys } from "./upstream-jwt";
 
 const SECRET = "0123456789abcdef0123456789abcdef";
@@ -34,6 +34,8 @@ async function verifies(token: string, keys: (JsonWebKey & { kid: string })[]): 
   const key = await crypto.subtle.importKey("jwk", jwk, algorithm, false, ["verify"]);
   return crypto.subtle.verify(algorithm, key, Buffer.from(signature, "base64url"), Buffer.from(`${header}.${payload}`));
 }
+
+afterEach(() => vi.useRealTimers());
 
 test("signs the consumer's identity with a published key", async () => {
   const { keys, token } = setUp({ metadata: ["plan", "missing"], ttl: "10m" });
@@ -83,4 +85,21 @@ test.each([false, true])("the cache keeps consumers apart, with per_consumer: %s
 
 test.each([{ secret: "short" }, { ttl: "2d" }, { ttl: "1s" }])("%j is invalid", async (settings) => {
   await expect(setUp(settings).token()).rejects.toThrow(/secret|ttl/);
+});
+
+test("a token is reused for a fifth of its lifetime, but not after its key's day", async () => {
+  const midnight = 20_000 * 86_400_000;
+  // With this lifetime, midnight is not the start of a step.
+  const { token } = setUp({ ttl: "7h" });
+  vi.useFakeTimers().setSystemTime(midnight - 1000);
+  const first = await token();
+  expect(await token()).toBe(first);
+
+  vi.setSystemTime(midnight + 1000);
+  const second = await token();
+  expect(second.split(".")[1]).toBe(first.split(".")[1]);
+  expect(second.split(".")[0]).not.toBe(first.split(".")[0]);
+
+  vi.setSystemTime(midnight + 84 * 60_000);
+  expect((await token()).split(".")[1]).not.toBe(second.split(".")[1]);
 });

@@ -87,6 +87,8 @@ interface DailyState {
   day: number;
   /** Today's key comes first. */
   keys: Promise<SigningKey[]>;
+  /** The ID of today's key, after its first use. */
+  keyId?: string;
 }
 
 const DAY_MS = 86_400_000;
@@ -103,7 +105,8 @@ let cachedLength = 0;
 // The keys are public, so they are served before the authentication plugins that follow in the list.
 export function requestModifier({ config, request }: RequestContext<Config>) {
   // The client controls `Host`, so `ctx.url` can be invalid.
-  if (/\/\/[^/]*([^?]*)/.exec(request.url)?.[1] !== config.jwks_path) return;
+  const { url } = request;
+  if (!url.includes(config.jwks_path) || /\/\/[^/]*([^?]*)/.exec(url)?.[1] !== config.jwks_path) return;
   if (request.method !== "GET" && request.method !== "HEAD")
     throw new HttpError(405, { headers: { allow: "GET, HEAD" } });
   const headers = { "cache-control": "public, max-age=300" };
@@ -113,37 +116,49 @@ export function requestModifier({ config, request }: RequestContext<Config>) {
 // The handler runs directly before the service, so other plugins see the client's own header.
 export const position = "last";
 
-export async function requestHandler(ctx: HandlerContext<Config>) {
-  const { header } = ctx.config;
-  const headers = new Headers(ctx.request.headers);
-  headers.delete(header);
-  if (ctx.consumer) {
-    const token = await tokenFor(ctx.config, claimsOf(ctx, ctx.consumer));
-    headers.set(header, header.toLowerCase() === "authorization" ? `Bearer ${token}` : token);
-  }
-  return ctx.next(ctx.request, { headers });
+export function requestHandler(ctx: HandlerContext<Config>): Promise<Response> {
+  const { config, consumer } = ctx;
+  if (!consumer) return forward(ctx);
+  const state = dailyState(config);
+  const payload = JSON.stringify(claimsOf(ctx, consumer));
+  const cached = state.keyId && tokens.get(state.keyId + payload);
+  return cached ? forward(ctx, cached) : tokenFor(state, payload).then((token) => forward(ctx, token));
 }
 
-function claimsOf({ config, service, route }: HandlerContext<Config>, consumer: Consumer): object {
+/** Replaces the client's own header with the token, or removes the header if there is no token. */
+function forward(ctx: HandlerContext<Config>, token?: string): Promise<Response> {
+  const { config, request } = ctx;
+  const headers = new Headers(request.headers);
+  if (token === undefined) headers.delete(config.header);
+  else headers.set(config.header, config.header.toLowerCase() === "authorization" ? `Bearer ${token}` : token);
+  return ctx.next(request, { headers });
+}
+
+function claimsOf(ctx: HandlerContext<Config>, consumer: Consumer): object {
+  const { config } = ctx;
   const ttl = parseDuration(config.ttl) / 1000;
   // The times advance in steps, so that a consumer's token can be reused for a fifth of its lifetime.
   const step = Math.floor(ttl / 5);
   const issuedAt = Math.floor(Date.now() / 1000 / step) * step;
-  const metadata = Object.entries(consumer.metadata ?? {}).filter(([name]) => config.metadata.includes(name));
   return {
     iss: config.issuer,
-    aud: config.audience ?? service?.name ?? route.name,
+    aud: config.audience ?? ctx.service?.name ?? ctx.route.name,
     sub: consumer.name,
     iat: issuedAt - BACKDATE_SECONDS,
     exp: issuedAt + ttl,
     groups: consumer.groups,
-    metadata: Object.fromEntries(metadata),
+    metadata: selectedMetadata(consumer, config.metadata),
   };
 }
 
-async function tokenFor(config: Config, claims: object): Promise<string> {
-  const [{ privateKey, jwk }] = await dailyState(config).keys;
-  const payload = JSON.stringify(claims);
+function selectedMetadata({ metadata }: Consumer, names: string[]): object {
+  if (names.length === 0) return {};
+  return Object.fromEntries(Object.entries(metadata ?? {}).filter(([name]) => names.includes(name)));
+}
+
+async function tokenFor(state: DailyState, payload: string): Promise<string> {
+  const [{ privateKey, jwk }] = await state.keys;
+  state.keyId = jwk.kid;
   const cacheKey = jwk.kid + payload;
   const cached = tokens.get(cacheKey);
   if (cached) return cached;
