@@ -302,6 +302,8 @@ clippy:
 [group('verify')]
 check-minimal:
     cargo clippy -p dgate --no-default-features --locked -- -D warnings
+    @# Clippy does not link, so it misses this cause of linker errors.
+    cargo tree -p dgate-core --no-default-features --locked --edges normal --invert once_cell --depth 0 --format '{f}' | grep -w std
 
 # Check the library with each feature alone, before a release
 check-features:
