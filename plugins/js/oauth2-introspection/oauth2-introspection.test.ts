@@ -127,14 +127,3 @@ test("a revoked token is rejected after cache_seconds, however often it was used
   await vi.advanceTimersByTimeAsync(61_000);
   expect([(await send()).status, (await send()).status]).toEqual([401, 401]);
 });
-
-test("tokens keep their own consumers when there are too many to remember their cache keys", async () => {
-  let issued = 0;
-  const { provider, service, send } = setUp(() => Response.json({ ...active, sub: `user-${issued++}` }));
-  const count = 80;
-  for (let index = 0; index < 3 * count; index++) {
-    await send(`Bearer ${String(index % count).padEnd(7000, "x")}`);
-    expect(service.requests[index].headers.get("x-consumer-username")).toBe(`user-${index % count}`);
-  }
-  expect(provider.requests).toHaveLength(count);
-});

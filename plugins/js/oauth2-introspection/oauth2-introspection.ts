@@ -98,13 +98,6 @@ interface Claims {
 /** The longest `ttl` of a cached value. */
 const MAX_CACHE_SECONDS = 36_500 * 86_400;
 
-/** The total length of the tokens and keys in `knownKeys`: about 6,000 tokens. */
-const MAX_KNOWN_LENGTH = 500_000;
-
-/** The cache keys of each plugin entry's active tokens, which saves an HMAC. The claims expire in `dgate/cache`. */
-let knownKeys = new WeakMap<Config, Map<string, string>>();
-let knownLength = 0;
-
 /** Calls in progress by cache key, so that concurrent requests with the same token share one. */
 const pending = new Map<string, Promise<Claims>>();
 
@@ -113,15 +106,10 @@ export function authenticate(ctx: Context<Config>) {
   const token = /^Bearer +([\w.~+/-]+=*)$/i.exec(request.headers.get("authorization") ?? "")?.[1];
   if (!token) throw challenge(401, "the request has no bearer token");
 
-  const knownKey = knownKeys.get(config)?.get(token);
-  const key = knownKey ?? cacheKey(token, config);
+  const key = cacheKey(token, config);
   const cached = cache.getSync<Claims>(key);
-  if (cached) {
-    if (knownKey === undefined) rememberKey(token, key, config);
-    // Cached claims are checked too, because each route can have its own audience and scopes.
-    return identify(cached, config);
-  }
-  knownKeys.get(config)?.delete(token);
+  // Cached claims are checked too, because each route can have its own audience and scopes.
+  if (cached) return identify(cached, config);
   return introspectOnce(token, key, ctx).then(
     (claims) => identify(claims, config),
     (error) => {
@@ -191,17 +179,6 @@ function audienceProblem(claims: Claims, config: Config): string | undefined {
 function cacheKey(token: string, config: Config): string {
   const inputs = JSON.stringify([config.url, config.client_id, config.cache_seconds, token]);
   return createHmac("sha256", config.client_secret).update(inputs).digest("base64");
-}
-
-function rememberKey(token: string, key: string, config: Config): void {
-  if (knownLength >= MAX_KNOWN_LENGTH) {
-    knownKeys = new WeakMap();
-    knownLength = 0;
-  }
-  const keys = knownKeys.get(config) ?? new Map<string, string>();
-  keys.set(token, key);
-  knownKeys.set(config, keys);
-  knownLength += token.length + key.length;
 }
 
 function introspectOnce(token: string, key: string, ctx: Context<Config>): Promise<Claims> {

@@ -125,7 +125,7 @@ export function requestHandler(ctx: HandlerContext<Config>): Promise<Response> {
   return cached ? forward(ctx, cached) : tokenFor(state, payload).then((token) => forward(ctx, token));
 }
 
-/** Replaces the client's own header with the token, or removes the header if there is no token. */
+/** Forwards the request with the token in `header`. Without a token, it removes that header. */
 function forward(ctx: HandlerContext<Config>, token?: string): Promise<Response> {
   const { config, request } = ctx;
   const headers = new Headers(request.headers);
