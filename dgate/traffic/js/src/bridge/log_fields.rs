@@ -1,15 +1,35 @@
 //! Native support for `ctx.log`, through which a module adds fields to the access log. The
 //! JavaScript side is `builtins/log_fields.ts`.
 
-use super::json::{from_json, to_json};
+use super::json::from_json;
+use super::json_writer::to_json;
 use crate::engine::call::Call;
 use crate::engine::text::{Text, replace_lone_escapes};
 use crate::engine::vm::{Vm, vm};
 use dgate_core::internal::exchange::CustomFields;
-use rquickjs::function::Func;
-use rquickjs::{Ctx, Exception, Function, Object, Result, Value};
+use rquickjs::class::Trace;
+use rquickjs::{Ctx, Exception, Function, JsLifetime, Object, Result, Value};
 use serde_json::{Map, Value as Json};
 use std::sync::Arc;
+
+/// The log fields of one request.
+#[derive(Trace, JsLifetime)]
+#[rquickjs::class(frozen)]
+struct LogFields {
+    #[qjs(skip_trace)]
+    call: Arc<Call>,
+}
+
+#[rquickjs::methods]
+impl LogFields {
+    fn all<'js>(&self, ctx: Ctx<'js>) -> Result<Value<'js>> {
+        get(&ctx, &self.call)
+    }
+
+    fn set<'js>(&self, ctx: Ctx<'js>, name: Text, value: Value<'js>) -> Result<()> {
+        set(&ctx, &self.call, &name.0, value)
+    }
+}
 
 /// Creates `ctx.log`. It holds no reference to `ctx`, because the cycle would keep both alive until
 /// the next garbage collection.
@@ -17,12 +37,7 @@ pub(super) fn object<'js>(ctx: &Ctx<'js>, call: &Arc<Call>) -> Result<Value<'js>
     let load = vm(ctx)?.glue()?.load.clone();
     let exports: Object = load.call(("dgate:log_fields",))?;
     let create: Function = exports.get("logFields")?;
-    let reader = call.clone();
-    let writer = call.clone();
-    let get = move |ctx: Ctx<'js>| get(&ctx, &reader);
-    let set =
-        move |ctx: Ctx<'js>, Text(name): Text, value: Value<'js>| set(&ctx, &writer, &name, value);
-    create.call((Func::from(get), Func::from(set)))
+    create.call((LogFields { call: call.clone() },))
 }
 
 fn get<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Value<'js>> {

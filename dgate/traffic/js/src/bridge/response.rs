@@ -8,7 +8,7 @@ use super::framing::remove_framing;
 use super::headers::{
     HeadersCell, MESSAGE_BYTES, READ_BUFFER_BYTES, headers_object, to_header_map, trailers_of,
 };
-use super::json::to_json;
+use super::json_writer::to_json;
 use super::message::{self, Negotiation, ReceivedResponses, is_bodiless};
 use super::prototype::Prototype;
 use super::read_to_end::ReadAs;

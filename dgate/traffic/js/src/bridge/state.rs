@@ -5,7 +5,8 @@
 //! it contains a value such as a promise or a `Map`, or when the module's callbacks can still
 //! modify it. `engine/states.rs` retains these objects.
 
-use super::json::{from_json, to_json, to_lossless_json};
+use super::json::from_json;
+use super::json_writer::{to_json, to_lossless_json};
 use crate::engine::call::Call;
 use crate::engine::code::Hook;
 use crate::engine::module_info::ModuleInfo;

@@ -1,27 +1,34 @@
 // `ctx.log`, an object whose properties become fields of the request's access log entry. Each change is passed to Rust
 // immediately, because a stream callback may set a field after its hook has returned.
 
-/** Native accessors provided by `bridge/log_fields.rs`. */
-type GetFields = () => Record<string, unknown>;
-type SetField = (name: string, value: unknown) => void;
+/** The native class of `bridge/log_fields.rs`. */
+interface LogFields {
+  all(): Record<string, unknown>;
+  set(name: string, value: unknown): void;
+}
+
+interface Target {
+  fields: LogFields;
+}
+
+function setField({ fields }: Target, name: string | symbol, value: unknown): boolean {
+  if (typeof name !== "string") throw new TypeError("ctx.log: the name of a field must be a string");
+  fields.set(name, value);
+  return true;
+}
+
+const HANDLER: ProxyHandler<Target> = {
+  get: ({ fields }, name) => Reflect.get(fields.all(), name),
+  has: ({ fields }, name) => name in fields.all(),
+  ownKeys: ({ fields }) => Object.keys(fields.all()),
+  getOwnPropertyDescriptor: ({ fields }, name) => Object.getOwnPropertyDescriptor(fields.all(), name),
+  set: setField,
+  deleteProperty: (target, name) => setField(target, name, undefined),
+  defineProperty: () => false,
+  preventExtensions: () => false,
+};
 
 /** Creates `ctx.log`, which throws if a field is invalid. */
-export function logFields(get: GetFields, set: SetField): object {
-  const setField = (name: string | symbol, value: unknown) => {
-    if (typeof name !== "string") throw new TypeError("ctx.log: the name of a field must be a string");
-    set(name, value);
-    return true;
-  };
-  return new Proxy(
-    {},
-    {
-      get: (_, name) => Reflect.get(get(), name),
-      has: (_, name) => name in get(),
-      ownKeys: () => Object.keys(get()),
-      getOwnPropertyDescriptor: (_, name) => Object.getOwnPropertyDescriptor(get(), name),
-      set: (_, name, value) => setField(name, value),
-      deleteProperty: (_, name) => setField(name, undefined),
-      defineProperty: () => false,
-    },
-  );
+export function logFields(fields: LogFields): object {
+  return new Proxy({ fields }, HANDLER);
 }

@@ -5,7 +5,7 @@ use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, incoming};
 use super::results::FinishedHook;
 use crate::bridge::body_buffer::{BodyBackup, BodySource};
-use crate::bridge::json::to_json;
+use crate::bridge::json_writer::to_json;
 use crate::bridge::message::{Negotiation, SpecialHeaderFlags};
 use crate::bridge::response::as_response;
 use crate::engine::code::Hook;

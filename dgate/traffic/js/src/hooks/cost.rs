@@ -3,7 +3,7 @@
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument};
-use crate::bridge::json::to_json;
+use crate::bridge::json_writer::to_json;
 use crate::engine::code::Hook;
 use dgate_core::{BoxError, Exchange};
 use serde_json::Value as Json;

@@ -6,7 +6,7 @@ use super::arguments::Arguments;
 use super::errors::CallError;
 use super::results::FinishedHook;
 use crate::bridge::context::Context;
-use crate::bridge::json::to_json;
+use crate::bridge::json_writer::to_json;
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::code::Hook;
 use crate::engine::failure::Failure;

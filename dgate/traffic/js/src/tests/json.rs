@@ -2,9 +2,9 @@
 
 use super::{call_handler, compiled, module};
 
-/// For each of `values`, `Response.json` must equal `JSON.stringify`. For each of `texts`, `json()`
-/// and the global `JSON.parse` must equal the engine's parser. Errors must have the same class. The
-/// response lists the differences.
+/// For each of `values`, `Response.json` and the global `JSON.stringify` must equal the engine's
+/// serializer. For each of `texts`, `json()` and the global `JSON.parse` must equal the engine's
+/// parser. Errors must have the same class. The response lists the differences.
 const COMPARISON_MODULE: &str = r#"
     const keys = [];
     const keyed = { toJSON(key) { keys.push(key); return key; } };
@@ -15,7 +15,16 @@ const COMPARISON_MODULE: &str = r#"
     const sparse = [1, , 3];
     class Point { x = 1; get y() { return 2; } }
     class Told { toJSON() { return { told: [true] }; } }
+    // These record each call, so a getter or trap that runs twice is a difference.
+    const noted = (name, value) => (keys.push(name), value);
+    const spied = (target) => new Proxy(target, { get: (_, key) => noted(String(key), target[key]) });
+    const noisyCircle = { get first() { return noted("first", 1); }, get self() { return noisyCircle; } };
+    const shared = { a: 1 };
     const values = [
+      noisyCircle, [shared, shared, { shared }], spied({ a: 1 }), spied([1]), { inner: spied(keyed) }, spied(() => 1),
+      { toJSON: () => new Told() }, { toJSON: () => new Date(0) }, { toJSON: () => spied(keyed) }, { toJSON: () => 1n }, { toJSON: () => () => 1 },
+      Object.defineProperty(new Map(), "toJSON", { get: () => noted("toJSON", undefined) }), { run: Object.assign(() => 1, keyed) },
+      Object.setPrototypeOf(new Number(3), Object.prototype), (function () { return arguments; })(1), "x\n".repeat(1000) + "ä",
       null, true, false, 0, -0, 1, -1, 2147483648, 2 ** 53, 1e15, 1e21, 1e-7, 0.1, -1.5, 1 / 3, NaN, Infinity,
       5e-324, 1.7976931348623157e308, "", "a", "ä€😀", 'quote" back\\ slash/', "\0\b\t\n\v\f\r\x1f\x7f\u2028",
       "\ud800", "a\udc00b", [], {}, [[]], [{}], sparse, [undefined, () => 1, Symbol("s")], deep, keyed, [keyed, { key: keyed }],
@@ -59,14 +68,22 @@ const COMPARISON_MODULE: &str = r#"
         const [one, two] = [await outcome(ours), await outcome(theirs)];
         if (one !== two) different.push(`${what}: ${one} is not ${two}`);
       };
+      // With a second argument, the engine writes the text.
+      const engineStringify = (value) => JSON.stringify(value, undefined);
       for (const [at, value] of values.entries()) {
+        await compare(`global ${at}`, () => [typeof JSON.stringify(value), JSON.stringify(value)], () => [typeof engineStringify(value), engineStringify(value)]);
         const text = () => {
-          const json = JSON.stringify(value);
+          const json = engineStringify(value);
           if (json === undefined) throw new TypeError("no form");
           return json;
         };
         await compare(`value ${at}`, () => Response.json(value).text(), text);
       }
+      BigInt.prototype.toJSON = function (key) { return `${key} ${this}`; };
+      await compare("BigInt", () => JSON.stringify({ id: 1n, all: [2n ** 70n] }), () => '{"id":"id 1","all":["0 1180591620717411303424"]}');
+      delete BigInt.prototype.toJSON;
+      await compare("options", () => JSON.stringify({ a: [1], b: 2 }, ["a"], 1), () => '{\n "a": [\n  1\n ]\n}');
+      await compare("no argument", () => [typeof JSON.stringify(), JSON.stringify.name, JSON.stringify.length], () => ["undefined", "stringify", 3]);
       // With a second argument, the engine parses the text.
       const engineParse = (text) => JSON.parse(text, undefined);
       const parsed = (parse, text) => () => {
@@ -89,7 +106,7 @@ const COMPARISON_MODULE: &str = r#"
       for (const [at, change] of changes.entries()) {
         for (let i = 0; i < 40; i++) Response.json({ a: 1, b: 2 });
         const make = () => { const object = { a: 1, b: 2 }; change(object); return object; };
-        await compare(`change ${at}`, () => Response.json(make()).text(), () => JSON.stringify(make()));
+        await compare(`change ${at}`, () => Response.json(make()).text(), () => engineStringify(make()));
       }
       return different.join("\n") || `${values.length} values, ${texts.length} texts`;
     };"#;
@@ -111,4 +128,44 @@ async fn serialized_json_counts_towards_the_memory_limit() {
     module.limits.memory = Some(dgate_core::units::Size::mib(16));
     let output = call_handler(&compiled(&module)).await;
     assert_eq!(output.unwrap_err().code(), "module_limit");
+}
+
+#[tokio::test]
+async fn a_cycle_in_a_large_value_is_a_type_error() {
+    let mut module = module(
+        "const value = { long: 'x'.repeat(1 << 20) };
+         value.self = value;
+         export const requestHandler = () => {
+           try { return JSON.stringify(value); } catch (error) { return error.name; }
+         };",
+    );
+    module.limits.memory = Some(dgate_core::units::Size::mib(16));
+    assert_eq!(call_handler(&compiled(&module)).await.unwrap(), "TypeError");
+}
+
+#[tokio::test]
+async fn top_level_code_can_stringify_a_large_value() {
+    let module = module(
+        "const json = JSON.stringify(['x'.repeat(2 << 20)]);
+         export const requestHandler = () => String(json.length);",
+    );
+    assert_eq!(call_handler(&compiled(&module)).await.unwrap(), "2097156");
+}
+
+#[tokio::test]
+async fn a_module_cannot_catch_the_time_limit_of_stringify() {
+    let mut module = module(
+        "const rows = new Array(100_000).fill(1);
+         let wasCaught = false;
+         export const requestHandler = (ctx) => {
+           if (globalThis.hasRun) return String(wasCaught);
+           globalThis.hasRun = true;
+           try { for (;;) JSON.stringify(rows); } catch { wasCaught = true; }
+         };",
+    );
+    module.limits.cpu = Some(dgate_core::units::Duration::from_millis(200));
+    let module = compiled(&module);
+    let error = call_handler(&module).await.unwrap_err();
+    assert_eq!(error.code(), "module_limit");
+    assert_eq!(call_handler(&module).await.unwrap(), "false");
 }

@@ -39,8 +39,8 @@ let collate;
 const overrides = {
   toString() { return load("dgate:language/functions").textOf(this) ?? nativeToString.call(this); },
   localeCompare(other, locales = undefined, options = undefined) {
-    if (locales === undefined && options === undefined && typeof this === "string") {
-      return (collate ??= load("dgate:language/collation").collate)(this, `${other}`);
+    if (locales === undefined && options === undefined && typeof this === "string" && typeof other === "string") {
+      return (collate ??= load("dgate:language/collation").collate)(this, other);
     }
     return load("dgate:language/collation").localeCompare(this, other, locales, options);
   },

@@ -33,7 +33,8 @@ pub(crate) enum Kind {
     Float(f64),
     String,
     Object,
-    /// `undefined`, a symbol or a `BigInt`.
+    BigInt,
+    /// `undefined` or a symbol.
     Other,
 }
 
@@ -129,6 +130,7 @@ impl<'c, 'js> OwnedJsValue<'c, 'js> {
                 qjs::JS_TAG_FLOAT64 => Kind::Float(qjs::JS_VALUE_GET_FLOAT64(self.raw)),
                 qjs::JS_TAG_STRING | qjs::JS_TAG_STRING_ROPE => Kind::String,
                 qjs::JS_TAG_OBJECT => Kind::Object,
+                qjs::JS_TAG_BIG_INT | qjs::JS_TAG_SHORT_BIG_INT => Kind::BigInt,
                 _ => Kind::Other,
             }
         }
@@ -143,6 +145,18 @@ impl<'c, 'js> OwnedJsValue<'c, 'js> {
     pub(crate) fn is_array(&self) -> bool {
         // SAFETY: the value is alive, and the function only reads it.
         unsafe { qjs::JS_IsArray(self.raw) }
+    }
+
+    /// Whether this is an object without internal state, such as a literal or an instance of a class.
+    pub(crate) fn is_ordinary_object(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { qjs::JS_GetClassID(self.raw) == super::OBJECT_CLASS }
+    }
+
+    /// Identifies an object for as long as it lives.
+    pub(crate) fn address(&self) -> usize {
+        // SAFETY: the pointer is not dereferenced.
+        unsafe { qjs::JS_VALUE_GET_PTR(self.raw).addr() }
     }
 
     pub(crate) fn is_proxy(&self) -> bool {

@@ -141,12 +141,22 @@ pub(crate) fn has_pending_job(ctx: &Ctx<'_>) -> bool {
     unsafe { qjs::JS_IsJobPending(qjs::JS_GetRuntime(ctx.as_raw().as_ptr())) }
 }
 
+/// `JS_CLASS_OBJECT`, the first QuickJS class ID.
+const OBJECT_CLASS: qjs::JSClassID = 1;
+
 /// Whether an object is one of JavaScript's plain objects or arrays.
 pub(crate) fn is_plain(object: &rquickjs::Object<'_>) -> bool {
-    /// `JS_CLASS_OBJECT`, the first QuickJS class ID.
-    const OBJECT: qjs::JSClassID = 1;
     // SAFETY: the value is alive, and the function only reads it.
-    object.is_array() || unsafe { qjs::JS_GetClassID(object.as_raw()) } == OBJECT
+    object.is_array() || unsafe { qjs::JS_GetClassID(object.as_raw()) } == OBJECT_CLASS
+}
+
+/// Lets the pending exception pass every `catch`, as the engine's own interruption does.
+#[cold]
+pub(crate) fn make_uncatchable(ctx: &Ctx<'_>) -> rquickjs::Error {
+    let exception = ctx.catch();
+    // SAFETY: the value is alive, and the function ignores anything but an `Error` object.
+    unsafe { qjs::JS_SetUncatchableError(ctx.as_raw().as_ptr(), exception.as_raw()) };
+    ctx.throw(exception)
 }
 
 /// Creates an `ArrayBuffer`. The bytes are copied, because the engine would not count memory that
