@@ -55,6 +55,14 @@ pub(super) struct Lookup<'a> {
 
 impl Lookup<'_> {
     #[inline]
+    fn fields(&self) -> RequestFields<'_> {
+        RequestFields {
+            headers: self.headers,
+            query: self.query,
+        }
+    }
+
+    #[inline]
     fn meets(&self, conditions: Option<&Conditions>) -> bool {
         conditions.is_none_or(|conditions| {
             conditions.audience.includes(self.client)
@@ -203,10 +211,7 @@ impl Table {
             request.host,
             request.method,
             path,
-            Some(RequestFields {
-                headers: request.headers,
-                query: request.query,
-            }),
+            Some(request.fields()),
             &predicate,
         )
     }
@@ -217,7 +222,13 @@ impl Table {
             Arc::ptr_eq(other, route) && request.meets(conditions)
         };
         self.router
-            .search(request.host, request.method, request.path, &is_this_route)
+            .search_with_fields(
+                request.host,
+                request.method,
+                request.path,
+                Some(request.fields()),
+                &is_this_route,
+            )
             .is_ok()
     }
 
@@ -254,7 +265,7 @@ impl Table {
     }
 
     /// Finds a route that satisfies `predicate`, and that would take the request at `path` from
-    /// `selected` if letter case were ignored.
+    /// `selected`, a result of [`Self::find`] for this request, if letter case were ignored.
     pub(super) fn find_ignoring_case<'t>(
         &'t self,
         request: &Lookup<'_>,
@@ -265,7 +276,13 @@ impl Table {
         let predicate = |conditions: Option<&Conditions>, route: &Arc<CompiledRoute>| {
             predicate(route) && request.meets(conditions)
         };
-        self.router
-            .search_ignoring_case(request.host, request.method, path, selected, &predicate)
+        self.router.search_ignoring_case(
+            request.host,
+            request.method,
+            path,
+            Some(request.fields()),
+            selected,
+            &predicate,
+        )
     }
 }

@@ -73,16 +73,13 @@ impl Probe {
         };
         let router = &table.router;
         let query = self.conditions.query();
-        let Ok(selected) = router.search_with_fields(
-            &self.host,
-            &self.method,
-            &path,
-            Some(RequestFields {
-                headers: &self.conditions.headers,
-                query: query.as_deref(),
-            }),
-            &applies,
-        ) else {
+        let fields = Some(RequestFields {
+            headers: &self.conditions.headers,
+            query: query.as_deref(),
+        });
+        let Ok(selected) =
+            router.search_with_fields(&self.host, &self.method, &path, fields, &applies)
+        else {
             return false;
         };
         let is_stricter = |conditions: Option<&Conditions>, other: &Arc<CompiledRoute>| {
@@ -93,6 +90,7 @@ impl Probe {
                 &self.host,
                 &self.method,
                 &path,
+                fields,
                 Some(&selected),
                 &is_stricter,
             )

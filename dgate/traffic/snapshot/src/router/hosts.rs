@@ -306,19 +306,22 @@ impl<T> HostRouter<T> {
     }
 
     /// Returns the route that satisfies `predicate` and would take precedence over `selected`, the
-    /// result of [`Self::search`], if letter case were ignored.
+    /// result of [`Self::search`], if letter case were ignored. If `fields` is set, they must meet
+    /// the conditions of `selected`, and of every route that satisfies `predicate`.
     pub(crate) fn search_ignoring_case<'r>(
         &'r self,
         host: &str,
         method: &Method,
         path: &str,
+        fields: Option<RequestFields<'_>>,
         selected: Option<&Match<'r, '_, T>>,
         predicate: &dyn Fn(Option<&Conditions>, &T) -> bool,
     ) -> Option<&'r T> {
         let predicate = |route: &Route<T>| {
             route.methods.accepts(method) && predicate(route.conditions.as_deref(), &route.value)
         };
-        let mut search = SearchIgnoringCase::new(selected.map(|found| found.route), &predicate);
+        let selected = selected.map(|found| found.route);
+        let mut search = SearchIgnoringCase::new(selected, fields, &predicate);
         for host in self.matching(&normalize_host(host)) {
             search.search(&host.trie, path);
         }

@@ -5,8 +5,10 @@
 //! The order of precedence is that of `search`. Nodes whose paths differ only in case are visited
 //! together, so `/api/admin/**` precedes `/Api/**`. Among equal patterns, the exact spelling wins.
 
+use super::RequestFields;
 use super::search::{split_segment, trim_leading_slashes};
 use super::trie::{Node, Nodes, Route, Trie};
+use dgate_pattern::matcher::MatcherIndex;
 use dgate_pattern::path::fold_case;
 use dgate_pattern::path_regex::{PathRegex, RegexInput};
 use dgate_pattern::route::Rest;
@@ -16,6 +18,8 @@ use std::sync::Arc;
 pub(super) struct SearchIgnoringCase<'r, 's, T> {
     /// The route that the path matches as it is spelled. It need not satisfy `predicate`.
     selected: Option<&'r Route<T>>,
+    /// If set, the search may skip the routes whose conditions these fields do not meet.
+    fields: Option<RequestFields<'s>>,
     predicate: &'s dyn Fn(&Route<T>) -> bool,
     /// `false` if the selected route lists this very path, and so tells its two forms apart.
     ignores_slash: bool,
@@ -26,10 +30,12 @@ pub(super) struct SearchIgnoringCase<'r, 's, T> {
 impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
     pub(super) fn new(
         selected: Option<&'r Route<T>>,
+        fields: Option<RequestFields<'s>>,
         predicate: &'s dyn Fn(&Route<T>) -> bool,
     ) -> Self {
         Self {
             selected,
+            fields,
             predicate,
             ignores_slash: selected.is_none_or(|route| !route.is_fixed),
             found: None,
@@ -88,7 +94,7 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
             self.walk_children(nodes, path);
         } else {
             for node in nodes {
-                self.try_routes(&node.terminal_routes, "");
+                self.try_list(&node.terminal_routes, node.terminal_index.as_deref(), "");
             }
         }
         if self.ignores_slash {
@@ -96,7 +102,11 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
         }
         let tail = trim_leading_slashes(remaining.unwrap_or_default());
         for node in nodes {
-            self.try_routes(&node.catch_all_routes, tail);
+            self.try_list(
+                &node.catch_all_routes,
+                node.catch_all_index.as_deref(),
+                tail,
+            );
         }
     }
 
@@ -115,7 +125,7 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
             }
         }
         for node in ends {
-            self.try_routes(&node.terminal_routes, "");
+            self.try_list(&node.terminal_routes, node.terminal_index.as_deref(), "");
         }
     }
 
@@ -141,8 +151,22 @@ impl<'r, 's, T> SearchIgnoringCase<'r, 's, T> {
         self.walk(&stars.collect::<Nodes<'r, T>>(), remaining);
     }
 
+    #[inline]
+    fn try_list(&mut self, routes: &'r [Arc<Route<T>>], index: Option<&MatcherIndex>, tail: &str) {
+        if routes.is_empty() {
+            return;
+        }
+        match (index, self.fields) {
+            (Some(index), Some(fields)) => {
+                let positions = index.candidates(fields.headers, fields.query);
+                self.try_routes(positions.filter_map(|at| routes.get(at)), tail);
+            }
+            _ => self.try_routes(routes.iter(), tail),
+        }
+    }
+
     /// Selects the first matching route that outranks the current result.
-    fn try_routes(&mut self, routes: &'r [Arc<Route<T>>], tail: &str) {
+    fn try_routes(&mut self, routes: impl Iterator<Item = &'r Arc<Route<T>>>, tail: &str) {
         for route in routes {
             if Some(route.priority) <= self.priority() {
                 return;

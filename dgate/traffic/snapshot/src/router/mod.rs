@@ -21,7 +21,8 @@
 //! depends on the number of segments and not on the number of routes. The time is linear only in
 //! the number of mixed segments (`{a}-{b}`) below one node, and in the number of routes for the
 //! same path that differ only in conditions or methods, unless a header or a query parameter
-//! tells them apart. All `~regex` paths share one automaton.
+//! tells them apart. A CORS preflight lacks the header values, so its lookup tries these routes
+//! one by one. All `~regex` paths share one automaton.
 
 mod candidates;
 mod conditions;

@@ -1,5 +1,6 @@
 //! Tests with tables of routes and the paths that they match.
 
+mod indexed;
 mod naive;
 
 use http::{HeaderName, HeaderValue};

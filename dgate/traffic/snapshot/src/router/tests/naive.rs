@@ -88,10 +88,10 @@ fn naive(pattern: &str, path: &str) -> Option<(Vec<Rank>, Vec<String>)> {
     })
 }
 
-struct Lcg(u64);
+pub(super) struct Lcg(pub(super) u64);
 
 impl Lcg {
-    fn below(&mut self, bound: usize) -> usize {
+    pub(super) fn below(&mut self, bound: usize) -> usize {
         self.0 = self
             .0
             .wrapping_mul(6364136223846793005)
@@ -99,7 +99,7 @@ impl Lcg {
         (self.0 >> 33) as usize % bound
     }
 
-    fn pick<V: Copy>(&mut self, list: &[V]) -> V {
+    pub(super) fn pick<V: Copy>(&mut self, list: &[V]) -> V {
         list[self.below(list.len())]
     }
 }
