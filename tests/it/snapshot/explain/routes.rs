@@ -335,6 +335,29 @@ async fn keeps_other_match_when_omitting_thousands_of_routes() {
 }
 
 #[tokio::test]
+async fn lists_longest_paths_for_other_hosts_and_counts_each_route_once() {
+    let tenant = |n| json!({"name": format!("r{n}"), "hosts": [format!("a{n}.test"), format!("b{n}.test")], "paths": ["/api/**"]});
+    let mut routes: Vec<Value> = (0..9).map(tenant).collect();
+    routes.push(json!({"name": "wordy", "hosts": ["z.test"], "paths": ["/api/cart"]}));
+    routes.push(json!({"name": "wide", "hosts": ["a1.test", "y.test"], "paths": ["/{any}/**"]}));
+    let gateway = TestGateway::start(with_routes(routes.into()));
+    let report = explain_get(&gateway, "http://a1.test/api/cart").await;
+    assert_eq!(report["route"]["name"], "r1");
+    assert_eq!(
+        other_route_reasons(&report),
+        [
+            "wordy host",
+            "r0 host",
+            "r2 host",
+            "r3 host",
+            "r4 host",
+            "wide precedence"
+        ]
+    );
+    assert_eq!(report["other_routes_omitted"], 4);
+}
+
+#[tokio::test]
 async fn suggests_catch_all_for_path_meant_as_prefix() {
     let gateway = TestGateway::start(with_routes(json!([
         {"name": "root", "paths": ["/"], "hosts": ["root.test"]},

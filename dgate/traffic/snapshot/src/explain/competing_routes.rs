@@ -42,6 +42,9 @@ pub(super) struct CompetingRoutes<'a> {
     winner: Option<RouteCandidate<'a>>,
     /// The routes that were not chosen, each with its number of mismatches.
     losers: Vec<(usize, OtherRoute)>,
+    /// The entries whose only mismatch is the host. There can be thousands, so only those in the
+    /// report get a description.
+    for_other_hosts: Vec<RouteCandidate<'a>>,
 }
 
 impl<'a> CompetingRoutes<'a> {
@@ -73,6 +76,7 @@ impl<'a> CompetingRoutes<'a> {
             is_preflight,
             winner: found.map(|(winner, _)| winner),
             losers: Vec::new(),
+            for_other_hosts: Vec::new(),
         }
     }
 
@@ -81,8 +85,10 @@ impl<'a> CompetingRoutes<'a> {
         let Some(table) = self.table else { return };
         for entry in table.router.candidates(self.host, self.path, true) {
             let mut mismatches = self.mismatches(&entry);
-            let is_for_other_host = mismatches.iter().any(|(reason, _)| *reason == Reason::Host);
-            if is_for_other_host && (mismatches.len() > 1 || self.is_unrelated(&entry)) {
+            if matches!(entry.host, Some((_, false))) {
+                if mismatches.is_empty() && !self.is_unrelated(&entry) {
+                    self.for_other_hosts.push(entry);
+                }
                 continue;
             }
             if mismatches.is_empty()
@@ -232,13 +238,9 @@ impl<'a> CompetingRoutes<'a> {
             let note = "the route accepts HEAD, because it lists GET";
             report.notes.push(note.to_owned());
         }
-        let rank = |(mismatches, route): &(usize, OtherRoute)| {
-            // Sort host mismatches last, so that deduplication keeps a route's entry for a matching
-            // host.
-            let is_for_other_host = route.reason == Reason::Host;
-            (is_for_other_host, *mismatches, route.reason)
-        };
-        self.losers.sort_by_key(rank);
+        let omitted_for_other_hosts = self.add_closest_for_other_hosts();
+        self.losers
+            .sort_by_key(|(mismatches, route)| (*mismatches, route.reason));
         let mut seen = HashSet::new();
         self.losers
             .retain(|(_, route)| seen.insert((route.namespace.clone(), route.name.clone())));
@@ -246,7 +248,7 @@ impl<'a> CompetingRoutes<'a> {
             let names = (route.namespace.clone(), route.name.clone());
             (*mismatches, route.reason, Reverse(route.path.len()), names)
         });
-        let all = self.losers.len();
+        let all = self.losers.len() + omitted_for_other_hosts;
         let mut count_by_reason = BTreeMap::new();
         let is_within_limit = |route: &OtherRoute| {
             let count: &mut usize = count_by_reason.entry(route.reason).or_default();
@@ -256,6 +258,32 @@ impl<'a> CompetingRoutes<'a> {
         let routes = self.losers.into_iter().map(|(_, route)| route);
         report.other_routes = routes.filter(is_within_limit).take(MAX_ROUTES).collect();
         report.other_routes_omitted = all - report.other_routes.len();
+    }
+
+    /// Adds the closest routes that appear only in `for_other_hosts`, and returns the number of the
+    /// remaining ones.
+    fn add_closest_for_other_hosts(&mut self) -> usize {
+        let mut entries = std::mem::take(&mut self.for_other_hosts);
+        let mut seen = HashSet::with_capacity(entries.len());
+        for (_, route) in &self.losers {
+            seen.insert((route.namespace.as_str(), route.name.as_str()));
+        }
+        if let Some(winner) = &self.winner {
+            seen.insert(qualified_name(winner.value));
+        }
+        entries.retain(|entry| seen.insert(qualified_name(entry.value)));
+        let omitted = entries.len().saturating_sub(MAX_PER_REASON);
+        if omitted > 0 {
+            entries.select_nth_unstable_by_key(MAX_PER_REASON, |entry| {
+                (Reverse(entry.path.len()), qualified_name(entry.value))
+            });
+        }
+        for entry in entries.iter().take(MAX_PER_REASON) {
+            let (pattern, _) = entry.host.unwrap_or_default();
+            let detail = format!("it is only for {}", format_hosts(entry.value, pattern));
+            self.add(entry, vec![(Reason::Host, detail)]);
+        }
+        omitted
     }
 
     fn add(&mut self, entry: &RouteCandidate<'_>, mismatches: Vec<Mismatch>) {
@@ -287,13 +315,9 @@ impl<'a> CompetingRoutes<'a> {
         self.winner.is_some() && entry.path == ALL_PATHS
     }
 
-    /// The conditions of a route that the request does not meet, besides the path.
+    /// The conditions of a route that the request does not meet, besides the host and the path.
     fn mismatches(&self, entry: &RouteCandidate<'_>) -> Vec<Mismatch> {
         let mut mismatches = Vec::new();
-        if let Some((pattern, false)) = entry.host {
-            let detail = format!("it is only for {}", format_hosts(entry.value, pattern));
-            mismatches.push((Reason::Host, detail));
-        }
         if !entry.methods.accepts(&self.method) {
             let detail = format!("it accepts only {}", entry.methods.allow_header());
             mismatches.push((Reason::Method, detail));
@@ -391,6 +415,11 @@ fn find_winner<'t>(
     let mut entries = table.router.candidates(host, path, false).into_iter();
     let entry = entries.find(|entry| std::ptr::eq(entry.value, found.value()))?;
     Some((entry, is_preflight))
+}
+
+/// Returns a route's namespace and name.
+fn qualified_name(route: &CompiledRoute) -> (&str, &str) {
+    (&route.info.namespace, &route.info.name)
 }
 
 /// Formats a route's first few hosts. For a route defined in code, only `pattern` is available.
