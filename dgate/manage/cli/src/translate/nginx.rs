@@ -41,14 +41,27 @@ pub const HARMLESS: &str = "add_after_body add_before_body add_trailer addition_
 /// Whether a space-separated list contains a directive. A trailing `*` in an entry matches any
 /// suffix, and an entry that begins with `!` is an exception to such a family.
 pub fn is_listed(list: &str, name: &str) -> bool {
-    let matches = |entry: &str| match entry.strip_suffix('*') {
-        Some(start) => name.starts_with(start),
-        None => name == entry,
-    };
-    list.split(' ').any(matches)
-        && !list
-            .split(' ')
-            .any(|entry| entry.strip_prefix('!') == Some(name))
+    // A substring search is several times faster than splitting the list for each directive.
+    for (position, _) in list.match_indices(name) {
+        let entry = entry_at(list, position);
+        if entry == name {
+            return true;
+        }
+        if entry.strip_prefix('!') == Some(name) {
+            return false;
+        }
+    }
+    list.match_indices('*')
+        .filter_map(|(position, _)| entry_at(list, position).strip_suffix('*'))
+        .any(|family| name.starts_with(family))
+}
+
+/// Returns the entry around a position in a space-separated list.
+fn entry_at(list: &str, position: usize) -> &str {
+    let (before, after) = list.split_at(position);
+    let start = before.rfind(' ').map_or(0, |space| space + 1);
+    let end = position + after.find(' ').unwrap_or(after.len());
+    &list[start..end]
 }
 
 /// Parses a size such as `512` or `8m`.
@@ -91,4 +104,36 @@ pub fn milliseconds(text: &str) -> Option<u64> {
         rest = after_unit.trim_start();
     }
     total
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_matches_whole_entries_and_families() {
+        let list = "ssl_verify ssl fastcgi_* !fastcgi_pass gzip";
+        for name in [
+            "ssl_verify",
+            "ssl",
+            "gzip",
+            "fastcgi_",
+            "fastcgi_pas",
+            "fastcgi_pass_header",
+        ] {
+            assert!(is_listed(list, name), "{name}");
+        }
+        for name in [
+            "fastcgi_pass",
+            "fastcgi",
+            "verify",
+            "ssl_",
+            "gzip_types",
+            "ssl_verify ssl",
+            "",
+            "é",
+        ] {
+            assert!(!is_listed(list, name), "{name}");
+        }
+    }
 }
