@@ -231,8 +231,7 @@ test("each host keeps its login when others come and go, and a foreign route kee
   run("put", "route", "shop", "hosts=other.test", 'plugins:=[{"name": "mock", "config": {"body": "other"}}]');
   const deploy = (...patterns) => run("deploy", ...patterns.flatMap((pattern) => ["--route", pattern]));
   assert.match(deploy("admin.test", "www.test/api/*"), /shop\.2 serves \/\*\* on admin\.test/);
-  const added = run("plugin", "add", "route", "shop.2", "key-auth");
-  assert.deepEqual(added.match(/\S+(?= serves the same Worker without key-auth)/g), ["default/shop.3"]);
+  run("plugin", "add", "route", "shop.2", "key-auth", "--only");
   for (const patterns of [
     ["a.test/api/*", "admin.test", "www.test/api/*"],
     ["admin.test/api/*", "www.test/api/*"],
@@ -242,6 +241,39 @@ test("each host keeps its login when others come and go, and a foreign route kee
     assert.equal(await open("www.test", "/api/a"), "200 1");
   }
   assert.equal(await open("other.test"), "200 other");
+});
+
+test("a plugin on the first route of a Worker applies to all its routes, in one revision", async (t) => {
+  const app = worker(t, { routes: ["a.test/*", "b.test/api/*"] }, responding("1"));
+  const { open, run } = await target(t, app);
+  const statuses = (headers) =>
+    Promise.all(["a.test", "b.test"].map(async (host) => Number.parseInt(await open(host, "/api/a", headers), 10)));
+  const key = "the-key-of-ann-0123456789";
+  run("put", "consumer", "ann", `credentials:=[{"key": "${key}"}]`);
+  run("deploy");
+  const [, revision] = run("plugin", "add", "route", "shop", "key-auth").match(/\(shop\.2\), revision (\d+)/);
+  assert.deepEqual(await statuses({}), [401, 401]);
+  run("undo", revision);
+  assert.deepEqual(await statuses({}), [200, 200]);
+
+  run("plugin", "add", "route", "shop", "key-auth");
+  run("plugin", "set", "route", "shop", "key-auth", "key_names=x-key");
+  assert.deepEqual(await statuses({ apikey: key }), [401, 401]);
+  assert.deepEqual(await statuses({ "x-key": key }), [200, 200]);
+  run("plugin", "remove", "route", "shop", "key-auth");
+  assert.deepEqual(await statuses({}), [200, 401]);
+});
+
+test("a new host starts as protected if any route of its Worker is", async (t) => {
+  const app = worker(t, {}, responding("1"));
+  const { open, run } = await target(t, app);
+  const deploy = (...patterns) => run("deploy", ...patterns.flatMap((pattern) => ["--route", pattern]));
+  deploy("*.shop.test/api/*", "admin.shop.test");
+  run("plugin", "add", "route", "shop.2", "key-auth");
+  deploy("*.shop.test/api/*", "staff.test");
+  assert.equal(await open("www.shop.test", "/api/a"), "200 1");
+  assert.match(await open("staff.test", "/api/a"), /^401/);
+  assert.match(await open("admin.shop.test", "/api/a"), /^401/);
 });
 
 test("the assets of a whole project leave out its secrets", async (t) => {

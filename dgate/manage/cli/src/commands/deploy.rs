@@ -3,15 +3,18 @@
 use super::bundle::{GatewayLookup, MergedBundle};
 use super::failure::Failure;
 use super::output::note;
+use super::pages::pages;
 use super::wait::Wait;
 use super::{Client, WriteOptions, apply, rollout};
 use crate::wrangler::{Deployment, Pattern, SecretFiles, Target, Worker};
 use crate::{Program, bundler};
 use clap::ValueHint;
-use dgate_api::messages::{ApplyQuery, Deletion, RolloutApplyQuery};
+use dgate_api::endpoints::LIST_ACCESS;
+use dgate_api::messages::{AccessItem, AccessQuery, ApplyQuery, Deletion, RolloutApplyQuery};
 use dgate_model::config::{Duration, Problem};
 use dgate_model::resource::Key;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -125,13 +128,43 @@ impl Deploy {
             self.routes.clone()
         };
         let namespace = self.settings.namespace.as_deref().unwrap_or("default");
+        let routes = gateway.stored_routes(namespace)?;
+        let protected_routes = if worker.has_several_routes(&routes) {
+            self.protected_routes(namespace)?
+        } else {
+            BTreeSet::new()
+        };
         let target = Target {
             namespace,
             patterns,
-            routes: gateway.stored_routes(namespace)?,
+            routes,
+            protected_routes,
             stored: &|kind, name| gateway.stored(&Key::new(kind, namespace, name)),
         };
         Deployment::new(worker, secrets.variables, &target)
+    }
+
+    /// Asks the access audit for the names of the routes that authenticate clients or have an IP
+    /// allowlist, for all or some of their requests.
+    fn protected_routes(&self, namespace: &str) -> Result<BTreeSet<String>, Failure> {
+        let api = self.client.connection.open()?;
+        let line = LIST_ACCESS.line_with_query(&AccessQuery {
+            namespace: Some(namespace.to_owned()),
+            ..AccessQuery::default()
+        });
+        let mut names = BTreeSet::new();
+        for item in pages::<AccessItem>(&api, &line, None, OPERATION)? {
+            let is_protected = matches!(item.access.as_str(), "login" | "address")
+                || item.custom_check
+                || item.checks.iter().any(|check| check.condition.is_some());
+            if is_protected
+                && item.kind == "route"
+                && let Some((_, name)) = item.key.split_once('/')
+            {
+                names.insert(name.to_owned());
+            }
+        }
+        Ok(names)
     }
 
     fn check_secrets_stay_private(

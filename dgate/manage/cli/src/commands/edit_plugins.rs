@@ -15,12 +15,13 @@ use super::resources::{ResourceArg, list_hint};
 use super::rollout::RolloutFlag;
 use super::table::{array_items, optional};
 use super::target::Target;
+use super::worker_routes::{WorkerRoutes, WorkerScope};
 use super::write_response::{metadata, query, show_dry_run, warn};
 use super::{Client, WriteOptions, fields, next_steps, plugins};
-use dgate_api::endpoints::{GET_RESOURCE, PATCH_RESOURCE, PLACE_PLUGIN};
-use dgate_api::messages::{PlacementQuery, PluginPlacement};
+use dgate_api::endpoints::{APPLY, GET_RESOURCE, PATCH_RESOURCE, PLACE_PLUGIN};
+use dgate_api::messages::{ApplyQuery, PlacementQuery, PluginPlacement};
 use dgate_model::config::{Diagnostic, PluginUse};
-use dgate_model::resource::{Kind, masks};
+use dgate_model::resource::{Kind, is_read_only, masks};
 use dgate_model::shipped::PREFIX;
 
 /// Maximum number of attempts when concurrent writes to the resource conflict.
@@ -64,6 +65,8 @@ pub struct Add {
     #[arg(long, value_name = "PLUGIN", conflicts_with = "before")]
     after: Option<String>,
     #[command(flatten)]
+    scope: WorkerScope,
+    #[command(flatten)]
     writer: PluginWriter,
 }
 
@@ -75,6 +78,8 @@ pub struct Set {
     /// Plugin configuration fields, in `dgate patch` syntax
     #[arg(value_name = "FIELD=VALUE", required = true)]
     fields: Vec<String>,
+    #[command(flatten)]
+    scope: WorkerScope,
     #[command(flatten)]
     writer: PluginWriter,
 }
@@ -166,18 +171,19 @@ impl Add {
             Ok(())
         };
         let success_message = format!("added plugin {name} to {target}");
-        let code = self
-            .writer
-            .change(&api, &target, &operation, &success_message, edit)?;
+        let lacks_plugin = |_: &Value, other: &Value| entry_of(other, name).is_none();
+        let writer = &self.writer;
+        let code = match self.scope.routes(&api, &target, &operation, lacks_plugin)? {
+            Some(routes) => {
+                writer.change_worker(&api, routes, &operation, &success_message, edit)?
+            }
+            None => writer.change(&api, &target, &operation, &success_message, edit)?,
+        };
         let is_human_readable = self.writer.client.output.is_human_readable();
         if let Some(explanation) = explanation.filter(|_| is_human_readable) {
             note(&sanitize(&format!(
                 "it is listed {explanation}; --before and --after choose another position"
             )));
-        }
-        #[cfg(feature = "js")]
-        if target.kind == Kind::Route {
-            next_steps::after_route_plugin(&api, &target, name);
         }
         if is_human_readable && !self.writer.options.dry_run {
             if let Some(module) = plugin.name.strip_prefix(PREFIX) {
@@ -210,8 +216,17 @@ impl Set {
             Ok(())
         };
         let success_message = format!("changed plugin {name} of {target}");
-        self.writer
-            .change(&api, &target, &operation, &success_message, edit)
+        let has_same_entry = |first: &Value, other: &Value| {
+            entry_of(first, name).is_some_and(|entry| entry_of(other, name) == Some(entry))
+        };
+        let writer = &self.writer;
+        match self
+            .scope
+            .routes(&api, &target, &operation, has_same_entry)?
+        {
+            Some(routes) => writer.change_worker(&api, routes, &operation, &success_message, edit),
+            None => writer.change(&api, &target, &operation, &success_message, edit),
+        }
     }
 }
 
@@ -310,6 +325,11 @@ fn ask_placement(
 
 fn find(list: &[Value], name: &str) -> Option<usize> {
     list.iter().position(|plugin| plugin["name"] == name)
+}
+
+fn entry_of<'a>(route: &'a Value, name: &str) -> Option<&'a Value> {
+    let list = array_items(&route["plugins"]);
+    list.iter().find(|plugin| plugin["name"] == name)
 }
 
 /// Returns the name under which a list contains a plugin. A shipped plugin is listed as its module.
@@ -420,5 +440,70 @@ impl PluginWriter {
             output.show_change(&value, render_text)?;
             return Ok(ExitCode::SUCCESS);
         }
+    }
+
+    /// Changes the plugins of several routes of a Worker in one revision.
+    fn change_worker(
+        &self,
+        api: &Api,
+        routes: WorkerRoutes,
+        operation: &str,
+        success_message: &str,
+        mut edit: impl FnMut(&mut Vec<Value>) -> Result<(), Failure>,
+    ) -> Result<ExitCode, Failure> {
+        let options = &self.options;
+        let output = &self.client.output;
+        let names = routes
+            .others
+            .iter()
+            .filter_map(|route| route["name"].as_str());
+        let names = names.collect::<Vec<_>>().join(", ");
+        let scope_hint = format!(
+            "this change includes the Worker's other routes ({names}); with --only, it applies to a single route"
+        );
+        let rollout = self
+            .rollout
+            .requested(Kind::Route, operation, options, output)?;
+        if rollout.is_some() {
+            let cause = "--rollout changes only one route";
+            return Err(Failure::usage(operation, cause, &scope_hint));
+        }
+        let mut all = routes.others;
+        all.push(routes.first);
+        let read_revision = all
+            .iter()
+            .filter_map(|route| metadata(route).revision)
+            .max();
+        for route in &mut all {
+            let mut list = array_items(&route["plugins"]).to_vec();
+            edit(&mut list).map_err(|failure| failure.with_second_hint(&scope_hint))?;
+            route["plugins"] = list.into();
+            if let Some(fields) = route.as_object_mut() {
+                fields.retain(|name, _| !is_read_only(name));
+            }
+        }
+        let line = APPLY.line_with_query(&ApplyQuery {
+            dry_run: options.dry_run,
+            message: options.message.clone(),
+            unchanged_since: read_revision,
+            ..ApplyQuery::default()
+        });
+        let bundle = json!({"routes": all}).to_string();
+        let response = api.call_text(&line, Some(bundle), None)?;
+        let value = response
+            .or_fail(operation, "nothing was changed")
+            .map_err(|failure| failure.with_second_hint(&scope_hint))?;
+        if options.dry_run {
+            return show_dry_run(output, &value).map(|()| ExitCode::SUCCESS);
+        }
+        warn(&value);
+        let revision = optional(metadata(&value).revision);
+        let render_text = |_: &Value| {
+            format!(
+                "{success_message} and the Worker's other routes ({names}), revision {revision}\n"
+            )
+        };
+        output.show_change(&value, render_text)?;
+        Ok(ExitCode::SUCCESS)
     }
 }

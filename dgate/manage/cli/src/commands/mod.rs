@@ -56,6 +56,7 @@ mod unreachable;
 mod usage;
 mod version_check;
 mod wait;
+mod worker_routes;
 mod write;
 mod write_options;
 mod write_response;

@@ -56,36 +56,6 @@ pub(super) fn after_plugin(api: &Api, plugin: &str, namespace: &str) {
     }
 }
 
-/// Warns about the other routes of a Worker that lack the plugin that its route `target` has just
-/// received.
-#[cfg(feature = "js")]
-pub(super) fn after_route_plugin(api: &Api, target: &super::target::Target, plugin: &str) {
-    use super::{output::sanitize, pages::pages, table::array_items};
-    use crate::wrangler::sibling_routes;
-
-    let response = api.call(&target.get(), None).ok();
-    let route = response.and_then(|response| response.json().ok());
-    let Some(route) = route.filter(|route| !array_items(&route["modules"]).is_empty()) else {
-        return;
-    };
-    let query = ListQuery {
-        namespace: Some(target.namespace()),
-        ..ListQuery::default()
-    };
-    let line = LIST_RESOURCES.line(&[Kind::Route.singular()], &query);
-    let stored: Vec<Value> = pages(api, &line, None, "list routes").unwrap_or_default();
-    for other in sibling_routes(&route, &stored) {
-        let mut entries = array_items(&other["plugins"]).iter();
-        if !entries.any(|entry| entry["name"] == plugin) {
-            let name = other["name"].as_str().unwrap_or_default();
-            note(&sanitize(&format!(
-                "warning: route {}/{name} serves the same Worker without {plugin}: add the plugin there too, unless those hosts do not need it",
-                target.namespace()
-            )));
-        }
-    }
-}
-
 /// Prints how to create a domain if a new route is unreachable without one.
 pub(super) fn after_route(api: &Api, namespace: &str) {
     if namespace != "default" && namespace_lacks(api, Kind::Domain, namespace) {

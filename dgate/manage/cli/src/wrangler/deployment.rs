@@ -25,6 +25,8 @@ pub(crate) struct Target<'a, E> {
     pub(crate) patterns: Vec<Pattern>,
     /// All routes in the namespace.
     pub(crate) routes: Vec<Json>,
+    /// The names of the routes that restrict access. Needed only if the Worker has several routes.
+    pub(crate) protected_routes: BTreeSet<String>,
     pub(crate) stored: ReadResource<'a, E>,
 }
 
@@ -44,6 +46,14 @@ impl Worker {
     /// The patterns in the wrangler file.
     pub(crate) fn patterns(&self) -> Result<Vec<Pattern>, Vec<Problem>> {
         routes::patterns_of(&self.file)
+    }
+
+    /// Whether more than one of the `stored` routes of a namespace belongs to this Worker.
+    pub(crate) fn has_several_routes(&self, stored: &[Json]) -> bool {
+        StoredRoutes::new(&self.name, stored)
+            .worker_routes()
+            .count()
+            > 1
     }
 }
 
@@ -238,7 +248,7 @@ fn plan_routes<E>(worker: &Worker, target: &Target<'_, E>, summary: &mut Vec<Str
                 .to_owned(),
         );
     }
-    let routes = stored.assign(&patterns);
+    let routes = stored.assign(&patterns, &target.protected_routes);
     let route_key = |route: &Json| {
         format!(
             "{}/{}",

@@ -2,7 +2,7 @@
 //!
 //! Each host keeps the plugins and service of its existing route, regardless of changes to other
 //! hosts, so a deployment never removes authentication. A new host inherits them from the Worker's
-//! first route.
+//! first protected route, or from its first route if all are public.
 //!
 //! A Cloudflare Worker's routes are named `NAME`, `NAME.2`, `NAME.3` and so on. A route's index is
 //! its zero-based position in that sequence.
@@ -63,10 +63,13 @@ impl<'a> StoredRoutes<'a> {
         self.worker_routes.values()
     }
 
-    /// Builds the routes that serve `patterns`, reusing stored routes where possible.
-    pub(super) fn assign(&self, patterns: &[Pattern]) -> Vec<Json> {
+    /// Builds the routes that serve `patterns`, reusing stored routes where possible. `protected`
+    /// contains the names of the stored routes that restrict access.
+    pub(super) fn assign(&self, patterns: &[Pattern], protected: &BTreeSet<String>) -> Vec<Json> {
         let mut assigned_routes = BTreeMap::new();
-        for group in self.group_hosts(patterns) {
+        for group in self.group_hosts(patterns, self.base_for_new_hosts(protected)) {
+            let first_host = group.hosts.first().map(String::as_str);
+            let is_served = self.find_route_for_host(first_host).is_some();
             let is_unassigned = |index: &usize| !assigned_routes.contains_key(index);
             let is_free = |index: &usize| {
                 is_unassigned(index)
@@ -76,6 +79,7 @@ impl<'a> StoredRoutes<'a> {
             let index = group
                 .base
                 .filter(is_unassigned)
+                .filter(|base| is_served || !self.shields_other_route(*base))
                 .or_else(|| (0..usize::MAX).find(is_free))
                 .unwrap_or_default();
             assigned_routes.insert(index, self.build_route(index, group));
@@ -83,17 +87,32 @@ impl<'a> StoredRoutes<'a> {
         assigned_routes.into_values().collect()
     }
 
+    fn base_for_new_hosts(&self, protected: &BTreeSet<String>) -> Option<usize> {
+        let mut indices = self.worker_routes.keys().copied();
+        let first_protected =
+            indices.find(|index| protected.contains(&names::route(self.module, *index)));
+        first_protected.or_else(|| self.worker_routes.keys().next().copied())
+    }
+
+    /// Whether replacing the hosts of a route would send its requests to another route of the
+    /// Worker that lacks one of its plugins.
+    fn shields_other_route(&self, index: usize) -> bool {
+        let Some(route) = self.worker_routes.get(&index) else {
+            return false;
+        };
+        self.worker_routes()
+            .any(|other| protects_hosts_of(route, other))
+    }
+
     /// Groups the hosts by route. Hosts that are already served come first, so that they keep their
     /// route's name.
-    fn group_hosts(&self, patterns: &[Pattern]) -> Vec<HostGroup> {
+    fn group_hosts(&self, patterns: &[Pattern], default_base: Option<usize>) -> Vec<HostGroup> {
         let mut hosts = Vec::from_iter(routes::paths_by_host(patterns));
         hosts.sort_by_key(|(host, _)| self.find_route_for_host(host.as_deref()).is_none());
         let mut groups: Vec<HostGroup> = Vec::new();
         for (host, paths) in hosts {
             let paths = Vec::from_iter(paths);
-            let base = self
-                .find_route_for_host(host.as_deref())
-                .or_else(|| self.worker_routes.keys().next().copied());
+            let base = self.find_route_for_host(host.as_deref()).or(default_base);
             let can_join = |group: &&mut HostGroup| {
                 group.paths == paths && group.base == base && !group.hosts.is_empty()
             };
@@ -145,17 +164,19 @@ impl<'a> StoredRoutes<'a> {
     }
 }
 
-/// Returns the other routes of the Worker that `route` belongs to, among the `stored` routes of its
-/// namespace.
-pub(crate) fn sibling_routes(route: &Json, stored: &[Json]) -> Vec<Json> {
+/// If `route` is the first route of a Worker, returns the Worker's other routes among the `stored`
+/// routes of its namespace.
+pub(crate) fn routes_after_first(route: &Json, stored: &[Json]) -> Vec<Json> {
     let modules = items(&route["modules"]);
     for module in modules.filter_map(|used| used.as_str().or(used["name"].as_str())) {
-        let routes = StoredRoutes::new(module, stored).worker_routes;
-        let (own, others): (Vec<Json>, Vec<Json>) = routes
-            .into_values()
-            .partition(|other| other["name"] == route["name"]);
-        if !own.is_empty() {
-            return others;
+        let mut routes = StoredRoutes::new(module, stored)
+            .worker_routes
+            .into_values();
+        if routes
+            .next()
+            .is_some_and(|first| first["name"] == route["name"])
+        {
+            return routes.collect();
         }
     }
     Vec::new()
