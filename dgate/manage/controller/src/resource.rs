@@ -132,6 +132,8 @@ pub(crate) struct Resource {
     pub(crate) input_tags: Box<[String]>,
     /// Whether this is a domain that validates client certificates.
     pub(crate) has_mtls: bool,
+    /// Whether this is a route that fails closed if it would be an authentication bypass.
+    pub(crate) must_not_bypass: bool,
     json: Box<str>,
 }
 
@@ -156,6 +158,7 @@ impl Resource {
             source: SourceId::new(source),
             input_tags: Box::default(),
             has_mtls: fields.get("mtls").is_some(),
+            must_not_bypass: false,
             json: json.into(),
         })
     }
@@ -172,6 +175,15 @@ impl Resource {
         })
     }
 
+    /// A copy of a route that fails closed if it would be an authentication bypass. This is for
+    /// sources that can allow a bypass with an `opens:` tag.
+    pub(crate) fn without_bypasses(&self) -> Arc<Self> {
+        Arc::new(Self {
+            must_not_bypass: true,
+            ..self.with_fields(self.fields())
+        })
+    }
+
     /// A copy with other contents.
     fn with_fields(&self, fields: Map<String, Value>) -> Self {
         let json = Value::Object(fields).to_string();
@@ -182,6 +194,7 @@ impl Resource {
             source: self.source,
             input_tags: self.input_tags.clone(),
             has_mtls: self.has_mtls,
+            must_not_bypass: self.must_not_bypass,
             json: json.into(),
         }
     }

@@ -201,6 +201,14 @@ impl Applier {
             self.plan.accept(change, Vec::new());
             return Ok(true);
         }
+        // The gateway accepts a bypass from a controller, so a dry run must find it first.
+        if self.plan.forbids_bypasses()
+            && let ApplyOutcome::Applied(preview) =
+                self.admin.dry_run(change.to_json_text()).await?
+            && self.plan.reject_bypasses(&preview.warnings)
+        {
+            return Ok(false);
+        }
         let rejection = match self.admin.apply(change.to_json_text()).await? {
             ApplyOutcome::Rejected(rejection) => rejection,
             ApplyOutcome::Applied(applied) => {

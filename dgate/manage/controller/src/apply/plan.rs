@@ -49,6 +49,8 @@ pub(super) struct Plan {
     warnings: HashMap<ResourceKey, Vec<String>>,
     /// The authentication bypasses, under the keys of both the public and the protected side.
     bypasses: HashMap<ResourceKey, BTreeSet<String>>,
+    /// Whether a desired route must not be an authentication bypass.
+    forbids_bypasses: bool,
     /// The only resources that can differ, unless `needs_full_diff` is set.
     dirty: HashSet<ResourceKey>,
     needs_full_diff: bool,
@@ -60,6 +62,7 @@ impl Plan {
     pub(super) fn set_desired(&mut self, all: Vec<DesiredResource>) {
         let mut earlier = std::mem::take(&mut self.desired);
         self.desired.reserve(all.len());
+        self.forbids_bypasses = all.iter().any(|desired| desired.resource.must_not_bypass);
         for desired in all {
             let key = desired.resource.key.clone();
             let before = earlier.remove(&key);
@@ -317,6 +320,33 @@ impl Plan {
         has_item
     }
 
+    pub(super) fn forbids_bypasses(&self) -> bool {
+        self.forbids_bypasses
+    }
+
+    /// Makes the routes fail closed that a dry run reports as forbidden bypasses. Returns whether
+    /// there are any.
+    pub(super) fn reject_bypasses(&mut self, warnings: &[ChangeWarning]) -> bool {
+        let mut has_rejected = false;
+        for warning in warnings {
+            let key = ResourceKey::parse(&warning.kind, &warning.key);
+            let Some(desired) = key.and_then(|key| self.desired.get(&key)) else {
+                continue;
+            };
+            let is_forbidden = desired.resource.must_not_bypass
+                && warning.code.as_deref() == Some(AccessFinding::AUTH_BYPASS);
+            if is_forbidden && self.problem(&desired.resource.key).is_none() {
+                let put = Put {
+                    desired: desired.clone(),
+                    form: ResourceForm::Full,
+                };
+                self.reject_item(Item::Put(&put), &warning.detail);
+                has_rejected = true;
+            }
+        }
+        has_rejected
+    }
+
     pub(super) fn reject_item(&mut self, item: Item<'_>, reason: &str) {
         let put = match item {
             Item::Put(put) => put,
@@ -428,7 +458,8 @@ impl Plan {
         std::mem::take(&mut self.status_changes)
     }
 
-    /// Fingerprints everything that can cause a rejection, except for a route's service.
+    /// Fingerprints everything that can cause a rejection. A route's service counts only for
+    /// authentication bypasses, which its plugins and `require_auth` can prevent.
     fn version(&self, desired: &DesiredResource) -> u64 {
         let dependencies = desired
             .resource
@@ -436,6 +467,9 @@ impl Plan {
             .iter()
             .filter_map(|dependency| self.desired.get(dependency));
         let versions = dependencies.filter_map(|dependency| match dependency.resource.key.kind {
+            Kind::Service if desired.resource.must_not_bypass => {
+                Some(dependency.resource.fingerprint)
+            }
             Kind::Service => None,
             // Do not recurse, because routes can depend on each other.
             Kind::Route => Some(dependency.resource.fingerprint),

@@ -273,7 +273,9 @@ fn to_resource(
         .chain([service])
         .cloned()
         .collect();
-    application.resource(route.key.clone(), fields, dependencies)
+    application
+        .resource(route.key.clone(), fields, dependencies)
+        .without_bypasses()
 }
 
 /// Adds a domain that enables or disables HTTPS. By default, the gateway orders a certificate for

@@ -144,6 +144,38 @@ async fn invalid_labels_fail_closed() {
 }
 
 #[tokio::test]
+async fn an_authentication_bypass_fails_closed_until_it_is_fixed_or_allowed() {
+    let mut fixture = Fixture::new();
+    fixture.run("other", "dgate.hosts=other.test");
+    let public = format!("{HOST}\ndgate.paths=/api/**\ndgate.route.strip_path=true");
+    let bypass = format!(
+        "{public}\ndgate.routes.admin.paths=/admin/**\ndgate.routes.admin.plugins=key-auth"
+    );
+    let closed = [
+        ("/api/admin/x", "500"),
+        ("/admin/x", "401"),
+        ("other.test/", "other"),
+    ];
+    fixture.run("web", &public);
+    fixture.expect(&[("/api/admin/x", "web")]).await;
+
+    fixture.run("web", &bypass);
+    fixture.expect(&closed).await;
+    fixture.assert_problem("unauthenticated clients reach");
+    fixture.applier.request_resync();
+    fixture.expect(&closed).await;
+
+    fixture.run(
+        "web",
+        &format!("{bypass}\ndgate.service.require_auth=[/admin]"),
+    );
+    fixture.expect(&[("/api/users", "web")]).await;
+
+    fixture.run("web", &format!("{bypass}\ndgate.route.tags=opens:*"));
+    fixture.expect(&[("/api/admin/x", "web")]).await;
+}
+
+#[tokio::test]
 async fn values_are_not_read_from_files_or_variables() {
     let mut fixture = Fixture::new();
     let plugins = "dgate.route.plugins=[{name: request-transform, config: {add: {headers: {x-text: '${HOME}'}}}}]";
