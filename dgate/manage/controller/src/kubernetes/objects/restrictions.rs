@@ -96,6 +96,6 @@ pub(super) fn lists_filters(annotations: &BTreeMap<String, String>) -> bool {
 pub(crate) fn misplaced(name: &str, object: impl std::fmt::Display) -> String {
     format!(
         "the annotation `{name}` has no effect on {object}, and may restrict access: remove it, and \
-         attach a Filter with `targetRefs`, or in the HTTP rules (`type: ExtensionRef`)"
+         attach a Filter in the HTTP rules (`type: ExtensionRef`), or with `targetRefs` for a Gateway"
     )
 }
