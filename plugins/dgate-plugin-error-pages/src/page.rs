@@ -157,7 +157,7 @@ impl PreparedPage {
             }
             (None, Some(body), None) => {
                 let template = setup.template(
-                    placeholders == Some(true),
+                    placeholders,
                     &field_pointer("body"),
                     &body,
                     Escape::from_content_type(&content_type),

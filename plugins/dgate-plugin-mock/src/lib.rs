@@ -155,12 +155,11 @@ impl Plugin for Mock {
         // JSON's structural braces never form a placeholder, so every substituted value is inside a
         // string.
         let escape = if is_json { Escape::Json } else { escape };
-        let expands_body = config.placeholders == Some(true);
         let plugin = Self {
             status,
             headers,
             header_templates,
-            body_template: setup.template(expands_body, "/body", &body, escape)?,
+            body_template: setup.template(config.placeholders, "/body", &body, escape)?,
             body: body.into(),
             delay: config.delay.get(),
         };

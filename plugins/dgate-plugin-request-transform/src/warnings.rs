@@ -31,7 +31,11 @@ fn warn_about_ineffective_settings(config: &RequestTransformConfig, setup: &Setu
     transform_operations!(config.headers).warn("headers", setup);
     transform_operations!(config.query).warn("query", setup);
     transform_operations!(config.json).warn("json", setup);
-    transform_operations!(config.json).check_written_fields(&config.set.json, setup);
+    transform_operations!(config.json).check_written_fields(
+        &config.set.json,
+        config.placeholders,
+        setup,
+    );
     for name in config.add.headers.keys() {
         if is_always_present(name) && !changes_header(config, name) {
             let detail = format!(

@@ -186,10 +186,13 @@ impl Plugin for ResponseTransform {
     fn new(config: ResponseTransformConfig, setup: &Setup) -> Result<Self, BoxError> {
         transform_operations!(config.headers).warn("headers", setup);
         transform_operations!(config.json).warn("json", setup);
-        transform_operations!(config.json).check_written_fields(&config.set.json, setup);
-        setup.declare("", Behavior::TransformsResponses);
         let expands_headers = config.placeholders.unwrap_or(true);
-        let expands_text = config.placeholders == Some(true);
+        transform_operations!(config.json).check_written_fields(
+            &config.set.json,
+            expands_headers,
+            setup,
+        );
+        setup.declare("", Behavior::TransformsResponses);
         let headers = transform_operations!(config.headers);
         let headers = HeaderOperations::with_placeholders(headers, expands_headers, setup)?;
         let headers = headers.with_set(&config.set.headers, expands_headers, setup)?;
@@ -204,7 +207,8 @@ impl Plugin for ResponseTransform {
         let urls = config.replace_urls.iter().enumerate();
         let urls = urls.map(|(at, rule)| UrlRule::new(rule, at, expands_headers, setup));
         let text_rules = config.replace_text.iter().enumerate();
-        let text_rules = text_rules.map(|(at, rule)| TextRule::new(rule, at, expands_text, setup));
+        let text_rules =
+            text_rules.map(|(at, rule)| TextRule::new(rule, at, config.placeholders, setup));
         let plugin = Self(Arc::new(Transforms {
             headers,
             overwritten_headers: overwritten_headers(&config),

@@ -12,12 +12,12 @@ pub(crate) enum RuleText {
 impl RuleText {
     pub(crate) fn new(
         text: &str,
-        has_placeholders: bool,
+        placeholders: Option<bool>,
         pointer: &str,
         escape: Escape,
         setup: &Setup,
     ) -> Result<Self, FieldError> {
-        let template = setup.template(has_placeholders, pointer, text, escape)?;
+        let template = setup.template(placeholders, pointer, text, escape)?;
         Ok(template.map_or_else(|| Self::Literal(text.to_owned()), Self::Template))
     }
 

@@ -46,7 +46,7 @@ impl TextRule {
     pub(crate) fn new(
         config: &TextReplacement,
         index: usize,
-        has_placeholders: bool,
+        placeholders: Option<bool>,
         setup: &Setup,
     ) -> Result<Self, FieldError> {
         let from_pointer = format!("/replace_text/{index}/from");
@@ -56,7 +56,7 @@ impl TextRule {
             return Err(FieldError::new(from_pointer, detail));
         }
         let parse_text = |pointer: &str, text: &str, escape| {
-            RuleText::new(text, has_placeholders, pointer, escape, setup)
+            RuleText::new(text, placeholders, pointer, escape, setup)
         };
         let from = parse_text(&from_pointer, &config.from, Escape::None)?;
         let to = parse_text(&to_pointer, &config.to, Escape::Html)?;

@@ -57,7 +57,7 @@ impl UrlRule {
             return Err(FieldError::new(to_pointer, detail));
         }
         let parse_text = |pointer: &str, text: &str| {
-            RuleText::new(text, has_placeholders, pointer, Escape::Header, setup)
+            RuleText::new(text, Some(has_placeholders), pointer, Escape::Header, setup)
         };
         let is_scheme_relative = config.to.starts_with("//");
         let Some(source) = config.from.strip_prefix('~') else {

@@ -57,12 +57,12 @@ async fn warns_about_redirect_syntax_of_other_proxies() {
         assert_warning(&gateway, with_plugin("redirect", config), expected).await;
     }
 
-    // With `placeholders: false`, the warning also says to enable them.
+    // With `placeholders: false`, the location is literal on purpose.
     let route = with_plugin(
         "redirect",
         json!({"location": "/new/$1", "placeholders": false}),
     );
-    assert_warning(&gateway, route, "placeholders: true").await;
+    assert_warning(&gateway, route, NO_WARNING).await;
 }
 
 #[tokio::test]

@@ -191,9 +191,9 @@ async fn rejects_invalid_paths_with_hint() {
 fn check_reports_position_of_each_warning() {
     let file = r#"version: 1
 proxy:
-  response_headers: { X-Ip: "{client.ip}" }
+  response_headers: { X-Ip: "$remote_addr" }
   client_ip_headers: [X-Client]
-  placeholders: false
+  placeholders: true
 resources:
   namespaces: [{ name: default }, { name: shop }]
   routes:
@@ -210,7 +210,7 @@ resources:
 
     // The `line:column` of each warning in the file above, and a part of its message.
     for (position, message) in [
-        ("3:21", "`proxy.placeholders: true`"),
+        ("3:21", "is sent as it is written"),
         ("4:22", "`proxy.trusted_proxies`"),
         ("11:15", "a domain of namespace `shop`"),
         ("12:19", "begins with `~`"),

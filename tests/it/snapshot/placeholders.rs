@@ -476,21 +476,36 @@ fn placeholder_locations(text: &str) -> [(&'static str, Value, &'static str); 6]
 }
 
 #[tokio::test]
-async fn warns_about_placeholder_when_disabled() {
+async fn warns_about_placeholder_in_body_without_setting() {
     let gateway = TestGateway::start(json!({}));
     for (text, warns) in [
         ("/{client.ip}", true),
         ("/{id}", true),
         ("/{other}{}", false),
     ] {
-        for (name, mut config, _) in placeholder_locations(text) {
+        let plugin = json!({"name": "mock", "config": {"body": text}});
+        let route = json!({"paths": ["/{id}"], "plugins": [plugin]});
+        let response = try_apply_routes(&gateway, &[route]).await;
+        let warned = response.text().contains("set `placeholders: true`");
+        assert_eq!((response.status, warned), (200, warns), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn disabled_placeholders_cause_no_warning() {
+    let gateway = TestGateway::start(json!({}));
+    for text in ["/{client.ip}", "/{id}", "/$request_uri"] {
+        let in_json = (
+            "request-transform",
+            json!({"set": {"json": {"/a": text}}}),
+            "",
+        );
+        for (name, mut config, _) in placeholder_locations(text).into_iter().chain([in_json]) {
             config["placeholders"] = false.into();
             let route = json!({"paths": ["/{id}"], "plugins": [{"name": name, "config": config}]});
             let response = try_apply_routes(&gateway, &[route]).await;
-            let warned = response.text().contains("set `placeholders: true`");
-            // `redirect` warns about any braces, because they are never meant literally in a URL.
-            let warns = warns || name == "redirect";
-            assert_eq!((response.status, warned), (200, warns), "{name}: {config}");
+            let warned = response.text().contains("sent literally");
+            assert_eq!((response.status, warned), (200, false), "{name}: {config}");
         }
     }
 }

@@ -201,15 +201,16 @@ impl Setup {
     /// Parses a configuration field as a template with [placeholders](crate::placeholder). Returns
     /// `None` if the string is a literal.
     ///
-    /// Pass the plugin's `placeholders` setting as `enabled`. When it is false, the string is
-    /// always a literal, and any placeholder causes a warning. Variables in another proxy's syntax,
-    /// such as `$1`, also cause a warning.
+    /// Pass the plugin's `placeholders` setting as `enabled`. With `false`, the string is a literal.
+    /// Pass `None` if the setting is omitted and the field is literal by default: a placeholder then
+    /// causes a warning. Unless `enabled` is `false`, so does a variable in another proxy's syntax,
+    /// such as `$1`.
     ///
     /// # Errors
     /// Fails if the string contains an unknown placeholder.
     pub fn template(
         &self,
-        enabled: bool,
+        enabled: impl Into<Option<bool>>,
         pointer: &str,
         text: &str,
         escape: Escape,
@@ -217,6 +218,11 @@ impl Setup {
         if self.is_layer() {
             reject_secret_reference(pointer, text)?;
         }
+        let setting: Option<bool> = enabled.into();
+        if setting == Some(false) {
+            return Ok(None);
+        }
+        let enabled = setting.is_some();
         self.warn_about_unexpanded(enabled, pointer, text, escape);
         if !text.contains('{') {
             return Ok(None);
@@ -224,8 +230,9 @@ impl Setup {
         let parsed = Template::parse(text, escape);
         if !enabled {
             for (written, parameter) in parsed.iter().flat_map(Template::placeholders) {
-                let detail =
-                    format!("`{written}` is sent literally: set `placeholders: true` to expand it");
+                let detail = format!(
+                    "`{written}` is sent literally: set `placeholders: true` to expand it, or `false` to keep it"
+                );
                 self.notice(pointer.to_owned(), detail, parameter.zip(Some(true)));
             }
             return Ok(None);

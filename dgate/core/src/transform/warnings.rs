@@ -97,8 +97,14 @@ fn reject_wildcard(operation: &str, part: &str, name: &str, setup: &Setup) {
 
 impl Operations<'_, Value> {
     /// Checks the JSON fields that these operations and `set` write. Their values support no
-    /// placeholders, and their pointers no wildcards.
-    pub fn check_written_fields(&self, set: &BTreeMap<String, Value>, setup: &Setup) {
+    /// placeholders, and their pointers no wildcards. A placeholder causes a warning only if the
+    /// plugin `expands_placeholders` in other fields.
+    pub fn check_written_fields(
+        &self,
+        set: &BTreeMap<String, Value>,
+        expands_placeholders: bool,
+        setup: &Setup,
+    ) {
         for (operation, values) in [("set", set), ("add", self.add), ("append", self.append)] {
             let has_wildcard = |field: &&String| field.split('/').any(|segment| segment == "*");
             for field in values.keys().filter(has_wildcard) {
@@ -112,7 +118,7 @@ impl Operations<'_, Value> {
             ("append", self.append),
         ] {
             for (field, value) in values {
-                if has_placeholder(value) {
+                if expands_placeholders && has_placeholder(value) {
                     let detail = format!(
                         "`json` does not support placeholders, so `{field}` is sent literally: use a header, or change the body in a module"
                     );

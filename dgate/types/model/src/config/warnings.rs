@@ -3,7 +3,7 @@
 
 use super::{AdminConfig, Config, LimitsConfig, ProxyConfig};
 use dgate_core::internal::placeholder::foreign_variable;
-use dgate_core::placeholder::{Escape, Template};
+use dgate_core::placeholder::Escape;
 
 /// A warning about a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,24 +34,10 @@ impl Config {
 impl ProxyConfig {
     /// Warnings about the proxy.
     pub fn warnings(&self) -> impl Iterator<Item = ConfigWarning> {
-        let mut templates = self
-            .response_headers
-            .values()
-            .filter_map(|text| Template::parse(text, Escape::Header).ok());
-        let has_placeholder = templates.any(|template| {
-            template
-                .placeholders()
-                .any(|(_, parameter)| parameter.is_none())
-        });
         let mut warnings = Vec::from_iter(self.limits.warning());
-        if has_placeholder && !self.placeholders {
-            warnings.push(ConfigWarning {
-                pointer: "/proxy/response_headers",
-                detail: "a placeholder in `proxy.response_headers` is sent as it is written: set `proxy.placeholders: true` to expand it",
-            });
-        }
         let mut values = self.response_headers.values();
-        if values.any(|text| foreign_variable(text, Escape::Header).is_some()) {
+        if self.placeholders && values.any(|text| foreign_variable(text, Escape::Header).is_some())
+        {
             warnings.push(ConfigWarning {
                 pointer: "/proxy/response_headers",
                 detail: "a variable such as `$host` in `proxy.response_headers` is sent as it is written: write a placeholder such as \
