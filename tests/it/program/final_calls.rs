@@ -147,7 +147,6 @@ async fn settings_that_a_call_cannot_apply_are_errors() {
         ("proxy.tls.acme", acme.clone()),
         ("log.level", log.clone()),
         ("log.format", json!({"log": {"format": "ecs"}})),
-        ("log.client", json!({"log": {"client": "none"}})),
         ("reload", json!({"reload": "watch"})),
     ] {
         let error = builder(config).build().await.unwrap_err().to_string();
@@ -227,6 +226,45 @@ async fn built_gateway_applies_its_access_log_setting() {
         .collect();
     assert_eq!(records.len(), 1, "{log}");
     assert!(records[0].contains("/bad"), "{log}");
+}
+
+#[tokio::test]
+async fn own_subscriber_gets_no_hidden_client_address() {
+    const NAME: &str = "program::final_calls::own_subscriber_gets_no_hidden_client_address";
+    const CALL: &str = "TEST_FINAL_CALL";
+    // The subscriber and the setting are process-wide, so the test runs itself in child processes.
+    let Ok(final_call) = std::env::var(CALL) else {
+        for final_call in ["start", "start_embedded"] {
+            let mut child = tokio::process::Command::new(std::env::current_exe().unwrap());
+            child.args(["--exact", NAME]).env(CALL, final_call);
+            let output = child.output().await.unwrap();
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            assert!(stdout.contains("1 passed"), "{final_call}: {output:?}");
+        }
+        return;
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap()));
+    subscriber.with_ansi(false).finish().init();
+    let admin = json!({"listen": ANY_PORT, "auth": key_auth(KEY)});
+    let builder = builder(json!({"log": {"client": "none"}, "admin": admin}));
+    let gateway = if final_call == "start" {
+        builder.start().await.unwrap()
+    } else {
+        builder.start_embedded().await.unwrap()
+    };
+    let admin = gateway.admin_address().unwrap();
+    assert_eq!(get(gateway.addresses()[0], "/").await.status, 404);
+    assert_eq!(get(admin, "/api/v1/route").await.status, 401);
+    gateway.shutdown().await.unwrap();
+
+    let log = std::fs::read_to_string(file.path()).unwrap();
+    for target in ["dgate::access", "dgate::audit"] {
+        assert!(log.contains(target), "{target}: {log}");
+    }
+    for field in [" client=", " peer="] {
+        assert!(!log.contains(field), "{field}: {log}");
+    }
 }
 
 /// A tonic server is such a service: it has its own body type, and sees only the extensions.

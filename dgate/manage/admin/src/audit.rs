@@ -1,6 +1,7 @@
 //! The audit log. Every write, failed authentication and forbidden read emits an event with the
 //! target `dgate::audit`. Events for failed authentication and forbidden reads are rate limited.
 
+use dgate_core::layer::trace::policy::client_field;
 use dgate_core::query;
 use http::{Method, StatusCode, Uri};
 use std::net::SocketAddr;
@@ -68,7 +69,7 @@ impl Drop for WriteRecord {
             path = self.path,
             status = self.status.map(|s| s.as_u16()),
             revision,
-            peer = %self.peer,
+            peer = client_field(self.peer),
             comment = self.comment,
             "{message}"
         );
@@ -97,14 +98,14 @@ impl RejectionLog {
         reason: &str,
     ) {
         if let Some(suppressed) = self.take_log_slot() {
-            tracing::warn!(target: "dgate::audit", %peer, %method, path, reason, suppressed, "authentication refused");
+            tracing::warn!(target: "dgate::audit", peer = client_field(peer), %method, path, reason, suppressed, "authentication refused");
         }
     }
 
     /// Logs a read that the caller's role forbids, subject to the rate limit.
     pub(super) fn log_forbidden(&self, peer: SocketAddr, method: &Method, path: &str, who: &str) {
         if let Some(suppressed) = self.take_log_slot() {
-            tracing::warn!(target: "dgate::audit", who, %peer, %method, path, suppressed, "read refused");
+            tracing::warn!(target: "dgate::audit", who, peer = client_field(peer), %method, path, suppressed, "read refused");
         }
     }
 

@@ -5,6 +5,7 @@
 use super::unread_body;
 use axum::Router;
 use axum::extract::ConnectInfo;
+use dgate_core::layer::trace::policy::client_field;
 use dgate_server::acceptor::{Accepted, ConnectionLimiter, Listener, TlsConfig, secure};
 use http::Request;
 use hyper::body::Incoming;
@@ -134,6 +135,6 @@ async fn serve_connection(accepted: Accepted, tls: Option<TlsConfig>, app: Route
         }
     };
     if let Err(error) = result {
-        tracing::trace!(target: LOG_TARGET, %peer, %error, "a connection to the Admin API failed");
+        tracing::trace!(target: LOG_TARGET, peer = client_field(peer), %error, "a connection to the Admin API failed");
     }
 }

@@ -7,6 +7,7 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use dgate_core::Exchange;
+use dgate_core::layer::trace::policy::client_field;
 use dgate_core::log_limit::NamespaceRateLimit;
 use dgate_model::resource::State;
 use hmac::{Hmac, KeyInit, Mac};
@@ -79,7 +80,7 @@ pub(super) fn report(ctx: &Exchange, namespace: Option<&str>, reason: &'static s
             tracing::Level::WARN,
             exchange.id = ctx.id(),
             trace_id = ctx.trace_id(),
-            client = ctx.client_ip().map(tracing::field::display),
+            client = ctx.client_ip().and_then(client_field),
             namespace,
             reason,
             suppressed = (suppressed > 0).then_some(suppressed),

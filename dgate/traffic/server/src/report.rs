@@ -3,6 +3,7 @@
 //! Each reason has its own rate limit, so that a flood of one kind does not hide another. The
 //! `suppressed` field counts the records dropped since the previous one.
 
+use dgate_core::layer::trace::policy::client_field;
 use dgate_core::log_limit::LogRateLimit;
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -159,7 +160,7 @@ impl Reason {
                 tracing::$level!(
                     listen = details.listen.map(tracing::field::display),
                     reason = entry.label,
-                    client = client.map(tracing::field::display),
+                    client = client.and_then(client_field),
                     server_name = details.server_name,
                     limit = details.limit,
                     error = details.error.map(tracing::field::display),

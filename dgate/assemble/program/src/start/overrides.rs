@@ -108,7 +108,7 @@ struct OptionalSetting {
     missing_feature: Option<&'static str>,
 }
 
-fn optional_settings(config: &Config, features: Features) -> [OptionalSetting; 8] {
+fn optional_settings(config: &Config, features: Features) -> [OptionalSetting; 7] {
     let cli = (!features.cli).then_some("cli");
     let log = Config::default().log;
     let of_subscriber = |name, is_set| OptionalSetting {
@@ -145,7 +145,6 @@ fn optional_settings(config: &Config, features: Features) -> [OptionalSetting; 8
         },
         of_subscriber("log.level", config.log.level != log.level),
         of_subscriber("log.format", config.log.format != log.format),
-        of_subscriber("log.client", config.log.client != log.client),
         OptionalSetting {
             name: "reload",
             is_set: config.reload == Reload::Watch,
@@ -155,9 +154,10 @@ fn optional_settings(config: &Config, features: Features) -> [OptionalSetting; 8
     ]
 }
 
-/// Applies `log.access` where DGate does not set up the log. The rate belongs to the process, so a
-/// gateway without the setting leaves it unchanged.
+/// Applies `log.access` and `log.client` where DGate does not set up the log. Both belong to the
+/// process, so a gateway without these settings leaves them unchanged.
 pub(super) fn apply_access_log(config: &Config) {
+    policy::restrict_addresses(config.log.client.into());
     let rate = config.log.access.then_some(config.log.sample.0);
     if rate != Some(policy::ALL) {
         policy::set_sample_rate(rate);

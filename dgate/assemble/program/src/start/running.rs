@@ -64,8 +64,8 @@ impl Builder {
     /// ```
     ///
     /// # Errors
-    /// Fails as [`Self::start`] does, and if the configuration sets `log.level`, `log.format` or
-    /// `log.client`, which need DGate's own subscriber.
+    /// Fails as [`Self::start`] does, and if the configuration sets `log.level` or `log.format`,
+    /// which need DGate's own subscriber.
     pub async fn start_embedded(mut self) -> Result<RunningGateway, StartError> {
         self.call = Call::StartEmbedded;
         self.start().await

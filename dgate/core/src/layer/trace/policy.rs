@@ -7,8 +7,10 @@
 
 pub use crate::recording::route_sampling::RouteSampling;
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering::Relaxed};
+use tracing::field::{DisplayValue, display};
 
 /// The `tracing` target for records enabled by a debug token. The binary writes them regardless of
 /// the log level.
@@ -22,7 +24,7 @@ const OFF: u32 = u32::MAX;
 static SAMPLE_RATE: AtomicU32 = AtomicU32::new(ALL);
 static IP_LOGGING_MODE: AtomicU8 = AtomicU8::new(Addresses::Full as u8);
 
-/// How much of a client's IP address is logged.
+/// How much of a client's IP address is logged. Each variant is stricter than the previous one.
 #[derive(Clone, Copy, Debug)]
 pub enum Addresses {
     /// Logs the full IP address.
@@ -42,6 +44,11 @@ pub fn set_sample_rate(sample_rate: Option<u32>) {
 /// Sets how much of a client's IP address is logged.
 pub fn set_addresses(addresses: Addresses) {
     IP_LOGGING_MODE.store(addresses as u8, Relaxed);
+}
+
+/// Like [`set_addresses`], but keeps a stricter setting of another gateway in the process.
+pub fn restrict_addresses(addresses: Addresses) {
+    IP_LOGGING_MODE.fetch_max(addresses as u8, Relaxed);
 }
 
 /// Returns whether the access log is enabled, for all requests or for any route.
@@ -110,6 +117,16 @@ pub(super) fn mask_ip_in_message(text: &str, client: Option<IpAddr>) -> Cow<'_, 
         }
     }
     (out + &text[copied..]).into()
+}
+
+/// Returns the log field for a client's IP address with an optional port, masked as configured. An
+/// event must mask its own fields, because the application's subscriber does not.
+pub fn client_field(address: impl Display) -> Option<DisplayValue<String>> {
+    let address = address.to_string();
+    if logs_full_addresses() {
+        return Some(display(address));
+    }
+    mask_field(&address).map(display)
 }
 
 /// Returns whether a log field must be masked with [`mask_field`]. Cluster events are exempt because

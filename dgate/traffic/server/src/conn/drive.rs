@@ -18,6 +18,7 @@ use crate::state::Phase;
 use crate::wire::{ConnectionIo, Transport};
 use bytes::Bytes;
 use dgate_core::internal::proxy_protocol::{V1, V2};
+use dgate_core::layer::trace::policy::client_field;
 use dgate_core::upstream::HeaderCase;
 use http::StatusCode;
 use hyper::server::conn::http1;
@@ -302,7 +303,7 @@ where
         match error.kind() {
             io::ErrorKind::TimedOut => Reason::Unreachable.report_error(self.info.peer, error),
             _ => {
-                tracing::debug!(target: LOG_TARGET, client = %self.info.peer.ip(), %error, "connection failed")
+                tracing::debug!(target: LOG_TARGET, client = client_field(self.info.peer.ip()), %error, "connection failed")
             }
         }
     }
@@ -313,7 +314,7 @@ where
         match (error.get_io(), error.reason()) {
             (Some(error), _) => self.report_failure(error),
             _ if !error.is_library() => {
-                tracing::debug!(target: LOG_TARGET, client = %peer.ip(), %error, "http/2 connection failed");
+                tracing::debug!(target: LOG_TARGET, client = client_field(peer.ip()), %error, "http/2 connection failed");
             }
             (_, Some(h2::Reason::ENHANCE_YOUR_CALM)) => {
                 Reason::Http2Flood.report_error(peer, error)

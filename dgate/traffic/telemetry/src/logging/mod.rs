@@ -81,6 +81,7 @@ fn start(
     config: &LogConfig,
     source_lines: Option<SourceLines>,
 ) -> Result<(Guard, LogRing), StartError> {
+    policy::restrict_addresses(config.client.into());
     let mut log = LOG.lock();
     if let Some((queue, ring)) = &*log {
         return Ok((Guard(queue.clone()), ring.clone()));
@@ -132,17 +133,21 @@ fn start(
         let queue = queue.clone();
         divert(move |record| queue.push(Entry::Access(SystemTime::now(), record)));
     }
-    apply(config);
+    apply_volume(config);
     *log = Some((queue.clone(), ring.clone()));
     Ok((Guard(queue), ring))
 }
 
-/// Applies the settings that can change while the gateway runs: all except the format. Only
-/// `log.access` applies to the application's own subscriber.
+/// Applies the settings that can change while the gateway runs: all except the format.
 pub fn apply(config: &LogConfig) {
+    policy::set_addresses(config.client.into());
+    apply_volume(config);
+}
+
+/// Applies `log.access`, and `log.level` unless the application has its own subscriber.
+fn apply_volume(config: &LogConfig) {
     policy::set_sample_rate(config.access.then_some(config.sample.0));
     if INSTALLED.load(Relaxed) {
-        policy::set_addresses(config.client.into());
         filter::set_level(config.level);
     }
 }
