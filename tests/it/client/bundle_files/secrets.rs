@@ -69,6 +69,32 @@ routes: [{{name: r, paths: [/], plugins: [{{name: mock, config: {{headers: {{x-a
 }
 
 #[test]
+fn hides_a_removed_variable_that_is_still_set() {
+    let gateway = gateway();
+    let dir = client(&gateway).env("HOOK", "old-token");
+    let bundle =
+        |path: &str| format!("services: [{{name: s, urls: ['http://127.0.0.1:9/{path}']}}]");
+    dir.write("a.yaml", &bundle("${HOOK}"));
+    assert_succeeds(&dir, &["apply", "-f", "a.yaml"]);
+    dir.write("a.yaml", &bundle("literal"));
+    dir.write("s.yaml", "urls: ['http://127.0.0.1:9/literal']");
+    for (line, expected) in [
+        ("diff -f a.yaml", ":9/${HOOK}"),
+        ("apply -f a.yaml --dry-run -o json", ":9/${HOOK}"),
+        ("put service s -f s.yaml --dry-run", ":9/${HOOK}"),
+        ("patch service s -f s.yaml", "`urls`: 1 of its items"),
+    ] {
+        let args: Vec<_> = line.split(' ').collect();
+        let output = assert_exit_code(dir.run(&args), 0);
+        let output = output.stdout + &output.stderr;
+        assert!(
+            output.contains(expected) && !output.contains("old-token"),
+            "{line}: {output}"
+        );
+    }
+}
+
+#[test]
 fn diff_hides_only_fields_with_variables() {
     let gateway = gateway();
     let service_yaml = |tag: &str| {

@@ -477,7 +477,7 @@ impl MergedBundle {
             identity: None,
             backup_settings: None,
             is_restore: false,
-            mask: hide_variables.then(|| Mask::new(&joined)),
+            mask: hide_variables.then(|| Mask::new(&joined, &Environment::from_env())),
             settings_with_variables: Vec::new(),
             joined,
         }
@@ -553,9 +553,9 @@ impl MergedBundle {
         }
     }
 
-    /// Frees the bundle, and returns the mask if there are variables to hide.
+    /// Frees the bundle, and returns the mask if variables are hidden.
     pub(super) fn into_mask(self) -> Option<Mask> {
-        self.mask.filter(|mask| !mask.is_empty())
+        self.mask
     }
 }
 

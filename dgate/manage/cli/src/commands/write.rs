@@ -253,10 +253,7 @@ impl Write {
         if !is_put && let Some(rollout) = &rollout {
             let live = api.call(&target.get(), None)?.json();
             let live = live.map_err(|problem| explain(*problem))?;
-            // A removed item may be the old value of a variable.
-            if mask.is_empty() {
-                self.note_removed_items(&live, &body, &body);
-            }
+            self.note_removed_items(&live, &body, &body);
             return rollout.patch(&api, &target, live, body.clone(), &explain);
         }
         // Fetch the current resource, to report removed fields and detect a no-op from its
@@ -285,9 +282,7 @@ impl Write {
             .json()
             .map_err(|problem| explain(problem.masked(&mask)))?;
         if self.options.dry_run {
-            if !mask.is_empty() {
-                mask.response(&mut value);
-            }
+            mask.response(&mut value);
             return show_dry_run(output, &value).map(|()| ExitCode::SUCCESS);
         }
         warn(&value);
@@ -319,7 +314,12 @@ impl Write {
             return;
         }
         for (field, items) in removed_items(before, after, requested) {
-            let items = items.join(", ");
+            // With a file, a removed item may be the old value of a variable.
+            let items = if self.file.is_some() && field != "plugins" {
+                format!("{} of its items", items.len())
+            } else {
+                items.join(", ")
+            };
             super::output::note(&format!(
                 "this change removes from `{field}`: {items} (a list is replaced as a whole)"
             ));

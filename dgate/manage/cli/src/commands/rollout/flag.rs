@@ -195,9 +195,7 @@ impl NewRollout<'_> {
             self.failure(problem.masked(&self.mask), input_pointer, to_failure)
         })?;
         if self.options.dry_run {
-            if !self.mask.is_empty() {
-                self.mask.response(&mut response);
-            }
+            self.mask.response(&mut response);
             show_dry_run(self.output, &response)?;
             return Ok(None);
         }

@@ -21,9 +21,18 @@ use crate::resource::Kind;
 /// The minimum length at which a value is also hidden where it occurs as a substring.
 const MIN_SUBSTRING_LEN: usize = 6;
 
-/// Replaces the values of variables with their `${NAME}` expressions.
+/// The minimum length for a variable that the files do not use. Many such variables are ordinary
+/// words, such as the name of a branch.
+const MIN_UNUSED_LEN: usize = 8;
+
+/// Replaces the values of variables with their `${NAME}` expressions. The default mask hides
+/// nothing.
 #[derive(Clone, Default)]
 pub struct Mask {
+    is_enabled: bool,
+    /// Like `values`, for the whole environment. An old value may contain a variable that has been
+    /// removed from the files.
+    environment: Vec<(String, String)>,
     /// Maps a resource's kind and path to the pointer and unexpanded value of each field with
     /// variables.
     fields: HashMap<(Kind, String), Vec<(String, String)>>,
@@ -36,8 +45,22 @@ pub struct Mask {
 }
 
 impl Mask {
-    pub fn new(joined: &JoinedBundle) -> Self {
-        let mut mask = Self::default();
+    fn from_environment(env: &Environment) -> Self {
+        let mut environment: Vec<_> = env
+            .iter()
+            .filter(|(_, value)| value.len() >= MIN_UNUSED_LEN)
+            .map(|(name, value)| (value.to_owned(), format!("${{{name}}}")))
+            .collect();
+        environment.sort_by_key(|(value, _)| std::cmp::Reverse(value.len()));
+        Self {
+            is_enabled: true,
+            environment,
+            ..Self::default()
+        }
+    }
+
+    pub fn new(joined: &JoinedBundle, env: &Environment) -> Self {
+        let mut mask = Self::from_environment(env);
         mask.add_values(&joined.uses);
         for usage in &joined.uses {
             let (item, field) = split_resource_pointer(&usage.pointer);
@@ -55,7 +78,7 @@ impl Mask {
     pub fn for_single_resource(kind: Kind, mut bundle: Node, env: &Environment) -> Self {
         let mut found = SubstitutionReport::default();
         env.substitute_at(&mut bundle, "", &mut found);
-        let mut mask = Self::default();
+        let mut mask = Self::from_environment(env);
         mask.add_values(&found.uses);
         let mut fields = Vec::new();
         for usage in found.uses {
@@ -74,7 +97,7 @@ impl Mask {
     }
 
     /// Whether the files use no variables.
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.fields.is_empty() && self.single_resource.is_none() && self.values.is_empty()
     }
 
@@ -172,6 +195,9 @@ impl Mask {
 
     /// Hides variable values in the changes and warnings of the response to a dry run.
     pub fn response(&self, response: &mut Json) {
+        if !self.is_enabled {
+            return;
+        }
         if let Some(Json::Array(changes)) = response.get_mut("changes") {
             changes.iter_mut().for_each(|change| self.change(change));
         }
@@ -304,10 +330,24 @@ impl OldValueMask<'_> {
                 || may_be_secret(&current_path, text)
             {
                 "(old value)".to_owned()
-            } else {
+            } else if current_path == ["source"] {
+                // Variables are not expanded in a module's source.
                 self.mask.hide_long_values(text)
+            } else {
+                self.hide_environment(self.mask.hide_long_values(text))
             };
         }
+    }
+
+    /// Hides the values of all environment variables, except those that the new version contains.
+    fn hide_environment(&self, mut text: String) -> String {
+        for (value, name) in &self.mask.environment {
+            let is_literal = || self.literal_values.iter().any(|new| new.contains(value));
+            if text.contains(value) && !is_literal() {
+                text = text.replace(value, name);
+            }
+        }
+        text
     }
 
     /// Whether a field that no longer exists may have had a variable, which no file shows any more.

@@ -322,7 +322,7 @@ impl<'e> BundleReader<'e> {
             let problems = errors.iter().map(|error| joined.problem(error));
             let mut error = ConfigError::from_problems(None, problems.collect());
             if self.hides_variables {
-                let mut mask = Mask::new(&joined);
+                let mut mask = Mask::new(&joined, self.env);
                 mask.add_variables_from(self.patches.into_unused(), self.env);
                 error = mask.error(error);
             }
