@@ -2,7 +2,7 @@
 
 use crate::names::sanitize_path;
 use crate::root::Root;
-use dgate_core::content::is_private_resolved;
+use dgate_core::content::{is_private_resolved, is_project_file};
 use dgate_core::placeholder::escape_html;
 use dgate_core::{Body, Response};
 use http::{HeaderValue, header};
@@ -85,12 +85,16 @@ fn item(root: &Path, entry: &DirEntry) -> Option<Item> {
     let mut metadata = entry.metadata().ok()?;
     if metadata.is_symlink() {
         let target = entry.path().canonicalize().ok()?;
-        if !target.starts_with(root) || is_private_resolved(&target, None) {
+        if !target.starts_with(root)
+            || is_private_resolved(&target, None)
+            || is_project_file(&target, root)
+        {
             return None;
         }
         metadata = target.metadata().ok()?;
     }
-    if is_private_resolved(&entry.path(), Some(&metadata)) {
+    let path = entry.path();
+    if is_private_resolved(&path, Some(&metadata)) || is_project_file(&path, root) {
         return None;
     }
     let kind = metadata.file_type();

@@ -8,7 +8,7 @@
 //! Each request opens its file again. A cached descriptor or copy could be stale, even after a
 //! `stat` on NFS.
 
-use dgate_core::content::is_private_resolved;
+use dgate_core::content::{is_private_resolved, is_project_file};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use std::fs::{File, Metadata};
@@ -42,15 +42,21 @@ struct Located {
 }
 
 impl Located {
-    fn into_entry(self) -> io::Result<Entry> {
+    /// `name` is the requested path, relative to the root.
+    fn into_entry(self, name: &str) -> io::Result<Entry> {
         let Self {
             file,
             requested,
             target,
         } = self;
         let metadata = file.metadata()?;
+        let depth = Path::new(name).components().count();
+        let root = requested.ancestors().nth(depth).unwrap_or(Path::new("/"));
         if is_private_resolved(&requested, Some(&metadata))
-            || target.is_some_and(|target| is_private_resolved(&target, None))
+            || is_project_file(&requested, root)
+            || target.is_some_and(|target| {
+                is_private_resolved(&target, None) || is_project_file(&target, root)
+            })
         {
             return Ok(Entry::Missing);
         }
@@ -113,7 +119,7 @@ impl Root {
             }
         };
         use io::ErrorKind::{InvalidFilename, NotADirectory, NotFound};
-        match opened.and_then(Located::into_entry) {
+        match opened.and_then(|located| located.into_entry(name)) {
             Err(error) if matches!(error.kind(), NotFound | NotADirectory | InvalidFilename) => {
                 Ok(Entry::Missing)
             }

@@ -72,7 +72,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "logging/mod.rs INSTALLED LOG", "otlp/logs.rs QUEUE", "route_sampling.rs LOGGED_ROUTES",
     ]),
     ("The files that no gateway may serve, because any of them can read the others' files.", &[
-        "private_files.rs PATHS INDEX",
+        "private_files.rs PATHS PROJECT_FILES INDEX",
     ]),
     ("The debugger of `dgate dev` and `dgate module test`, which covers all gateways of the command.", &[
         "inspector/mod.rs INSPECTOR",

@@ -113,6 +113,48 @@ async fn error_page_cannot_be_private_file() {
     }
 }
 
+#[tokio::test]
+async fn serves_openapi_document_only_from_a_public_folder() {
+    let openapi = json!({"name": "openapi", "config": {"document_file": "public/api.json"}});
+    let pages =
+        json!({"name": "error-pages", "config": {"pages": {"404": {"file": "public/404.htm"}}}});
+    let route = |name: &str, root: &str| json!({"name": name, "paths": ["/**"], "headers": {"x-route": name}, "plugins": [files(json!({"root": root}))]});
+    let config = json!({
+        "version": 1,
+        "log": {"format": "json"},
+        "admin": {"listen": "127.0.0.1:0"},
+        "proxy": {"listen": "127.0.0.1:0"},
+        "resources": {
+            "modules": [{"name": "site", "assets": {"directory": "."}}],
+            "routes": [
+                route("project", "."),
+                route("public", "public"),
+                {"name": "assets", "paths": ["/**"], "headers": {"x-route": "assets"}, "modules": ["site"]},
+                {"name": "api", "paths": ["/v1"], "plugins": [pages, openapi, "mock"]},
+            ],
+        },
+    });
+    let document = json!({"openapi": "3.1.0", "info": {"title": "a", "version": "1"}, "paths": {}});
+    let gateway = TestDir::new()
+        .file("gate.yaml", &config.to_string())
+        .file("public/api.json", &document.to_string())
+        .file("public/404.htm", "not found")
+        .serve(&["--config", "gate.yaml"]);
+    for (route, path, expected) in [
+        ("project", "/public/api.json", 404),
+        ("assets", "/public/api.json", 404),
+        ("public", "/api.json", 200),
+        ("project", "/public/404.htm", 200),
+        ("assets", "/public/404.htm", 200),
+    ] {
+        assert_eq!(
+            status(&gateway, route, path).await,
+            expected,
+            "{route} {path}"
+        );
+    }
+}
+
 /// A gateway with a route for each name, list of paths and flag for `key-auth`, all for one folder.
 fn serve_site(site: &TestDir, routes: &[(&str, &[&str], bool)]) -> TestGateway {
     let route = |(name, paths, is_protected): &(&str, &[&str], bool)| {

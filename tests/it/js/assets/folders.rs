@@ -1,11 +1,10 @@
-//! Tests of `assets.directory`: which files of a folder are served, and which folders are rejected
-//! or cause a warning.
+//! Tests of `assets.directory`: which files of a folder are served, and which folders are rejected.
 
 use super::*;
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::process::TestDir;
 
-const LINK_WARNING: &str = "points outside the assets folder";
+const LINK_ERROR: &str = "points outside the assets folder";
 
 /// A folder whose configuration has a module without a source, with the assets in `public`.
 fn project() -> TestDir {
@@ -172,11 +171,12 @@ fn stops_following_links_that_multiply() {
         }
     }
     link("../levels/0".to_owned(), "public/tree".to_owned());
+    dir.write("public/.assetsignore", "!tree\n!left\n!right");
     assert_check_fails(&dir, "links repeat more than 40000 files and folders");
 }
 
 #[test]
-fn warns_on_deploy_about_each_link_outside_folder() {
+fn deploy_and_apply_reject_link_outside_folder() {
     let gateway = TestGateway::start(json!({}));
     let module = json!({"name": "other", "assets": {"directory": "public"}});
     let dir = TestDir::new()
@@ -190,25 +190,14 @@ fn warns_on_deploy_about_each_link_outside_folder() {
         )
         .file("bundle.json", &json!({"modules": [module]}).to_string())
         .file("notes/plan.txt", "plan")
-        .file("public/a.txt", "a")
-        .file("public/.assetsignore", "ignored");
-    // Only the first two cause a warning: the third is ignored, and the fourth stays in the folder.
-    for (link, target) in [
-        ("folder", "../notes"),
-        ("file.txt", "../notes/plan.txt"),
-        ("ignored", "../notes"),
-        ("inner.txt", "a.txt"),
-    ] {
-        std::os::unix::fs::symlink(target, dir.path().join("public").join(link)).unwrap();
-    }
-
+        .file("public/a.txt", "a");
+    std::os::unix::fs::symlink("../notes", dir.path().join("public/notes")).unwrap();
     for command in [&["deploy"][..], &["apply", "-f", "bundle.json"]] {
         let output = dir.run(command);
-        assert_eq!(output.code, Some(0), "{output:?}");
-        for part in ["notes at /folder:", "notes/plan.txt at /file.txt:"] {
+        assert_ne!(output.code, Some(0), "{output:?}");
+        for part in [LINK_ERROR, "`!/notes`"] {
             assert!(output.stderr.contains(part), "{part}: {output:?}");
         }
-        assert_eq!(output.stderr.matches(LINK_WARNING).count(), 2, "{output:?}");
     }
 }
 
@@ -233,21 +222,72 @@ async fn withholds_hidden_files_of_stored_module_with_warning() {
     }
 }
 
-#[test]
-fn check_serve_and_dev_warn_about_link_outside_folder() {
-    let project_with_link = || {
-        let dir = project()
-            .file("notes.txt", "plan")
-            .file("public/a.txt", "a");
-        std::os::unix::fs::symlink("../notes.txt", dir.path().join("public/b.txt")).unwrap();
-        dir
-    };
-    let bundle = json!({"modules": [{"name": "site", "assets": {"directory": "public"}}]});
-    let dir = project_with_link().file("bundle.json", &bundle.to_string());
-    for file in ["dgate.yaml", "bundle.json"] {
-        let output = dir.run(&["check", file]);
-        assert_eq!(output.stderr.matches(LINK_WARNING).count(), 1, "{output:?}");
+#[tokio::test]
+async fn follows_inner_package_and_included_links() {
+    let dir = project()
+        .file("notes/plan.txt", "plan")
+        .file("node_modules/lib/lib.js", "lib")
+        .file("public/..2026/a.txt", "a");
+    for (link, target) in [
+        ("public/..data", "..2026"),
+        ("public/a.txt", "..data/a.txt"),
+        ("public/lib", "../node_modules/lib"),
+        ("public/included", "../notes"),
+        ("public/skipped", "../notes"),
+        ("notes/latest.txt", "plan.txt"),
+    ] {
+        std::os::unix::fs::symlink(target, dir.path().join(link)).unwrap();
     }
-    dir.serve(&[]).wait_for_line(LINK_WARNING);
-    project_with_link().dev(&[]).wait_for_line(LINK_WARNING);
+    assert_check_fails(&dir, LINK_ERROR);
+
+    dir.write("public/.assetsignore", "!/included\n/skipped");
+    let gateway = dir.serve(&[]);
+    for (path, status) in [
+        ("/a.txt", 200),
+        ("/lib/lib.js", 200),
+        ("/included/latest.txt", 200),
+        ("/skipped/plan.txt", 404),
+    ] {
+        assert_eq!(get(gateway.addr(), path).await.status, status, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn uploads_no_file_that_a_configuration_names() {
+    let module = json!({"name": "site", "assets": {"directory": "."}});
+    let route = json!({"name": "site", "paths": ["/**"], "modules": ["site"]});
+    let config = json!({
+        "version": 1,
+        "proxy": {"tls": {"cert_file": "tls.crt", "key_file": "${KEY}"}},
+        "resources": {"modules": [module], "routes": [route]},
+    });
+    let worker = json!({"name": "site", "main": "main.js", "assets": {"directory": "."}});
+    for (command, private) in [
+        ("apply -f gate.json", &["/tls.crt", "/tls.key"][..]),
+        ("deploy", &["/main.js"][..]),
+    ] {
+        let gateway = TestGateway::start(json!({}));
+        let dir = TestDir::new()
+            .env(
+                "DGATE_ADMIN_API",
+                &format!("http://{}", gateway.admin_addr()),
+            )
+            .env("KEY", "tls.key")
+            .file("gate.json", &config.to_string())
+            .file("wrangler.json", &worker.to_string())
+            .file(
+                "main.js",
+                "export default { fetch: () => new Response('', { status: 404 }) };",
+            )
+            .file("tls.crt", "certificate")
+            .file("tls.key", "key")
+            .file("a.txt", "a");
+        let output = dir.run(&Vec::from_iter(command.split(' ')));
+        assert_eq!(output.code, Some(0), "{output:?}");
+        let export = dir.run(&["export"]).stdout;
+        assert!(export.contains("/a.txt"), "{export}");
+        for path in private {
+            assert!(!export.contains(&format!("{path}:")), "{path}: {export}");
+        }
+    }
 }

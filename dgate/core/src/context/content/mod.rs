@@ -27,7 +27,9 @@ pub use json_body::JsonBody;
 pub use media::FromFiles;
 pub use media::{MediaTypes, is_stream};
 pub(crate) use private::make_private;
-pub use private_files::{is_private_file, is_private_resolved, keep_private};
+pub use private_files::{
+    is_private_file, is_private_resolved, is_project_file, keep_in_project, keep_private,
+};
 pub use range::cut_to_range;
 pub use signed::is_signed;
 pub(crate) use signed::signs_expect;

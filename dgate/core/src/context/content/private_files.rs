@@ -4,6 +4,9 @@
 //! [`is_private_file`] or [`is_private_resolved`]. The list belongs to the process, so that it also
 //! covers a plugin that an application uses as a layer. A path stays listed after a reload, because
 //! a replaced key is still secret.
+//!
+//! A file that some sites publish on purpose, such as an OpenAPI document, is marked with
+//! [`keep_in_project`] instead.
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
@@ -34,7 +37,10 @@ const COPY_SUFFIXES: [&str; 11] = [
 /// Absolute paths whose parents contain no symbolic links, each with the file that it last named.
 static PATHS: Mutex<BTreeMap<Vec<u8>, Option<FileId>>> = Mutex::new(BTreeMap::new());
 
-/// A copy of [`PATHS`] that requests read without a lock. It is created on first use after a
+/// Maps the files of [`keep_in_project`] to their canonical project directories.
+static PROJECT_FILES: Mutex<BTreeMap<PathBuf, PathBuf>> = Mutex::new(BTreeMap::new());
+
+/// A copy of both maps that requests read without a lock. It is created on first use after a
 /// change, because a configuration may add thousands of paths.
 static INDEX: ArcSwapOption<Index> = ArcSwapOption::const_empty();
 
@@ -62,13 +68,18 @@ struct Index {
     paths: HashSet<Vec<u8>>,
     prefixes: Vec<Vec<u8>>,
     ids: HashSet<FileId>,
+    project_files: BTreeMap<PathBuf, PathBuf>,
 }
 
 impl Index {
     #[cold]
     fn rebuild() -> Arc<Self> {
         let paths = PATHS.lock();
-        let mut index = Self::default();
+        let project_files = PROJECT_FILES.lock();
+        let mut index = Self {
+            project_files: project_files.clone(),
+            ..Self::default()
+        };
         for (path, id) in paths.iter() {
             index.ids.extend(*id);
             if let Some(prefix) = path.strip_suffix(b"*") {
@@ -146,6 +157,35 @@ pub fn is_private_resolved(path: &Path, metadata: Option<&Metadata>) -> bool {
     match &*index {
         Some(index) => index.contains(path, id),
         None => Index::rebuild().contains(path, id),
+    }
+}
+
+/// Prevents this process from serving a file as a side effect of serving the directory `project`,
+/// which contains the configuration that names the file. A document root that does not contain
+/// `project`, such as its `public` folder, still serves the file. This call blocks.
+pub fn keep_in_project(path: &Path, project: &Path) {
+    let project = resolve(project);
+    let paths = [resolve_parent(path), resolve(path)];
+    let mut all = PROJECT_FILES.lock();
+    for path in paths {
+        if all.get(&path) != Some(&project) {
+            all.insert(path, project.clone());
+            INDEX.store(None);
+        }
+    }
+}
+
+/// Returns whether the canonical document root `root` [must not serve](keep_in_project) a file.
+/// `path` is as for [`is_private_resolved`]. This call does not block.
+pub fn is_project_file(path: &Path, root: &Path) -> bool {
+    let is_listed = |index: &Index| {
+        let project = index.project_files.get(path);
+        project.is_some_and(|project| project.starts_with(root))
+    };
+    let index = INDEX.load();
+    match &*index {
+        Some(index) => is_listed(index),
+        None => is_listed(&Index::rebuild()),
     }
 }
 

@@ -216,7 +216,6 @@ impl FileArgs {
         #[cfg(feature = "js")]
         super::sources::StoredModules::new(connection, operation)
             .bundle_all(&mut joined.bundle, &mut joined.files)?;
-        warn_of_asset_links(&joined.files);
         warn_of_skipped_settings(&joined.skipped_settings);
         let mut merged = MergedBundle {
             streamed_documents,
@@ -283,14 +282,7 @@ pub(super) fn with_variables(
             .render(&name(&path)),
         );
     }
-    warn_of_asset_links(&files);
     Ok((tree, files))
-}
-
-fn warn_of_asset_links(files: &Files) {
-    for warning in config::asset_link_warnings(files) {
-        note(&format!("warning: {warning}"));
-    }
 }
 
 /// Fetches plugin schemas and stored resources from the gateway. It connects lazily, because most
@@ -466,7 +458,6 @@ impl MergedBundle {
         joined
             .files
             .extend(main.map(|main| ("/modules/0/source".to_owned(), main.to_owned())));
-        warn_of_asset_links(&joined.files);
         Ok(Self::new(joined, false))
     }
 

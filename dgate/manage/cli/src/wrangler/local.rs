@@ -86,7 +86,7 @@ impl LocalProjects<'_> {
         let mut files = Files::new();
         // The sources are bundled already, so this only reads the assets.
         bundle_resources(&mut resources, &mut files, &|_, _| false)?;
-        let mut warnings = dgate_model::config::asset_link_warnings(&files);
+        let mut warnings = Vec::new();
         for (at, worker) in workers.into_iter().enumerate() {
             files.extend(
                 worker

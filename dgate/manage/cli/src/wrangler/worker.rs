@@ -90,6 +90,7 @@ impl Worker {
                 .error("/main", format!("cannot read {}: {error}", main.display()))
         };
         let module = dgate_js::read_module(main).map_err(unreadable)?;
+        dgate_core::content::keep_private(main);
         let options = build::options(&self.file, main)?;
         let bundle = Entry::for_module(main, &module).bundle_worker(&options)?;
         self.source = bundle.source;

@@ -68,7 +68,7 @@ pub use acme::{AcmeConfig, ExternalAccount, OnDemandConfig};
 pub use admin::{
     AdminAuth, AdminConfig, AdminKey, AdminTlsConfig, AdminUser, Jwt, JwtAlgorithm, SecretText,
 };
-pub use assets::{asset_link_warnings, has_assets, inline_assets};
+pub use assets::{has_assets, inline_assets};
 pub use backups::BackupsConfig;
 pub use cluster::{ClusterConfig, ClusterTlsConfig};
 pub use counters::{CountersConfig, RedisUrl};

@@ -6,17 +6,21 @@
 use super::Config;
 use super::openapi::PLUGIN_OWNERS;
 use crate::input::{Node, Span, Value};
-use dgate_core::content::keep_private;
+use dgate_core::content::{keep_in_project, keep_private};
 use std::path::{Path, PathBuf};
 
-const KEY_FILES: [&str; 6] = [
-    "/admin/tls/key_file",
-    "/cluster/tls/key_file",
-    "/counters/key_file",
-    "/proxy/tls/key_file",
-    "/storage/secret_key_file",
-    "/telemetry/otlp/key_file",
+/// The sections with a `cert_file`, `key_file` or `ca_cert_file`.
+const TLS_SECTIONS: [&str; 6] = [
+    "/admin/tls",
+    "/cluster/tls",
+    "/counters",
+    "/proxy/tls",
+    "/proxy/tls/acme",
+    "/telemetry/otlp",
 ];
+
+/// The other settings that name a private file.
+const OTHER_FILES: [&str; 2] = ["/proxy/geoip_file", "/storage/secret_key_file"];
 
 /// The entries of a storage directory. The directory itself is not private, because it may be a
 /// volume that also contains a document root.
@@ -39,8 +43,29 @@ const BACKUPS: &str = "dgate-2*";
 /// Marks the files that the settings of a configuration refer to.
 pub(super) fn keep_settings_private(settings: &Node, base_dir: &Path) {
     let path_at = |pointer: &str| Some(base_dir.join(settings.at(pointer)?.as_str()?));
-    for file in KEY_FILES.into_iter().filter_map(path_at) {
+    for section in TLS_SECTIONS {
+        // A certificate's file may contain its key too.
+        for field in ["cert_file", "key_file"] {
+            if let Some(file) = path_at(&format!("{section}/{field}")) {
+                keep_private(file);
+            }
+        }
+        if let Some(file) = path_at(&format!("{section}/ca_cert_file")) {
+            keep_in_project(&file, base_dir);
+        }
+    }
+    for file in OTHER_FILES.into_iter().filter_map(path_at) {
         keep_private(file);
+    }
+    for file in items(settings, "/proxy/geoip_file")
+        .iter()
+        .filter_map(Node::as_str)
+    {
+        keep_private(base_dir.join(file));
+    }
+    // Without such a file, the value is the name of a provider.
+    if let Some(program) = path_at("/proxy/tls/acme/dns_hook").filter(|path| path.is_file()) {
+        keep_private(program);
     }
     if let Some(storage) = path_at("/storage/path") {
         for entry in STORAGE_ENTRIES {

@@ -9,7 +9,7 @@ use dgate_control::{ChangeSet, Options};
 use dgate_gateway::Gateway;
 use dgate_model::StartError;
 use dgate_model::config::joined::{BundleReader, JoinedBundle, OnUnsetVariable};
-use dgate_model::config::{AdminConfig, ConfigError, Diagnostic, asset_link_warnings};
+use dgate_model::config::{AdminConfig, ConfigError, Diagnostic};
 use dgate_model::resource::{Bundle, Kind, Spec, read_bundle};
 
 /// Number of documents applied per change. Applying them all together would use too much memory.
@@ -71,8 +71,6 @@ pub(super) fn check_joined(
             .iter()
             .map(|warning| format!("warning: {warning}")),
     );
-    let links = asset_link_warnings(&joined.files);
-    lines.extend(links.iter().map(|link| format!("warning: {link}")));
     lines.extend(warnings.iter().map(|warning| joined.format_error(warning)));
     // The access audit also depends on the global plugins.
     let target_gateway =

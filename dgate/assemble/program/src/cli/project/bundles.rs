@@ -41,7 +41,6 @@ pub(super) fn load(
         .convert_plugin_values(&mut joined.bundle, &schema_of);
     let mut warnings = joined.warning_lines();
     warnings.extend(bundle_modules(&mut joined.bundle, &mut joined.files)?);
-    warnings.extend(config::asset_link_warnings(&joined.files));
     if files.configuration.is_none() && !joined.skipped_settings.is_empty() {
         let names = Vec::from_iter(joined.skipped_settings.iter().map(String::as_str));
         warnings.push(format!(

@@ -36,16 +36,24 @@ impl IgnoreList {
         if path.rsplit('/').next().is_some_and(is_variables_file) {
             return true;
         }
-        let matches = |pattern: &&Pattern| {
-            (is_folder || !pattern.is_for_folders) && pattern.regex.is_match(path)
-        };
-        let last = self.0.iter().rfind(matches);
-        match last {
+        match self.last_match(path, is_folder) {
             // A negated pattern can include a hidden file, which then causes a warning on its
             // module.
             Some(pattern) => !pattern.is_negated,
             None => path.rsplit('/').next().is_some_and(is_hidden_name),
         }
+    }
+
+    /// Whether a negated pattern includes the path explicitly.
+    pub(super) fn includes(&self, path: &str, is_folder: bool) -> bool {
+        self.last_match(path, is_folder)
+            .is_some_and(|pattern| pattern.is_negated)
+    }
+
+    fn last_match(&self, path: &str, is_folder: bool) -> Option<&Pattern> {
+        self.0
+            .iter()
+            .rfind(|pattern| (is_folder || !pattern.is_for_folders) && pattern.regex.is_match(path))
     }
 }
 

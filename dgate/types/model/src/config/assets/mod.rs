@@ -5,7 +5,7 @@ mod ignore;
 
 use crate::input::{Diagnostic, Node, Span, Value, text};
 use crate::resource::{Assets, MAX_ASSET_FILES, MAX_ASSETS, MAX_RULES};
-use dgate_core::content::is_private_file;
+use dgate_core::content::{is_private_file, is_project_file};
 use ignore::IgnoreList;
 use serde_json::json;
 use std::collections::{BTreeMap, HashSet};
@@ -29,24 +29,6 @@ const KEY_PREFIX: &str = "asset ";
 /// Returns whether a bundle's input files include an assets directory.
 pub fn has_assets(files: &BTreeMap<String, PathBuf>) -> bool {
     files.keys().any(|key| key.starts_with(KEY_PREFIX))
-}
-
-/// The key prefix for symbolic link warnings in the same map. The value is the ignore file that
-/// could exclude the link.
-const LINK_PREFIX: &str = "link ";
-
-/// Returns a warning for each symbolic link that points outside its assets directory.
-pub fn asset_link_warnings(files: &BTreeMap<String, PathBuf>) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for (key, ignore_file) in files {
-        if let Some(link) = key.strip_prefix(LINK_PREFIX) {
-            let ignore_file = ignore_file.display();
-            warnings.push(format!(
-                "{link}: to keep it private, list the link in {ignore_file}"
-            ));
-        }
-    }
-    warnings
 }
 
 /// Replaces each `assets.directory` with its contents. `dir` returns the base directory for a
@@ -89,8 +71,7 @@ pub fn inline_assets(
     errors
 }
 
-/// Populates `assets` from the directory `root`. Adds the paths to watch and any external links to
-/// `files`.
+/// Populates `assets` from the directory `root`. Adds the paths to watch to `files`.
 fn load_directory(
     assets: &mut Node,
     root: &Path,
@@ -122,7 +103,6 @@ fn load_directory(
         ancestors: Vec::new(),
         listed_folders: HashSet::new(),
         repeated_entries: 0,
-        external_links: Vec::new(),
     };
     for field in ["headers", "redirects"] {
         let file = root.join(format!("_{field}"));
@@ -137,9 +117,6 @@ fn load_directory(
     assets.set(&["contents"], Node::from_json(&found.contents.to_json()));
     for input in listing.watched_paths {
         files.insert(format!("{KEY_PREFIX}{}", input.display()), input);
-    }
-    for link in listing.external_links {
-        files.insert(format!("{LINK_PREFIX}{link}"), ignore_file.clone());
     }
     Ok(())
 }
@@ -179,8 +156,6 @@ struct Listing {
     listed_folders: HashSet<PathBuf>,
     /// The number of entries in directories that were visited again through a link.
     repeated_entries: usize,
-    /// A description of each link whose target is outside the root.
-    external_links: Vec<String>,
 }
 
 struct ListedFile {
@@ -191,7 +166,7 @@ struct ListedFile {
 }
 
 impl Listing {
-    /// Adds a folder whose files are served below `prefix`. Links are followed, as wrangler does.
+    /// Adds a folder whose files are served below `prefix`. Links are followed.
     ///
     /// `folder` is the user-facing path. `resolved` is the same location with its parents' links
     /// resolved, which avoids following them again for every entry.
@@ -237,8 +212,14 @@ impl Listing {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(path_error(&file, error)),
         };
-        if resolved.is_symlink() {
-            self.record_external_link(&file, resolved, &path)?;
+        if !self.ignored.includes(&path, metadata.is_dir()) {
+            let root = self.ancestors.first();
+            if root.is_some_and(|root| is_project_file(resolved, root)) {
+                return Ok(());
+            }
+            if resolved.is_symlink() {
+                self.check_link(&file, resolved, &path)?;
+            }
         }
         if metadata.is_dir() {
             return self.add_folder(&file, resolved, &path);
@@ -258,28 +239,20 @@ impl Listing {
         Ok(())
     }
 
-    fn record_external_link(
-        &mut self,
-        link: &Path,
-        resolved: &Path,
-        path: &str,
-    ) -> Result<(), String> {
+    /// Rejects a link that leaves the folders being traversed, unless it leads to an npm package.
+    fn check_link(&self, link: &Path, resolved: &Path, path: &str) -> Result<(), String> {
         let target = resolved
             .canonicalize()
             .map_err(|error| path_error(link, error))?;
-        if self
-            .ancestors
-            .first()
-            .is_some_and(|root| target.starts_with(root))
-        {
+        let is_inside = self.ancestors.iter().any(|dir| target.starts_with(dir));
+        if is_inside || target.iter().any(|name| name == "node_modules") {
             return Ok(());
         }
-        self.external_links.push(format!(
-            "the link {} points outside the assets folder and publishes {} at {path}",
+        Err(format!(
+            "the link {} points outside the assets folder, to {}: add the line `!{path}` to `{IGNORE_FILE}` to publish it, or `{path}` to skip it",
             link.display(),
             target.display()
-        ));
-        Ok(())
+        ))
     }
 
     /// Reads all files, unless they are too large.

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use dgate_core::content::{keep_in_project, keep_private};
+
 use super::assets::inline_assets;
 use crate::input::diagnostic::{Diagnostic, Span, join};
 use crate::input::text;
@@ -82,9 +84,6 @@ pub(super) const FIELDS: [Field; 7] = [
     },
 ];
 
-/// The fields whose files must not be served.
-const PRIVATE_FIELDS: [&str; 3] = ["source", "key", "client_key"];
-
 /// Maps the JSON pointer of each string that a bundle loaded from a file to that file's path.
 pub type Files = BTreeMap<String, PathBuf>;
 
@@ -110,16 +109,20 @@ pub(super) fn inline(bundle: &mut Node, dir: &dyn Fn(Span) -> PathBuf) -> (Files
             };
             let pointer = join(&join("", field.list), &at.to_string()) + field.parent;
             if let Some(file) = field.inline(map, &pointer, dir, &mut errors) {
-                if PRIVATE_FIELDS.contains(&field.name) {
-                    dgate_core::content::keep_private(&file);
+                // Some sites offer their CA certificate for download.
+                if field.name == "ca_cert" {
+                    keep_in_project(&file, &dir(map.span));
+                } else {
+                    keep_private(&file);
                 }
                 files.insert(join(&pointer, field.name), file);
             }
         }
     }
     super::private_files::keep_users_files_private(bundle, dir);
-    errors.extend(inline_assets(bundle, dir, &mut files));
     errors.extend(super::openapi::inline_in_bundle(bundle, dir, &mut files));
+    // Assets come last, because they must not contain the files above.
+    errors.extend(inline_assets(bundle, dir, &mut files));
     (files, errors)
 }
 

@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 use super::super::environment::{Environment, SubstitutionReport, escape_variables};
 use super::super::export_mark::{self, MarkedBundles};
 use super::super::load::{ConfigError, add_new_errors, base_dir, looks_like_bundle, parse_with};
-use super::super::{files, numbers};
+use super::super::{files, numbers, origins, private_files};
 use super::overlay::Patches;
 use super::packed::PackedDocument;
 use super::single_resource::{into_bundle, is_get_output};
@@ -147,8 +147,19 @@ impl<'e> BundleReader<'e> {
         for tree in &mut trees {
             export_markers.escape_bundle(tree);
             offset_lines(tree, offset);
+            if is_configuration(tree) {
+                self.keep_settings_private(path, tree);
+            }
         }
         trees
+    }
+
+    /// Keeps the files that a configuration's settings name out of the assets. The settings are
+    /// otherwise skipped, so an unset variable is no error.
+    fn keep_settings_private(&self, path: &Path, configuration: &Node) {
+        let mut settings = Node::from_json(&origins::without_resources(configuration));
+        self.env.without_pipes().substitute(&mut settings);
+        private_files::keep_settings_private(&settings, &base_dir(path));
     }
 
     /// The lists in one YAML document, each with its name and position.

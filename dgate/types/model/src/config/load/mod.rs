@@ -439,7 +439,7 @@ fn load_tree(
     let from_files = found.uses.into_iter().filter(|item| env.reads_file(item));
     let mut secret_pointers: BTreeSet<_> = from_files.map(|item| item.pointer).collect();
     let mut input_errors = found.errors;
-    let mut warnings = found.warnings;
+    let warnings = found.warnings;
     drop_empty_sections(&mut tree);
     let defaults = Vec::from_iter(
         storage
@@ -473,18 +473,18 @@ fn load_tree(
     super::private_files::keep_settings_private(&tree, &base_dir);
 
     let mut files = Files::new();
-    let mut read_errors = Vec::new();
-    if let Value::Map(sections) = &mut tree.value
-        && let Some((_, bundle)) = sections.iter_mut().find(|(key, _)| key.text == "resources")
-    {
-        (files, read_errors) = files::inline(bundle, &|_| base_dir.clone());
-    }
     if let Some(proxy) = tree.at_mut("/proxy") {
         let errors = super::openapi::inline_in_owner(proxy, &|_| base_dir.clone(), &mut files);
         input_errors.extend(errors.into_iter().map(|error| error.below("/proxy")));
     }
-    for link in super::assets::asset_link_warnings(&files) {
-        warnings.push(tree.diagnose("/resources/modules", link));
+
+    let mut read_errors = Vec::new();
+    if let Value::Map(sections) = &mut tree.value
+        && let Some((_, bundle)) = sections.iter_mut().find(|(key, _)| key.text == "resources")
+    {
+        let (inlined, errors) = files::inline(bundle, &|_| base_dir.clone());
+        files.extend(inlined);
+        read_errors = errors;
     }
 
     let result = Config::from_node(&tree);

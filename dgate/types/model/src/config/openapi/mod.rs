@@ -15,6 +15,7 @@ pub use summary::summarize;
 pub use syntax::{parse, to_text};
 
 use crate::input::{Diagnostic, Node, PluginUse, Span, Value};
+use dgate_core::content::keep_in_project;
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -145,9 +146,11 @@ pub(super) fn inline_in_owner(
                         value: Value::String(text),
                     },
                 );
-                // The keys are not JSON pointers, because no field contains a file's exact text.
-                let paths = others.into_iter().chain([path]);
-                files.extend(paths.map(|path| (format!("openapi:{}", path.display()), path)));
+                for path in others.into_iter().chain([path]) {
+                    keep_in_project(&path, &dir(span));
+                    // The key is not a JSON pointer, because no field contains a file's exact text.
+                    files.insert(format!("openapi:{}", path.display()), path);
+                }
             }
             Err(detail) => errors.push(Diagnostic::new(
                 format!("/plugins/{at}/config/document_file"),
