@@ -80,6 +80,15 @@ fn with_inherited(source: &str, route: Value) -> Value {
     bundle
 }
 
+/// A route with these plugins, where `other` is a guard, and `m` has this source and a response
+/// modifier.
+fn with_guard_and(source: &str, plugins: Value) -> Value {
+    let mut bundle = with_module(source, json!({"plugins": plugins}));
+    let other = json!({"name": "other", "source": GUARD});
+    bundle["modules"].as_array_mut().unwrap().push(other);
+    bundle
+}
+
 fn set_header() -> Value {
     plugin(
         "request-transform",
@@ -243,6 +252,17 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             "inherited request handler",
             with_inherited(GUARD, json!({"modules": ["m"], "request_handlers": "last"})),
         ),
+        (
+            "waits for `ip-restriction`",
+            with_guard_and(CHECK, json!(["module/other", "module/m", allowlist()])),
+        ),
+        (
+            "waits for `key-auth`",
+            with_guard_and(
+                "",
+                json!(["module/other", set_header(), "module/m", "key-auth"]),
+            ),
+        ),
         ("calls can be free", with_cost_hook(json!({}))),
         ("too early", early_denylist),
         ("white space", deny("a ")),
@@ -375,6 +395,14 @@ async fn similar_values_that_work_are_accepted() {
     let gateway = TestGateway::start(json!({}));
     for bundle in [
         chosen_by_owner,
+        with_guard_and(CHECK, json!([allowlist(), "module/other", "module/m"])),
+        with_guard_and(CHECK, json!(["module/m", "module/other", allowlist()])),
+        with_guard_and(CHECK, json!(["module/other", allowlist(), "module/m"])),
+        with_guard_and(CHECK, json!(["module/other", "module/m", maintenance])),
+        with_guard_and(
+            "",
+            json!(["module/other", "module/m", set_header(), "key-auth"]),
+        ),
         with_inherited(GUARD, json!({"plugins": [allowlist(), "module/m"]})),
         with_inherited(GUARD, json!({"plugins": [set_header(), allowlist()]})),
         with_inherited(FUNCTION, json!({"plugins": ["module/m", allowlist()]})),

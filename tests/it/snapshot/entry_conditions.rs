@@ -167,7 +167,10 @@ async fn groups_are_rejected_on_an_entry_that_replaces_another() {
 #[tokio::test]
 async fn a_guard_keeps_its_position_if_the_later_authentication_is_skipped() {
     let auth = json!({"name": "key-auth", "unless": {"paths": ["/health", "/public"]}});
-    let site = Site::with(json!(["module/guard", "module/health", auth])).await;
+    let site = Site::with(json!([])).await;
+    // New input cannot have a modifier in this position.
+    let route = json!({"plugins": ["module/guard", "module/health", auth]});
+    site.gateway.restore(site.bundle(json!([]), route)).await;
     let token = [("x-token", "1")];
     for path in ["/health", "/public"] {
         assert_eq!(site.get(path, &[]).await.status, 403, "{path}");

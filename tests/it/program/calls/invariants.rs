@@ -138,6 +138,11 @@ fn variants(seed: u64) -> [Chain; 3] {
     let mut with_idle = chain.clone();
     with_idle.insert(rng.usize(..=chain.len()), rng.choice(IDLE).unwrap().0);
 
+    if overtakes_handler(&with_idle) {
+        chain.sort_by_key(|name| *name != NATIVE_AUTH);
+        with_idle.sort_by_key(|name| *name != NATIVE_AUTH);
+    }
+
     let with_module_auth = chain
         .iter()
         .map(|&name| {
@@ -149,6 +154,19 @@ fn variants(seed: u64) -> [Chain; 3] {
         })
         .collect();
     [chain, with_idle, with_module_auth]
+}
+
+/// Whether a request modifier is between a request handler and the authentication, which the
+/// gateway rejects.
+fn overtakes_handler(chain: &[&str]) -> bool {
+    let exports = |name: &str, hook: &str| {
+        modules().any(|(module, source)| module == name && source.contains(hook))
+    };
+    chain
+        .iter()
+        .take_while(|name| **name != NATIVE_AUTH)
+        .skip_while(|name| !exports(name, "requestHandler"))
+        .any(|name| exports(name, "requestModifier"))
 }
 
 fn host(seed: u64, variant: usize) -> String {

@@ -96,6 +96,10 @@ async fn route_with(mut route: Value, app: &Backend, other: &Backend) -> dgate::
             "export const requestHandler = (ctx) => ctx.request.headers.has('x-token') ? ctx.next() : new Response(null, { status: 401 });",
         ),
         (
+            "echo",
+            "export const responseModifier = (ctx) => { ctx.response.headers.set('x-seen', ctx.request.headers.get('x-token') ?? 'none'); };",
+        ),
+        (
             "download",
             "export const requestModifier = () => Response.redirect('https://files.test/a?signature=s', 307);",
         ),
@@ -130,6 +134,31 @@ async fn a_function_passes_later_checks_without_a_service_or_with_the_setting() 
         assert_eq!(get(&gateway, "/", &[]).await.status(), 403, "{route}");
         assert_eq!(get(&gateway, "/", &[TOKEN]).await.body(), "content");
     }
+}
+
+fn set_token(value: &str) -> Value {
+    json!({"name": "request-transform", "config": {"set": {"headers": {"x-token": value}}}})
+}
+
+#[tokio::test]
+async fn a_handler_does_not_hide_a_transform_from_a_later_module() {
+    let app = Backend::start("app").await;
+    let plugins = json!(["module/guard", set_token("set"), "module/echo", "key-auth"]);
+    let route = json!({"service": "app", "request_handlers": "last", "plugins": plugins});
+    let gateway = route_with(route, &app, &app).await;
+    assert_eq!(get(&gateway, "/", &[ANN]).await.headers()["x-seen"], "set");
+}
+
+#[tokio::test]
+async fn a_transform_that_needs_the_consumer_still_follows_a_guard() {
+    let app = Backend::start("app").await;
+    let denylist = json!({"name": "acl", "config": {"deny": ["banned"]}});
+    let transform = set_token("{consumer.name}");
+    let plugins = json!(["module/guard", transform, "key-auth", denylist]);
+    let gateway = route_with(json!({"service": "app", "plugins": plugins}), &app, &app).await;
+    assert_eq!(get(&gateway, "/", &[ANN]).await.status(), 401);
+    assert_eq!(get(&gateway, "/", &[ANN, TOKEN]).await.status(), 200);
+    assert_eq!(app.take_values("x-token"), ["ann"]);
 }
 
 #[tokio::test]

@@ -74,7 +74,7 @@ impl Compilation<'_> {
         let compiler = self.compiler;
         for source in &compiler.app_routes {
             // Unlike a configured route, this one is checked again with every change.
-            if let Some(problem) = self.check_inherited_guards(&source.key) {
+            if let Some(problem) = self.check_overtaken_guards(&source.key) {
                 let all = &mut self.artifacts.outdated_combinations;
                 all.entry(source.key.clone()).or_default().push(problem);
             }
@@ -84,7 +84,7 @@ impl Compilation<'_> {
             if let Some(problem) = self.check_changed_body(key) {
                 self.report_outdated(problem);
             }
-            if let Some(problem) = self.check_inherited_guards(key) {
+            if let Some(problem) = self.check_overtaken_guards(key) {
                 self.report_outdated(problem);
             }
             #[cfg(feature = "js")]

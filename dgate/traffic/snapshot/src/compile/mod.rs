@@ -31,7 +31,6 @@ mod errors;
 mod handler_order;
 mod identity_headers;
 mod ineffective_plugins;
-mod inherited_guards;
 #[cfg(feature = "js")]
 mod jobs;
 mod likely_mistakes;
@@ -43,6 +42,7 @@ mod module_plugins;
 mod modules;
 mod notices;
 mod outdated;
+mod overtaken_guards;
 mod path_rules;
 mod plugin_handover;
 mod plugin_paths;

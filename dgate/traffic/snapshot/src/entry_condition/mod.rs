@@ -306,6 +306,12 @@ impl EntryCondition {
         })
     }
 
+    /// Whether the condition has `headers` or `query`.
+    pub(crate) fn reads_fields(&self) -> bool {
+        self.alternatives()
+            .any(|one| !one.matchers.headers.is_empty() || !one.matchers.query.is_empty())
+    }
+
     pub(crate) fn reads_groups(&self) -> bool {
         self.alternatives().any(|one| !one.groups.is_empty())
     }

@@ -303,6 +303,22 @@ impl<'a> ChainMember<'a> {
         all.filter(|input| input.dependence != FactDependency::ReadsLater)
     }
 
+    /// Returns whether the entry may read parts of the request besides its [inputs](Self::inputs):
+    /// in its condition, or in a module's hook that gets the request as it was at this position.
+    pub(super) fn has_undeclared_inputs(&self) -> bool {
+        if self.condition.is_some_and(|own| own.reads_fields()) {
+            return true;
+        }
+        let Some(exported) = self.settings.module_hooks else {
+            return false;
+        };
+        let points = self.plugged.hooks.points();
+        exported.contains(HookSet::REQUEST_MODIFIER)
+            || exported.contains(HookSet::RESPONSE_MODIFIER)
+            || exported.contains(HookSet::ERROR_HANDLER)
+            || points.contains(HookSet::REQUEST_COMPLETE)
+    }
+
     /// Returns the combined effect of the plugin's outputs on `fact`.
     pub(crate) fn effect_on(&self, fact: &Fact) -> Option<Effect> {
         let mut result = None;
@@ -385,6 +401,12 @@ impl<'a> ChainMember<'a> {
     pub(crate) fn authenticates_and_modifies(&self) -> bool {
         let hooks = self.settings.module_hooks;
         self.auth.is_some() && hooks.is_some_and(|all| all.contains(HookSet::REQUEST_MODIFIER))
+    }
+
+    /// Returns whether this is an application's Rust plugin with a request modifier.
+    pub(crate) fn is_custom_rust_modifier(&self) -> bool {
+        let points = self.plugged.hooks.points();
+        !self.is_built_in && !self.is_module() && points.contains(HookSet::REQUEST_MODIFIER)
     }
 
     /// Returns whether the plugin is a transform that can add to the request body.

@@ -36,52 +36,76 @@ pub(super) struct Misplacement {
 pub(super) fn repair(members: &mut Vec<ChainMember<'_>>) -> Vec<(ListPosition, String)> {
     let mut moves = Vec::new();
     // Iterate backwards, so that plugins that move past the same plugin keep their relative order.
-    for position in (0..members.len()).rev() {
-        let found = misplacement(members, position);
-        let Some(misplacement) = found.or_else(|| follow_guard(members, position)) else {
-            continue;
+    for listed_at in (0..members.len()).rev() {
+        let guard = members[..listed_at]
+            .iter()
+            .rfind(|member| member.is_guard())
+            .map(ChainMember::name);
+        let position = match misplacement(members, listed_at) {
+            Some(found) => move_later(members, listed_at, &found, &mut moves),
+            None => Some(listed_at),
         };
-        if misplacement.may_be_intentional {
-            continue;
+        if let Some(position) = position
+            && let Some(guard) = guard
+            && let Some(found) = follow_guard(members, position, guard)
+        {
+            move_later(members, position, &found, &mut moves);
         }
-        let span = position..=misplacement.after;
-        let Some(MovePlan { moving, staying }) =
-            MovePlan::plan(&members[..position], &members[span.clone()])
-        else {
-            continue;
-        };
-        let misplaced = members[position];
-        let target = members[misplacement.after].name();
-        for member in &moving {
-            let reason = if member.listing == misplaced.listing {
-                misplacement.reason.clone()
-            } else {
-                format!("it must run after `{}`", misplaced.name())
-            };
-            moves.retain(|(listing, _)| *listing != member.listing);
-            moves.push((
-                member.listing,
-                format!("runs after `{target}`, because {reason}"),
-            ));
-        }
-        members.splice(span, staying.into_iter().chain(moving));
     }
     moves
 }
 
-/// Moves a transform together with an earlier guard, whose request handler runs after the access
+/// Moves the plugin at `position` with its dependents, and records them in `moves`. Returns the
+/// plugin's new position, or `None` if it must stay.
+fn move_later(
+    members: &mut Vec<ChainMember<'_>>,
+    position: usize,
+    misplacement: &Misplacement,
+    moves: &mut Vec<(ListPosition, String)>,
+) -> Option<usize> {
+    if misplacement.may_be_intentional {
+        return None;
+    }
+    let span = position..=misplacement.after;
+    let MovePlan { moving, staying } =
+        MovePlan::plan(&members[..position], &members[span.clone()])?;
+    let misplaced = members[position];
+    let target = members[misplacement.after].name();
+    for member in &moving {
+        let reason = if member.listing == misplaced.listing {
+            misplacement.reason.clone()
+        } else {
+            format!("it must run after `{}`", misplaced.name())
+        };
+        moves.retain(|(listing, _)| *listing != member.listing);
+        moves.push((
+            member.listing,
+            format!("runs after `{target}`, because {reason}"),
+        ));
+    }
+    let new_position = position + staying.len();
+    members.splice(span, staying.into_iter().chain(moving));
+    Some(new_position)
+}
+
+/// Moves a transform together with the earlier `guard`, whose request handler runs after the access
 /// control. The guard would otherwise take the transform's values for the client's.
-fn follow_guard(members: &[ChainMember<'_>], position: usize) -> Option<Misplacement> {
+///
+/// The transform stays if an entry in between may read its values, because adding a handler must
+/// not change what that entry sees. No order satisfies both, so `overtaken_guards` rejects the route.
+fn follow_guard(members: &[ChainMember<'_>], position: usize, guard: &str) -> Option<Misplacement> {
     if !members[position].declares(&Behavior::WritesForUpstream) {
         return None;
     }
-    let guard = members[..position]
-        .iter()
-        .rfind(|member| member.is_guard())?;
     let mut later = position + 1..reachable_end(members, position);
+    let after = later.rfind(|at| members[*at].precedes_handlers())?;
+    let mut passed = members[position + 1..=after].iter();
+    if passed.any(ChainMember::has_undeclared_inputs) {
+        return None;
+    }
     Some(Misplacement {
-        after: later.rfind(|at| members[*at].precedes_handlers())?,
-        reason: format!("it follows the request handler of `{}`", guard.name()),
+        after,
+        reason: format!("it follows the request handler of `{guard}`"),
         may_be_intentional: false,
         admits_everyone: false,
     })

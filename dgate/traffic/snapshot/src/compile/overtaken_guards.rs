@@ -1,4 +1,4 @@
-//! Detects a route on which a narrower list changes the request before an inherited guard checks it.
+//! Detects a route on which a later entry changes the request before a guard checks it.
 //!
 //! A *guard* is a custom request handler that may pass requests on. The route's plan
 //! moves it behind later access control, or behind all hooks with `request_handlers: last`. It
@@ -7,7 +7,7 @@
 
 use super::Compilation;
 use super::combinations::list_owners;
-use crate::order::{ChainMember, HandlerMove};
+use crate::order::{ChainMember, HandlerMove, ListPosition, Reach};
 use dgate_core::HookSet;
 use dgate_core::plugin::Behavior;
 use dgate_model::problem::Problem;
@@ -37,13 +37,22 @@ impl ListScope {
 struct Writer<'a> {
     name: &'a str,
     scope: ListScope,
+    /// `None` for an item of the route's `modules`.
+    listing: Option<ListPosition>,
     /// A JSON pointer into the route.
     pointer: String,
 }
 
+impl Writer<'_> {
+    fn follows_in_same_list(&self, other: ListPosition) -> bool {
+        self.listing
+            .is_some_and(|own| own.owner == other.owner && own.index > other.index)
+    }
+}
+
 impl Compilation<'_> {
-    /// Returns the error for the first entry of a route that overtakes an inherited guard.
-    pub(super) fn check_inherited_guards(&self, key: &Key) -> Option<Problem> {
+    /// Returns the error for the first entry of a route that overtakes a guard.
+    pub(super) fn check_overtaken_guards(&self, key: &Key) -> Option<Problem> {
         let artifact = self.artifacts.route_artifact(key)?;
         let order = &artifact.route.order;
         let plan = order.plan();
@@ -74,16 +83,29 @@ impl Compilation<'_> {
             let Some(guard) = member.filter(|member| member.is_custom_guard()) else {
                 continue;
             };
+            let Some(moved) = plan.moved_handler(stage.entry) else {
+                continue;
+            };
+            if moved.reason == HandlerMove::AfterAccessControl
+                && plan.reach(stage.entry) == Reach::AllHooks
+                && let Some(access_control) = members.get(moved.after)
+                && let Some(writer) = writers
+                    .iter()
+                    .find(|writer| writer.follows_in_same_list(guard.listing))
+            {
+                let detail = describe_same_list(writer.name, guard.name(), access_control.name());
+                return Some(Problem::invalid(key, &*writer.pointer, detail));
+            }
             let scope = ListScope::from_owner(guard.listing.owner);
             let Some(writer) = writers.iter().find(|writer| writer.scope > scope) else {
                 continue;
             };
-            let advice = match plan.moved_handler(stage.entry).map(|moved| moved.reason) {
-                Some(HandlerMove::AfterAccessControl | HandlerMove::FollowsGuard) => {
-                    "list it after authentication, `acl` and `ip-restriction`, or in the same list as that handler"
+            let advice = match moved.reason {
+                HandlerMove::AfterAccessControl | HandlerMove::FollowsGuard => {
+                    "list it after authentication, `acl` and `ip-restriction`, or before that handler in the same list"
                 }
                 // The owner of the handler can choose this order for its own handlers.
-                Some(HandlerMove::Setting) if last_scope > Some(scope) => {
+                HandlerMove::Setting if last_scope > Some(scope) => {
                     "set `request_handlers: listed`, or set `last` on the resource that lists that handler"
                 }
                 _ => continue,
@@ -101,12 +123,12 @@ impl Compilation<'_> {
     /// Authentication is no writer, because handlers are meant to see its results. The request
     /// modifiers of shipped plugins add nothing to a request.
     fn plugin_as_writer<'a>(&self, route: &Key, member: &ChainMember<'a>) -> Option<Writer<'a>> {
-        let may_write = match member.module_name() {
-            Some(name) => {
-                !member.declares_access_control() && self.has_custom_modifier(route, name)
-            }
-            None => member.declares(&Behavior::WritesForUpstream),
+        let has_modifier = match member.module_name() {
+            Some(name) => self.has_custom_modifier(route, name),
+            None => member.is_custom_rust_modifier(),
         };
+        let may_write = member.declares(&Behavior::WritesForUpstream)
+            || has_modifier && !member.declares_access_control();
         if !may_write {
             return None;
         }
@@ -119,6 +141,7 @@ impl Compilation<'_> {
         Some(Writer {
             name: member.name(),
             scope,
+            listing: Some(member.listing),
             pointer,
         })
     }
@@ -133,6 +156,7 @@ impl Compilation<'_> {
         self.has_custom_modifier(route, name).then(|| Writer {
             name,
             scope: ListScope::Route,
+            listing: None,
             pointer: format!("/modules/{index}"),
         })
     }
@@ -144,4 +168,12 @@ impl Compilation<'_> {
         let hooks = self.artifacts.javascript_hooks(&route.namespace, module);
         hooks.contains(HookSet::REQUEST_MODIFIER) && !is_shipped
     }
+}
+
+fn describe_same_list(writer: &str, guard: &str, access_control: &str) -> String {
+    format!(
+        "`{writer}` can change the request before the request handler of `{guard}` checks it, \
+         because that handler waits for `{access_control}`: list `{access_control}` before \
+         `{guard}`, or list `{writer}` before `{guard}` if the handler should see the change"
+    )
 }
