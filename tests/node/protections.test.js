@@ -176,12 +176,13 @@ test("the partner token", async (t) => {
   const { assertRejects, install, received, send } = await start(t);
   // The token is the status that the provider responds with.
   const provider = await listen(async (request, response) => {
-    response.writeHead(Number(await buffer(request)) || 200, { location: "/login" }).end('{"id":"acme"}');
+    response.writeHead(Number(await buffer(request)) || 200, { location: "/login" }).end('{"id":"acme","tenant":"eu"}');
   });
   t.after(provider.close);
   await install(example("functions/module-plugins.md", "partner.id"), { config: { url: provider.url } });
   await send({ headers: { "x-token": "200" } });
   assert.deepEqual([received[0].headers["x-consumer-username"], received[0].headers["x-token"]], ["acme", undefined]);
+  assert.equal(received[0].headers["x-tenant"], "eu");
   for (const token of ["302", "500"]) assert.equal((await send({ headers: { "x-token": token } })).status, 503);
   await assertRejects("orders", 401, { "x-token": "403" });
 });

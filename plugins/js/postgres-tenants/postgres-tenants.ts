@@ -5,6 +5,8 @@ import postgres from "postgres";
 
 const sql = postgres(process.env.DATABASE_URL!, { max: 4 });
 
+export const identityHeaders = ["x-plan"];
+
 export async function requestModifier(ctx: Context) {
   const [tenant] = await sql`select plan from tenants where host = ${ctx.url.hostname}`;
   if (!tenant) throw new HttpError(404, { detail: "unknown tenant" });

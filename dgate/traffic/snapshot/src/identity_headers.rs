@@ -63,7 +63,7 @@ pub(crate) struct HeaderPattern {
 
 impl HeaderPattern {
     /// Parses `Remote-User` or `Remote-*`. Returns `None` if no identity header can match.
-    fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let start = text.strip_suffix('*');
         let name: HeaderName = start.unwrap_or(text).parse().ok()?;
         let is_prefix = start.is_some();

@@ -1,6 +1,6 @@
 //! Tests of the `credentials` export, and of the warnings about a module's position.
 
-use super::{assert_contains, module_plugin_bundle, push, start};
+use super::{assert_contains, assert_rejected, module_plugin_bundle, push, start};
 use dgate_tests::fixtures::plugin;
 use dgate_tests::tables::{assert_responses, send};
 use dgate_tests::upstream::TestUpstream;
@@ -39,6 +39,44 @@ fn bundle_with_declared_credentials(upstream: &TestUpstream, plugins: Value) -> 
         &[DECLARES_CREDENTIALS, CHECKS_TOKEN].concat(),
         plugins,
     )
+}
+
+#[tokio::test]
+async fn no_route_accepts_a_declared_identity_header_from_a_client() {
+    let upstream = TestUpstream::echo();
+    let source = "export const identityHeaders = ['X-Tenant', 'x-org-*'];
+        export function authenticate(ctx) {
+          ctx.request.headers.set('x-tenant', 'acme');
+          return { name: 'ann' };
+        }";
+    let mut resources = module_plugin_bundle(&upstream, source, json!(["module/m"]));
+    resources["routes"][0]["paths"] = json!(["/private"]);
+    let public = json!({"name": "public", "paths": ["/public"], "service": "app"});
+    push(&mut resources["routes"], public);
+    let gateway = start(resources);
+    for (path, tenant) in [("private", Some("acme")), ("public", None)] {
+        let request = format!("GET /{path}\nx-tenant: forged\nx-org-id: forged\nx-other: kept");
+        assert_eq!(send(&gateway, &request).await.status, 200, "{path}");
+        let received = upstream.requests().pop().unwrap();
+        assert_eq!(received.header("x-tenant"), tenant, "{path}");
+        assert_eq!(received.header("x-org-id"), None, "{path}");
+        assert_eq!(received.header("x-other"), Some("kept"), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn rejects_identity_headers_that_it_cannot_protect() {
+    let upstream = TestUpstream::echo();
+    let gateway = start(json!({}));
+    for (export, message) in [
+        ("'x-tenant'", "must be a list"),
+        ("['x-tenant', 'authorization']", "`identityHeaders[1]`"),
+        ("['x tenant']", "`identityHeaders[0]`"),
+    ] {
+        let source = format!("export const identityHeaders = {export}; {CHECKS_TOKEN}");
+        let resources = module_plugin_bundle(&upstream, &source, json!(["module/m"]));
+        assert_rejected(&gateway, resources, message).await;
+    }
 }
 
 #[tokio::test]

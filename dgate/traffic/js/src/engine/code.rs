@@ -42,6 +42,8 @@ pub(crate) struct Code {
     pub(crate) config_schemas: OnceLock<Vec<Option<ExportedSchema>>>,
     /// The `credentials` of each module that exports `authenticate`, by index.
     pub(crate) credentials: OnceLock<Vec<Option<serde_json::Value>>>,
+    /// The `identityHeaders` of each module, by index.
+    pub(crate) identity_headers: OnceLock<Vec<Option<serde_json::Value>>>,
     /// The `position` of each module, by index.
     pub(crate) positions: OnceLock<Vec<PositionExport>>,
     /// The messages about each module's exports that only look like hooks, by index.

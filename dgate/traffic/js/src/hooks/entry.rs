@@ -150,6 +150,12 @@ impl JsModule {
             .map_err(|detail| format!("the export `credentials` is ignored: {detail}"))
     }
 
+    /// The module's `identityHeaders` export, which the caller validates.
+    pub fn identity_headers_export(&self) -> Option<&Json> {
+        let export = self.0.group.identity_headers(self.0.meta.index);
+        export.filter(|value| !value.is_null())
+    }
+
     /// The module as a plugin. The caller applies the [schema](Self::plugin_schema) to `config`.
     pub fn with_config(&self, config: &Json) -> Self {
         let mut meta = ModuleInfo::clone(&self.0.meta);

@@ -92,6 +92,7 @@ pub(super) fn load<'js>(
     let mut hooks: Vec<HookFunctions> = Vec::with_capacity(code.names.len());
     let mut config_schemas = Vec::new();
     let mut credentials = Vec::new();
+    let mut identity_headers = Vec::new();
     let mut positions = Vec::new();
     let mut misnamed = Vec::new();
     for (name, top_level) in code.names.iter().zip(&*code.top_level) {
@@ -110,6 +111,9 @@ pub(super) fn load<'js>(
                     .as_ref()
                     .and_then(|_| exported_json(ctx, &exports, "credentials")),
             );
+        }
+        if code.identity_headers.get().is_none() {
+            identity_headers.push(exported_json(ctx, &exports, "identityHeaders"));
         }
         if code.positions.get().is_none() {
             positions.push(PositionExport::read(ctx, &exports));
@@ -135,6 +139,7 @@ pub(super) fn load<'js>(
     }
     code.config_schemas.get_or_init(|| config_schemas);
     code.credentials.get_or_init(|| credentials);
+    code.identity_headers.get_or_init(|| identity_headers);
     code.positions.get_or_init(|| positions);
     code.misnamed_hooks.get_or_init(|| misnamed);
     vm.hooks.replace(hooks);

@@ -470,6 +470,8 @@ declare module "dgate" {
   export interface Module<Config = any> extends ExportedHandler {
     configSchema?: ConfigSchema;
     credentials?: Credentials;
+    /** Headers in which the plugin tells the upstream who the client is. No route to that upstream accepts them from clients. */
+    identityHeaders?: readonly string[];
     position?: Position;
     authenticate?: Authenticate<Config>;
     requestModifier?: RequestModifier<Config>;

@@ -177,6 +177,9 @@ impl Compilation<'_> {
         if let Some(name) = token_header {
             setup.declare("", Behavior::ReservesHeader(name.to_owned()));
         }
+        if let Some(export) = module.identity_headers_export() {
+            declare_identity_headers(&setup, export);
+        }
         for detail in &uncalled_hooks {
             setup.warn_outdated("", detail);
         }
@@ -224,5 +227,35 @@ impl Compilation<'_> {
         _: &ConfigWithSecrets,
     ) -> Option<PluginArtifact> {
         None
+    }
+}
+
+/// Reserves the headers in a module's `identityHeaders` export, so that no route to the same upstream
+/// accepts them from a client.
+#[cfg(feature = "js")]
+fn declare_identity_headers(setup: &dgate_core::plugin::Setup, export: &serde_json::Value) {
+    use crate::identity_headers::HeaderPattern;
+    use dgate_core::plugin::Behavior;
+
+    const MAX_HEADERS: usize = 32;
+
+    let Some(items) = export.as_array().filter(|all| all.len() <= MAX_HEADERS) else {
+        let detail = format!(
+            "the export `identityHeaders` must be a list of up to {MAX_HEADERS} header names, such as `[\"x-tenant\"]`"
+        );
+        setup.warn_outdated("", &detail);
+        return;
+    };
+    for (index, item) in items.iter().enumerate() {
+        if let Some(name) = item.as_str()
+            && HeaderPattern::parse(name).is_some()
+        {
+            setup.declare("", Behavior::ReservesHeader(name.to_ascii_lowercase()));
+        } else {
+            let detail = format!(
+                "`identityHeaders[{index}]` is not the name of a custom header: remove it, or use a name such as `x-tenant` that is neither a standard header nor `X-Consumer-*`"
+            );
+            setup.warn_outdated("", &detail);
+        }
     }
 }

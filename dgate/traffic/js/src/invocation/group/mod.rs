@@ -364,6 +364,11 @@ impl Group {
         self.code.credentials.get()?.get(index)?.as_ref()
     }
 
+    /// The `identityHeaders` export of the module with this index.
+    pub(crate) fn identity_headers(&self, index: usize) -> Option<&serde_json::Value> {
+        self.code.identity_headers.get()?.get(index)?.as_ref()
+    }
+
     /// The `position` export of the module with this index.
     pub(crate) fn position(&self, index: usize) -> PositionExport {
         let position = self.code.positions.get().and_then(|all| all.get(index));
