@@ -4,17 +4,16 @@ use dgate_core::{
     Body, BoxError, Error, FieldError, HookLayer, Pipeline, Registry, Request, Response, Setup,
 };
 use dgate_plugin_response_transform::ResponseTransform;
+use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tower::{ServiceExt, service_fn};
 
 use crate::stack::send;
 
-/// Returns this response of the service after the plugin.
-async fn transform_response(
-    config: Value,
-    answer: Response,
-) -> Result<http::Response<String>, Error> {
+/// Returns this response of the service after the plugin, without reading its body.
+async fn start_response(config: Value, answer: Response) -> Result<Response, Error> {
     let mut registry = Registry::default();
     registry.add::<ResponseTransform>();
     let entry = registry.get("response-transform").unwrap();
@@ -37,7 +36,15 @@ async fn transform_response(
         .header("accept-encoding", "gzip")
         .header("range", "bytes=0-1");
     let request = request.body(Body::empty()).unwrap();
-    let response = send(stack, request).await?;
+    send(stack, request).await
+}
+
+/// Returns this response of the service after the plugin.
+async fn transform_response(
+    config: Value,
+    answer: Response,
+) -> Result<http::Response<String>, Error> {
+    let response = start_response(config, answer).await?;
     let (head, body) = response.into_parts();
     let text = body.collect().await.unwrap().to_bytes();
     Ok(http::Response::from_parts(
@@ -125,7 +132,7 @@ async fn removed_field_does_not_leak_under_another_type() {
         ("text/html; charset=UTF-8", object, Ok(r#"{"b":2}"#)),
         ("text/plain", r#" [null,{"a":1}]"#, Ok("[null,{}]")),
         ("text/plain", "{\"a\":1}\n{\"a\":1}\n", Err(502)),
-        ("application/x-ndjson", object, Err(502)),
+        ("application/x-ndjson", object, Ok(r#"{"b":2}"#)),
         ("text/html", page, Ok(page)),
         ("text/plain", log, Ok(log)),
         ("text/event-stream", object, Ok(object)),
@@ -139,6 +146,65 @@ async fn removed_field_does_not_leak_under_another_type() {
             expected,
             "{media_type}: {body}"
         );
+    }
+}
+
+/// Starts a response of unknown length from which `/a` is removed. Returns the upstream's end of the
+/// body and the client's.
+fn start_stream(media_type: &str) -> (UnboundedSender<&'static str>, Body) {
+    let (sender, mut receiver) = unbounded_channel::<&'static str>();
+    let chunks = futures_util::stream::poll_fn(move |cx| {
+        let chunk = receiver.poll_recv(cx);
+        chunk.map(|chunk| chunk.map(Ok::<_, BoxError>))
+    });
+    let mut sent = answer(&[("content-type", media_type)], "");
+    *sent.body_mut() = Body::from_stream(chunks);
+    let config = json!({"remove": {"json": ["/a"]}, "max_body": 20});
+    let response = start_response(config, sent).now_or_never();
+    let response = response.expect("the head does not wait for the body");
+    (sender, response.unwrap().into_body())
+}
+
+async fn next_chunk(body: &mut Body) -> bytes::Bytes {
+    body.frame().await.unwrap().unwrap().into_data().unwrap()
+}
+
+#[tokio::test]
+async fn text_of_unknown_length_streams_unless_it_is_json() {
+    let (upstream, mut body) = start_stream("text/html");
+    upstream.send("<p>").unwrap();
+    assert_eq!(next_chunk(&mut body).await, "<p>");
+
+    let (upstream, body) = start_stream("text/html");
+    for chunk in [" ", r#"{"a""#, r#":1,"b":2}"#] {
+        upstream.send(chunk).unwrap();
+    }
+    drop(upstream);
+    assert_eq!(body.collect().await.unwrap().to_bytes(), r#"{"b":2}"#);
+}
+
+#[tokio::test]
+async fn filters_each_line_of_newline_delimited_json() {
+    let (upstream, mut body) = start_stream("application/x-ndjson");
+    upstream.send("{\"a\":1,\"b\":1}\r\n\n{\"a\"").unwrap();
+    assert_eq!(next_chunk(&mut body).await, "{\"b\":1}\r\n\n");
+    upstream.send(":2}\n\x1e{\"a\":3,\"b\":3}").unwrap();
+    drop(upstream);
+    let rest = body.collect().await.unwrap().to_bytes();
+    assert_eq!(rest, "{}\n\x1e{\"b\":3}");
+}
+
+#[tokio::test]
+async fn aborts_a_stream_that_cannot_be_filtered() {
+    for media_type in ["text/plain", "application/x-ndjson"] {
+        for chunk in ["{\"a\":1,\n", r#"{"a":"longer than `max_body`"}"#] {
+            let (upstream, mut body) = start_stream(media_type);
+            upstream.send(chunk).unwrap();
+            drop(upstream);
+            let error = body.frame().await.unwrap().unwrap_err();
+            let status = Error::classify(error.into()).status();
+            assert_eq!(status, 502, "{media_type}: {chunk}");
+        }
     }
 }
 

@@ -1,14 +1,16 @@
 //! Buffers a JSON body, applies transform operations to it and updates its headers.
 
 use super::form::ProtectedFields;
-use super::{JsonOperations, sniff};
+use super::{JsonOperations, sniff, stream};
 use crate::body::Body;
-use crate::content::{ContentType, JsonBody};
+use crate::content::{ContentType, JsonBody, declared_length};
 use crate::error::{Error, ErrorKind};
 use crate::grpc::Variant;
 use crate::units::Size;
+use bytes::Bytes;
 use http::{HeaderMap, header};
 use http_body::Body as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The result of a transformation.
@@ -30,9 +32,9 @@ impl Rewritten {
 }
 
 /// A JSON body transformation, including its size limit and the error kinds to report on failure.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct BodyTransform {
-    operations: JsonOperations,
+    operations: Arc<JsonOperations>,
     form_fields: ProtectedFields,
     limit: u64,
     too_large: ErrorKind,
@@ -44,7 +46,7 @@ impl BodyTransform {
     pub fn for_requests(operations: JsonOperations, max_body: Size) -> Self {
         Self {
             form_fields: ProtectedFields::new(&operations),
-            operations: operations.for_requests(),
+            operations: Arc::new(operations.for_requests()),
             limit: max_body.bytes(),
             too_large: ErrorKind::BodyTooLarge,
             invalid: ErrorKind::BadRequest,
@@ -54,7 +56,7 @@ impl BodyTransform {
     /// Creates a transformation for response bodies. Failures are reported as upstream errors.
     pub fn for_responses(operations: JsonOperations, max_body: Size) -> Self {
         Self {
-            operations,
+            operations: Arc::new(operations),
             form_fields: ProtectedFields::default(),
             limit: max_body.bytes(),
             too_large: ErrorKind::UpstreamProtocol,
@@ -129,11 +131,11 @@ impl BodyTransform {
     }
 
     /// Returns whether to pass a response's body to [`Self::apply_to_response`]. With `remove`, that
-    /// includes JSON that is declared as text. This may read the start of the body, which it puts
-    /// back.
+    /// includes newline-delimited JSON, and text that may be JSON. This reads the start of a text
+    /// whose length is known, and puts it back.
     ///
     /// # Errors
-    /// The body fails, or is a sequence of JSON documents from which `remove` cannot remove fields.
+    /// The body fails.
     pub async fn applies_to_response(
         &self,
         headers: &HeaderMap,
@@ -146,16 +148,19 @@ impl BodyTransform {
             return Ok(false);
         }
         if is_json_sequence(headers) {
-            let detail = "`remove.json` cannot filter newline-delimited JSON: give it a route without that operation, or use a module";
-            return Err(Error::new(self.invalid).with_detail(detail));
+            return Ok(true);
         }
         if !is_inline_text(headers) {
             return Ok(false);
         }
+        if has_unknown_length(headers, body) {
+            return Ok(true);
+        }
         sniff::starts_like_json(body, sniff::opens_valid_json, None).await
     }
 
-    /// Like [`Self::apply`], for any `Content-Type`.
+    /// Like [`Self::apply`], for any `Content-Type`. Newline-delimited JSON and text of unknown
+    /// length are transformed while they are read, so their errors come from the returned body.
     ///
     /// # Errors
     /// Fails in the same cases as [`rewrite`].
@@ -167,6 +172,55 @@ impl BodyTransform {
         if is_json(headers) {
             return self.apply(headers, body).await.map(Rewritten::into_body);
         }
+        if is_json_sequence(headers) {
+            return self.apply_to_lines(headers, body);
+        }
+        if has_unknown_length(headers, &body) {
+            crate::content::remove_digests(headers);
+            let transformed = self.clone().apply_to_text_stream(headers.clone(), body);
+            return Ok(stream::deferred(transformed));
+        }
+        self.apply_to_text(headers, body).await
+    }
+
+    fn apply_to_lines(&self, headers: &mut HeaderMap, body: Body) -> Result<Body, Error> {
+        require_uncompressed(headers, self.invalid)?;
+        headers.remove(header::CONTENT_LENGTH);
+        crate::content::remove_digests(headers);
+        let Self {
+            limit, too_large, ..
+        } = *self;
+        let transform = self.clone();
+        let headers = headers.clone();
+        Ok(stream::map_lines(
+            body,
+            limit,
+            move || too_large_error(too_large, limit),
+            move |line| transform.apply_to_line(&headers, line),
+        ))
+    }
+
+    fn apply_to_line(&self, headers: &HeaderMap, line: &[u8]) -> Result<Vec<u8>, Error> {
+        // In `application/json-seq`, a record separator precedes each document (RFC 7464).
+        let (separator, rest) = line.split_at(usize::from(line.starts_with(b"\x1e")));
+        let (document, line_ending) = rest.split_at(rest.trim_ascii_end().len());
+        let json = JsonBody::new(headers, Bytes::copy_from_slice(document));
+        let output = transform_document(&self.operations, headers, &json, self.invalid)?;
+        Ok([separator, output.as_slice(), line_ending].concat())
+    }
+
+    async fn apply_to_text_stream(
+        self,
+        mut headers: HeaderMap,
+        mut body: Body,
+    ) -> Result<Body, Error> {
+        if !sniff::starts_like_json(&mut body, sniff::opens_valid_json, None).await? {
+            return Ok(body);
+        }
+        self.apply_to_text(&mut headers, body).await
+    }
+
+    async fn apply_to_text(&self, headers: &mut HeaderMap, body: Body) -> Result<Body, Error> {
         let json = read(headers, body, self.limit, self.too_large, self.invalid).await?;
         // The first frame may have been too short to tell.
         let bytes = json.as_bytes();
@@ -210,6 +264,11 @@ fn is_json_sequence(headers: &HeaderMap) -> bool {
             .iter()
             .any(|ending| name.ends_with(ending.as_bytes()))
     })
+}
+
+/// Whether a body may be a stream, whose first bytes can follow long after the head.
+fn has_unknown_length(headers: &HeaderMap, body: &Body) -> bool {
+    body.size_hint().exact().is_none() && declared_length(headers).is_none()
 }
 
 /// Whether a response is uncompressed text or has no type, and is neither a download nor an event
@@ -258,17 +317,23 @@ async fn read(
     too_large: ErrorKind,
     invalid: ErrorKind,
 ) -> Result<JsonBody, Error> {
+    require_uncompressed(headers, invalid)?;
+    JsonBody::read(headers, body, limit)
+        .await?
+        .ok_or_else(|| too_large_error(too_large, limit))
+}
+
+fn require_uncompressed(headers: &HeaderMap, invalid: ErrorKind) -> Result<(), Error> {
     if crate::content::is_encoded(headers) {
         return Err(Error::new(invalid).with_detail("compressed bodies cannot be transformed"));
     }
-    let too_large = || {
-        Error::new(too_large).with_detail(format!(
-            "bodies larger than {limit} bytes cannot be transformed (`max_body` of the plugin)"
-        ))
-    };
-    JsonBody::read(headers, body, limit)
-        .await?
-        .ok_or_else(too_large)
+    Ok(())
+}
+
+fn too_large_error(kind: ErrorKind, limit: u64) -> Error {
+    Error::new(kind).with_detail(format!(
+        "bodies larger than {limit} bytes cannot be transformed (`max_body` of the plugin)"
+    ))
 }
 
 /// Returns the transformed body. The headers change only if that succeeds.
@@ -278,6 +343,19 @@ fn replace(
     json: &JsonBody,
     invalid: ErrorKind,
 ) -> Result<Body, Error> {
+    let output = transform_document(operations, headers, json, invalid)?;
+    headers.remove(header::TRANSFER_ENCODING);
+    headers.insert(header::CONTENT_LENGTH, output.len().into());
+    crate::content::remove_digests(headers);
+    Ok(Body::from(output))
+}
+
+fn transform_document(
+    operations: &JsonOperations,
+    headers: &HeaderMap,
+    json: &JsonBody,
+    invalid: ErrorKind,
+) -> Result<Vec<u8>, Error> {
     let output = if json.is_empty() {
         Vec::new()
     } else {
@@ -306,9 +384,5 @@ fn replace(
             Error::new(ErrorKind::UnsupportedMediaType).with_detail("send the body in UTF-8")
         );
     }
-    let output = json.encode_replacement(output);
-    headers.remove(header::TRANSFER_ENCODING);
-    headers.insert(header::CONTENT_LENGTH, output.len().into());
-    crate::content::remove_digests(headers);
-    Ok(Body::from(output))
+    Ok(json.encode_replacement(output))
 }

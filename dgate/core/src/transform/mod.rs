@@ -24,6 +24,7 @@ mod headers;
 mod json;
 mod length;
 mod sniff;
+mod stream;
 mod text;
 mod warnings;
 
