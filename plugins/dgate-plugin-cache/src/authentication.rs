@@ -15,9 +15,8 @@ use crate::custom_headers::{
     ADDED_CREDENTIALS, CREDENTIALS, CUSTOM, SELECTION_CONTEXT, is_synthetic_header,
 };
 use crate::entry::{Entry, read_tags, remove_tags};
-use crate::policy::{IdentityLevel, LifetimeSource, ReusePolicy};
+use crate::policy::IdentityLevel;
 use crate::vary::CacheKey;
-use dgate_core::Next;
 use dgate_core::exchange::SelectionInputs;
 use http::{HeaderMap, HeaderName, StatusCode};
 
@@ -116,12 +115,7 @@ impl CacheableRequest {
     }
 
     /// Returns the synthetic `Vary` header that separates users, if the response needs one.
-    pub(crate) fn synthetic_vary_header(
-        &self,
-        reuse: &ReusePolicy,
-        next: &Next,
-    ) -> Option<HeaderName> {
-        let audience = reuse.audience;
+    pub(crate) fn synthetic_vary_header(&self, audience: IdentityLevel) -> Option<HeaderName> {
         // A hit skips the handler, so even a `public` response is restricted to the credentials
         // that the handler accepted.
         if self.has_reached_handler() {
@@ -132,19 +126,12 @@ impl CacheableRequest {
         if audience < self.identity_level {
             return Some(ADDED_CREDENTIALS);
         }
-        // A consumer may be an application that identifies its users in a header.
-        if audience == IdentityLevel::Consumer {
-            return Some(CUSTOM);
-        }
         // The response is explicitly shareable.
         if audience == IdentityLevel::Authenticated {
             return None;
         }
-        // A module may authenticate users with a custom header. So may an upstream that has not
-        // declared its response cacheable.
-        if reuse.source == LifetimeSource::Response && !next.route_may_authenticate() {
-            return None;
-        }
+        // A module or the upstream may authenticate users with a custom header, and a consumer may
+        // be an application that identifies its users in one.
         Some(CUSTOM)
     }
 }

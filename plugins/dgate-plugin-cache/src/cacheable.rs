@@ -380,8 +380,8 @@ impl CacheableRequest {
             // The gateway's credential may have replaced the client's.
             key = seed.key((key, self.client_identity_level));
         } else if custom.is_empty() && consumer.is_none() {
-            // The fast path for hits under `ttl` needs no further hash. A request with a client
-            // certificate does not get such an entry, because its identity level is too high.
+            // The fast path for hits needs no further hash. A request with a client certificate
+            // does not get such an entry, because its identity level is too high.
             return key;
         }
         seed.key((key, custom, consumer, self.ctx.identity_key()))

@@ -32,9 +32,8 @@ pub struct CacheConfig {
     pub methods: Vec<String>,
     /// Request headers to include in the cache key, in addition to the response's `Vary` headers.
     pub vary_headers: Vec<String>,
-    /// Request headers that do not identify a user. Where `ttl` gives the lifetime, and on routes
-    /// with modules, the cache key includes all other headers, except standard browser, proxy and
-    /// tracing headers.
+    /// Request headers that do not identify a user. Unless a response is `public`, its cache key
+    /// includes all other headers, except standard browser, proxy and tracing headers.
     pub ignore_headers: Vec<String>,
     /// Maximum size of a cached response body. Larger responses are forwarded without caching.
     pub max_body: Size,

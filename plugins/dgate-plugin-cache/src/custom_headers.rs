@@ -2,9 +2,9 @@
 //! authentication.
 //!
 //! The gateway cannot know which header carries a credential or identifies the user to the
-//! upstream. On routes with modules, and where the configuration gives the lifetime, responses
-//! therefore vary by every header that might identify a user. Such entries have a synthetic header
-//! name in their `Vary` list, so other entries incur no overhead.
+//! upstream. Responses that are not explicitly shareable therefore vary by every header that might
+//! identify a user. Such entries have a synthetic header name in their `Vary` list, so other
+//! entries incur no overhead.
 
 use crate::policy::Policy;
 use dgate_core::Exchange;

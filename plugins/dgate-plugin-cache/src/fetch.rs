@@ -14,7 +14,7 @@ use crate::directives::Directives;
 use crate::entry::{Entry, EntryDraft, StoredHead};
 use crate::fill::{Fill, FillStop, MAX_FILL_TIME};
 use crate::flights::{FailedRequest, Failure, Flight, FlightRole};
-use crate::policy::{LifetimeSource, ReusePolicy};
+use crate::policy::{IdentityLevel, LifetimeSource, NOT_PUBLIC_WITH_COOKIES, ReusePolicy};
 use crate::refresh_log::RefreshFailure;
 use crate::review::{PendingEntry, ReviewGuard};
 use crate::stale_if_error::StaleFallback;
@@ -302,9 +302,8 @@ impl Fetch {
         if tags.is_empty() {
             tags = stale.head.tags().to_vec();
         }
-        match self.draft(stale.status, &headers, tags) {
-            Some(mut draft) => {
-                draft.is_from_files = stale.is_from_files;
+        match self.draft(stale.status, &headers, tags, stale.is_from_files) {
+            Some(draft) => {
                 let (entry, ..) = self.store(draft, stale.body.clone(), stale.encodings.clone());
                 let headers = entry.head.headers();
                 FetchOutcome::Revalidated(entry, headers)
@@ -332,8 +331,14 @@ impl Fetch {
     }
 
     /// `None` if the response must not be stored.
-    fn draft(&self, status: StatusCode, headers: &HeaderMap, tags: Vec<u8>) -> Option<EntryDraft> {
-        let draft = self.try_draft(status, headers, tags);
+    fn draft(
+        &self,
+        status: StatusCode,
+        headers: &HeaderMap,
+        tags: Vec<u8>,
+        is_from_files: bool,
+    ) -> Option<EntryDraft> {
+        let draft = self.try_draft(status, headers, tags, is_from_files);
         draft
             .inspect_err(|reason| self.explain_not_stored(reason))
             .ok()
@@ -350,6 +355,7 @@ impl Fetch {
         status: StatusCode,
         headers: &HeaderMap,
         tags: Vec<u8>,
+        is_from_files: bool,
     ) -> Result<EntryDraft, &'static str> {
         let policy = &self.cacheable.shared.policy;
         let arrived = Instant::now();
@@ -366,20 +372,29 @@ impl Fetch {
             return Err("the Content-Type is not in `content_types`");
         }
         let delay = arrived - self.started;
-        let reuse =
+        let mut reuse =
             policy.reuse_policy(status, headers, self.cacheable.client_identity_level, delay)?;
         let may_get_lifetime = self.cacheable.caller_review.is_some() && status == StatusCode::OK;
         if reuse.source == LifetimeSource::Missing && !may_get_lifetime {
             return Err("the response has no `max-age` or Expires, and no `ttl` applies");
         }
+        let vary = vary::names(headers).ok_or("the response has an unusable Vary, such as `*`")?;
+        // A page with only a lifetime may belong to the session in a cookie. A handler's own
+        // response has the cookies in its key, and a file is the same for all clients.
+        let is_safe_with_cookies =
+            vary.contains(&header::COOKIE) || self.cacheable.has_reached_handler() || is_from_files;
+        if reuse.audience == IdentityLevel::WithCookies && !is_safe_with_cookies {
+            if self.cacheable.client_identity_level == IdentityLevel::WithCookies {
+                return Err(NOT_PUBLIC_WITH_COOKIES);
+            }
+            reuse.audience = IdentityLevel::Anonymous;
+        }
         Ok(EntryDraft {
             reuse,
-            vary: vary::names(headers)
-                .ok_or("the response has an unusable Vary, such as `*`")?
-                .into_vec(),
+            vary: vary.into_vec(),
             headers: headers.clone(),
             status,
-            is_from_files: false,
+            is_from_files,
             tags,
             arrived,
         })
@@ -510,7 +525,7 @@ impl Fetch {
         if reuse.audience < cacheable.identity_level && self.next.route_may_authenticate() {
             vary.push(header::COOKIE);
         }
-        vary.extend(cacheable.synthetic_vary_header(&reuse, &self.next));
+        vary.extend(cacheable.synthetic_vary_header(reuse.audience));
         // If the gateway added a credential, later requests will carry it too, so raise the
         // audience to let them match. This is safe because the credential is now part of the
         // variant key.
@@ -781,12 +796,12 @@ impl Fetch {
             self.explain_not_stored("a handler responded to a Range request");
             return report_miss(response, "");
         }
-        let Some(mut draft) = self.draft(status, response.headers(), tags) else {
+        let is_from_files = response.extensions().get::<FromFiles>().is_some();
+        let Some(draft) = self.draft(status, response.headers(), tags, is_from_files) else {
             self.record_not_stored(status);
             return report_miss(response, "");
         };
         let (head, body) = response.into_parts();
-        draft.is_from_files = head.extensions.get::<FromFiles>().is_some();
         let mut fill = self.fill(body);
         let mut buffer_until = Instant::now() + buffer_time(&draft);
         if let Some(deadline) = deadline {
@@ -815,7 +830,8 @@ impl Fetch {
         if !is_within_limit {
             return false;
         }
-        let Some(draft) = self.draft(StatusCode::OK, partial.headers(), tags) else {
+        let is_from_files = partial.extensions().get::<FromFiles>().is_some();
+        let Some(draft) = self.draft(StatusCode::OK, partial.headers(), tags, is_from_files) else {
             return false;
         };
         draft.reuse.age < draft.reuse.lifetime && !shared.flights.is_unshared(self.flight_key)
@@ -897,12 +913,12 @@ impl Fetch {
         if self.is_failure(head.status) {
             return self.log_error_status(head.status);
         }
-        let Some(mut draft) = self.draft(head.status, &head.headers, tags) else {
+        let is_from_files = head.extensions.get::<FromFiles>().is_some();
+        let Some(draft) = self.draft(head.status, &head.headers, tags, is_from_files) else {
             self.log_error_status(head.status);
             self.record_not_stored(head.status);
             return;
         };
-        draft.is_from_files = head.extensions.get::<FromFiles>().is_some();
         let mut fill = self.fill(body);
         let stop = fill.read(Instant::now() + MAX_FILL_TIME, |_| {}).await;
         match &stop {

@@ -3,7 +3,7 @@
 //! Requests control the upstream: the request header `Say-X` sets the response header `X`, and
 //! `Status` sets the status. A body starts with the number of the upstream request.
 
-use super::{Site, header_driven_upstream};
+use super::{Site, cache_ignoring_controls, header_driven_upstream};
 use dgate_core::layer::TimeoutLayer;
 use dgate_core::{
     Body, BoxError, Error, ErrorKind, HookLayer, Pipeline, Plugin, Request, Response, Setup,
@@ -173,7 +173,7 @@ async fn serves_expired_response_after_plugin_or_service_timeout() {
     ];
     let assert_serves_stale = |(plugins, timeouts)| async move {
         let upstream = TestUpstream::with(|req| async move {
-            if req.header("hang").is_some() {
+            if req.header("user-agent") == Some("hang") {
                 std::future::pending::<()>().await;
             }
             page_with_age(61)
@@ -182,7 +182,7 @@ async fn serves_expired_response_after_plugin_or_service_timeout() {
         bundle["services"][0]["timeouts"] = timeouts;
         let rows = json!([
             ["GET /", 200],
-            ["GET /\nHang: 1", 200, {"body": "old", "cache-status": "dgate; fwd=stale; detail=upstream_timeout"}],
+            ["GET /\nUser-Agent: hang", 200, {"body": "old", "cache-status": "dgate; fwd=stale; detail=upstream_timeout"}],
         ]);
         assert_responses(&TestGateway::start(bundle), rows).await;
     };
@@ -198,13 +198,13 @@ async fn serves_expired_response_when_upstream_throttles() {
         ["GET /\nStatus: 429", 200, stale],
         ["GET /", 200, {"body": "4"}],
     ]);
-    Site::with(json!(["cache"])).assert_responses(rows).await;
+    Site::with_cache(json!({})).assert_responses(rows).await;
 }
 
 #[tokio::test]
 async fn keeps_fresh_response_when_reload_gets_cacheable_error() {
     let config = json!({"ttl_by_status": {"429": "1h", "500": "1h"}});
-    let site = Site::with(json!([{"name": "cache", "config": config}]));
+    let site = Site::with_cache(config);
     let fresh = "Say-Cache-Control: max-age=600";
     for status in [429, 500] {
         let failing = format!("Status: {status}\n{fresh}");
@@ -226,7 +226,7 @@ async fn does_not_store_429_because_of_its_max_age() {
         ["GET /\nStatus: 429\nSay-Cache-Control: max-age=600", 429],
         ["GET /", 200],
     ]);
-    Site::with(json!(["cache"])).assert_responses(rows).await;
+    Site::with_cache(json!({})).assert_responses(rows).await;
 }
 
 #[tokio::test]
@@ -241,7 +241,7 @@ async fn prefers_expired_response_to_fallback() {
         let upstream = header_driven_upstream();
         let mut bundle = proxy_with_plugins(
             upstream.url(),
-            json!([{"name": "cache", "config": {"ttl": "1h"}}]),
+            json!([cache_ignoring_controls(json!({"ttl": "1h"}))]),
         );
         let services = bundle["services"].as_array_mut().unwrap();
         services[0]["circuit_breaker"] =

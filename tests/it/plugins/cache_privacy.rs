@@ -29,16 +29,28 @@ async fn stores_no_response_that_sets_cookie() {
 }
 
 #[tokio::test]
-async fn shares_response_with_max_age_despite_cookie_but_not_authorization() {
+async fn request_with_cookie_or_authorization_neither_stores_nor_uses_response_with_only_max_age() {
+    for name in ["Authorization", "Cookie"] {
+        let rows = json!([
+            [format!("GET /\n{FRESH}\n{name}: id=ann"), 200, {"body": "1"}],
+            [format!("GET /\n{FRESH}\n{name}: id=bob"), 200, {"body": "2"}],
+            [format!("GET /\n{FRESH}"), 200, {"body": "3"}],
+            [format!("GET /\n{FRESH}\n{name}: id=ann"), 200, {"body": "4"}],
+            [format!("GET /\n{FRESH}"), 200, {"body": "3"}],
+        ]);
+        Site::with(json!(["cache"])).assert_responses(rows).await;
+    }
+}
+
+#[tokio::test]
+async fn stores_response_with_max_age_for_each_cookie_if_it_varies_by_cookie() {
+    let request = |user: &str| format!("GET /\n{FRESH}\nSay-Vary: Cookie\nCookie: id={user}");
     let rows = json!([
-        // A request with `Authorization` neither stores nor uses a response with only `max-age`.
-        [format!("GET /\n{FRESH}\nAuthorization: Bearer ann"), 200],
-        [format!("GET /\n{FRESH}"), 200, {"body": "2"}],
-        ["GET /\nAuthorization: Bearer ann", 200, {"body": "3"}],
-        // A request with a cookie uses it, because the upstream itself has set the lifetime.
-        ["GET /\nCookie: theme=dark", 200, {"body": "2"}],
+        [request("ann"), 200, {"body": "1"}],
+        [request("bob"), 200, {"body": "2"}],
+        [request("ann"), 200, {"body": "1"}],
     ]);
-    site_with_ttl().assert_responses(rows).await;
+    Site::with(json!(["cache"])).assert_responses(rows).await;
 }
 
 /// Without a lifetime from the upstream, the response may depend on the cookie. Such a request
@@ -55,8 +67,9 @@ async fn does_not_apply_ttl_to_request_with_cookie() {
 
 /// The upstream may check a custom header itself, and has not allowed sharing the response.
 #[tokio::test]
-async fn separates_custom_headers_where_configuration_gives_lifetime() {
+async fn separates_custom_headers_unless_response_is_public() {
     for (config, headers) in [
+        (json!({}), FRESH),
         (json!({"ttl": "1h"}), "Say-Vary: Accept-Language"),
         (json!({"ttl_by_status": {"404": "1h"}}), "Status: 404"),
         (json!({"ttl": "1h", "force_ttl": true}), FRESH),
@@ -80,10 +93,10 @@ async fn separates_custom_headers_where_configuration_gives_lifetime() {
 }
 
 #[tokio::test]
-async fn shares_response_between_custom_headers_if_upstream_allows_it() {
+async fn shares_public_response_between_custom_headers_and_cookies() {
     let rows = json!([
-        [format!("GET /a\n{FRESH}\nX-Api-Key: ann"), 200],
-        ["GET /a\nX-Api-Key: bob", 200, {"body": "1"}],
+        [format!("GET /a\n{FRESH}, public\nX-Api-Key: ann\nCookie: id=ann"), 200],
+        ["GET /a\nX-Api-Key: bob\nCookie: id=bob", 200, {"body": "1"}],
         ["GET /b\nSay-Cache-Control: public\nX-Api-Key: ann", 200],
         ["GET /b\nX-Api-Key: bob", 200, {"body": "2"}],
     ]);
@@ -145,7 +158,7 @@ async fn bypasses_cache_for_get_with_body() {
 
 #[tokio::test]
 async fn sends_cookie_of_304_only_to_its_client() {
-    let site = Site::with(json!(["cache"]));
+    let site = Site::with_cache(json!({}));
     site.assert_responses(json!([
         ["GET /\nSay-Cache-Control: no-cache\nSay-ETag: \"1\"", 200],
         // The revalidation sets a cookie, so the next client gets a new response without it.
@@ -208,7 +221,7 @@ async fn treats_forward_auth_request_as_personal() {
 
 #[tokio::test]
 async fn shares_no_responses_between_routes() {
-    let site = Site::with(json!(["cache"]));
+    let site = Site::with_cache(json!({}));
     site.assert_responses(json!([[format!("GET /\n{FRESH}"), 200]]))
         .await;
 
@@ -229,7 +242,7 @@ async fn shares_no_responses_between_routes() {
 
 #[tokio::test]
 async fn drops_responses_of_replaced_upstream() {
-    let site = Site::with(json!(["cache"]));
+    let site = Site::with_cache(json!({}));
     let other = header_driven_upstream();
     site.assert_responses(
         json!([[format!("GET /\n{FRESH}"), 200], ["GET /", 200, {"cache-status": "dgate; hit"}]]),
@@ -285,7 +298,7 @@ async fn does_not_share_response_when_credential_header_is_renamed() {
 
 #[tokio::test]
 async fn does_not_revalidate_response_to_cookie_request_for_other_client() {
-    Site::with(json!(["cache"])).assert_responses(json!([
+    Site::with_cache(json!({})).assert_responses(json!([
         ["GET /\nCookie: id=ann\nSay-Cache-Control: no-cache, must-revalidate\nSay-Last-Modified: Sun, 06 Nov 1994 08:49:37 GMT", 200],
         // Revalidating Ann's response would show as `fwd=stale`.
         ["GET /\nCookie: id=bob", 200, {"cache-status": "dgate; fwd=miss"}],

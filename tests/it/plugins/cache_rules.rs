@@ -19,7 +19,7 @@ use tokio::sync::Barrier;
 
 #[tokio::test]
 async fn includes_upstream_age_in_hit() {
-    let site = Site::with(json!(["cache"]));
+    let site = Site::with_cache(json!({}));
     site.assert_responses(json!([
         ["GET /a\nSay-Cache-Control: max-age=600\nSay-Age: 100", 200, {"cache-status": "dgate; fwd=miss; stored"}],
         ["GET /a", 200, {"body": "1", "cache-status": "dgate; hit", "cache-control": "max-age=600"}],
@@ -40,7 +40,7 @@ async fn misses_for_different_query_string() {
         ["GET /a\nSay-Cache-Control: max-age=600\nSay-Age: 100", 200],
         ["GET /a?x", 200, {"body": "2", "age": null}],
     ]);
-    Site::with(json!(["cache"])).assert_responses(rows).await;
+    Site::with_cache(json!({})).assert_responses(rows).await;
 }
 
 #[tokio::test]
@@ -49,12 +49,12 @@ async fn counts_upstream_age_towards_lifetime() {
         ["GET /old\nSay-Cache-Control: max-age=600\nSay-Age: 600", 200],
         ["GET /old", 200, {"body": "2", "cache-status": "dgate; fwd=stale"}],
     ]);
-    Site::with(json!(["cache"])).assert_responses(rows).await;
+    Site::with_cache(json!({})).assert_responses(rows).await;
 }
 
 #[tokio::test]
 async fn counts_hits_in_metrics() {
-    let site = Site::with(json!(["cache"]));
+    let site = Site::with_cache(json!({}));
     site.assert_responses(json!([
         ["GET /\nSay-Cache-Control: max-age=600", 200],
         ["GET /", 200, {"cache-status": "dgate; hit"}],
@@ -131,7 +131,7 @@ async fn keeps_each_variant_until_successful_write() {
 
 #[tokio::test]
 async fn serves_revalidated_response_until_upstream_replaces_it() {
-    let site = Site::with(json!(["cache"]));
+    let site = Site::with_cache(json!({}));
     let always_revalidated = "Say-Cache-Control: max-age=0, must-revalidate\nSay-ETag: \"1\"\nSay-Content-Encoding: own\nSize: 5";
     site.assert_responses(json!([
         [format!("GET /\n{always_revalidated}"), 200],
@@ -161,12 +161,12 @@ async fn responds_504_to_only_if_cached_without_stored_response() {
         ["GET /", 200],
         ["GET /\nCache-Control: only-if-cached", 504, {"code": "not_cached"}],
     ]);
-    Site::with(json!(["cache"])).assert_responses(rows).await;
+    Site::with_cache(json!({})).assert_responses(rows).await;
 }
 
 #[tokio::test]
 async fn serves_ranges_from_stored_response() {
-    let site = Site::with(json!(["cache"]));
+    let site = Site::with_cache(json!({}));
     site.assert_responses(json!([
         ["GET /\nSay-Cache-Control: max-age=600\nSay-ETag: \"1\"\nSize: 5", 200],
         ["GET /\nRange: bytes=-2", 206, {"body": "cd", "content-range": "bytes 3-4/5"}],
@@ -185,7 +185,7 @@ async fn serves_ranges_from_stored_response() {
 
 #[tokio::test]
 async fn serves_expired_response_after_error_unless_must_revalidate() {
-    let site = Site::with(json!([{"name": "cache", "config": {"stale_if_error": "1h"}}]));
+    let site = Site::with_cache(json!({"stale_if_error": "1h"}));
     let expired =
         |directives: &str| format!("Say-Age: 60\nSay-Cache-Control: max-age=60{directives}");
     site.assert_responses(json!([
@@ -201,7 +201,7 @@ async fn serves_expired_response_after_error_unless_must_revalidate() {
 
 #[tokio::test]
 async fn serves_expired_response_while_revalidating() {
-    let site = Site::with(json!([{"name": "cache", "config": {"stale_if_error": "1h"}}]));
+    let site = Site::with_cache(json!({"stale_if_error": "1h"}));
     site.assert_responses(json!([
         ["GET /c\nSay-Age: 60\nSay-Cache-Control: max-age=60, stale-while-revalidate=600", 200],
         ["GET /c\nSay-Cache-Control: max-age=600", 200, {"body": "1"}],

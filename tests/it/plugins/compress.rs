@@ -307,8 +307,9 @@ async fn lets_route_disable_compression() {
 
 #[tokio::test]
 async fn serves_all_encodings_and_ranges_from_one_uncompressed_cached_response() {
-    for order in [["cache", "compress"], ["compress", "cache"]] {
-        let site = Site::with(json!(order));
+    let cache = super::cache_ignoring_controls(json!({}));
+    for order in [json!([cache, "compress"]), json!(["compress", cache])] {
+        let site = Site::with(order);
         for encoding in ["gzip", "br", "zstd"].repeat(2) {
             let stored = "Say-Cache-Control: max-age=600\nSay-Vary: Accept-Encoding\nSay-Content-Type: text/html\nSize: 300000";
             let reply = send(

@@ -51,7 +51,7 @@ use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::tables::assert_responses;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use http::Response;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 /// A gateway in front of a `header_driven_upstream`.
@@ -68,6 +68,11 @@ impl Site {
             gateway: TestGateway::start(proxy_with_plugins(upstream.url(), plugins)),
             upstream,
         }
+    }
+
+    /// Starts a gateway whose only plugin is [`cache_ignoring_controls`].
+    fn with_cache(config: Value) -> Self {
+        Self::with(json!([cache_ignoring_controls(config)]))
     }
 
     async fn assert_responses(&self, rows: Value) {
@@ -108,6 +113,24 @@ fn header_driven_upstream() -> TestUpstream {
                 .unwrap(),
         )
     })
+}
+
+/// A `cache` entry whose key omits the headers that control a [`header_driven_upstream`], so that a
+/// request without them can be a hit.
+fn cache_ignoring_controls(mut config: Value) -> Value {
+    config["ignore_headers"] = json!([
+        "say-age",
+        "say-cache-control",
+        "say-content-encoding",
+        "say-content-type",
+        "say-etag",
+        "say-set-cookie",
+        "say-vary",
+        "say-x-new",
+        "size",
+        "status",
+    ]);
+    json!({"name": "cache", "config": config})
 }
 
 /// The gateway's metrics in the Prometheus text format.
