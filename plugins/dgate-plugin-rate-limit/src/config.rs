@@ -54,7 +54,8 @@ pub struct RateLimitConfig {
     pub enforce: bool,
     pub(crate) plans: Option<Plans>,
     has_explicit_window: bool,
-    has_explicit_key: bool,
+    /// Whether a quota or a budget counts by consumer only because `by` is omitted.
+    has_default_quota_key: bool,
     /// The configured limit, if `limit` cannot represent it exactly.
     wide_limit: Option<f64>,
     /// The configured burst, if `burst` cannot represent it exactly.
@@ -85,8 +86,8 @@ struct Fields {
     /// The key to limit by: `client_ip` (the /64 network for IPv6), `consumer`, `metadata:NAME`
     /// (consumers with the same value in that field share a limit), `header:NAME`, `route` or
     /// `global` (one limit for all requests). Requests without the consumer or header are limited
-    /// by IP address. By default, `consumer` if `plans` or `limit_from` is set, and otherwise
-    /// `client_ip`.
+    /// by IP address. By default, `consumer` if `period`, `plans` or `limit_from` is set or `count`
+    /// is `tokens` or `cost`, and otherwise `client_ip`.
     by: Option<Key>,
     /// With `node`, each gateway has its own counter. With `cluster`, all gateways in a cluster, or
     /// with the same `counters` server, share one counter. By default, `cluster` if `period` is
@@ -154,12 +155,14 @@ impl Amount {
 
 impl From<Fields> for RateLimitConfig {
     fn from(fields: Fields) -> Self {
-        let default_scope = if fields.period.is_some() || fields.count != Count::Requests {
+        let is_quota = fields.period.is_some() || fields.count != Count::Requests;
+        let has_consumer_limits = fields.plans.is_some() || fields.limit_from.is_some();
+        let default_scope = if is_quota {
             Scope::Cluster
         } else {
             Scope::Node
         };
-        let default_key = if fields.plans.is_some() || fields.limit_from.is_some() {
+        let default_key = if is_quota || has_consumer_limits {
             Key::Consumer
         } else {
             Key::ClientIp
@@ -170,7 +173,7 @@ impl From<Fields> for RateLimitConfig {
             period: fields.period,
             enforce: fields.enforce,
             has_explicit_window: fields.window.is_some(),
-            has_explicit_key: fields.by.is_some(),
+            has_default_quota_key: is_quota && !has_consumer_limits && fields.by.is_none(),
             burst: fields.burst.map(Amount::to_nonzero_u32),
             by: fields.by.unwrap_or(default_key),
             scope: fields.scope.unwrap_or(default_scope),
@@ -273,7 +276,7 @@ impl RateLimitConfig {
             period: None,
             enforce: true,
             has_explicit_window: false,
-            has_explicit_key: false,
+            has_default_quota_key: false,
             wide_limit: None,
             wide_burst: None,
         }
@@ -288,7 +291,7 @@ impl RateLimitConfig {
     /// Sets the key by which requests are counted.
     pub fn by(mut self, key: Key) -> Self {
         self.by = key;
-        self.has_explicit_key = true;
+        self.has_default_quota_key = false;
         self
     }
 
@@ -335,10 +338,10 @@ impl RateLimitConfig {
         settings
     }
 
-    /// Whether a quota or a budget counts by IP address only because `by` is omitted.
+    /// Whether a quota or a budget without `by` counts for each consumer where one is identified,
+    /// and otherwise like `by: client_ip`.
     pub(crate) fn is_quota_with_default_key(&self) -> bool {
-        let is_quota = self.period.is_some() || self.count != Count::Requests;
-        is_quota && self.by == Key::ClientIp && !self.has_explicit_key
+        self.has_default_quota_key && self.by == Key::Consumer
     }
 
     /// Whether accounts belong to consumers, or to teams of consumers.
@@ -470,11 +473,12 @@ mod tests {
             (json!({}), Key::ClientIp, Scope::Node),
             (json!({"limit_from": "plan"}), Key::Consumer, Scope::Node),
             (json!({"plans": {"pro": 2}}), Key::Consumer, Scope::Node),
-            (json!({"count": "tokens"}), Key::ClientIp, Scope::Cluster),
-            (json!({"count": "cost"}), Key::ClientIp, Scope::Cluster),
+            (json!({"period": "day"}), Key::Consumer, Scope::Cluster),
+            (json!({"count": "tokens"}), Key::Consumer, Scope::Cluster),
+            (json!({"count": "cost"}), Key::Consumer, Scope::Cluster),
             (
                 json!({"count": "cost", "scope": "node"}),
-                Key::ClientIp,
+                Key::Consumer,
                 Scope::Node,
             ),
         ] {

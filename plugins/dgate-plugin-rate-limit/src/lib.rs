@@ -200,6 +200,9 @@ impl Plugin for RateLimitLayer {
     type Config = RateLimitConfig;
 
     fn new(config: RateLimitConfig, setup: &Setup) -> Result<Self, BoxError> {
+        if config.is_quota_with_default_key() {
+            setup.declare("/by", Behavior::WorksWithoutConsumer);
+        }
         if let Some(fact) = Fact::from_key(&config.by) {
             setup.reads_even_if_hidden("/by", fact);
         }
@@ -219,10 +222,6 @@ impl Plugin for RateLimitLayer {
                 );
                 setup.warn(format!("/{setting}"), detail);
             }
-        }
-        if config.is_quota_with_default_key() {
-            let detail = "without `by`, consumers at one IP address share this quota, and `dgate usage` omits it: set `by: consumer`, or `by: client_ip` to keep that";
-            setup.warn_if_authentication_required("/by", detail);
         }
         if config.legacy_headers && config.count == Count::Cost {
             let detail = "`legacy_headers` has no effect with `count: cost`: remove it";

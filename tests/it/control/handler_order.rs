@@ -449,6 +449,7 @@ fn route_with_defaults(name: &str) -> Value {
         {"name": "key-auth", "config": {"anonymous": "guest"}},
         {"name": "rate-limit", "config": budget},
         {"name": "module/speed", "config": {"limit": "1MiB", "limit_from": "speed"}},
+        {"name": "rate-limit", "config": {"limit": 100, "period": "month"}},
         {"name": "mock", "config": {"headers": {"json": "{client.ip}"}}},
     ]);
     let route = route(name, json!({"max_body": "1GiB", "plugins": plugins}));
@@ -465,12 +466,20 @@ async fn assert_defaults(gateway: &TestGateway, name: &str, is_older: bool) {
         budget["by"],
         budget["scope"],
         route["plugins"][3]["config"]["by"],
+        route["plugins"][4]["config"]["by"],
         route["max_buffered_body"],
     ]);
     let expected = if is_older {
-        json!(["{client.ip}", "client_ip", "node", "client_ip", "1GiB"])
+        json!([
+            "{client.ip}",
+            "client_ip",
+            "node",
+            "client_ip",
+            "client_ip",
+            "1GiB"
+        ])
     } else {
-        json!(["127.0.0.1", null, null, null, null])
+        json!(["127.0.0.1", null, null, null, null, null])
     };
     assert_eq!(actual, expected);
 }

@@ -64,6 +64,9 @@ pub enum Behavior {
     /// The plugin authenticates accounts that anyone can create. The gateway rejects a new route on
     /// which no plugin, such as `acl`, [allows only some groups](super::Setup::checks_groups).
     AdmitsPublicAccounts,
+    /// The plugin [reads](super::Setup::reads) the consumer, but is also meant for routes on which
+    /// no plugin identifies one, so the gateway does not warn about them.
+    WorksWithoutConsumer,
     /// The upstream may trust this header as the client's identity, so the gateway removes it from
     /// clients' requests on all routes to that upstream. A trailing `*` matches any suffix. This is
     /// implied for the headers that an authentication plugin [provides](super::Setup::provides).

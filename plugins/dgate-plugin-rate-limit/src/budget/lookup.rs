@@ -57,6 +57,9 @@ pub(super) struct BudgetAccounts {
     /// Identifies the accounts. It is part of their stored keys, so it must not change between
     /// releases.
     pub(super) name: String,
+    /// Replaces `name` for requests without a consumer, so that a quota without `by` uses the same
+    /// accounts for them as one with `by: client_ip`.
+    address_name: Option<String>,
     /// The names that a fixed window would have at nearby positions in its list.
     nearby_names: Vec<String>,
     /// The position of a fixed window among the similar entries of its list.
@@ -103,8 +106,12 @@ impl BudgetAccounts {
         let meter = config
             .period
             .map(|period| setup.quota.meter(period, is_shared));
+        let address_name = config
+            .is_quota_with_default_key()
+            .then(|| stored_name(&config.clone().by(Key::ClientIp), setup));
         Ok(Self {
             name,
+            address_name,
             nearby_names,
             ordinal,
             namespace: setup.namespace.clone(),
@@ -198,6 +205,11 @@ impl BudgetAccounts {
         let source_hash = external_source.map_or(0, |source| self.cache_seed.hash_one(source));
         let context = self.cache_salt ^ source_hash ^ node.map_or(0, |node| !node);
         key_cache::get_or_compute(self.keys.of(ctx, headers) ^ u128::from(context), || {
+            if let Some(name) = &self.address_name
+                && !ctx.is_authenticated()
+            {
+                return self.hash_keys(name, ctx, headers);
+            }
             let name = match external_source {
                 Some(source) => Cow::Owned(format!("{} from {source}", self.name)),
                 None => Cow::Borrowed(self.name.as_str()),

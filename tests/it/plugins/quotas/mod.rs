@@ -2,6 +2,7 @@
 
 mod calendar;
 mod charging;
+mod default_key;
 pub(crate) mod edits;
 mod handover;
 pub(crate) mod plans;

@@ -347,6 +347,9 @@ fn check_missing_input(
     if active_plugins.iter().any(|other| other.sets(&input.fact)) {
         return None;
     }
+    if input.fact.is_about_consumer() && member.declares(&Behavior::WorksWithoutConsumer) {
+        return None;
+    }
     let is_needed = input.dependence == FactDependency::Needs;
     let missing = if input.fact.is_about_consumer() {
         "the consumer, but no plugin identifies one: add a plugin such as `key-auth` or `jwt`"

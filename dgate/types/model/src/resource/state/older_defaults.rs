@@ -30,10 +30,12 @@ impl PluginUse {
                 pins.push(("by", Json::from("client_ip")));
             }
             "rate-limit" => {
-                if !config["limit_from"].is_null() {
+                let is_budget = config["count"] == "tokens" || config["count"] == "cost";
+                let is_quota = is_budget || !config["period"].is_null();
+                // Earlier releases had no `plans`.
+                if !config["limit_from"].is_null() || is_quota && config["plans"].is_null() {
                     pins.push(("by", Json::from("client_ip")));
                 }
-                let is_budget = config["count"] == "tokens" || config["count"] == "cost";
                 if is_budget && config["period"].is_null() {
                     pins.push(("scope", Json::from("node")));
                 }
