@@ -51,7 +51,7 @@ use dgate_core::condition::ConditionFlag;
 use dgate_core::exchange::is_free_of_tokens;
 use dgate_core::plugin::{CacheRole, Fact, Position};
 use dgate_core::{
-    BoxError, ErrorKind, Exchange, Flow, Next, Plugin, Request, Response, Setup, plugin,
+    BoxError, Error, ErrorKind, Exchange, Flow, Next, Plugin, Request, Response, Setup, plugin,
 };
 use http::{Method, StatusCode};
 use meter::{Meter, OuterMeters};
@@ -170,11 +170,7 @@ impl TokenUsage {
             return Err(error.into());
         }
         if req.method() != Method::POST {
-            let response = next.run(req).await?;
-            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-                accuracy::record_websocket(ctx, &self.uncounted);
-            }
-            return Ok(response);
+            return self.open_websocket(ctx, req, next).await;
         }
         let api = if is_free {
             Api::Free
@@ -203,6 +199,41 @@ impl TokenUsage {
             }
         }
     }
+
+    /// Forwards a WebSocket handshake, unless a budget applies, which the messages would bypass.
+    async fn open_websocket(
+        &self,
+        ctx: &Exchange,
+        req: Request,
+        next: Next,
+    ) -> Result<Response, BoxError> {
+        let provider = meter::provider(ctx, &req);
+        // A later handler may accept the WebSocket itself. If it forwards the handshake, this
+        // plugin runs again.
+        let is_to_provider = !next.precedes_handler();
+        let is_limited = || is_to_provider && ctx.has_token_limit(provider.as_deref());
+        if is_limited() {
+            return Err(websocket_rejection());
+        }
+        let response = next.run(req).await?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Ok(response);
+        }
+        // The budget of a service that a module has chosen may have run only now.
+        if is_limited() {
+            return Err(websocket_rejection());
+        }
+        accuracy::record_websocket(ctx, &self.uncounted);
+        Ok(response)
+    }
+}
+
+fn websocket_rejection() -> BoxError {
+    let detail = "a budget applies to this route, and the tokens of a WebSocket cannot be counted: use an HTTP API, or a route without the budget";
+    Error::new(ErrorKind::Forbidden)
+        .with_plugin("token-usage")
+        .with_detail(detail)
+        .into()
 }
 
 /// Whether the provider may bill a failed call because the model started processing it. Providers

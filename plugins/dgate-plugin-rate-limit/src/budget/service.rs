@@ -322,6 +322,12 @@ impl UsagePayer for Payer {
         Some(self.reservation.upgrade()?)
     }
 
+    fn limits(&self, service: Option<&str>) -> bool {
+        self.budget.config.enforce
+            && self.budget.applies_to_service(service)
+            && !self.allowance.is_unlimited()
+    }
+
     fn refusal(&self, service: Option<&str>) -> Option<Error> {
         if !self.budget.config.enforce || !self.budget.applies_to_service(service) {
             return None;

@@ -257,9 +257,9 @@ async fn upgrade_status(process: &Process, protocol: &str) -> u16 {
     conn.read_head().await.status
 }
 
-#[tokio::test]
-async fn lets_uncounted_websocket_pass_until_budget_is_spent() {
-    let provider = RawUpstream::start(|mut conn| async move {
+/// Accepts WebSockets, and responds to other requests with 200.
+fn websocket_provider() -> RawUpstream {
+    RawUpstream::start(|mut conn| async move {
         let response = if conn.read_head().await?.contains("websocket") {
             "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"
         } else {
@@ -267,17 +267,28 @@ async fn lets_uncounted_websocket_pass_until_budget_is_spent() {
         };
         conn.write(response).await?;
         conn.close().await
-    });
-    let process = start(budget_bundle(&provider.url(), None));
+    })
+}
 
-    // The WebSocket is admitted, and reported as uncounted.
+#[tokio::test]
+async fn rejects_websocket_that_would_bypass_budget() {
+    let provider = websocket_provider();
+    let forwarding = "export const requestHandler = (ctx) => ctx.next();";
+    for module in [None, Some(forwarding)] {
+        let process = start(budget_bundle(&provider.url(), module));
+        assert_eq!(upgrade_status(&process, "websocket").await, 403);
+        assert_eq!(upgrade_status(&process, "h2c").await, 200);
+    }
+}
+
+#[tokio::test]
+async fn reports_websocket_as_uncounted_if_budget_is_not_enforced() {
+    let provider = websocket_provider();
+    let mut resources = budget_bundle(&provider.url(), None);
+    resources["services"][0]["plugins"][1]["config"]["enforce"] = json!(false);
+    let process = start(resources);
     assert_eq!(upgrade_status(&process, "websocket").await, 101);
     assert!(process.wait_for_line("not counted").contains("WebSocket"));
     process.wait_for_line("tokens.uncounted=true");
     assert_call_metric(&process, "uncounted", 1).await;
-
-    // A call of 200 tokens exhausts the budget, which then rejects only upgrades to WebSocket.
-    assert_eq!(chat(&process, "POST").await.status, 200);
-    assert_eq!(upgrade_status(&process, "websocket").await, 429);
-    assert_eq!(upgrade_status(&process, "h2c").await, 200);
 }

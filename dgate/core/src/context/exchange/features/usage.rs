@@ -50,6 +50,11 @@ pub trait UsagePayer: Send + Sync {
     /// Returns the error with which to reject a token-consuming request, if the budget is
     /// exhausted.
     fn refusal(&self, service: Option<&str>) -> Option<Error>;
+    /// Returns whether the budget limits calls to `service`. A call whose usage cannot be counted,
+    /// such as a WebSocket, is then rejected.
+    fn limits(&self, _service: Option<&str>) -> bool {
+        false
+    }
     /// Returns a guard for the amount that the budget has reserved for this exchange, if any. The
     /// amount stays reserved while a clone of the guard exists.
     fn reservation(&self) -> Option<Arc<dyn Send + Sync>> {
@@ -111,6 +116,12 @@ impl Exchange {
     pub fn budget_error(&self, service: Option<&str>) -> Option<Error> {
         let usage = self.slots().get::<Mutex<Usage>>()?.lock();
         usage.payers.iter().find_map(|payer| payer.refusal(service))
+    }
+
+    /// Returns whether any registered token budget [limits](UsagePayer::limits) calls to `service`.
+    pub fn has_token_limit(&self, service: Option<&str>) -> bool {
+        let usage = Usage::of(self);
+        usage.payers.iter().any(|payer| payer.limits(service))
     }
 
     /// Returns the guards of the budgets' reservations. Keep them until a call's usage is reported,
