@@ -167,7 +167,7 @@ fn in_entry(entry: &Entry<'_>) -> Vec<(bool, &'static str)> {
         (entry.has_new_default("placeholders"), PLACEHOLDERS),
         (
             entry.has_new_default("by"),
-            "`limit_from` without `by` now limits each consumer: set `by: client_ip` to limit each IP address",
+            "without `by`, this limit now applies to each consumer: set `by: client_ip` to limit each IP address",
         ),
         (
             entry.has_new_default("scope"),
@@ -211,7 +211,10 @@ fn in_entry(entry: &Entry<'_>) -> Vec<(bool, &'static str)> {
             (true, "a compressed response has another `ETag`: clients that send `If-Match` must fetch it again"),
             (strings(&config["content_types"]).any(|name| OLD_MEDIA_TYPES.contains(&name)), "files are now served as `text/javascript`, `image/vnd.microsoft.icon`, `application/xml` and `application/yaml`: add those that you need to `content_types`"),
         ],
-        "cache" => vec![(entry.has("ttl") && config["ttl"] != "none" || entry.has("ttl_by_status"), "each value of a custom request header now has its own cache entry: list the headers that do not affect the response in `ignore_headers`")],
+        "cache" => vec![
+            (true, "unless a response is `public`, each value of a custom request header now has its own cache entry: list the headers that do not affect the response in `ignore_headers`"),
+            (config["bypass"]["cookies"].is_null(), "requests with cookies no longer share a response that has only `max-age` or `Expires`: let the upstream send `public`, or list the session cookies in `bypass.cookies`"),
+        ],
         "files" => vec![(config["precompressed"] != false, "a precompressed copy that is older than its file is now skipped: deploy with the modification times")],
         "forward-auth" => vec![(true, "other routes to the same upstream now remove the headers that `forward-auth` sets: use another name for a header that their clients send")],
         "jwt" => vec![(config["issuer"] == "*" || strings(&config["audiences"]).any(|name| name == "*"), "`*` in `issuer` or `audiences` now disables that check: name your tokens' values instead")],
@@ -329,6 +332,11 @@ fn in_chain(
     let mut headers = operations
         .filter_map(|operation| operation["headers"].as_object())
         .flat_map(|map| map.keys());
+    let has_budget = named("rate-limit").any(|entry| {
+        matches!(entry.config["count"].as_str(), Some("tokens" | "cost"))
+            && entry.config["enforce"] != false
+    });
+    let accepts_get = route.methods.is_empty() || has_method(route, "GET");
     let mut after_openapi = chain.iter().skip_while(|entry| entry.name != "openapi");
     vec![
         (
@@ -365,6 +373,10 @@ fn in_chain(
         (
             after_openapi.any(|entry| matches!(entry.name, "rate-limit" | "concurrency-limit")),
             "a limit after `openapi` no longer counts requests with an invalid body: list a limit against abuse before `openapi`",
+        ),
+        (
+            has_budget && accepts_get && named("token-usage").next().is_some(),
+            "a WebSocket now gets 403, because it would bypass the budget: if clients need one, exclude its path from the budget with `unless`",
         ),
         (
             named("cache").any(|entry| has_modules || entry.config["per_consumer"] == true),
