@@ -143,6 +143,30 @@ async fn only_routes_that_need_a_broken_resource_fail() {
 }
 
 #[tokio::test]
+async fn route_in_code_fails_until_its_service_is_repaired() {
+    let upstream = TestUpstream::echo();
+    let service = json!({"name": "s", "urls": [upstream.url()]});
+    let broken = with_fields(service.clone(), &json!({"plugins": ["gone"]}));
+    let storage = Storage::with(bundle(json!({"services": [broken]})));
+    let mirror = json!({"name": "mirror", "config": {"service": "s"}});
+    let mirrored = dgate::RouteMatch::path("/r").name("r").plugin(mirror);
+    let handler = || dgate::Pipeline::handler(async |_: Exchange| "code");
+    let builder = storage
+        .builder(json!({}))
+        .route_matching(mirrored, handler())
+        .route("/ok", handler());
+    let gateway = TestGateway::serving(builder);
+    // The second round follows an incremental compilation.
+    for name in ["one", "two"] {
+        assert_eq!(status(&gateway, "/r").await, 503);
+        assert_eq!(status(&gateway, "/ok").await, 200);
+        gateway.apply(route_bundle(mock_route(name, name))).await;
+    }
+    gateway.apply(json!({"services": [service]})).await;
+    assert_eq!(get(gateway.addr(), "/r").await.text(), "code");
+}
+
+#[tokio::test]
 async fn serves_newest_protections_and_accepts_revocation_and_repair() {
     let mut resources = broken_module();
     resources["consumers"] = json!([{"name": "ann", "credentials": [{"key": "ann-key"}]}]);

@@ -26,6 +26,7 @@ mod own_tls;
 mod parity;
 mod programs;
 mod project_tests;
+mod route_changes;
 mod several_gateways;
 mod several_runtimes;
 mod shutdown;

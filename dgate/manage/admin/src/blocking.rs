@@ -49,7 +49,7 @@ pub(super) async fn commit(
             Op::Put(spec, _) => Some(&**spec),
             _ => None,
         });
-        caller.reject_secret_access(specs.clone(), &state)?;
+        caller.reject_secret_access(specs.clone(), &state, control.routes_in_code())?;
         let outages = outage_warnings(specs, &state);
         drop(state);
         let result = control.apply(change, &options).map(|mut applied| {

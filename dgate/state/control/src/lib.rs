@@ -114,7 +114,7 @@ use dgate_core::internal::gateway::GatewayContext;
 use dgate_core::internal::plugin::LayerHost;
 use dgate_core::internal::timeline::live::Traces;
 use dgate_ledger::Entry;
-use dgate_model::resource::State;
+use dgate_model::resource::{State, Stored};
 use dgate_snapshot::{Compiler, Globals, Snapshot};
 use parking_lot::Mutex;
 use std::net::SocketAddr;
@@ -129,6 +129,7 @@ pub struct Control {
     context: GatewayContext,
     layer_host: Arc<LayerHost>,
     registry: Arc<Registry>,
+    routes_in_code: Vec<Arc<Stored>>,
     quota: dgate_core::quota::Quota,
     traces: Traces,
     conditions: dgate_core::condition::ConditionRegistry,
@@ -372,6 +373,11 @@ impl Control {
         &self.registry
     }
 
+    /// The routes that the application defines in code, which [`Self::state`] does not contain.
+    pub fn routes_in_code(&self) -> &[Arc<Stored>] {
+        &self.routes_in_code
+    }
+
     /// The current snapshot.
     pub fn snapshot(&self) -> &Arc<ArcSwap<Snapshot>> {
         &self.snapshot
@@ -431,6 +437,7 @@ impl Control {
             context: compiler.context.clone(),
             layer_host: compiler.create_layer_host(),
             registry: compiler.registry().clone(),
+            routes_in_code: compiler.app_route_resources(),
             quota: compiler.quota.clone(),
             traces: Traces::default(),
             conditions: compiler.plugin_host.conditions.clone(),

@@ -6,7 +6,7 @@ use super::{redact, secrets};
 use crate::problem::ApiError;
 use dgate_ledger::{Grant, Scope};
 use dgate_model::config::AdminRole;
-use dgate_model::resource::{Key, Kind, Spec, State};
+use dgate_model::resource::{Key, Kind, Spec, State, Stored};
 use http::StatusCode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -231,6 +231,7 @@ impl Caller {
         &self,
         specs: impl IntoIterator<Item = &'a Spec>,
         state: &'a State,
+        routes_in_code: &'a [Arc<Stored>],
     ) -> Result<(), ApiError> {
         let may_write = |namespace: &str| {
             let is_editor =
@@ -252,8 +253,10 @@ impl Caller {
         });
         let services =
             services.filter(|s| self.can_read_namespace(&s.namespace) && !may_write(&s.namespace));
+        let in_code = routes_in_code.iter().map(|route| &route.spec);
+        let unstored: Vec<_> = specs.iter().copied().chain(in_code).collect();
         let exposing = secrets::first_exposing_service(services, state)
-            .or_else(|| secrets::first_exposing_module(modules, &specs, state));
+            .or_else(|| secrets::first_exposing_module(modules, &unstored, state));
         let Some(key) = exposing else {
             return Ok(());
         };

@@ -29,7 +29,7 @@ pub(super) fn first_exposing_service<'a>(
 /// Returns the first module that has changed code or `env` and would run with access to a secret.
 pub(super) fn first_exposing_module<'a>(
     modules: impl Iterator<Item = &'a Module>,
-    input: &[&'a Spec],
+    unstored: &[&'a Spec],
     state: &'a State,
 ) -> Option<Key> {
     let key = |module: &Module| Key::new(Kind::Module, &*module.namespace, &*module.name);
@@ -61,7 +61,7 @@ pub(super) fn first_exposing_module<'a>(
         namespace_modules.extend(candidates.filter_map(in_namespace));
         let exposed = find_modules_with_secret_access(
             &namespace_modules,
-            find_plugins_with_secrets(namespace, input, state),
+            find_plugins_with_secrets(namespace, unstored, state),
         );
         let found = changed
             .iter()
@@ -71,10 +71,10 @@ pub(super) fn first_exposing_module<'a>(
 }
 
 /// Returns the namespace's modules that are used as plugins with a secret in their configuration.
-/// Searches the input, the stored state and active rollouts.
+/// Searches `unstored` (the input and the routes in code), the stored state and active rollouts.
 fn find_plugins_with_secrets<'a>(
     namespace: &str,
-    input: &[&'a Spec],
+    unstored: &[&'a Spec],
     state: &'a State,
 ) -> Vec<&'a str> {
     let stored = state.all().map(|(_, stored)| &stored.spec);
@@ -82,7 +82,7 @@ fn find_plugins_with_secrets<'a>(
         .active_rollouts()
         .flat_map(|rollout| rollout.candidate.0.iter());
     let mut names = Vec::new();
-    for spec in input.iter().copied().chain(stored).chain(candidates) {
+    for spec in unstored.iter().copied().chain(stored).chain(candidates) {
         for usage in spec.plugins() {
             if let Some(name) = usage.module()
                 && spec.key().namespace == namespace

@@ -69,7 +69,7 @@ fn validate_resource(
     };
     let key = spec.key();
     caller.require_visible(&key)?;
-    caller.reject_secret_access([&spec], &control.state())?;
+    caller.reject_secret_access([&spec], &control.state(), control.routes_in_code())?;
     let resource = spec.to_json();
     let schemas = control.plugin_schemas();
     let sensitive_field = spec.sensitive().map(|(pointer, _)| pointer.to_owned());

@@ -163,10 +163,11 @@ fn applied_message(applied: &dgate_control::Applied) -> Applied {
 /// a secret to a read-only caller.
 async fn authorize_bundle<Q>(call: &Call<Q>, bundle: Bundle) -> ApiResult<Bundle> {
     let caller = caller();
-    let state = call.control().state();
+    let control = call.control();
     run_blocking(move || {
+        let state = control.state();
         let mut specs = bundle.iter().map(|(spec, _)| spec);
-        caller.reject_secret_access(specs.clone(), &state)?;
+        caller.reject_secret_access(specs.clone(), &state, control.routes_in_code())?;
         specs.try_for_each(|spec| caller.require_visible(&spec.key()))?;
         ApiResult::Ok(bundle)
     })

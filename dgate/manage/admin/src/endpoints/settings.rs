@@ -74,7 +74,8 @@ pub(super) async fn preview_reload(call: Call<ApplyQuery>) -> ApiResult {
     let resources = read_bundle(&bundle).unwrap_or_default();
     deletions::read(&bundle, None, &resources)?;
     run_blocking(move || {
-        caller.reject_secret_access(resources.iter().map(|(spec, _)| spec), &control.state())
+        let specs = resources.iter().map(|(spec, _)| spec);
+        caller.reject_secret_access(specs, &control.state(), control.routes_in_code())
     })
     .await?;
     let applied = run_change(&call.shared, move |control| {

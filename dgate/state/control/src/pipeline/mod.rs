@@ -245,11 +245,13 @@ impl Attempt<'_> {
         let current = &dry_run.state;
         let next = dry_run.resulting_state();
         let stream_services = services_for_streams(&self.files.bundle);
-        // An owner's first deployment has no live routes, so clients outside the rollout would get 404.
+        let in_code = self.control.routes_in_code().iter();
         let served: BTreeSet<String> = current
             .of_kind(Kind::Route)
             .map(|(route, _)| route.namespace.clone())
+            .chain(in_code.map(|route| route.spec.key().namespace))
             .collect();
+        // An owner's first deployment has no live routes, so clients outside the rollout would get 404.
         let has_owner = self.files.owner.is_some();
         let is_first_deployment = |key: &Key| has_owner && !served.contains(&key.namespace);
         let can_roll_out = |key: &Key| {
@@ -275,7 +277,7 @@ impl Attempt<'_> {
             }
             let filled = self.control.without_masks(spec, pointer, current)?;
             let mut spec = filled.unwrap_or_else(|| spec.clone());
-            reject_namespace_plugin_change(current, &spec, pointer)?;
+            reject_namespace_plugin_change(current, &served, &spec, pointer)?;
             if (can_roll_out(&key) && is_edited(dry_run, &key)) || secrets.contains(&key) {
                 if let Some(stored) = current.get(&key) {
                     spec.retain_omitted_sensitive(&stored.spec);
@@ -289,7 +291,7 @@ impl Attempt<'_> {
         }
         // An owner that no longer declares the namespace `default` resets it.
         if let Some(default) = next.get(&Key::namespace("default")) {
-            reject_namespace_plugin_change(current, &default.spec, "/changes")?;
+            reject_namespace_plugin_change(current, &served, &default.spec, "/changes")?;
         }
         let deleted = dry_run
             .changes
@@ -570,16 +572,16 @@ fn is_edited(dry_run: &Applied, key: &Key) -> bool {
 /// immediately and without a guard.
 fn reject_namespace_plugin_change(
     current: &State,
+    served: &BTreeSet<String>,
     spec: &Spec,
     pointer: &str,
 ) -> Result<(), Rejection> {
     let key = spec.key();
     let stored = current.get(&key).map(|stored| &stored.spec);
-    let mut routes = current.of_kind(Kind::Route);
     if let Spec::Namespace(new) = spec
         && let Some(Spec::Namespace(old)) = stored
         && new.plugins != old.plugins
-        && routes.any(|(route, _)| route.namespace == key.namespace)
+        && served.contains(&key.namespace)
     {
         let detail = format!(
             "{key}: the plugins of a namespace cannot have two versions at once: apply them without a rollout, or \

@@ -31,6 +31,9 @@ pub(super) fn for_candidates(
 
     let mut used = control.global_secrets();
     used.retain(|key| current.get(key).is_some());
+    for route in control.routes_in_code() {
+        used.extend(secrets_used_by(&route.spec));
+    }
     let namespaces: BTreeSet<&str> = secrets.iter().map(|key| &*key.namespace).collect();
     for namespace in namespaces {
         used.extend(secrets_used_in(current, namespace));

@@ -56,6 +56,12 @@ impl Compiler {
         Ok(())
     }
 
+    /// The resources from which the routes in code are compiled. No state contains them.
+    pub fn app_route_resources(&self) -> Vec<Arc<Stored>> {
+        let all = self.app_routes.iter();
+        all.map(|source| source.stored.clone()).collect()
+    }
+
     /// The application routes that run the global plugins and those of their namespace.
     pub(super) fn inheriting_app_routes(&self) -> impl Iterator<Item = &Key> {
         let all = self.app_routes.iter();

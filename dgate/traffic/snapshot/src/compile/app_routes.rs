@@ -31,6 +31,16 @@ impl Artifacts {
         let configured = routes.and_then(|routes| routes.get(&*key.name));
         configured.or_else(|| self.app.routes.get(key))
     }
+
+    /// The resources of a namespace's routes in code, which the state does not contain.
+    pub(super) fn app_routes_in(
+        &self,
+        namespace: &str,
+    ) -> impl Iterator<Item = (&Key, &Arc<Stored>)> {
+        let all = self.app.routes.iter();
+        all.filter(move |(key, _)| key.namespace == namespace)
+            .map(|(key, route)| (key, &route.stored))
+    }
 }
 
 impl Compilation<'_> {

@@ -344,7 +344,7 @@ impl Compilation<'_> {
                         .is_some_and(|old| old.spec.sensitive() != new.spec.sensitive())
                 });
                 let edited = edited.map(|(key, _)| key.name.clone()).collect();
-                modules_given_secrets(self.state, namespace, &edited)
+                modules_given_secrets(self.state, base, namespace, &edited)
             }
         };
         let candidate = self.live.and(rollout).map(|rollout| rollout.id);

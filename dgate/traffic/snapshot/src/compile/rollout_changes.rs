@@ -90,7 +90,7 @@ pub(super) fn reconfigured_modules(
     let namespace = rollout.settings.namespace.as_str();
     let keys = rollout.keys().filter(|key| key.kind == Kind::Secret);
     let edited = keys.map(|key| key.name).collect();
-    let mut names = modules_given_secrets(candidate, namespace, &edited);
+    let mut names = modules_given_secrets(candidate, live, namespace, &edited);
     let live_entries = plugin_entries(live, namespace);
     for spec in rollout.candidate.0.iter() {
         names.extend(configured_modules(spec, live, &live_entries));
@@ -98,9 +98,11 @@ pub(super) fn reconfigured_modules(
     names
 }
 
-/// The modules that get one of the `edited` secrets through a plugin entry or a route's `env`.
+/// The modules that get one of the `edited` secrets through a plugin entry or a route's `env`. The
+/// routes in code are those of `base`.
 pub(super) fn modules_given_secrets(
     state: &State,
+    base: &Artifacts,
     namespace: &str,
     edited: &BTreeSet<String>,
 ) -> BTreeSet<Arc<str>> {
@@ -108,21 +110,22 @@ pub(super) fn modules_given_secrets(
     if edited.is_empty() {
         return names;
     }
-    for kind in [Kind::Namespace, Kind::Service, Kind::Route] {
-        for (_, stored) in state.of_kind_in_namespace(kind, namespace) {
-            if let Spec::Route(route) = &stored.spec {
-                for (module, env) in &route.module_env {
-                    let mut used = env.values().filter_map(EnvValue::secret);
-                    if used.any(|name| edited.contains(name)) {
-                        names.insert(module.as_str().into());
-                    }
+    let configured = [Kind::Namespace, Kind::Service, Kind::Route]
+        .into_iter()
+        .flat_map(|kind| state.of_kind_in_namespace(kind, namespace));
+    for (_, stored) in configured.chain(base.app_routes_in(namespace)) {
+        if let Spec::Route(route) = &stored.spec {
+            for (module, env) in &route.module_env {
+                let mut used = env.values().filter_map(EnvValue::secret);
+                if used.any(|name| edited.contains(name)) {
+                    names.insert(module.as_str().into());
                 }
             }
-            for entry in stored.spec.plugins() {
-                let mut used = secrets::names_in_plugins([entry]).into_iter();
-                if used.any(|name| edited.contains(name)) {
-                    names.extend(entry.module().map(Arc::from));
-                }
+        }
+        for entry in stored.spec.plugins() {
+            let mut used = secrets::names_in_plugins([entry]).into_iter();
+            if used.any(|name| edited.contains(name)) {
+                names.extend(entry.module().map(Arc::from));
             }
         }
     }
@@ -134,11 +137,12 @@ type PluginEntries<'a> = HashSet<(&'a str, &'a Json)>;
 
 fn plugin_entries<'a>(version: &'a Artifacts, namespace: &'a str) -> PluginEntries<'a> {
     let mut entries = HashSet::new();
-    for kind in [Kind::Service, Kind::Route] {
-        for (_, stored) in version.state.of_kind_in_namespace(kind, namespace) {
-            let plugins = stored.spec.plugins().iter();
-            entries.extend(plugins.map(|entry| (entry.name.as_str(), &entry.config)));
-        }
+    let configured = [Kind::Service, Kind::Route]
+        .into_iter()
+        .flat_map(|kind| version.state.of_kind_in_namespace(kind, namespace));
+    for (_, stored) in configured.chain(version.app_routes_in(namespace)) {
+        let plugins = stored.spec.plugins().iter();
+        entries.extend(plugins.map(|entry| (entry.name.as_str(), &entry.config)));
     }
     entries
 }
@@ -186,15 +190,15 @@ fn edited_specs<'a>(
         return edited;
     }
     let namespace = rollout.settings.namespace.as_str();
-    for kind in [Kind::Service, Kind::Module, Kind::Route] {
-        for (key, stored) in candidate.state.of_kind_in_namespace(kind, namespace) {
-            let mut names = secrets::names_in_resource(stored);
-            names.extend(secrets::names_in_plugins(stored.spec.plugins()));
-            let is_edited =
-                |name: &str| edited.contains_key(&Key::new(Kind::Secret, namespace, name));
-            if names.into_iter().any(is_edited) {
-                edited.insert(key.clone(), &stored.spec);
-            }
+    let configured = [Kind::Service, Kind::Module, Kind::Route]
+        .into_iter()
+        .flat_map(|kind| candidate.state.of_kind_in_namespace(kind, namespace));
+    for (key, stored) in configured.chain(candidate.app_routes_in(namespace)) {
+        let mut names = secrets::names_in_resource(stored);
+        names.extend(secrets::names_in_plugins(stored.spec.plugins()));
+        let is_edited = |name: &str| edited.contains_key(&Key::new(Kind::Secret, namespace, name));
+        if names.into_iter().any(is_edited) {
+            edited.insert(key.clone(), &stored.spec);
         }
     }
     edited
