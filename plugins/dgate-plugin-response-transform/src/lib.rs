@@ -32,8 +32,8 @@ use dgate_core::reply::{OnResponseLayer, is_for_error};
 use dgate_core::transform::{BodyTransform, HeaderOperations, JsonOperations};
 use dgate_core::units::{Duration, Size, Statuses};
 use dgate_core::{
-    Body, BoxError, Exchange, FieldError, Flow, PipelineLayer, Plugin, Request, Response, Setup,
-    plugin,
+    Body, BoxError, Error, ErrorKind, Exchange, FieldError, Flow, PipelineLayer, Plugin, Request,
+    Response, Setup, plugin,
 };
 use dgate_core::{transform_operations, wildcard};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -94,8 +94,7 @@ pub struct ResponseTransformConfig {
     pub charset: Option<String>,
     /// Rewrites URLs in `Location` and `Refresh`, using the first matching entry.
     pub replace_urls: Vec<UrlReplacement>,
-    /// Replaces strings in the body as it streams, unless the body is compressed. Requires
-    /// `content_types`.
+    /// Replaces strings in the body as it streams. Requires `content_types`.
     pub replace_text: Vec<TextReplacement>,
 }
 
@@ -272,14 +271,15 @@ impl ResponseTransform {
 
     /// Ensures that a body to be transformed arrives complete and uncompressed.
     fn request_transformable_body(&self, ctx: &Exchange, req: &mut Request) {
+        let can_be_repeated = req.method().is_safe();
         let headers = req.headers_mut();
         headers.insert(
             header::ACCEPT_ENCODING,
             HeaderValue::from_static("identity"),
         );
         tag_suffix::restore_if_match(headers);
-        if !self.0.body.is_empty() {
-            // A partial body could contain a field that is to be removed.
+        if !self.0.body.is_empty() || !can_be_repeated && has_byte_range(headers) {
+            // A partial body could contain a field or a string that is to be removed.
             headers.remove(header::RANGE);
         }
         let is_conditional_or_range = [
@@ -303,6 +303,12 @@ impl ResponseTransform {
             transforms.changes_whole_body(res, is_likely_transformed)
         });
     }
+}
+
+/// Whether a request has a `Range` in bytes. APIs also use the header to select a page of items.
+fn has_byte_range(headers: &HeaderMap) -> bool {
+    let mut ranges = headers.get_all(header::RANGE).iter();
+    ranges.any(|range| range.as_bytes().to_ascii_lowercase().starts_with(b"bytes"))
 }
 
 /// A hash that is the same on all nodes, and after a restart.
@@ -386,7 +392,7 @@ impl Transforms {
     /// Whether the full response corresponding to a 206 or 304 would be transformed.
     /// `is_likely_transformed` is the guess to use for a 304 without a media type.
     fn changes_whole_body(&self, res: &Response, is_likely_transformed: bool) -> bool {
-        if !self.selection.contains_with_status(res, StatusCode::OK) || is_encoded(res.headers()) {
+        if !self.selection.contains_with_status(res, StatusCode::OK) {
             return false;
         }
         // The `files` plugin attaches the headers that it omitted from the response.
@@ -433,8 +439,13 @@ impl Transforms {
         head: &mut http::response::Parts,
         body: Body,
     ) -> Result<Body, BoxError> {
-        if self.text_rules.is_empty() || is_encoded(&head.headers) {
+        if self.text_rules.is_empty() {
             return Ok(body);
+        }
+        if is_encoded(&head.headers) && !body.is_end_stream() {
+            let detail = "`replace_text` cannot transform a compressed response: make the upstream respect `Accept-Encoding: identity`, or omit this type from `content_types`";
+            let error = Error::new(ErrorKind::UpstreamProtocol).with_detail(detail);
+            return Err(error.into());
         }
         let range = head.headers.get(header::CONTENT_RANGE);
         if head.status == StatusCode::PARTIAL_CONTENT

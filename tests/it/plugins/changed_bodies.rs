@@ -169,6 +169,17 @@ async fn passes_multiple_ranges_only_for_unchanged_types() {
         .await;
 }
 
+/// Some file servers apply `Range` whatever the method, and a `POST` cannot be repeated.
+#[tokio::test]
+async fn post_with_ranges_gets_the_changed_body() {
+    conditional_site(json!([replace_text_plugin("rum")]))
+        .assert_responses(json!([
+            ["POST /\nRange: bytes=6-8", 200, {"body": r#"{"a":"rum"}"#}],
+            ["POST /\nRange: bytes=0-1,6-8", 200, {"body": r#"{"a":"rum"}"#}],
+        ]))
+        .await;
+}
+
 /// After a 206 or a 304, the gateway repeats the request if the plugin may need the whole body. A
 /// 206 names its type. A 304 does not, so the file extension or `Accept` must show that it is a
 /// video.

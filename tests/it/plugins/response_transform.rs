@@ -46,6 +46,19 @@ async fn escapes_replacement_for_body_type() {
 }
 
 #[tokio::test]
+async fn replace_text_rejects_compressed_response() {
+    let html = "Say-Content-Type: text/html\nSay-Content-Encoding: gzip";
+    let css = "Say-Content-Type: text/css\nSay-Content-Encoding: gzip";
+    site_replacing_a_with("b")
+        .assert_responses(json!([
+            [format!("GET /\n{html}"), 502, {"code": "upstream_protocol"}],
+            [format!("GET /\nStatus: 204\n{html}"), 204],
+            [format!("GET /\n{css}"), 200, {"content-encoding": "gzip"}],
+        ]))
+        .await;
+}
+
+#[tokio::test]
 async fn content_types_matches_a_repeated_header() {
     let config = json!({"content_types": ["text/html"], "set": {"headers": {"x-set": "1"}}});
     let site = Site::with(json!([{"name": "response-transform", "config": config}]));

@@ -205,7 +205,8 @@ fn in_entry(entry: &Entry<'_>) -> Vec<(bool, &'static str)> {
         ],
         "response-transform" => vec![
             (has_json || entry.has("replace_text"), "a transformed response has another `ETag`: clients that send `If-Match` must fetch it again"),
-            (!config["remove"]["json"].is_null(), "`remove.json` now also filters JSON that is sent as text, and newline-delimited JSON gets 502: set `content_types` to the types that need filtering"),
+            (entry.has("replace_text"), "`replace_text` now responds with 502 if the upstream compresses despite `Accept-Encoding: identity`: disable that compression, or narrow `content_types`"),
+            (!config["remove"]["json"].is_null(), "`remove.json` now also filters JSON that is sent as text, and each line of newline-delimited JSON: set `content_types` to the types that need filtering"),
         ],
         "compress" => vec![
             (true, "a compressed response has another `ETag`: clients that send `If-Match` must fetch it again"),
