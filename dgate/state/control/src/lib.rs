@@ -261,8 +261,8 @@ impl Control {
                 return self.propose(log, entry, globals);
             }
             // `apply --rollout` deletes what its dry run prunes, so pruning keeps the current rules.
-            if !entry.options.prune && matches!(entry.command, dgate_ledger::Command::Change { .. })
-            {
+            let keeps_rules = entry.options.prune && entry.options.plans_rollout;
+            if !keeps_rules && matches!(entry.command, dgate_ledger::Command::Change { .. }) {
                 log.select_rules(&mut entry);
             }
         }

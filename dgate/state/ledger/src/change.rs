@@ -183,6 +183,10 @@ pub struct Options {
     /// last. Only the proposing node reads this.
     #[serde(skip)]
     pub predates_listed_order: bool,
+    /// Whether this dry run computes the changes of `apply --rollout`. That command deletes the pruned
+    /// resources by name, so the pruning of an older cluster member does not apply.
+    #[serde(skip)]
+    pub plans_rollout: bool,
     /// Makes a write without `request_handlers` remove the stored value instead of keeping it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub removes_handler_order: bool,

@@ -46,7 +46,7 @@ impl Entry {
     /// Returns whether a member with these tags would prune a consumer or another owner's resource,
     /// which this release may spare.
     pub fn prunes_too_much_on(&self, member_kinds: &str, state: &State) -> bool {
-        let prunes = self.options.prune && !self.options.dry_run && !self.is_restore();
+        let prunes = self.options.prune && !self.options.plans_rollout && !self.is_restore();
         if !prunes || member_kinds.contains(KNOWS_HANDLER_ORDER) {
             return false;
         }
@@ -98,5 +98,41 @@ impl Entry {
         GuardedValidator::new(schema, false).is_ok_and(|validator| {
             validator.run(&document.data, |library| library.is_valid(&document.data))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{ChangeSet, Options};
+    use super::*;
+    use dgate_model::config::Node;
+    use dgate_model::resource::Spec;
+    use serde_json::json;
+    use time::OffsetDateTime;
+
+    fn consumer(name: &str) -> Spec {
+        let fields = Node::from_json(&json!({"namespace": "shop", "name": name}));
+        Spec::stored(Kind::Consumer, &fields).unwrap()
+    }
+
+    #[test]
+    fn dry_run_prunes_too_much_like_the_change_itself() {
+        let mut state = State::default();
+        state.put(consumer("ann"), OffsetDateTime::UNIX_EPOCH);
+        for (dry_run, plans_rollout, is_rejected) in [
+            (false, false, true),
+            (true, false, true),
+            (true, true, false),
+        ] {
+            let options = Options {
+                dry_run,
+                prune: true,
+                plans_rollout,
+                ..Options::default()
+            };
+            let entry = Entry::now(ChangeSet::put(consumer("bob")), options);
+            assert_eq!(entry.prunes_too_much_on("xyz", &state), is_rejected);
+            assert!(!entry.prunes_too_much_on("xyzd", &state));
+        }
     }
 }
