@@ -165,15 +165,16 @@ fn start_stream(media_type: &str) -> (UnboundedSender<&'static str>, Body) {
     (sender, response.unwrap().into_body())
 }
 
-async fn next_chunk(body: &mut Body) -> bytes::Bytes {
-    body.frame().await.unwrap().unwrap().into_data().unwrap()
+async fn next_chunk(body: &mut Body) -> Vec<u8> {
+    let frame = body.frame().await.unwrap().unwrap();
+    frame.into_data().unwrap().to_vec()
 }
 
 #[tokio::test]
 async fn text_of_unknown_length_streams_unless_it_is_json() {
     let (upstream, mut body) = start_stream("text/html");
     upstream.send("<p>").unwrap();
-    assert_eq!(next_chunk(&mut body).await, "<p>");
+    assert_eq!(next_chunk(&mut body).await, b"<p>");
 
     let (upstream, body) = start_stream("text/html");
     for chunk in [" ", r#"{"a""#, r#":1,"b":2}"#] {
@@ -187,7 +188,7 @@ async fn text_of_unknown_length_streams_unless_it_is_json() {
 async fn filters_each_line_of_newline_delimited_json() {
     let (upstream, mut body) = start_stream("application/x-ndjson");
     upstream.send("{\"a\":1,\"b\":1}\r\n\n{\"a\"").unwrap();
-    assert_eq!(next_chunk(&mut body).await, "{\"b\":1}\r\n\n");
+    assert_eq!(next_chunk(&mut body).await, b"{\"b\":1}\r\n\n");
     upstream.send(":2}\n\x1e{\"a\":3,\"b\":3}").unwrap();
     drop(upstream);
     let rest = body.collect().await.unwrap().to_bytes();
