@@ -48,12 +48,13 @@ pub use prices::Price;
 
 use api::Api;
 use dgate_core::condition::ConditionFlag;
+use dgate_core::content::list_items;
 use dgate_core::exchange::is_free_of_tokens;
 use dgate_core::plugin::{CacheRole, Fact, Position};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, Flow, Next, Plugin, Request, Response, Setup, plugin,
 };
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, header};
 use meter::{Meter, OuterMeters};
 use prefixes::RecentPrefixes;
 use prices::Prices;
@@ -212,7 +213,11 @@ impl TokenUsage {
         // plugin runs again.
         let is_to_provider = !next.precedes_handler();
         let is_limited = || is_to_provider && ctx.has_token_limit(provider.as_deref());
-        if is_limited() {
+        // Some clients offer `Upgrade: TLS/1.2` with every request, and a module can make ordinary
+        // calls while its client waits for a WebSocket.
+        let is_handshake = list_items(req.headers(), header::UPGRADE)
+            .any(|protocol| protocol.eq_ignore_ascii_case(b"websocket"));
+        if is_handshake && is_limited() {
             return Err(websocket_rejection());
         }
         let response = next.run(req).await?;

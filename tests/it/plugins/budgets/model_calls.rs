@@ -278,7 +278,16 @@ async fn rejects_websocket_that_would_bypass_budget() {
         let process = start(budget_bundle(&provider.url(), module));
         assert_eq!(upgrade_status(&process, "websocket").await, 403);
         assert_eq!(upgrade_status(&process, "h2c").await, 200);
+        assert_eq!(upgrade_status(&process, "TLS/1.2").await, 200);
     }
+}
+
+#[tokio::test]
+async fn module_can_make_ordinary_call_during_handshake() {
+    let provider = websocket_provider();
+    let source = "export const requestHandler = (ctx) => ctx.next(new Request(ctx.request.url));";
+    let process = start(budget_bundle(&provider.url(), Some(source)));
+    assert_eq!(upgrade_status(&process, "websocket").await, 200);
 }
 
 #[tokio::test]
