@@ -25,7 +25,7 @@ mod validators;
 pub use text::TextReplacement;
 pub use urls::UrlReplacement;
 
-use dgate_core::content::{is_encoded, tag_suffix};
+use dgate_core::content::{is_encoded, list_items, tag_suffix};
 use dgate_core::hook::require_whole_body;
 use dgate_core::plugin::{Behavior, CacheRole};
 use dgate_core::reply::{OnResponseLayer, is_for_error};
@@ -311,6 +311,16 @@ fn has_byte_range(headers: &HeaderMap) -> bool {
     ranges.any(|range| range.as_bytes().to_ascii_lowercase().starts_with(b"bytes"))
 }
 
+/// Removes a `Content-Encoding` that some applications send with an uncompressed body, and that
+/// browsers ignore.
+fn remove_false_encoding(headers: &mut HeaderMap) {
+    let is_false =
+        |name: &[u8]| name.eq_ignore_ascii_case(b"none") || name.eq_ignore_ascii_case(b"utf-8");
+    if list_items(headers, header::CONTENT_ENCODING).all(is_false) {
+        headers.remove(header::CONTENT_ENCODING);
+    }
+}
+
 /// A hash that is the same on all nodes, and after a restart.
 fn hash(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -409,6 +419,9 @@ impl Transforms {
             return Ok(res);
         }
         let (mut head, mut body) = res.into_parts();
+        if self.changes_bodies() {
+            remove_false_encoding(&mut head.headers);
+        }
         if self
             .body
             .applies_to_response(&head.headers, &mut body)

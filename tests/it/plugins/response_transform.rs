@@ -59,6 +59,18 @@ async fn replace_text_rejects_compressed_response() {
 }
 
 #[tokio::test]
+async fn replace_text_ignores_encoding_that_is_not_compression() {
+    let html = "GET /\nSize: 2\nSay-Content-Type: text/html\nSay-Content-Encoding";
+    site_replacing_a_with("b")
+        .assert_responses(json!([
+            [format!("{html}: none"), 200, {"body": "1b"}],
+            [format!("{html}: UTF-8"), 200, {"body": "2b"}],
+            [format!("{html}: gzip, none"), 502],
+        ]))
+        .await;
+}
+
+#[tokio::test]
 async fn content_types_matches_a_repeated_header() {
     let config = json!({"content_types": ["text/html"], "set": {"headers": {"x-set": "1"}}});
     let site = Site::with(json!([{"name": "response-transform", "config": config}]));
