@@ -195,6 +195,16 @@ async fn filters_each_line_of_newline_delimited_json() {
     assert_eq!(rest, "{}\n\x1e{\"b\":3}");
 }
 
+/// The response to `HEAD` has no body, but must describe the filtered one.
+#[tokio::test]
+async fn head_of_newline_delimited_json_omits_original_length() {
+    let mut sent = answer(&[("content-type", "application/x-ndjson")], "");
+    sent.headers_mut().insert("content-length", 39.into());
+    let config = json!({"remove": {"json": ["/a"]}});
+    let response = start_response(config, sent).await.unwrap();
+    assert_eq!(response.headers().get("content-length"), None);
+}
+
 #[tokio::test]
 async fn aborts_a_stream_that_cannot_be_filtered() {
     for media_type in ["text/plain", "application/x-ndjson"] {

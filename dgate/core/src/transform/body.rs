@@ -69,9 +69,11 @@ impl BodyTransform {
         self.operations.is_empty()
     }
 
-    /// Returns whether the transformation applies to a message with these headers.
+    /// Returns whether the transformation applies to a response with these headers, whatever its
+    /// body contains.
     pub fn applies_to(&self, headers: &HeaderMap) -> bool {
         !self.is_empty() && is_json(headers)
+            || self.operations.has_removals() && is_json_sequence(headers)
     }
 
     /// Returns whether a request's body may be JSON, whatever its `Content-Type`, or is a form to
@@ -144,13 +146,7 @@ impl BodyTransform {
         if self.applies_to(headers) {
             return Ok(true);
         }
-        if !self.operations.has_removals() || body.is_end_stream() {
-            return Ok(false);
-        }
-        if is_json_sequence(headers) {
-            return Ok(true);
-        }
-        if !is_inline_text(headers) {
+        if !self.operations.has_removals() || body.is_end_stream() || !is_inline_text(headers) {
             return Ok(false);
         }
         if has_unknown_length(headers, body) {
@@ -169,6 +165,9 @@ impl BodyTransform {
         headers: &mut HeaderMap,
         body: Body,
     ) -> Result<Body, Error> {
+        if body.is_end_stream() {
+            return Ok(body);
+        }
         if is_json(headers) {
             return self.apply(headers, body).await.map(Rewritten::into_body);
         }
