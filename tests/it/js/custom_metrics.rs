@@ -126,6 +126,14 @@ async fn throws_type_error_for_invalid_arguments() {
     }
 }
 
+#[tokio::test]
+async fn inspecting_log_fields_shows_no_internals() {
+    let source = "import { inspect } from 'node:util';
+        export const requestHandler = (ctx) => inspect(ctx.log);";
+    let gateway = gateway(&[("m", source, json!({}))], None);
+    assert_eq!(get(gateway.addr(), "/m/").await.text(), "{}");
+}
+
 /// The stream changes, deletes and adds fields of `ctx.log` after the handler has returned.
 #[tokio::test]
 async fn logs_fields_from_stream_without_secrets() {

@@ -30,5 +30,7 @@ const HANDLER: ProxyHandler<Target> = {
 
 /** Creates `ctx.log`, which throws if a field is invalid. */
 export function logFields(fields: LogFields): object {
-  return new Proxy({ fields }, HANDLER);
+  // `console.log` shows the enumerable properties of a proxy's target.
+  const target = Object.defineProperty({}, "fields", { value: fields, configurable: true }) as Target;
+  return new Proxy(target, HANDLER);
 }
