@@ -264,6 +264,24 @@ test("a plugin on the first route of a Worker applies to all its routes, in one 
   assert.deepEqual(await statuses({}), [200, 401]);
 });
 
+test("a hidden value on the first route of a Worker does not replace that of another route", async (t) => {
+  const app = worker(t, { routes: ["a.test/*", "b.test/api/*"] }, responding("1"));
+  const { gateway, open, run } = await target(t, app);
+  const users = (name) => `users=${name}:{SHA}GpHWL3ymc5liWkNopqtdSjuqYHM=`;
+  const openAs = (name, host) => open(host, "/api/a", { authorization: `Basic ${btoa(`${name}:pw`)}` });
+  run("deploy");
+  run("plugin", "add", "route", "shop.2", "basic-auth", users("bob"));
+  run("plugin", "add", "route", "shop", "basic-auth", users("ann"));
+  const set = ["plugin", "set", "route", "shop", "basic-auth"];
+  assert.match(run(...set, "realm=shop"), /\(shop\.2\)/);
+
+  const refused = app.dgate(...set, users("cat"), "--admin", gateway.admin);
+  assert.equal(refused.status, 1, refused.text);
+  assert.match(refused.text, /hidden value.*--only/s);
+  run(...set, users("cat"), "--only");
+  assert.deepEqual([await openAs("cat", "a.test"), await openAs("bob", "b.test")], ["200 1", "200 1"]);
+});
+
 test("a new host starts as protected if any route of its Worker is", async (t) => {
   const app = worker(t, {}, responding("1"));
   const { open, run } = await target(t, app);

@@ -224,7 +224,21 @@ impl Set {
             .scope
             .routes(&api, &target, &operation, has_same_entry)?
         {
-            Some(routes) => writer.change_worker(&api, routes, &operation, &success_message, edit),
+            Some(routes) => {
+                // Entries that look the same can differ in their hidden values.
+                let edit_visible = |list: &mut Vec<Value>| {
+                    let hidden = count_hidden(list);
+                    edit(list)?;
+                    if count_hidden(list) < hidden {
+                        let cause =
+                            "it replaces a hidden value, which may differ between the routes";
+                        let hint = "set it on each route, or use `${secret:NAME}` to share it";
+                        return Err(Failure::new(&operation, cause, hint));
+                    }
+                    Ok(())
+                };
+                writer.change_worker(&api, routes, &operation, &success_message, edit_visible)
+            }
             None => writer.change(&api, &target, &operation, &success_message, edit),
         }
     }
@@ -330,6 +344,11 @@ fn find(list: &[Value], name: &str) -> Option<usize> {
 fn entry_of<'a>(route: &'a Value, name: &str) -> Option<&'a Value> {
     let list = array_items(&route["plugins"]);
     list.iter().find(|plugin| plugin["name"] == name)
+}
+
+fn count_hidden(list: &[Value]) -> usize {
+    let values = list.iter().flat_map(masks::scalars);
+    values.filter(|value| masks::is_mask(value)).count()
 }
 
 /// Returns the name under which a list contains a plugin. A shipped plugin is listed as its module.
