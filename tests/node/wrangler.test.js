@@ -294,6 +294,18 @@ test("a new host starts as protected if any route of its Worker is", async (t) =
   assert.match(await open("admin.shop.test", "/api/a"), /^401/);
 });
 
+test("a new host starts with authentication for all requests, instead of a conditional check", async (t) => {
+  const app = worker(t, {}, responding("1"));
+  const { open, run } = await target(t, app);
+  const deploy = (...patterns) => run("deploy", ...patterns.flatMap((pattern) => ["--route", pattern]));
+  deploy("a.test/*", "b.test/api/*");
+  run("patch", "route", "shop", 'plugins:=[{"name": "key-auth", "when": {"paths": ["/admin/**"]}}]');
+  run("plugin", "add", "route", "shop.2", "key-auth");
+  deploy("a.test/*", "b.test/api/*", "staff.test/*");
+  assert.equal(await open("a.test"), "200 1");
+  assert.match(await open("staff.test"), /^401/);
+});
+
 test("the assets of a whole project leave out its secrets", async (t) => {
   const files = { ".dev.vars": "A=1", "prod.txt": "A=2", ".assetsignore": "node_modules" };
   const app = worker(t, { assets: { directory: "." } }, responding('"worker"'), files);

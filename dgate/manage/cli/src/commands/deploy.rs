@@ -6,7 +6,9 @@ use super::output::note;
 use super::pages::pages;
 use super::wait::Wait;
 use super::{Client, WriteOptions, apply, rollout};
-use crate::wrangler::{Deployment, Pattern, SecretFiles, Target, Worker};
+use crate::wrangler::{
+    Deployment, Pattern, ProtectedRoutes, Protection, SecretFiles, Target, Worker,
+};
 use crate::{Program, bundler};
 use clap::ValueHint;
 use dgate_api::endpoints::LIST_ACCESS;
@@ -14,7 +16,6 @@ use dgate_api::messages::{AccessItem, AccessQuery, ApplyQuery, Deletion, Rollout
 use dgate_model::config::{Duration, Problem};
 use dgate_model::resource::Key;
 use serde_json::json;
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -132,7 +133,7 @@ impl Deploy {
         let protected_routes = if worker.has_several_routes(&routes) {
             self.protected_routes(namespace)?
         } else {
-            BTreeSet::new()
+            ProtectedRoutes::new()
         };
         let target = Target {
             namespace,
@@ -144,27 +145,29 @@ impl Deploy {
         Deployment::new(worker, secrets.variables, &target)
     }
 
-    /// Asks the access audit for the names of the routes that authenticate clients or have an IP
-    /// allowlist, for all or some of their requests.
-    fn protected_routes(&self, namespace: &str) -> Result<BTreeSet<String>, Failure> {
+    /// Asks the access audit for the routes that authenticate clients or have an IP allowlist, for all
+    /// or some of their requests.
+    fn protected_routes(&self, namespace: &str) -> Result<ProtectedRoutes, Failure> {
         let api = self.client.connection.open()?;
         let line = LIST_ACCESS.line_with_query(&AccessQuery {
             namespace: Some(namespace.to_owned()),
             ..AccessQuery::default()
         });
-        let mut names = BTreeSet::new();
+        let mut routes = ProtectedRoutes::new();
         for item in pages::<AccessItem>(&api, &line, None, OPERATION)? {
-            let is_protected = matches!(item.access.as_str(), "login" | "address")
-                || item.custom_check
-                || item.checks.iter().any(|check| check.condition.is_some());
-            if is_protected
-                && item.kind == "route"
+            let has_condition = item.checks.iter().any(|check| check.condition.is_some());
+            let protection = match item.access.as_str() {
+                "login" | "address" => Protection::AllRequests,
+                _ if item.custom_check || has_condition => Protection::SomeRequests,
+                _ => continue,
+            };
+            if item.kind == "route"
                 && let Some((_, name)) = item.key.split_once('/')
             {
-                names.insert(name.to_owned());
+                routes.insert(name.to_owned(), protection);
             }
         }
-        Ok(names)
+        Ok(routes)
     }
 
     fn check_secrets_stay_private(

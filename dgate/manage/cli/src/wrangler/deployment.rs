@@ -5,7 +5,7 @@ use super::bindings::bound_to;
 use super::hyperdrive;
 use super::local::bind_secrets;
 use super::names;
-use super::placement::{StoredRoutes, items, protects_hosts_of};
+use super::placement::{ProtectedRoutes, StoredRoutes, items, protects_hosts_of};
 use super::routes::{self, Pattern};
 use super::variables::{SecretFiles, Variables};
 use super::worker::Worker;
@@ -25,8 +25,8 @@ pub(crate) struct Target<'a, E> {
     pub(crate) patterns: Vec<Pattern>,
     /// All routes in the namespace.
     pub(crate) routes: Vec<Json>,
-    /// The names of the routes that restrict access. Needed only if the Worker has several routes.
-    pub(crate) protected_routes: BTreeSet<String>,
+    /// Needed only if the Worker has several routes.
+    pub(crate) protected_routes: ProtectedRoutes,
     pub(crate) stored: ReadResource<'a, E>,
 }
 

@@ -29,7 +29,7 @@ mod worker;
 pub(crate) use deployment::{Deployment, Target};
 pub use file::find;
 pub use local::{LocalProjects, LocalResources};
-pub(crate) use placement::routes_after_first;
+pub(crate) use placement::{ProtectedRoutes, Protection, routes_after_first};
 pub(crate) use routes::Pattern;
 pub use types::env_types;
 pub(crate) use variables::SecretFiles;

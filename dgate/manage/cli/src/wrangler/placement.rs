@@ -2,7 +2,7 @@
 //!
 //! Each host keeps the plugins and service of its existing route, regardless of changes to other
 //! hosts, so a deployment never removes authentication. A new host inherits them from the Worker's
-//! first protected route, or from its first route if all are public.
+//! best protected route, or from its first route if all are public.
 //!
 //! A Cloudflare Worker's routes are named `NAME`, `NAME.2`, `NAME.3` and so on. A route's index is
 //! its zero-based position in that sequence.
@@ -15,6 +15,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The highest number of routes that is searched for a Worker. Deleted routes leave gaps.
 const MAX_ROUTES: usize = 10_000;
+
+/// Which requests of a route must pass an access check. The stronger variant is first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Protection {
+    AllRequests,
+    SomeRequests,
+}
+
+/// The routes that restrict access, by name.
+pub(crate) type ProtectedRoutes = BTreeMap<String, Protection>;
 
 /// The stored routes that follow a Worker's naming scheme, keyed by index.
 pub(super) struct StoredRoutes<'a> {
@@ -63,9 +73,8 @@ impl<'a> StoredRoutes<'a> {
         self.worker_routes.values()
     }
 
-    /// Builds the routes that serve `patterns`, reusing stored routes where possible. `protected`
-    /// contains the names of the stored routes that restrict access.
-    pub(super) fn assign(&self, patterns: &[Pattern], protected: &BTreeSet<String>) -> Vec<Json> {
+    /// Builds the routes that serve `patterns`, reusing stored routes where possible.
+    pub(super) fn assign(&self, patterns: &[Pattern], protected: &ProtectedRoutes) -> Vec<Json> {
         let mut assigned_routes = BTreeMap::new();
         for group in self.group_hosts(patterns, self.base_for_new_hosts(protected)) {
             let first_host = group.hosts.first().map(String::as_str);
@@ -87,11 +96,11 @@ impl<'a> StoredRoutes<'a> {
         assigned_routes.into_values().collect()
     }
 
-    fn base_for_new_hosts(&self, protected: &BTreeSet<String>) -> Option<usize> {
-        let mut indices = self.worker_routes.keys().copied();
-        let first_protected =
-            indices.find(|index| protected.contains(&names::route(self.module, *index)));
-        first_protected.or_else(|| self.worker_routes.keys().next().copied())
+    fn base_for_new_hosts(&self, protected: &ProtectedRoutes) -> Option<usize> {
+        self.worker_routes.keys().copied().min_by_key(|index| {
+            let protection = protected.get(&names::route(self.module, *index)).copied();
+            (protection.is_none(), protection)
+        })
     }
 
     /// Whether replacing the hosts of a route would send its requests to another route of the
