@@ -403,6 +403,10 @@ async fn similar_values_that_work_are_accepted() {
             "",
             json!(["module/other", "module/m", set_header(), "key-auth"]),
         ),
+        with_guard_and(
+            "",
+            json!(["module/other", set_header(), "dgate/ip-ban", "key-auth"]),
+        ),
         with_inherited(GUARD, json!({"plugins": [allowlist(), "module/m"]})),
         with_inherited(GUARD, json!({"plugins": [set_header(), allowlist()]})),
         with_inherited(FUNCTION, json!({"plugins": ["module/m", allowlist()]})),

@@ -309,6 +309,10 @@ impl<'a> ChainMember<'a> {
         if self.condition.is_some_and(|own| own.reads_fields()) {
             return true;
         }
+        // These observe what the client sent, so they need no values from a transform.
+        if self.settings.shipped_name.is_some() && self.settings.must_see_rejections {
+            return false;
+        }
         let Some(exported) = self.settings.module_hooks else {
             return false;
         };
