@@ -176,6 +176,15 @@ fn stops_following_links_that_multiply() {
 }
 
 #[test]
+fn pattern_for_all_folders_publishes_no_link() {
+    let dir = project();
+    dir.write("notes/plan.txt", "plan");
+    dir.write("public/.assetsignore", "*\n!*/\n!*.txt");
+    std::os::unix::fs::symlink("../notes", dir.path().join("public/notes")).unwrap();
+    assert_check_fails(&dir, LINK_ERROR);
+}
+
+#[test]
 fn deploy_and_apply_reject_link_outside_folder() {
     let gateway = TestGateway::start(json!({}));
     let module = json!({"name": "other", "assets": {"directory": "public"}});

@@ -44,9 +44,10 @@ impl IgnoreList {
         }
     }
 
-    /// Whether a negated pattern includes the path explicitly.
-    pub(super) fn includes(&self, path: &str, is_folder: bool) -> bool {
-        self.last_match(path, is_folder)
+    /// Whether a negated pattern includes the path explicitly. As in git, a pattern for folders does
+    /// not match a link, so the common `!*/` publishes none.
+    pub(super) fn includes(&self, path: &str) -> bool {
+        self.last_match(path, false)
             .is_some_and(|pattern| pattern.is_negated)
     }
 

@@ -212,7 +212,7 @@ impl Listing {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(path_error(&file, error)),
         };
-        if !self.ignored.includes(&path, metadata.is_dir()) {
+        if !self.ignored.includes(&path) {
             let root = self.ancestors.first();
             if root.is_some_and(|root| is_project_file(resolved, root)) {
                 return Ok(());
