@@ -17,6 +17,7 @@ use super::streams::{self, Sink, StreamSource, start_read};
 use crate::engine::channel::{BodyReceiver, Channel};
 use crate::engine::glue::Glue;
 use crate::engine::grpc_trailers::BodyTrailers;
+use crate::engine::invoke::Invoke;
 use crate::engine::operation::{OperationError, Outcome, throw_dom};
 use crate::engine::raw::{self, MemoryCharge, native};
 use crate::engine::text::{Text, coerced, decoded, text};
@@ -26,7 +27,7 @@ use dgate_core::Body;
 use http::HeaderValue;
 use rquickjs::class::Trace;
 use rquickjs::convert::List;
-use rquickjs::function::{Func, This};
+use rquickjs::function::Func;
 use rquickjs::{
     Class, Ctx, Exception, Function, JsLifetime, Object, Promise, Result, Symbol, Value,
 };
@@ -284,7 +285,7 @@ impl<'js> BodyCell<'js> {
             return Ok(None);
         };
         let List((bytes, Text(content_type))): List<(Value, Text)> =
-            method.call((This(object.clone()),))?;
+            method.invoke_on(object, ())?;
         let bytes = raw::copy_bytes(&bytes).unwrap_or_default();
         let content_type = HeaderValue::from_str(&content_type).ok();
         let content_type = content_type.filter(|content_type| !content_type.is_empty());
@@ -407,7 +408,7 @@ impl<'js> BodyCell<'js> {
                 };
                 let glue = vm.glue()?;
                 glue.read
-                    .call((self.stream.clone(), read_as.method_name(), limit as f64))
+                    .invoke((self.stream.clone(), read_as.method_name(), limit as f64))
             }
         }
     }
@@ -497,7 +498,7 @@ impl<'js> BodyCell<'js> {
             .into_object()
             .ok_or(rquickjs::Error::Unknown)?;
         let tee: Function = stream.get("tee")?;
-        let branches: Vec<Object> = tee.call((This(stream),))?;
+        let branches: Vec<Object> = tee.invoke_on(&stream, ())?;
         let [first, second]: [Object; 2] =
             branches.try_into().map_err(|_| rquickjs::Error::Unknown)?;
         self.source = Content::Stream;
@@ -619,10 +620,10 @@ impl<'js> OutgoingBody<'js> {
                     },
                 )?;
                 let glue = vm.glue()?;
-                let pump_promise: Value = glue.pump.call((stream, sink))?;
+                let pump_promise: Value = glue.pump.invoke((stream, sink))?;
                 vm.begin_background_work(&call);
                 glue.until
-                    .call::<_, ()>((pump_promise, call.id as f64, true))?;
+                    .invoke::<()>((pump_promise, call.id as f64, true))?;
                 Ok(body)
             }
         }

@@ -10,6 +10,7 @@ use super::response::Response;
 use super::state::HookState;
 use super::{context_info, env, log_fields, next, side_call};
 use crate::engine::call::Call;
+use crate::engine::invoke::Invoke;
 use crate::engine::message_memory::MessageMemory;
 use crate::engine::operation::{rejected, throw_dom};
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
@@ -570,6 +571,6 @@ impl<'js> Context<'js> {
         }
         call.has_wait_until.store(true, Relaxed);
         vm.begin_background_work(call);
-        glue.until.call((work, call.id as f64))
+        glue.until.invoke((work, call.id as f64))
     }
 }

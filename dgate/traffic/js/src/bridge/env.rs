@@ -1,6 +1,7 @@
 //! Builds the JavaScript `env` object from a module's variables, secrets and bindings.
 
 use crate::engine::env::{Binding, Env};
+use crate::engine::invoke::Invoke;
 use crate::engine::vm::Vm;
 use rquickjs::object::Property;
 use rquickjs::{Ctx, Function, IntoJs, Object, Result, Value};
@@ -24,24 +25,24 @@ pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Obj
             Binding::Json(json) => ctx.json_parse(json.as_str())?,
             Binding::Assets(site) => super::assets::binding(ctx, site.clone())?,
             Binding::Collection(collection) => {
-                export(vm, "dgate:workers/kv", "open")?.call((collection.as_str(),))?
+                export(vm, "dgate:workers/kv", "open")?.invoke((collection.as_str(),))?
             }
             Binding::Module(module) => {
-                export(vm, BINDINGS, "service")?.call((name.as_str(), module.as_str()))?
+                export(vm, BINDINGS, "service")?.invoke((name.as_str(), module.as_str()))?
             }
             Binding::Hyperdrive(database) => match &database.parts {
                 Ok(parts) => {
                     let parts = serde_json::to_string(parts).unwrap_or_default();
-                    export(vm, BINDINGS, "hyperdrive")?.call((ctx.json_parse(parts)?,))?
+                    export(vm, BINDINGS, "hyperdrive")?.invoke((ctx.json_parse(parts)?,))?
                 }
                 Err(reason) => {
                     let message = format!("env.{name} cannot be used: its secret {reason}");
                     export(vm, BINDINGS, "unsupportedStub")?
-                        .call((message, Object::new(ctx.clone())?))?
+                        .invoke((message, Object::new(ctx.clone())?))?
                 }
             },
             Binding::Unsupported(kind) => {
-                export(vm, BINDINGS, "unsupported")?.call((name.as_str(), kind.as_str()))?
+                export(vm, BINDINGS, "unsupported")?.invoke((name.as_str(), kind.as_str()))?
             }
         };
         object.prop(
@@ -60,6 +61,6 @@ pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Obj
 /// Loads an optional built-in module and returns one of its exported functions.
 fn export<'js>(vm: &Vm<'js>, module: &str, name: &str) -> Result<Function<'js>> {
     let load = vm.glue()?.load.clone();
-    let exports: Object = load.call((module,))?;
+    let exports: Object = load.invoke((module,))?;
     exports.get(name)
 }

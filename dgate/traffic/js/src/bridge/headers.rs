@@ -8,6 +8,7 @@ use super::framing::is_framing;
 use super::prototype::Prototype;
 use super::shared_headers::{CowHeaderMap, Framing, SharedHeaders};
 use crate::engine::grpc_trailers::BodyTrailers;
+use crate::engine::invoke::Invoke;
 use crate::engine::message_memory::MessageMemory;
 use crate::engine::raw::light::{FirstItems, OwnedJsValue};
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
@@ -518,10 +519,10 @@ pub(super) fn to_header_map<'js>(ctx: &Ctx<'js>, init: &Value<'js>) -> Result<He
     let iterator: Value = object.get(rquickjs::atom::PredefinedAtom::SymbolIterator)?;
     if iterator.is_function() {
         let from: Function = ctx.globals().get::<_, Object>("Array")?.get("from")?;
-        let pairs: Vec<Value> = from.call((object.clone(),))?;
+        let pairs: Vec<Value> = from.invoke((object.clone(),))?;
         for pair in pairs {
             let pair: Vec<Value> = if pair.is_object() {
-                from.call((pair,))?
+                from.invoke((pair,))?
             } else {
                 Vec::new()
             };

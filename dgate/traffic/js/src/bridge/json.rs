@@ -2,6 +2,7 @@
 //! replace the global `JSON.parse` and `JSON.stringify`.
 
 use super::json_writer::to_json;
+use crate::engine::invoke::Invoke;
 use crate::engine::json::{parse, parse_string};
 use crate::engine::raw;
 use crate::engine::raw::light::OwnedJsValue;
@@ -45,7 +46,7 @@ fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         .clone()
         .ok_or(Error::Unknown)?;
     let arguments = (text, reviver);
-    NativeReturn::new(ctx, quickjs_json_parse.call::<_, Value>(arguments)?)
+    NativeReturn::new(ctx, quickjs_json_parse.invoke::<Value>(arguments)?)
 }
 
 /// Implements `JSON.stringify(value, replacer, space)`. Falls back to QuickJS for a replacer or

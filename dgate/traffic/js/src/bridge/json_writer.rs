@@ -7,6 +7,7 @@
 
 use crate::engine::call::Call;
 use crate::engine::failure::Limit;
+use crate::engine::invoke::Invoke;
 use crate::engine::json::{StepCounter, time_limit_error};
 use crate::engine::keys::KeyCache;
 use crate::engine::raw::light::{AtomRef, Kind, OwnedJsValue};
@@ -15,7 +16,6 @@ use crate::engine::shapes::{KeyList, ShapeCache};
 use crate::engine::text::{coerced, text};
 use crate::engine::vm::vm;
 use rquickjs::atom::PredefinedAtom;
-use rquickjs::function::This;
 use rquickjs::{Ctx, Error, Exception, Function, Object, Result, Value};
 use smallvec::SmallVec;
 
@@ -141,7 +141,7 @@ impl<'js> Writer<'_, 'js> {
         key: Member<'_, 'js>,
     ) -> Result<bool> {
         let function = Function::from_value(to_json.to_value())?;
-        let result: Value = function.call((This(object.to_value()), self.name(key)?))?;
+        let result: Value = function.invoke_on(&object.to_value(), (self.name(key)?,))?;
         self.without_to_json(&OwnedJsValue::from_value(&result))
     }
 

@@ -4,6 +4,7 @@
 use super::json::from_json;
 use super::json_writer::to_json;
 use crate::engine::call::Call;
+use crate::engine::invoke::Invoke;
 use crate::engine::text::{Text, replace_lone_escapes};
 use crate::engine::vm::{Vm, vm};
 use dgate_core::internal::exchange::CustomFields;
@@ -35,9 +36,9 @@ impl LogFields {
 /// the next garbage collection.
 pub(super) fn object<'js>(ctx: &Ctx<'js>, call: &Arc<Call>) -> Result<Value<'js>> {
     let load = vm(ctx)?.glue()?.load.clone();
-    let exports: Object = load.call(("dgate:log_fields",))?;
+    let exports: Object = load.invoke(("dgate:log_fields",))?;
     let create: Function = exports.get("logFields")?;
-    create.call((LogFields { call: call.clone() },))
+    create.invoke((LogFields { call: call.clone() },))
 }
 
 fn get<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Value<'js>> {

@@ -5,6 +5,7 @@ use super::body_buffer::BodySource;
 use super::class::instance;
 use super::response::Response;
 use crate::engine::call::Call;
+use crate::engine::invoke::Invoke;
 use crate::engine::operation::{IntoObject, Outcome};
 use crate::engine::vm::{Vm, vm};
 use rquickjs::{Class, Ctx, Object, Promise, Result, Value};
@@ -100,7 +101,7 @@ pub(crate) fn begin<'js, F: Future<Output = Outcome> + Send + 'static>(
     vm.capture_call_site(ctx, operation)?;
     let glue = vm.glue()?;
     glue.abortable
-        .call::<_, ()>((signal, operation as f64, promise.clone()))?;
+        .invoke::<()>((signal, operation as f64, promise.clone()))?;
     Ok(promise)
 }
 

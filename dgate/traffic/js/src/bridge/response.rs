@@ -18,6 +18,7 @@ use super::{dropped_headers, grpc};
 use crate::engine::channel::BodyReceiver;
 use crate::engine::forwarding::ForwardingProgress;
 use crate::engine::grpc_trailers::{BodyProgress, BodyTrailers};
+use crate::engine::invoke::Invoke;
 use crate::engine::raw;
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::{coerced, text};
@@ -445,7 +446,7 @@ fn socket_from_init<'js>(ctx: &Ctx<'js>, init: &Init<'js>) -> Result<Option<Box<
     let Some(socket) = init.get("webSocket")?.filter(|value| !value.is_null()) else {
         return Ok(None);
     };
-    let is_socket: bool = socket_function(ctx, "isSocket")?.call((socket.clone(),))?;
+    let is_socket: bool = socket_function(ctx, "isSocket")?.invoke((socket.clone(),))?;
     if !is_socket {
         return Err(Exception::throw_type(
             ctx,
@@ -458,7 +459,7 @@ fn socket_from_init<'js>(ctx: &Ctx<'js>, init: &Init<'js>) -> Result<Option<Box<
 /// Returns a function exported by `builtins/socket/socket.ts`.
 pub(crate) fn socket_function<'js>(ctx: &Ctx<'js>, name: &str) -> Result<Function<'js>> {
     let load = vm(ctx)?.glue()?.load.clone();
-    let exports: Object = load.call(("dgate:socket/socket",))?;
+    let exports: Object = load.invoke(("dgate:socket/socket",))?;
     exports.get(name)
 }
 
@@ -668,7 +669,7 @@ impl<'js> Response<'js> {
             return Ok(Value::new_null(ctx));
         }
         drop(response);
-        let socket: Value = socket_function(&ctx, "claimed")?.call((this.0.clone(),))?;
+        let socket: Value = socket_function(&ctx, "claimed")?.invoke((this.0.clone(),))?;
         if !socket.is_null() {
             this.0.try_borrow_mut()?.socket = Some(Box::new(socket.clone()));
         }

@@ -1,6 +1,7 @@
 //! `request.signal`, which aborts when the client disconnects.
 
 use crate::engine::call::UnsharedOperation;
+use crate::engine::invoke::Invoke;
 use crate::engine::operation::Outcome;
 use crate::engine::vm::vm;
 use dgate_core::Exchange;
@@ -38,5 +39,5 @@ pub(super) fn for_client<'js>(ctx: &Ctx<'js>, exchange: Option<Exchange>) -> Res
             .is_some_and(|client_disconnected| *client_disconnected.borrow())
     });
     let glue = vm.glue()?;
-    glue.signal.call((has_left, changed))
+    glue.signal.invoke((has_left, changed))
 }

@@ -8,6 +8,7 @@ use super::read_failure::read_failure;
 use crate::engine::call::{Call, FetchedRead, Wait};
 use crate::engine::channel::Channel;
 use crate::engine::exception::thrown;
+use crate::engine::invoke::Invoke;
 use crate::engine::operation::Outcome;
 use crate::engine::raw;
 use crate::engine::text::Text;
@@ -80,7 +81,7 @@ pub(super) fn start_read<'js>(
     vm.capture_call_site(ctx, operation)?;
     let glue = vm.glue()?;
     let arguments = (signal.clone(), operation as f64, promise.clone());
-    glue.abort_on_signal.call::<_, ()>(arguments)?;
+    glue.abort_on_signal.invoke::<()>(arguments)?;
     Ok(promise)
 }
 

@@ -37,6 +37,7 @@ mod values;
 mod web;
 pub(super) mod workers;
 
+use crate::engine::invoke::Invoke;
 use crate::engine::raw::{self, Bytecode};
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
@@ -198,7 +199,7 @@ fn evaluate<'js>(
         let exports = evaluated.namespace()?;
         if let Some(name) = module.node {
             let watch_members = vm.glue()?.watch_members.clone();
-            watch_members.call::<_, ()>((exports.clone(), name))?;
+            watch_members.invoke::<()>((exports.clone(), name))?;
         }
         Ok((declared, exports))
     };

@@ -12,6 +12,7 @@
 
 use super::text::{Text, coerced};
 use super::vm::Vm;
+use crate::engine::invoke::Invoke;
 use rquickjs::{FromJs, Function, Object, Result, Value};
 use std::fmt::Write;
 
@@ -146,9 +147,9 @@ impl<'js> Causes<'_, 'js> {
                 return coerced(value.ctx(), value);
             }
             let load = self.vm.glue()?.load.clone();
-            let console: Object = load.call(("dgate:console",))?;
+            let console: Object = load.invoke(("dgate:console",))?;
             let inspect: Function = console.get("inspect")?;
-            inspect.call((value.clone(), 1)).map(|Text(text)| text)
+            inspect.invoke((value.clone(), 1)).map(|Text(text)| text)
         };
         let text = inspect();
         drop(value.ctx().catch());

@@ -13,6 +13,7 @@
 //! - Received bodies: `body_owners`, `gateway_error` and `grpc_trailers`.
 //! - CPU limits and scheduling: `clock`, `watchdog`, `queue`, `pausable`, `offload` and `long_calls`.
 //! - Value conversion: `text`, `header_strings`, `json`, `json_reader`, `keys` and `shapes`.
+//! - `invoke` calls JavaScript functions.
 //! - `regexp` speeds up frequently used regular expressions.
 //! - `profiler` records CPU profiles.
 //! - `inspector` is the debugger.
@@ -50,6 +51,7 @@ pub(super) mod imports;
     allow(dead_code, reason = "only the command line starts the debugger")
 )]
 pub(super) mod inspector;
+pub(super) mod invoke;
 pub(super) mod json;
 pub(super) mod json_reader;
 pub(super) mod keys;

@@ -8,6 +8,7 @@ use super::call_site::CallSite;
 use super::json::{self, Parser};
 use super::raw;
 use super::store::StoreError;
+use crate::engine::invoke::Invoke;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rquickjs::function::Constructor;
@@ -108,7 +109,7 @@ impl<'js> Resolvers<'js> {
     /// Settles the promise with a value or an exception.
     pub(crate) fn settle(self, ctx: &Ctx<'js>, value: Result<Value<'js>>) -> Result<()> {
         match value {
-            Ok(value) => self.resolve.call((value,)),
+            Ok(value) => self.resolve.invoke((value,)),
             Err(error) => self.reject(reason(ctx, error)?),
         }
     }
@@ -117,7 +118,7 @@ impl<'js> Resolvers<'js> {
         if let Some(call_site) = &self.call_site {
             call_site.add_to(&reason);
         }
-        self.reject.call((reason,))
+        self.reject.invoke((reason,))
     }
 }
 
@@ -165,7 +166,7 @@ impl OperationError {
     /// Creates the JavaScript error.
     pub(crate) fn value<'js>(&self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         let class: Constructor = ctx.globals().get(self.class)?;
-        let value: Object = class.construct((&*self.message,))?;
+        let value: Object = class.instantiate((&*self.message,))?;
         if let Some(code) = self.code {
             value.set("code", code)?;
         }
@@ -186,7 +187,7 @@ impl From<StoreError> for Outcome {
 /// Creates a `DOMException`.
 pub(super) fn dom_exception<'js>(ctx: &Ctx<'js>, name: &str, message: &str) -> Result<Value<'js>> {
     let class: Constructor = ctx.globals().get("DOMException")?;
-    class.construct((message, name)).map(Object::into_value)
+    class.instantiate((message, name)).map(Object::into_value)
 }
 
 /// Throws a `DOMException`.

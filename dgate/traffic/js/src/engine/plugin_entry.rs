@@ -6,6 +6,7 @@
 //! their own `ctx.config`.
 
 use super::glue::Glue;
+use crate::engine::invoke::Invoke;
 use dgate_core::internal::exchange::EntryId;
 use dgate_core::internal::plugin::DeclaredCredential;
 use rquickjs::{JsLifetime, Object, Result};
@@ -58,7 +59,7 @@ impl<'js> EntryPrototypes<'js> {
         }
         let object: Object<'js> = glue
             .with_config
-            .call((glue.context.clone(), entry.config.as_str()))?;
+            .invoke((glue.context.clone(), entry.config.as_str()))?;
         let shape = Object::new_proto(object.ctx().clone(), Some(&object))?;
         let mut prototypes = self.by_address.borrow_mut();
         // Prune dropped entries only occasionally, because scanning on every insertion would take

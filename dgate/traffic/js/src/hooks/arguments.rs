@@ -8,6 +8,7 @@ use crate::bridge::headers::headers_object;
 use crate::bridge::incoming::{Incoming, RequestHead};
 use crate::bridge::response::Response;
 use crate::engine::code::Hook;
+use crate::engine::invoke::Invoke;
 use crate::engine::raw::native;
 use crate::engine::vm::Vm;
 use dgate_core::hook::Completion;
@@ -86,8 +87,8 @@ impl Arguments {
         let object = context.as_inner().clone();
         vm.contexts.borrow_mut().insert(id, object);
         match second_argument {
-            Some(argument) if self.hook == Hook::TokenCost => function.call((argument, context)),
-            Some(argument) => function.call((context, argument)),
+            Some(argument) if self.hook == Hook::TokenCost => function.invoke((argument, context)),
+            Some(argument) => function.invoke((context, argument)),
             None if self.hook == Hook::Fetch => {
                 let request = context.try_borrow_mut()?.fetch_handler_request(vm)?;
                 let values = context.try_borrow()?.call().env().clone();

@@ -11,6 +11,7 @@ use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::code::Hook;
 use crate::engine::failure::Failure;
 use crate::engine::forwarding::Forwarding;
+use crate::engine::invoke::Invoke;
 use crate::engine::pausable::{self, Pausable};
 use crate::engine::raw::fiber::Progress;
 use crate::engine::vm::Vm;
@@ -405,7 +406,7 @@ impl JsModule {
     async fn call_export<T: Send + 'static>(
         &self,
         name: &'static str,
-        arguments: impl for<'js> rquickjs::function::IntoArgs<'js> + Send + 'static,
+        arguments: impl for<'js> crate::engine::invoke::Arguments<'js> + Send + 'static,
         convert: impl Convert<T>,
     ) -> Result<T, CallError> {
         let meta = &self.0.meta;
@@ -419,7 +420,7 @@ impl JsModule {
             let missing =
                 || Exception::throw_type(ctx, &format!("it exports no function `{name}`"));
             let function = exported(&exports.ok_or_else(missing)?, name)?;
-            function.ok_or_else(missing)?.call(arguments)
+            function.ok_or_else(missing)?.invoke(arguments)
         });
         let result = match self.0.group.new_engine() {
             Ok(engine) => {

@@ -8,6 +8,7 @@ use crate::bridge::env;
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::code::Hook;
 use crate::engine::failure::Failure;
+use crate::engine::invoke::Invoke;
 use crate::engine::links::JobServices;
 use crate::invocation::Invocation;
 use dgate_core::Exchange;
@@ -110,7 +111,7 @@ impl JsModule {
             event.prop("noRetry", Function::new(ctx.clone(), || {})?)?;
             let env = env::object(ctx, vm, &hook_call.module.env)?;
             let context = Context::new(hook_call, None, None).into_object(vm)?;
-            function.call((event, env, context))
+            function.invoke((event, env, context))
         });
         let mut invocation =
             Invocation::new(self.0.group.new_engine()?, call, Instant::now()).without_client();

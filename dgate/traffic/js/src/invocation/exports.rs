@@ -1,5 +1,6 @@
 //! Reads the values that a module exports, by name or as properties of its default export.
 
+use crate::engine::invoke::Invoke;
 use rquickjs::{Ctx, Function, Object, Value};
 
 /// Reads a property only if it exists, because a `Proxy` may return a value for any name.
@@ -31,8 +32,7 @@ pub(super) fn method<'js>(
     };
     // A `Proxy` around the function may hide its own `bind`.
     let bind: Function = Function::prototype(object.ctx().clone()).get("bind")?;
-    bind.call((rquickjs::function::This(function), object.clone()))
-        .map(Some)
+    bind.invoke_on(&function, (object.clone(),)).map(Some)
 }
 
 pub(super) fn named_or_method<'js>(

@@ -32,6 +32,7 @@ use crate::engine::body_owners::RequestBodies;
 use crate::engine::call::{Call, Role};
 use crate::engine::code::Hook;
 use crate::engine::failure::{Failure, Limit};
+use crate::engine::invoke::Invoke;
 use crate::engine::operation::{Outcome, StartedOperation};
 use crate::engine::raw;
 use crate::engine::vm::stuck::detects_stuck_hooks;
@@ -444,7 +445,7 @@ fn settled_or_watch<'js>(
         Some(promise) => promise.clone(),
         None if is_thenable(object)? => {
             let glue = vm.glue()?;
-            glue.resolve.call((object.clone(),))?
+            glue.resolve.invoke((object.clone(),))?
         }
         None => return Ok(Some(value)),
     };

@@ -3,6 +3,7 @@
 
 use super::FileContext;
 use crate::bridge::request::Request;
+use crate::engine::invoke::Invoke;
 use crate::engine::text::JsonText;
 use rquickjs::function::Func;
 use rquickjs::runtime::UserDataGuard;
@@ -50,14 +51,14 @@ pub(super) fn list(ctx: &Ctx<'_>) -> Result<Option<String>> {
         return Ok(None);
     };
     let list: Function = functions.runner.get("list")?;
-    list.call(()).map(|JsonText(list)| Some(list))
+    list.invoke(()).map(|JsonText(list)| Some(list))
 }
 
 /// Calls `runTest`, `setUp` or `tearDown` for a test or a group, and returns its promise.
 pub(super) fn run<'js>(ctx: &Ctx<'js>, function: &str, index: usize) -> Result<Value<'js>> {
     let functions = runner_functions(ctx)?.ok_or(rquickjs::Error::Unknown)?;
     let function: Function = functions.runner.get(function)?;
-    function.call((index,))
+    function.invoke((index,))
 }
 
 /// Calls the handler of an upstream or mock, and returns the promise of its response.
@@ -67,7 +68,7 @@ pub(super) fn serve<'js>(
     request: Class<'js, Request<'js>>,
 ) -> Result<Value<'js>> {
     let functions = runner_functions(ctx)?.ok_or(rquickjs::Error::Unknown)?;
-    functions.serve.call((id as f64, request))
+    functions.serve.invoke((id as f64, request))
 }
 
 /// Installs `native.testReady`, through which `test.js` registers its callbacks.

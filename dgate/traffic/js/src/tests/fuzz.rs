@@ -12,6 +12,7 @@ use crate::bridge::incoming::{Incoming, RequestHead};
 use crate::bridge::response::Response as JsResponse;
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::failure::{Failure, Limit};
+use crate::engine::invoke::Invoke;
 use crate::invocation::Invocation;
 use dgate_core::hook::Hooks;
 use dgate_core::{Body, Error, ErrorKind, Request, Response};
@@ -104,7 +105,7 @@ fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Va
             return `${{fuzz.functions.length}} ${{fuzz.called.size}} ${{fuzz.successes()}}`;
         }}"#
     ))?;
-    run.call((roots, builtins(), seed as f64))
+    run.invoke((roots, builtins(), seed as f64))
 }
 
 #[tokio::test]

@@ -155,17 +155,17 @@ async fn top_level_code_can_stringify_a_large_value() {
 #[tokio::test]
 async fn a_module_cannot_catch_the_time_limit_of_stringify() {
     let mut module = module(
-        "const rows = new Array(100_000).fill(1);
-         let wasCaught = false;
-         export const requestHandler = (ctx) => {
-           if (globalThis.hasRun) return String(wasCaught);
-           globalThis.hasRun = true;
-           try { for (;;) JSON.stringify(rows); } catch { wasCaught = true; }
+        "import { getSync, setSync } from 'dgate/cache';
+         const rows = new Array(100_000).fill(1);
+         export const requestHandler = () => {
+           if (getSync('outcome')) return getSync('outcome');
+           setSync('outcome', 'interrupted');
+           try { for (;;) JSON.stringify(rows); } catch { setSync('outcome', 'caught'); }
          };",
     );
     module.limits.cpu = Some(dgate_core::units::Duration::from_millis(200));
     let module = compiled(&module);
     let error = call_handler(&module).await.unwrap_err();
     assert_eq!(error.code(), "module_limit");
-    assert_eq!(call_handler(&module).await.unwrap(), "false");
+    assert_eq!(call_handler(&module).await.unwrap(), "interrupted");
 }

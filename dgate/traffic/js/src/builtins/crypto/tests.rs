@@ -7,6 +7,7 @@ use super::cases::{CASES, PRELUDE, vectors};
 use super::jwk::Jwk;
 use super::key::{Algorithm, CryptoKey, Data};
 use super::rsa::{KeyUsage, Padding};
+use crate::engine::invoke::Invoke;
 use rquickjs::loader::{BuiltinLoader, BuiltinResolver};
 use rquickjs::{CatchResultExt, Context, Ctx, Function, Module, Object, Promise, Runtime};
 
@@ -202,7 +203,7 @@ fn native_functions_accept_any_arguments() {
             }
             return fine;
         }"#).unwrap();
-        let fine = fuzz.call::<_, i32>((native,)).catch(&ctx).map_err(|error| error.to_string());
+        let fine = fuzz.invoke::<i32>((native,)).catch(&ctx).map_err(|error| error.to_string());
         assert!(fine.unwrap() > 100);
     });
 }

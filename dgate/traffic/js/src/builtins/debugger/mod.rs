@@ -4,6 +4,7 @@
 
 use super::builtin::Builtin;
 use crate::engine::inspector::debuggee::Debuggee;
+use crate::engine::invoke::Invoke;
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
 use dgate_typescript::probes::ENTER;
@@ -41,7 +42,7 @@ pub(crate) fn attach<'js>(ctx: &Ctx<'js>, debuggee: &Arc<Debuggee>) -> Result<()
 
     let enter: Function = super::load(ctx, "dgate:debugger/frames")?.get("enter")?;
     let define: Function = ctx.eval(format!("let {ENTER}; (enter) => {{ {ENTER} = enter; }}"))?;
-    define.call((enter,))
+    define.invoke((enter,))
 }
 
 fn pause(debuggee: &Debuggee, id: u64, event: &str, serve: &Function<'_>) -> Result<String> {
@@ -49,7 +50,7 @@ fn pause(debuggee: &Debuggee, id: u64, event: &str, serve: &Function<'_>) -> Res
     let clock = vm(ctx)?.clock.clone();
     let event = serde_json::from_str(event).unwrap_or_default();
     Ok(debuggee.pause(id, event, &clock, |method, params| {
-        let Ok(Text(response)) = serve.call::<_, Text>((method, params.to_string())) else {
+        let Ok(Text(response)) = serve.invoke::<Text>((method, params.to_string())) else {
             drop(ctx.catch());
             return Err("the evaluation has exceeded a limit of the module".to_owned());
         };

@@ -11,6 +11,7 @@ use crate::bridge::framing::{self, set_header};
 use crate::bridge::operation::FetchResponse;
 use crate::bridge::response::{as_response, socket_function};
 use crate::engine::call::Call;
+use crate::engine::invoke::Invoke;
 use crate::engine::operation::{IntoObject, OperationError, Outcome};
 use crate::engine::websockets::SocketReservation;
 use dgate_core::Exchange;
@@ -139,7 +140,7 @@ impl IntoObject for Connected {
         let handle = Handle::from(close_guard.end.peer());
         close_with_call(ctx, close_guard)?;
         let value = Box::new(fetch_response).into_object(ctx)?;
-        let socket = socket_function(ctx, "connected")?.call((handle, value.clone()))?;
+        let socket = socket_function(ctx, "connected")?.invoke((handle, value.clone()))?;
         if let Some(response) = as_response(&value) {
             response.try_borrow_mut()?.socket = Some(Box::new(socket));
         }

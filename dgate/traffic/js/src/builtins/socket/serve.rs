@@ -12,6 +12,7 @@ use crate::bridge::response::socket_function;
 use crate::engine::call::Call;
 use crate::engine::channel::Channel;
 use crate::engine::gateway_error::GatewayException;
+use crate::engine::invoke::Invoke;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::operation::Outcome;
 use crate::engine::vm::Vm;
@@ -64,7 +65,7 @@ pub(crate) fn serve<'js>(
     framing::upgrade(response, handshake::PROTOCOL);
     set_header(response, SEC_WEBSOCKET_ACCEPT, handshake::accept(key));
     response.remove(SEC_WEBSOCKET_EXTENSIONS);
-    let handle: Option<Class<Handle>> = socket_function(ctx, "handleOf")?.call((socket,))?;
+    let handle: Option<Class<Handle>> = socket_function(ctx, "handleOf")?.invoke((socket,))?;
     let Some(handle) = handle else {
         return Err(unusable_socket(ctx));
     };
@@ -160,7 +161,7 @@ fn keep_running<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Arc<Call>, end: LinkEn
     })?;
     call.add_stream(stream);
     vm.begin_background_work(call);
-    vm.glue()?.until.call((finished, call.id as f64))
+    vm.glue()?.until.invoke((finished, call.id as f64))
 }
 
 /// Where the handshake came from: a network client, or another module through a service binding.

@@ -7,6 +7,7 @@ use super::state;
 use crate::bridge::headers;
 use crate::bridge::request::Request;
 use crate::engine::code::LegacyUsage;
+use crate::engine::invoke::Invoke;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Function, Object, Result, Value};
 
@@ -62,7 +63,7 @@ pub(crate) fn adapt<'js>(
 ) -> Result<Object<'js>> {
     let declared: Value = exports.get(DECLARED_HOOKS_EXPORT)?;
     let adapt: Function = super::load(ctx, "dgate:v1/hooks")?.get("adapt")?;
-    adapt.call((
+    adapt.invoke((
         exports,
         declared,
         legacy.has_version_1_calls,

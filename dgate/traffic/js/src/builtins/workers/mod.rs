@@ -6,6 +6,7 @@ use super::fetch;
 use crate::bridge::env;
 use crate::engine::code::Hook;
 use crate::engine::env::{Binding, Env};
+use crate::engine::invoke::Invoke;
 use crate::engine::vm::{Vm, vm};
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Function, Object, Result, Value};
@@ -74,13 +75,13 @@ fn wait_until<'js>(ctx: Ctx<'js>, work: Value<'js>) -> Result<()> {
     let until = vm.glue()?.until.clone();
     call.has_wait_until.store(true, Relaxed);
     vm.begin_background_work(&call);
-    until.call((work, call.id as f64))
+    until.invoke((work, call.id as f64))
 }
 
 /// Replaces a default export that extends `WorkerEntrypoint` with its handlers.
 pub(crate) fn adapt_entrypoint<'js>(vm: &Vm<'js>, exports: Object<'js>) -> Result<Object<'js>> {
     match vm.loaded(ENTRYPOINT) {
-        Some(module) => module.get::<_, Function>("adapt")?.call((exports,)),
+        Some(module) => module.get::<_, Function>("adapt")?.invoke((exports,)),
         None => Ok(exports),
     }
 }
@@ -106,7 +107,7 @@ fn begin_loading(ctx: Ctx<'_>, index: usize) -> Result<bool> {
 pub(crate) fn expose_env(ctx: &Ctx<'_>) -> Result<()> {
     super::load(ctx, "dgate:workers/env")?
         .get::<_, Function>("expose")?
-        .call(())
+        .invoke(())
 }
 
 /// Returns a handler that dispatches to a module's `fetch` or `scheduled` listeners, if it has any.
@@ -118,7 +119,7 @@ pub(crate) fn listener<'js>(
     match vm.loaded(EVENTS) {
         Some(exports) => exports
             .get::<_, Function>("handler")?
-            .call((hook.name(), index)),
+            .invoke((hook.name(), index)),
         None => Ok(None),
     }
 }
@@ -136,7 +137,7 @@ pub(crate) fn dispatch_rejection_events<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) {
     rejections.retain(|rejection| {
         let arguments = (rejection.promise.clone(), rejection.reason.clone());
         vm.run_as(ctx, rejection.call.as_ref(), || {
-            let is_unhandled = dispatch.call(arguments);
+            let is_unhandled = dispatch.invoke(arguments);
             is_unhandled
                 .inspect_err(|_| drop(ctx.catch()))
                 .unwrap_or(true)

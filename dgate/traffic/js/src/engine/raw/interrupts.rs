@@ -240,7 +240,7 @@ fn find_counter() -> Option<usize> {
         // An arbitrary count by which no other word is likely to change.
         let calls = 37;
         for _ in 0..calls {
-            empty_function.call::<_, ()>(()).ok()?;
+            super::native::call(&empty_function, []).ok()?;
         }
         let after = words();
         let mut found =

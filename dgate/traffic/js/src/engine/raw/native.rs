@@ -212,24 +212,47 @@ fn throw<'js>(ctx: &Ctx<'js>, fail: impl FnOnce() -> Error + 'js) -> qjs::JSValu
     qjs::JS_EXCEPTION
 }
 
-/// Calls a JavaScript function, like [`Function::call`].
+/// What `this` is in a call.
+#[derive(Clone, Copy)]
+pub(crate) enum Receiver<'a, 'js> {
+    Undefined,
+    This(&'a Value<'js>),
+    /// A new object, because the function is called as a constructor.
+    New,
+}
+
+/// Calls a JavaScript function. Unlike [`Function::call`], this keeps the engine's stack limit.
 #[inline]
 pub(crate) fn call<'js, const N: usize>(
     function: &Function<'js>,
     arguments: [&Value<'js>; N],
 ) -> Result<Value<'js>> {
+    call_with(function, Receiver::Undefined, arguments)
+}
+
+/// Like [`call`], for a method or a constructor.
+#[inline]
+pub(crate) fn call_with<'js, const N: usize>(
+    function: &Function<'js>,
+    receiver: Receiver<'_, 'js>,
+    arguments: [&Value<'js>; N],
+) -> Result<Value<'js>> {
     let ctx = function.ctx();
+    let raw_ctx = ctx.as_raw().as_ptr();
+    let callee = function.as_raw();
+    let count = N as c_int;
     let mut arguments = arguments.map(Value::as_raw);
-    // SAFETY: the caller keeps the function and the arguments alive, and the engine copies them.
-    // The result is ours.
+    let arguments = arguments.as_mut_ptr();
+    // SAFETY: the caller keeps the function, `this` and the arguments alive, and the engine copies
+    // them. The result is ours.
     let result = unsafe {
-        let result = qjs::JS_Call(
-            ctx.as_raw().as_ptr(),
-            function.as_raw(),
-            qjs::JS_UNDEFINED,
-            N as c_int,
-            arguments.as_mut_ptr(),
-        );
+        let result = match receiver {
+            Receiver::Undefined => {
+                qjs::JS_Call(raw_ctx, callee, qjs::JS_UNDEFINED, count, arguments)
+            }
+            Receiver::This(this) => qjs::JS_Call(raw_ctx, callee, this.as_raw(), count, arguments),
+            Receiver::New => qjs::JS_CallConstructor(raw_ctx, callee, count, arguments),
+        };
         Value::from_raw(ctx.clone(), result)
     };
     // SAFETY: this only reads the tag.
@@ -278,8 +301,8 @@ mod tests {
                 return seen.join();
             }";
             let describe: Function = ctx.eval(source).unwrap();
-            let ours: String = describe.call((ours,)).unwrap();
-            let theirs: String = describe.call((theirs,)).unwrap();
+            let ours: String = call(&describe, [&ours]).unwrap().get().unwrap();
+            let theirs: String = call(&describe, [&theirs]).unwrap().get().unwrap();
             assert_eq!(ours, theirs);
         });
     }

@@ -25,6 +25,7 @@
 use super::owners::Owner;
 use super::stuck::detects_stuck_hooks;
 use super::{Rejection, Vm, vm};
+use crate::engine::invoke::Invoke;
 use crate::engine::operation::Resolvers;
 use crate::engine::raw;
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
@@ -170,7 +171,7 @@ impl<'js> Vm<'js> {
     pub(crate) fn label_all(&self, ctx: &Ctx<'js>) -> Result<()> {
         if !self.labels_all() {
             let create: Function = ctx.globals().get("Symbol")?;
-            self.labels.key.replace(Some(create.call(("label",))?));
+            self.labels.key.replace(Some(create.invoke(("label",))?));
         }
         Ok(())
     }

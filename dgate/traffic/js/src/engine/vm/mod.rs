@@ -32,6 +32,7 @@ use super::raw::{Memory, MemoryCharge};
 use super::resources::EngineResources;
 use super::source_maps::SourceMaps;
 use super::states::RetainedStates;
+use crate::engine::invoke::Invoke;
 use futures_util::future::{AbortHandle, BoxFuture};
 use labels::Labels;
 use long_lived::DeferredOperation;
@@ -540,7 +541,7 @@ impl<'js> Vm<'js> {
         };
         let discard = self.glue()?.discard.clone();
         self.begin_background_work(call);
-        discard.call((result, call.id as f64))
+        discard.invoke((result, call.id as f64))
     }
 
     /// Whether these operations are timers or have ended.
@@ -639,7 +640,7 @@ impl<'js> Vm<'js> {
         // The reaction only stores the result, so it needs no async context.
         self.skip_next_label(&promise);
         let watch = self.glue()?.watch.clone();
-        watch.call::<_, ()>((promise, id as f64))?;
+        watch.invoke::<()>((promise, id as f64))?;
         self.clear_skipped_label();
         Ok(())
     }

@@ -11,9 +11,10 @@
 use super::Vm;
 use crate::engine::call::Call;
 use crate::engine::call_site::CallSite;
+use crate::engine::invoke::Invoke;
 use crate::engine::raw::promises::address;
 use crate::engine::text::Text;
-use rquickjs::function::{Constructor, This};
+use rquickjs::function::Constructor;
 use rquickjs::{Ctx, Function, JsLifetime, Object, Result, Value};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -107,7 +108,7 @@ impl<'js> Vm<'js> {
     #[cold]
     pub(super) fn track_result(&self, id: u64, promise: &Value<'js>) -> Result<()> {
         let class: Constructor = promise.ctx().globals().get("WeakRef")?;
-        let reference = class.construct((promise.clone(),))?;
+        let reference = class.instantiate((promise.clone(),))?;
         if let Some(entry) = self.calls.borrow_mut().get_mut(&id) {
             entry.promise = Some(reference);
         }
@@ -124,7 +125,7 @@ impl<'js> Vm<'js> {
         };
         ctx.run_gc();
         let deref: Function = reference.get("deref")?;
-        let promise: Value = deref.call((This(reference),))?;
+        let promise: Value = deref.invoke_on(&reference, ())?;
         Ok(promise.is_undefined())
     }
 

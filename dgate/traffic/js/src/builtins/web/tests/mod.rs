@@ -11,6 +11,7 @@ use rquickjs::{
 
 use super::install;
 use crate::builtins::find;
+use crate::engine::invoke::Invoke;
 
 /// Runs timers by due time whenever nothing else is left to do.
 const TIMERS: &str = r#"
@@ -118,7 +119,7 @@ fn web_globals_conform_to_their_standards() {
         let timer: Function = ctx.globals().get("runTimer").unwrap();
         loop {
             ctx.drain_jobs().unwrap();
-            if promise.result::<()>().is_some() || !timer.call::<_, bool>(()).unwrap() {
+            if promise.result::<()>().is_some() || !timer.invoke::<bool>(()).unwrap() {
                 break;
             }
         }
