@@ -278,7 +278,7 @@ impl ResponseTransform {
             HeaderValue::from_static("identity"),
         );
         tag_suffix::restore_if_match(headers);
-        if !self.0.body.is_empty() || !can_be_repeated && has_byte_range(headers) {
+        if !self.0.body.is_empty() || !can_be_repeated && has_several_byte_ranges(headers) {
             // A partial body could contain a field or a string that is to be removed.
             headers.remove(header::RANGE);
         }
@@ -305,10 +305,12 @@ impl ResponseTransform {
     }
 }
 
-/// Whether a request has a `Range` in bytes. APIs also use the header to select a page of items.
-fn has_byte_range(headers: &HeaderMap) -> bool {
+/// Whether a request asks for a multipart response. A single range can also be the position of an
+/// upload, and other units select a page of items.
+fn has_several_byte_ranges(headers: &HeaderMap) -> bool {
     let mut ranges = headers.get_all(header::RANGE).iter();
     ranges.any(|range| range.as_bytes().to_ascii_lowercase().starts_with(b"bytes"))
+        && list_items(headers, header::RANGE).count() > 1
 }
 
 /// Removes a `Content-Encoding` that some applications send with an uncompressed body, and that

@@ -174,7 +174,6 @@ async fn passes_multiple_ranges_only_for_unchanged_types() {
 async fn post_with_ranges_gets_the_changed_body() {
     conditional_site(json!([replace_text_plugin("rum")]))
         .assert_responses(json!([
-            ["POST /\nRange: bytes=6-8", 200, {"body": r#"{"a":"rum"}"#}],
             ["POST /\nRange: bytes=0-1,6-8", 200, {"body": r#"{"a":"rum"}"#}],
         ]))
         .await;
