@@ -153,12 +153,13 @@ async fn a_handler_does_not_hide_a_transform_from_a_later_module() {
 async fn a_transform_that_needs_the_consumer_still_follows_a_guard() {
     let app = Backend::start("app").await;
     let denylist = json!({"name": "acl", "config": {"deny": ["banned"]}});
-    let transform = set_token("{consumer.name}");
+    let headers = json!({"x-token": "set", "x-user": "{consumer.name}"});
+    let transform = json!({"name": "request-transform", "config": {"set": {"headers": headers}}});
     let plugins = json!(["module/guard", transform, "key-auth", denylist]);
     let gateway = route_with(json!({"service": "app", "plugins": plugins}), &app, &app).await;
     assert_eq!(get(&gateway, "/", &[ANN]).await.status(), 401);
     assert_eq!(get(&gateway, "/", &[ANN, TOKEN]).await.status(), 200);
-    assert_eq!(app.take_values("x-token"), ["ann"]);
+    assert_eq!(app.take_values("x-user"), ["ann"]);
 }
 
 #[tokio::test]
