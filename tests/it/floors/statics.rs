@@ -39,7 +39,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "whole_body.rs PARTIAL_HEADERS", "password/verifier.rs HASH",
         "dashboard/mod.rs BUILD PREPARED", "endpoints/catalog.rs TEXT",
         "dns/catalog.rs CLOUDFLARE DIGITALOCEAN HETZNER ROUTE53", "ingress.rs IS_HOSTNAME_BYTE",
-        "bridge/json.rs NEEDS_NO_ESCAPE", "builtins/compiled.rs CACHE BASE", "crypto/text.rs LENIENT_BASE64URL",
+        "json_writer.rs NEEDS_NO_ESCAPE", "builtins/compiled.rs CACHE BASE", "crypto/text.rs LENIENT_BASE64URL",
         "builtins/mod.rs HINTS", "builtins/table.rs NAMES", "config_schema.rs ANY", "json_reader.rs IS_LITERAL",
         "interrupts.rs COUNTER_INDEX", "regexp/class.rs FOLDS", "upload/window.rs WINDOW_SIZES",
         "route_version.rs ALL", "compile/consumers.rs EMPTY", "compile/modules.rs IMPORTED", "extractors.rs EMPTY",

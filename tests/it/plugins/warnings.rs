@@ -167,7 +167,7 @@ async fn warns_about_ineffective_settings() {
         ["ip-restriction", {"allow": ["0.0.0.0/0"], "deny": ["10.0.0.0/8"]}, NO_WARNING],
         ["jwt", {"refresh": "1h"}, "`jwks_uri`"],
         ["mirror", {"service": "svc", "without_body": true, "max_body": "1KiB"}, "`without_body`"],
-        ["rate-limit", {"limit": 1, "period": "month"}, "set `by: consumer`"],
+        ["rate-limit", {"limit": 1, "period": "month"}, NO_WARNING],
         ["rate-limit", {"limit": 1, "period": "month", "by": "client_ip"}, NO_WARNING],
         ["rate-limit", {"limit": 1, "period": "month", "plans": {"pro": 2}}, NO_WARNING],
         ["request-transform", {"remove": {"query": ["utm_*"]}}, NO_WARNING],
