@@ -392,6 +392,8 @@ async fn similar_values_that_work_are_accepted() {
     let as_plugin = |source: &str| with_module(source, json!({"plugins": ["module/m"]}));
     let mut chosen_by_owner = with_inherited(GUARD, json!({"plugins": ["module/m"]}));
     chosen_by_owner["services"][0]["request_handlers"] = json!("last");
+    let http_log = plugin("dgate/http-log", json!({"url": "http://127.0.0.1:1/"}));
+    let bandwidth_limit = plugin("dgate/bandwidth-limit", json!({"limit": "1MiB"}));
     let gateway = TestGateway::start(json!({}));
     for bundle in [
         chosen_by_owner,
@@ -405,8 +407,9 @@ async fn similar_values_that_work_are_accepted() {
         ),
         with_guard_and(
             "",
-            json!(["module/other", set_header(), "dgate/ip-ban", "key-auth"]),
+            json!(["module/other", set_header(), http_log, "key-auth"]),
         ),
+        with_guard_and(CHECK, json!([bandwidth_limit, "module/m", "key-auth"])),
         with_inherited(GUARD, json!({"plugins": [allowlist(), "module/m"]})),
         with_inherited(GUARD, json!({"plugins": [set_header(), allowlist()]})),
         with_inherited(FUNCTION, json!({"plugins": ["module/m", allowlist()]})),

@@ -86,7 +86,9 @@ impl Compilation<'_> {
             let Some(moved) = plan.moved_handler(stage.entry) else {
                 continue;
             };
+            // No shipped handler admits a request because of a value that a plugin sets for the upstream.
             if moved.reason == HandlerMove::AfterAccessControl
+                && guard.settings.shipped_name.is_none()
                 && plan.reach(stage.entry) == Reach::AllHooks
                 && let Some(access_control) = members.get(moved.after)
                 && let Some(writer) = writers

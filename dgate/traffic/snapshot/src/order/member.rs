@@ -309,7 +309,7 @@ impl<'a> ChainMember<'a> {
         if self.condition.is_some_and(|own| own.reads_fields()) {
             return true;
         }
-        // These observe what the client sent, so they need no values from a transform.
+        // A plugin such as `http-log` observes what the client sent, and needs no transform's values.
         if self.settings.shipped_name.is_some() && self.settings.must_see_rejections {
             return false;
         }
