@@ -21,6 +21,8 @@ pub(super) struct Note {
 pub(in crate::cli::check) const ORDER: &str = "a request handler now runs before later entries, and skips them if it responds by itself: follow the changelog's steps for request handlers, and then set `request_handlers` to `listed` or `last`";
 const PLACEHOLDERS: &str =
     "text such as `{client.ip}` is now a placeholder: set `placeholders: false` to keep it literal";
+const OWN_FILES_ARE_HIDDEN: &str = "the configuration and the files that it names, such as module sources, certificates and OpenAPI documents, can now get 404: serve a copy";
+
 const OLD_MEDIA_TYPES: [&str; 5] = [
     "application/javascript",
     "image/x-icon",
@@ -216,7 +218,10 @@ fn in_entry(entry: &Entry<'_>) -> Vec<(bool, &'static str)> {
             (true, "unless a response is `public`, each value of a custom request header now has its own cache entry: list the headers that do not affect the response in `ignore_headers`"),
             (config["bypass"]["cookies"].is_null(), "requests with cookies no longer share a response that has only `max-age` or `Expires`: let the upstream send `public`, or list the session cookies in `bypass.cookies`"),
         ],
-        "files" => vec![(config["precompressed"] != false, "a precompressed copy that is older than its file is now skipped: deploy with the modification times")],
+        "files" => vec![
+            (config["precompressed"] != false, "a precompressed copy that is older than its file is now skipped: deploy with the modification times"),
+            (true, OWN_FILES_ARE_HIDDEN),
+        ],
         "forward-auth" => vec![(true, "other routes to the same upstream now remove the headers that `forward-auth` sets: use another name for a header that their clients send")],
         "jwt" => vec![(config["issuer"] == "*" || strings(&config["audiences"]).any(|name| name == "*"), "`*` in `issuer` or `audiences` now disables that check: name your tokens' values instead")],
         "token-usage" => vec![
@@ -238,6 +243,7 @@ fn in_entry(entry: &Entry<'_>) -> Vec<(bool, &'static str)> {
 fn in_resource(spec: &Spec) -> Vec<(bool, &'static str)> {
     match spec {
         Spec::Module(module) => vec![
+            (module.assets.is_some(), OWN_FILES_ARE_HIDDEN),
             (
                 module.package.as_deref() == Some("dgate/ip-ban"),
                 "if 3.5 has stored this module and no file declares it, bans stay in memory: after the upgrade, run `dgate patch module NAME permissions.state=ip-ban-list`",
