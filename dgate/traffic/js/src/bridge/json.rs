@@ -66,7 +66,8 @@ fn global_stringify<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>
     }
     match to_json(ctx, &value) {
         Ok(Some(json)) => {
-            let json = OwnedJsValue::string(ctx, std::str::from_utf8(&json)?)?;
+            let json = simdutf8::basic::from_utf8(&json).map_err(|_| Error::Unknown)?;
+            let json = OwnedJsValue::string(ctx, json)?;
             Ok(NativeReturn::shared(&json.into_value()))
         }
         Ok(None) => Ok(NativeReturn::UNDEFINED),

@@ -248,7 +248,7 @@ impl<'js> Writer<'_, 'js> {
                 out.push(b'"');
                 return true;
             }
-            let text = std::str::from_utf8(text);
+            let text = simdutf8::basic::from_utf8(text);
             text.is_ok_and(|text| serde_json::to_writer(out, text).is_ok())
         })?;
         if is_valid_utf8 {

@@ -69,7 +69,7 @@ pub(crate) fn parse_string<'js>(
     parser: &Parser<'js>,
     text: &JsString<'js>,
 ) -> Result<Option<Value<'js>>> {
-    let built = raw::with_bytes(text, |bytes| match std::str::from_utf8(bytes) {
+    let built = raw::with_bytes(text, |bytes| match simdutf8::basic::from_utf8(bytes) {
         Ok(json) => build(ctx, parser, json),
         // The string contains a lone surrogate.
         Err(_) => Err(ParseError::Invalid),

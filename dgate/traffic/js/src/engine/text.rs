@@ -31,7 +31,7 @@ impl<'js> FromJs<'js> for JsonText {
 
 /// Converts a JavaScript string, replacing lone surrogates.
 pub(crate) fn text(string: &JsString<'_>) -> Result<String> {
-    raw::with_bytes(string, |bytes| match std::str::from_utf8(bytes) {
+    raw::with_bytes(string, |bytes| match simdutf8::basic::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
         Err(_) => without_surrogates(bytes),
     })

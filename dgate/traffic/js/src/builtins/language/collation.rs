@@ -4,6 +4,7 @@
 //! Strings are compared by base letters, then by accents, then by case. The tables cover the Latin
 //! script; other letters sort after it by code point. A comparison stops at the first difference.
 
+use crate::engine::invoke::Invoke;
 use crate::engine::long_calls::{self, estimate_for_text};
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::raw::with_bytes;
@@ -11,7 +12,7 @@ use crate::engine::text::coerced;
 use icu_normalizer::DecomposingNormalizerBorrowed;
 use icu_properties::props::{GeneralCategory, GeneralCategoryGroup, VariationSelector};
 use icu_properties::{CodePointMapData, CodePointSetData};
-use rquickjs::{Ctx, Object, Result};
+use rquickjs::{Ctx, Function, Object, Result, Value};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::str::Chars;
@@ -29,8 +30,31 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("collate", native::function(ctx, 2, collate)?)
 }
 
+/// Creates `String.prototype.localeCompare`.
+pub(super) fn method<'js>(ctx: &Ctx<'js>) -> Result<Function<'js>> {
+    native::function(ctx, 1, locale_compare)?.with_name("localeCompare")
+}
+
+/// Compares two strings directly, because a sort calls this very often. `collation.ts` handles any
+/// other arguments.
+fn locale_compare<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
+    let this = call.this_value();
+    let other = call.optional(0);
+    let locales = call.optional(1);
+    if let Some(other) = &other
+        && locales.is_none()
+        && this.is_string()
+        && other.is_string()
+    {
+        return compare_values(Rules::default(), this, other);
+    }
+    let exports = crate::builtins::load(call.ctx(), "dgate:language/collation")?;
+    let with_options: Function = exports.get("localeCompare")?;
+    let order = with_options.invoke((this.clone(), other, locales, call.optional(2)))?;
+    Ok(NativeReturn::shared(&order))
+}
+
 fn collate<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
-    let ctx = call.ctx();
     let [left, right] = call.arguments()?;
     let is_set = |index| call.optional(index).and_then(|value| value.as_bool()) == Some(true);
     let rules = Rules {
@@ -40,6 +64,16 @@ fn collate<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
         numeric: is_set(5),
         ignore_punctuation: is_set(6),
     };
+    compare_values(rules, &left, &right)
+}
+
+#[inline]
+fn compare_values<'js>(
+    rules: Rules,
+    left: &Value<'js>,
+    right: &Value<'js>,
+) -> Result<NativeReturn<'js>> {
+    let ctx = left.ctx();
     if let Some(left) = left.as_string()
         && let Some(right) = right.as_string()
         && let Some(order) = with_bytes(left, |left| {
@@ -48,15 +82,15 @@ fn collate<'js>(call: &NativeCall<'_, 'js>) -> Result<NativeReturn<'js>> {
     {
         return NativeReturn::new(ctx, order as i32);
     }
-    let left = coerced(ctx, &left)?;
-    let right = coerced(ctx, &right)?;
+    let left = coerced(ctx, left)?;
+    let right = coerced(ctx, right)?;
     // The strings are normalized once, and read up to three times.
     let estimate = estimate_for_text((left.len() + right.len()).saturating_mul(4));
     let order = long_calls::run(ctx, estimate, move || rules.compare(&left, &right))?;
     NativeReturn::new(ctx, order as i32)
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Rules {
     ignore_accents: bool,
     ignore_case: bool,

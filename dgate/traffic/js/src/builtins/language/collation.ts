@@ -14,7 +14,7 @@ interface Natives {
   ): number;
 }
 
-export const collate = natives<Natives>("dgate:language/collation").collate;
+const collate = natives<Natives>("dgate:language/collation").collate;
 
 /** Languages that use the default collation without tailoring. */
 const DEFAULT_ORDER = ["de", "default", "en", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "und"];

@@ -35,18 +35,11 @@ for (const name of ["toLocaleLowerCase", "toLocaleUpperCase"]) {
 
 // The engine does not retain function source code, and its `localeCompare` orders strings by code point.
 const nativeToString = Function.prototype.toString;
-let collate;
 const overrides = {
   toString() { return load("dgate:language/functions").textOf(this) ?? nativeToString.call(this); },
-  localeCompare(other, locales = undefined, options = undefined) {
-    if (locales === undefined && options === undefined && typeof this === "string" && typeof other === "string") {
-      return (collate ??= load("dgate:language/collation").collate)(this, other);
-    }
-    return load("dgate:language/collation").localeCompare(this, other, locales, options);
-  },
 };
 Function.prototype.toString = overrides.toString;
-String.prototype.localeCompare = overrides.localeCompare;
+String.prototype.localeCompare = native.localeCompare;
 
 // These two patches slow down `RegExp` and `Date`, so they are only loaded when needed.
 if (native.readsLastMatch()) load("dgate:language/last_match");

@@ -20,7 +20,8 @@ pub(super) const MODULES: &[Builtin] = &[
     part!("language/utc"),
 ];
 
-fn install_for_methods<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+fn install_for_methods<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("localeCompare", collation::method(ctx)?)?;
     native.set("readsLastMatch", Func::from(reads_last_match))
 }
 
