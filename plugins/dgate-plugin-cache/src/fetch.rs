@@ -14,7 +14,7 @@ use crate::directives::Directives;
 use crate::entry::{Entry, EntryDraft, StoredHead};
 use crate::fill::{Fill, FillStop, MAX_FILL_TIME};
 use crate::flights::{FailedRequest, Failure, Flight, FlightRole};
-use crate::policy::{IdentityLevel, LifetimeSource, NOT_PUBLIC_WITH_COOKIES, ReusePolicy};
+use crate::policy::{IdentityLevel, LifetimeSource, ReusePolicy};
 use crate::refresh_log::RefreshFailure;
 use crate::review::{PendingEntry, ReviewGuard};
 use crate::stale_if_error::StaleFallback;
@@ -378,20 +378,24 @@ impl Fetch {
         if reuse.source == LifetimeSource::Missing && !may_get_lifetime {
             return Err("the response has no `max-age` or Expires, and no `ttl` applies");
         }
-        let vary = vary::names(headers).ok_or("the response has an unusable Vary, such as `*`")?;
-        // A page with only a lifetime may belong to the session in a cookie. A handler's own
-        // response has the cookies in its key, and a file is the same for all clients.
+        let mut vary = vary::names(headers)
+            .ok_or("the response has an unusable Vary, such as `*`")?
+            .into_vec();
+        // A page with only a lifetime may belong to the session in a cookie, so only requests with
+        // the same cookies share it. A handler's own response already has the cookies in its key,
+        // and a file is the same for all clients.
         let is_safe_with_cookies =
             vary.contains(&header::COOKIE) || self.cacheable.has_reached_handler() || is_from_files;
         if reuse.audience == IdentityLevel::WithCookies && !is_safe_with_cookies {
             if self.cacheable.client_identity_level == IdentityLevel::WithCookies {
-                return Err(NOT_PUBLIC_WITH_COOKIES);
+                vary.push(header::COOKIE);
+            } else {
+                reuse.audience = IdentityLevel::Anonymous;
             }
-            reuse.audience = IdentityLevel::Anonymous;
         }
         Ok(EntryDraft {
             reuse,
-            vary: vary.into_vec(),
+            vary,
             headers: headers.clone(),
             status,
             is_from_files,

@@ -11,10 +11,6 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use http_body::Body as _;
 use std::time::{Duration, SystemTime};
 
-/// Why a response to a request with cookies is not stored.
-pub(crate) const NOT_PUBLIC_WITH_COOKIES: &str =
-    "the request has cookies, `bypass.cookies` is empty, and the response is not `public`";
-
 pub(crate) struct Policy {
     config: CacheConfig,
     ttl_by_status: Vec<(Statuses, Duration)>,
@@ -367,7 +363,9 @@ impl Policy {
         };
         if identity_level > audience {
             return Err(match identity_level {
-                IdentityLevel::WithCookies => NOT_PUBLIC_WITH_COOKIES,
+                IdentityLevel::WithCookies => {
+                    "the request has cookies, and the response has neither `public` nor `max-age`"
+                }
                 _ => {
                     "the request has Authorization or is authenticated, and the response is not `public`"
                 }

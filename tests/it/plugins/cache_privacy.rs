@@ -29,17 +29,27 @@ async fn stores_no_response_that_sets_cookie() {
 }
 
 #[tokio::test]
-async fn request_with_cookie_or_authorization_neither_stores_nor_uses_response_with_only_max_age() {
-    for name in ["Authorization", "Cookie"] {
-        let rows = json!([
-            [format!("GET /\n{FRESH}\n{name}: id=ann"), 200, {"body": "1"}],
-            [format!("GET /\n{FRESH}\n{name}: id=bob"), 200, {"body": "2"}],
-            [format!("GET /\n{FRESH}"), 200, {"body": "3"}],
-            [format!("GET /\n{FRESH}\n{name}: id=ann"), 200, {"body": "4"}],
-            [format!("GET /\n{FRESH}"), 200, {"body": "3"}],
-        ]);
-        Site::with(json!(["cache"])).assert_responses(rows).await;
-    }
+async fn request_with_authorization_neither_stores_nor_uses_response_with_only_max_age() {
+    let rows = json!([
+        [format!("GET /\n{FRESH}\nAuthorization: Bearer ann"), 200, {"body": "1"}],
+        [format!("GET /\n{FRESH}"), 200, {"body": "2"}],
+        [format!("GET /\n{FRESH}\nAuthorization: Bearer ann"), 200, {"body": "3"}],
+    ]);
+    Site::with(json!(["cache"])).assert_responses(rows).await;
+}
+
+#[tokio::test]
+async fn shares_response_with_only_max_age_between_requests_with_the_same_cookies() {
+    let request = |user: &str| format!("GET /\n{FRESH}\nCookie: id={user}");
+    let rows = json!([
+        [request("ann"), 200, {"body": "1"}],
+        [request("bob"), 200, {"body": "2"}],
+        [format!("GET /\n{FRESH}"), 200, {"body": "3"}],
+        [request("eve"), 200, {"body": "4"}],
+        [request("ann"), 200, {"body": "1"}],
+        [format!("GET /\n{FRESH}"), 200, {"body": "3"}],
+    ]);
+    Site::with(json!(["cache"])).assert_responses(rows).await;
 }
 
 #[tokio::test]

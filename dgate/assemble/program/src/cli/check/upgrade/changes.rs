@@ -216,7 +216,7 @@ fn in_entry(entry: &Entry<'_>) -> Vec<(bool, &'static str)> {
         ],
         "cache" => vec![
             (true, "unless a response is `public`, each value of a custom request header now has its own cache entry: list the headers that do not affect the response in `ignore_headers`"),
-            (config["bypass"]["cookies"].is_null(), "requests with cookies no longer share a response that has only `max-age` or `Expires`: let the upstream send `public`, or list the session cookies in `bypass.cookies`"),
+            (config["bypass"]["cookies"].is_null(), "requests with different cookies no longer share a response that has only `max-age` or `Expires`: let the upstream send `public`, or list the session cookies in `bypass.cookies`"),
         ],
         "files" => vec![
             (config["precompressed"] != false, "a precompressed copy that is older than its file is now skipped: deploy with the modification times"),
