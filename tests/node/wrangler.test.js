@@ -222,7 +222,8 @@ test("a lost route is deleted with its deployment, unless it protects a host tha
   app.write({ "wrangler.jsonc": '{"name": "shop", "main": "src/index.ts", "routes": []}' });
   run("deploy");
   assert.match(await open("a.test"), /^404/);
-  assert.equal(await open("shop.localhost"), "200 1");
+  // The default host is new, so it starts with the plugins of the protected route.
+  assert.match(await open("shop.localhost"), /^401/);
 });
 
 test("each host keeps its login when others come and go, and a foreign route keeps its name", async (t) => {
