@@ -581,9 +581,11 @@ impl Fetch {
             if old.vary == entry.vary {
                 return old.variant == entry.variant;
             }
-            // A response fetched with added credentials must not replace one fetched without them.
-            let serves_other_audience = entry.vary.last() == Some(&ADDED_CREDENTIALS)
-                && old.reuse.audience < cacheable.identity_level;
+            // A response for particular credentials or cookies must not replace one fetched without them.
+            let is_personal = entry.vary.last() == Some(&ADDED_CREDENTIALS)
+                || entry.vary.contains(&header::COOKIE);
+            let serves_other_audience =
+                is_personal && old.reuse.audience < cacheable.identity_level;
             !serves_other_audience && cacheable.matches_entry(old, self.request_head.headers())
         };
         let is_stored = shared

@@ -392,7 +392,10 @@ async fn similar_values_that_work_are_accepted() {
     let as_plugin = |source: &str| with_module(source, json!({"plugins": ["module/m"]}));
     let mut chosen_by_owner = with_inherited(GUARD, json!({"plugins": ["module/m"]}));
     chosen_by_owner["services"][0]["request_handlers"] = json!("last");
-    let http_log = plugin("dgate/http-log", json!({"url": "http://127.0.0.1:1/"}));
+    let http_log = plugin(
+        "dgate/http-log",
+        json!({"url": "https://logs.example.com/"}),
+    );
     let bandwidth_limit = plugin("dgate/bandwidth-limit", json!({"limit": "1MiB"}));
     let gateway = TestGateway::start(json!({}));
     for bundle in [
