@@ -95,7 +95,11 @@ fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Va
     let run: Function = ctx.eval(format!(
         r#"({{ native, context }}, builtins, seed) => {{
             {FUZZER}
-            const roots = {{ native, context }};
+            // A job must not throw, so only built-in modules queue jobs, with a function that catches.
+            const runJob = (callback) => {{ try {{ callback(); }} catch {{}} }};
+            const queueJob = (callback) => native.queueJob(runJob, callback);
+            const queueTick = (callback) => native.queueTick(runJob, callback);
+            const roots = {{ native: {{ ...native, queueJob, queueTick }}, context }};
             for (const name of Object.getOwnPropertyNames(globalThis)) if (!builtins.includes(name)) roots[name] = globalThis[name];
             const fuzz = fuzzer(roots, builtins, seed);
             const {{ setPromiseClass }} = native;
