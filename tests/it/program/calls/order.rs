@@ -136,6 +136,24 @@ async fn a_function_passes_later_checks_without_a_service_or_with_the_setting() 
     }
 }
 
+#[tokio::test]
+async fn a_conditional_response_does_not_run_a_function_before_access_control() {
+    let app = Backend::start("app").await;
+    let allowlist = json!({"name": "ip-restriction", "config": {"allow": ["10.0.0.0/8"]}});
+    let when = json!({"headers": {"x-token": "1"}});
+    for responder in [
+        json!({"name": "mock", "when": when}),
+        json!({"name": "redirect", "config": {"location": "/b"}, "when": when}),
+    ] {
+        for (check, expected) in [(json!("key-auth"), 401), (allowlist.clone(), 403)] {
+            let route = json!({"plugins": ["module/function", responder, check]});
+            let gateway = route_with(route.clone(), &app, &app).await;
+            let status = get(&gateway, "/", &[TOKEN]).await.status();
+            assert_eq!(status, expected, "{route}");
+        }
+    }
+}
+
 fn set_token(value: &str) -> Value {
     json!({"name": "request-transform", "config": {"set": {"headers": {"x-token": value}}}})
 }

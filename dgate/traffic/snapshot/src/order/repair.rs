@@ -14,6 +14,7 @@
 
 use super::credential_effect::{CredentialEffect, credential_effect};
 use super::member::{ChainMember, ListPosition};
+use crate::entry_condition::FixedResponse;
 use dgate_core::authenticate::{X_CONSUMER_GROUPS, X_CONSUMER_USERNAME, X_CREDENTIAL_IDENTIFIER};
 use dgate_core::internal::plugin::{FactDependency, Input};
 use dgate_core::plugin::{Behavior, Effect, Fact, Login};
@@ -89,18 +90,21 @@ fn move_later(
 }
 
 /// Moves a transform together with the earlier `guard`, whose request handler runs after the access
-/// control. The guard would otherwise take the transform's values for the client's.
+/// control. The guard would otherwise take the transform's values for the client's. A conditional
+/// `mock` or `redirect` moves too, because the guard runs before it, and may serve protected content.
 ///
 /// The transform stays if an entry in between may read its values, because adding a handler must
 /// not change what that entry sees. No order satisfies both, so `overtaken_guards` rejects the route.
 fn follow_guard(members: &[ChainMember<'_>], position: usize, guard: &str) -> Option<Misplacement> {
-    if !members[position].declares(&Behavior::WritesForUpstream) {
+    let condition = members[position].condition;
+    let responds = condition.is_some_and(|own| own.response == Some(FixedResponse::Early));
+    if !responds && !members[position].declares(&Behavior::WritesForUpstream) {
         return None;
     }
     let mut later = position + 1..reachable_end(members, position);
     let after = later.rfind(|at| members[*at].precedes_handlers())?;
     let mut passed = members[position + 1..=after].iter();
-    if passed.any(ChainMember::has_undeclared_inputs) {
+    if !responds && passed.any(ChainMember::has_undeclared_inputs) {
         return None;
     }
     Some(Misplacement {
