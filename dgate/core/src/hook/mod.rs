@@ -225,7 +225,7 @@ pub trait Hooks: Send + Sync + 'static {
     // Used by `dgate-js` and `dgate-snapshot`.
     #[doc(hidden)]
     fn handler_position(&self) -> Position {
-        Position::Listed
+        Position::Undeclared
     }
 
     /// Whether the request handler serves a module's static assets, and therefore runs last.

@@ -113,12 +113,13 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     /// cache can respond without calling it.
     const NEVER_AUTHENTICATES: bool = false;
     /// Where the `request_handler` runs on a configured route. By default, a cache, and a handler
-    /// that [never authenticates](Self::NEVER_AUTHENTICATES), run last.
+    /// that [never authenticates](Self::NEVER_AUTHENTICATES), run last, and other handlers are
+    /// [undeclared](Position::Undeclared).
     const POSITION: Position =
         if Self::NEVER_AUTHENTICATES || matches!(Self::CACHE_ROLE, CacheRole::Stores) {
             Position::Last
         } else {
-            Position::Listed
+            Position::Undeclared
         };
     /// The plugin's configuration type, or `()` if it has no settings. Add
     /// `#[serde(deny_unknown_fields)]` to the type. Its field documentation appears in the manual.

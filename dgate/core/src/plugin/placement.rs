@@ -9,10 +9,10 @@ pub enum Placement {
     #[default]
     Ordinary,
     /// Before authentication and the other entries that reject requests, because the plugin must
-    /// see those requests too.
+    /// see those requests too. Its entries act as if they had `position: before-auth`.
     BeforeAuth,
     /// Before the request handlers, because the plugin authenticates requests or has a rule for
-    /// groups or IP addresses. A handler that is listed earlier would move behind later entries.
+    /// groups or IP addresses.
     AccessControl,
     /// After the request handlers that may guard the route, because the plugin could change what
     /// they check, or respond in their place.

@@ -177,7 +177,7 @@ pub struct Role {
     /// Whether the plugin always responds with an error, so that skipping later plugins grants no
     /// access.
     pub always_rejects: bool,
-    /// The layers to place around each authentication plugin that this plugin is moved past.
+    /// The layers to place around each authentication plugin that moves in front of this plugin.
     pub auth_observer: Option<AuthenticationObserver>,
     /// A JSON pointer and a warning, reported if all of the plugin's routes require authentication.
     pub warning_if_authenticated: Option<(String, String)>,

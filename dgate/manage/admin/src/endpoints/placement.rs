@@ -181,7 +181,13 @@ fn native_function(registry: &Registry, name: &str) -> Option<Function> {
         _ if !plugin.hooks().contains(HookSet::REQUEST_HANDLER) => {
             Function::Other { may_reject: true }
         }
-        _ if plugin.handler_position() == Position::Listed => Function::Handler,
+        _ if matches!(
+            plugin.handler_position(),
+            Position::Listed | Position::Undeclared
+        ) =>
+        {
+            Function::Handler
+        }
         _ => Function::LastHandler,
     })
 }

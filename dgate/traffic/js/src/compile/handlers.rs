@@ -87,6 +87,6 @@ pub(super) fn unknown_position(module: &JsModule) -> Option<Fault> {
     if module.position_export() != PositionExport::Unknown || module.plugin_hooks().is_empty() {
         return None;
     }
-    let detail = "the export `position` is ignored: expected \"last\" or \"before-auth\". Rename it if it is unrelated";
+    let detail = "the export `position` is ignored: expected \"listed\", \"last\", \"before-auth\" or \"after-auth\". Rename it if it is unrelated";
     Some(Fault::new(&module.0.meta.name, None, detail))
 }

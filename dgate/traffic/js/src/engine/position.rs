@@ -13,19 +13,25 @@ const MAX_BYTES: usize = 32;
 /// A valid value of the export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
+    /// The request handler passes requests on to the later entries.
+    Listed,
     /// The request handler runs directly before the service.
     Last,
-    /// A new entry is placed before authentication, because the module must see rejections.
+    /// The other hooks stay in front of the access control that is listed after the module.
     BeforeAuth,
+    /// The access control that is listed after the module runs before it.
+    AfterAuth,
 }
 
 impl Position {
-    const ALL: [Self; 2] = [Self::Last, Self::BeforeAuth];
+    const ALL: [Self; 4] = [Self::Listed, Self::Last, Self::BeforeAuth, Self::AfterAuth];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
+            Self::Listed => "listed",
             Self::Last => "last",
             Self::BeforeAuth => "before-auth",
+            Self::AfterAuth => "after-auth",
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::engine::plugin_entry::PluginEntry;
 use crate::engine::position::{Position, PositionExport};
 use dgate_core::internal::plugin::DeclaredCredential;
 use dgate_core::{FieldError, HookSet};
-use dgate_model::config::PluginUse;
+use dgate_model::config::{EntryPosition, PluginUse};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
@@ -53,11 +53,6 @@ impl JsModule {
     pub(crate) fn position_export(&self) -> PositionExport {
         self.0.group.position(self.0.meta.index)
     }
-
-    /// Whether the module exports `position = "last"`.
-    pub(super) fn declares_last(&self) -> bool {
-        self.position_export() == PositionExport::Valid(Position::Last)
-    }
 }
 
 // Needed by `dgate-snapshot`, `dgate-admin` and `dgate-program`.
@@ -77,9 +72,17 @@ impl JsModule {
         }
     }
 
-    /// Whether the module exports `position = "before-auth"`.
-    pub fn must_see_rejections(&self) -> bool {
-        self.position_export() == PositionExport::Valid(Position::BeforeAuth)
+    /// The same as an entry's `position` field.
+    pub fn exported_position(&self) -> Option<EntryPosition> {
+        let PositionExport::Valid(position) = self.position_export() else {
+            return None;
+        };
+        Some(match position {
+            Position::Listed => EntryPosition::Listed,
+            Position::Last => EntryPosition::Last,
+            Position::BeforeAuth => EntryPosition::BeforeAuth,
+            Position::AfterAuth => EntryPosition::AfterAuth,
+        })
     }
 
     /// Whether a test run treats the module as a plugin when no mode is specified.

@@ -37,6 +37,7 @@ use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::EntryId;
 use dgate_core::internal::hook::{InPlaceModifiers, Modification};
 use dgate_core::{BoxError, Error, Exchange, Next, Request, Response, Target};
+use dgate_model::config::EntryPosition;
 use dgate_model::resource::{self, Isolation, OnError};
 use forwarded::ForwardedHead;
 use futures_util::future::{BoxFuture, Either};
@@ -326,10 +327,14 @@ impl Hooks for JsModule {
 
     fn handler_position(&self) -> Position {
         // The handler of a module without its own only serves assets.
-        if self.declares_last() || !self.javascript_hooks().contains(HookSet::REQUEST_HANDLER) {
+        if !self.javascript_hooks().contains(HookSet::REQUEST_HANDLER) {
             return Position::Last;
         }
-        Position::Listed
+        match self.exported_position() {
+            Some(EntryPosition::Last) => Position::Last,
+            Some(EntryPosition::Listed) => Position::Listed,
+            _ => Position::Undeclared,
+        }
     }
 
     fn serves_assets(&self) -> bool {

@@ -189,7 +189,7 @@ impl Compilation<'_> {
             module.javascript_hooks(),
         );
         settings.declares_position = module.declared_position().is_some();
-        settings.must_see_rejections = module.must_see_rejections();
+        settings.must_see_rejections = module.declared_position() == Some("before-auth");
         settings.handler_never_forwards = !may_forward;
         settings.issues_tokens = token_header.is_some();
         settings.shipped_name = self.shipped_name(owner, usage);

@@ -242,7 +242,10 @@ impl<'a> ChainMember<'a> {
     pub(super) fn is_guard(&self) -> bool {
         let hooks = &self.plugged.hooks;
         hooks.points().contains(HookSet::REQUEST_HANDLER)
-            && hooks.handler_position() == Position::Listed
+            && matches!(
+                hooks.handler_position(),
+                Position::Listed | Position::Undeclared
+            )
     }
 
     /// Returns whether the plugin's own request handler may reject some requests and pass others on.

@@ -374,6 +374,11 @@ impl PluginOrder {
         self.plan.order_dependent()
     }
 
+    /// The entries without a `position` that need `migrated` to keep their place of release 4.0.
+    pub(crate) fn migration_marks(&self) -> &[ListPosition] {
+        &[]
+    }
+
     /// The `request_handlers` setting that applies.
     pub fn handler_order(&self) -> HandlerOrder {
         self.handler_order

@@ -108,7 +108,10 @@ impl<'a> Entry<'a> {
 
     /// Whether the handler may reject requests that later entries would serve.
     fn is_guard(&self) -> bool {
-        self.hooks.handler_position() == Position::Listed
+        matches!(
+            self.hooks.handler_position(),
+            Position::Listed | Position::Undeclared
+        )
     }
 
     fn watches(&self, handler: &Self) -> bool {

@@ -427,7 +427,10 @@ fn check_plugins_after_function(
         .filter(|it| !it.guards_in_handler())
         // An outer layer wraps all plugins, and a plugin such as `cache` only prepares its handler.
         .filter(|it| {
-            let is_listed = it.plugged.hooks.handler_position() == Position::Listed;
+            let is_listed = matches!(
+                it.plugged.hooks.handler_position(),
+                Position::Listed | Position::Undeclared
+            );
             it.declared.outer.is_empty() && (is_listed || exports_modifier(it))
         });
     for member in skipped {

@@ -317,7 +317,12 @@ impl Step<'_> {
             .filter(|stage| stage.is_handler())
             .filter(|stage| order.listed_at(stage.entry) < order.listed_at(entry))
             .map(|stage| order.step(*stage))
-            .filter(|step| step.hooks().handler_position() == Position::Listed)
+            .filter(|step| {
+                matches!(
+                    step.hooks().handler_position(),
+                    Position::Listed | Position::Undeclared
+                )
+            })
             .collect()
     }
 
@@ -403,7 +408,12 @@ impl Step<'_> {
     pub(crate) fn is_part_of_service_call(&self) -> bool {
         let hooks = self.hooks();
         let is_watching = matches!(self.stage.part, Part::Handler { neighbors, .. } if neighbors.precedes_handler);
-        hooks.never_authenticates() && hooks.handler_position() != Position::Listed && !is_watching
+        hooks.never_authenticates()
+            && matches!(
+                hooks.handler_position(),
+                Position::Last | Position::AroundHandlers
+            )
+            && !is_watching
     }
 
     /// The layer of a handler stage, without the gateway's layers around it.

@@ -61,8 +61,8 @@ pub use crate::input::validate::{NAME, is_name, nearest, validate_hiding};
 pub use crate::input::validate::{describe_format, unknown_field_in, with_own_formats};
 pub use crate::input::validate::{items, schema_at, schema_at_with_items, types};
 pub use crate::input::{
-    Diagnostic, Format, Key, MAX_DATA_DEPTH, MAX_DEPTH, Node, PluginUse, Span, Value, join, parse,
-    schema_of, steps, typed, typed_at, validate_at,
+    Diagnostic, EntryPosition, Format, Key, MAX_DATA_DEPTH, MAX_DEPTH, Node, PluginUse, Span,
+    Value, join, parse, schema_of, steps, typed, typed_at, validate_at,
 };
 pub use acme::{AcmeConfig, ExternalAccount, OnDemandConfig};
 pub use admin::{

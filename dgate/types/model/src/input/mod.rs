@@ -23,7 +23,7 @@ pub use diagnostic_kind::{DiagnosticKind, Reference};
 pub(crate) use format::parse_all;
 pub(crate) use format::parse_json_into;
 pub use format::{Format, parse};
-pub use plugin_use::PluginUse;
+pub use plugin_use::{EntryPosition, PluginUse};
 pub use request_match::{RequestMatch, RequestMatches};
 pub(crate) use tree::is_extension;
 pub use tree::{Key, MAX_DATA_DEPTH, MAX_DEPTH, Node, Value};

@@ -27,6 +27,28 @@ pub struct PluginUse {
     /// alternatives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unless: Option<RequestMatches>,
+    /// Where the entry runs in relation to the others. It adds to a module's `position` export,
+    /// and takes precedence over it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<EntryPosition>,
+}
+
+/// Where a plugin entry runs in relation to the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum EntryPosition {
+    /// The entry stays in front of the access control that is listed after it. This does not apply
+    /// to its request handler.
+    BeforeAuth,
+    /// The access control that is listed after the entry runs before it.
+    AfterAuth,
+    /// The entry's request handler runs directly before the service.
+    Last,
+    /// The entry's request handler passes requests on to the later entries. This value also cancels
+    /// a module's `position` export.
+    Listed,
+    /// Acts as `before-auth`. An upgrade sets it on the stored entries that must keep their place.
+    Migrated,
 }
 
 impl PluginUse {
@@ -37,6 +59,7 @@ impl PluginUse {
             config,
             when: None,
             unless: None,
+            position: None,
         }
     }
 
@@ -53,6 +76,7 @@ impl PluginUse {
             config,
             when: self.when.clone(),
             unless: self.unless.clone(),
+            position: self.position,
         }
     }
 }
@@ -120,6 +144,7 @@ impl<'de> Visitor<'de> for PluginUseVisitor {
             config: Option<serde_json::Value>,
             when: Option<RequestMatches>,
             unless: Option<RequestMatches>,
+            position: Option<EntryPosition>,
         }
         let fields = Fields::deserialize(MapAccessDeserializer::new(map))?;
         Ok(PluginUse {
@@ -127,6 +152,7 @@ impl<'de> Visitor<'de> for PluginUseVisitor {
             config: fields.config.unwrap_or_else(empty),
             when: fields.when,
             unless: fields.unless,
+            position: fields.position,
         })
     }
 }
