@@ -131,6 +131,7 @@ pub mod plugin {
     pub use crate::plugin::setup::{
         AdminHandler, Declarations, PluginHost, PluginWarning, Reference,
     };
+    pub use crate::transform::identity_headers::{HeaderPattern, is_never_identity_header};
 }
 
 /// Error response markers, used by modules and the gateway's layers.

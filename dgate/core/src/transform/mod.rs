@@ -21,6 +21,7 @@
 mod body;
 mod form;
 mod headers;
+pub(crate) mod identity_headers;
 mod json;
 mod length;
 mod sniff;

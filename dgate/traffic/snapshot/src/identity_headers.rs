@@ -6,12 +6,11 @@
 //! before the route's stack runs. A route's stack therefore does not depend on other routes.
 
 use crate::on_request::on_request;
-use dgate_core::authenticate::{claims_identity, drop_all, is_same_name};
+use dgate_core::authenticate::{claims_identity, drop_all};
 use dgate_core::internal::placeholder::replace_original_headers;
-use dgate_core::internal::plugin::{Declarations, Role};
+use dgate_core::internal::plugin::{Declarations, HeaderPattern, Role};
 use dgate_core::internal::trailers::CleanTrailers;
 use dgate_core::plugin::{AuthenticationObserver, Behavior, Effect, Fact};
-use dgate_core::transform::is_framing;
 use dgate_core::{Body, PipelineLayer, Request};
 use dgate_model::resource::SharedMap;
 use http::{HeaderMap, HeaderName, Version};
@@ -19,68 +18,6 @@ use http_body::Body as _;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// Headers that are never identity headers, whatever a plugin writes into them. They describe the
-/// request, are set by the gateway, or carry a credential that the upstream verifies itself.
-const ORDINARY_HEADERS: [&str; 24] = [
-    "accept",
-    "accept-encoding",
-    "accept-language",
-    "authorization",
-    "cache-control",
-    "cdn-loop",
-    "content-encoding",
-    "content-type",
-    "cookie",
-    "host",
-    "origin",
-    "proxy-authorization",
-    "referer",
-    "traceparent",
-    "tracestate",
-    "user-agent",
-    "via",
-    "x-forwarded-for",
-    "x-forwarded-host",
-    "x-forwarded-port",
-    "x-forwarded-prefix",
-    "x-forwarded-proto",
-    "x-real-ip",
-    "x-request-id",
-];
-
-/// Ingress has already removed a client's `X-Consumer-*`, so any that remain are genuine.
-fn is_exempt(name: &HeaderName) -> bool {
-    ORDINARY_HEADERS.contains(&name.as_str()) || is_framing(name) || claims_identity(name)
-}
-
-/// A lowercase header name, or the prefix of such names.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct HeaderPattern {
-    name: Arc<str>,
-    is_prefix: bool,
-}
-
-impl HeaderPattern {
-    /// Parses `Remote-User` or `Remote-*`. Returns `None` if no identity header can match.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
-        let start = text.strip_suffix('*');
-        let name: HeaderName = start.unwrap_or(text).parse().ok()?;
-        let is_prefix = start.is_some();
-        if !is_prefix && is_exempt(&name) {
-            return None;
-        }
-        let name = name.as_str().into();
-        Some(Self { name, is_prefix })
-    }
-
-    /// Any separator matches, as in `Remote_User`.
-    fn matches(&self, name: &HeaderName) -> bool {
-        let text = name.as_str();
-        let start = text.get(..self.name.len()).filter(|_| self.is_prefix);
-        is_same_name(start.unwrap_or(text), &self.name) && !is_exempt(name)
-    }
-}
 
 /// The headers that a plugin sets as the result of authentication.
 fn authentication_headers(role: &Role) -> impl Iterator<Item = HeaderPattern> {

@@ -2,12 +2,10 @@
 //! it gives them.
 
 use super::super::destination::hash;
-use super::super::identity_headers::{
-    HeaderPattern, Recipient, RouteIdentity, given_by, needed_by,
-};
+use super::super::identity_headers::{Recipient, RouteIdentity, given_by, needed_by};
 use super::Compilation;
 use super::routes::RouteArtifact;
-use dgate_core::internal::plugin::{Declarations, Role};
+use dgate_core::internal::plugin::{Declarations, HeaderPattern, Role};
 use dgate_model::resource::{Key, Kind, Spec};
 use http::HeaderName;
 use std::collections::BTreeSet;

@@ -234,7 +234,7 @@ impl Compilation<'_> {
 /// accepts them from a client.
 #[cfg(feature = "js")]
 fn declare_identity_headers(setup: &dgate_core::plugin::Setup, export: &serde_json::Value) {
-    use crate::identity_headers::HeaderPattern;
+    use dgate_core::internal::plugin::HeaderPattern;
     use dgate_core::plugin::Behavior;
 
     const MAX_HEADERS: usize = 32;

@@ -123,6 +123,11 @@ impl ShippedPlugin {
         &INTERFACES[self.name]["schema"]
     }
 
+    /// Whether the plugin calls services by name, with `ctx.next(request, { service })`.
+    pub fn calls_services(&self) -> bool {
+        self.manifest()["calls_services"] == true
+    }
+
     pub fn hooks(&self) -> Vec<String> {
         let hooks = INTERFACES[self.name]["hooks"].as_array();
         let names = hooks.into_iter().flatten().filter_map(Json::as_str);
