@@ -16,7 +16,7 @@
 //! ```
 
 use dgate_core::placeholder::{Escape, Template};
-use dgate_core::plugin::{CacheRole, Placement};
+use dgate_core::plugin::{Behavior, CacheRole, Placement};
 use dgate_core::{
     Body, BoxError, Exchange, FieldError, Flow, Interrupt, Plugin, Request, Response, Setup, plugin,
 };
@@ -107,6 +107,7 @@ impl Plugin for Redirect {
         };
         setup.renders_in_place();
         setup.always_responds();
+        setup.declare("", Behavior::Redirects);
         Ok(plugin)
     }
 

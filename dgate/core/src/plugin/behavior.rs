@@ -1,5 +1,5 @@
-//! Plugin behavior declarations that do not affect plugin order. A plugin cannot see its route or
-//! the other plugins, so the gateway uses these declarations to detect conflicts between them.
+//! Plugin behavior declarations. A plugin cannot see its route or the other plugins, so the gateway
+//! uses these declarations to detect conflicts between them.
 
 use crate::units::Size;
 use http::{Method, StatusCode};
@@ -44,6 +44,9 @@ pub enum Behavior {
     /// such as a maintenance page. Deleting its route is therefore not reported as making anything
     /// public.
     RejectsTemporarily,
+    /// The plugin [always responds](super::Setup::always_responds), but only with a redirect. It
+    /// serves no content, so later access control does not move in front of it.
+    Redirects,
     /// The plugin transforms responses, as `response-transform` does. The gateway warns if an
     /// earlier plugin in the same list [always responds](super::Setup::always_responds), unless
     /// that plugin rejects every request.
