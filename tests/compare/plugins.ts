@@ -58,6 +58,7 @@ export const PLUGINS = {
   "chain-sync": Object.fromEntries(Object.entries(CHAIN).map(([name, source]) => [name, withSynchronousCache(source)])),
   middleware: {
     worker: `
+      export const position = "listed";
       export default {
         async fetch(original, env, ctx) {
           const request = new Request(original);

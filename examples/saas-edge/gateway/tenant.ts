@@ -1,6 +1,8 @@
-// Tells the API which tenant a key belongs to. The plugin must be listed after `key-auth`.
+// Tells the API which tenant a key belongs to.
 
 import { HttpError, type RequestModifier } from "dgate";
+
+export const position = "after-auth";
 
 export const identityHeaders = ["x-tenant"];
 

@@ -16,6 +16,7 @@ use axum::extract::Request as AxumRequest;
 use axum::http::StatusCode;
 use dgate::js::JsModule;
 use dgate::layer::{BreakerConfig, CircuitBreakerLayer, RetryConfig, RetryLayer, TimeoutLayer};
+use dgate::plugin::Position;
 use dgate::{
     Admin, BoxError, DGate, Exchange, Flow, Pipeline, Plugin, Request, Response, Setup, Upstream,
     plugin,
@@ -91,6 +92,7 @@ struct Greeting {
 #[plugin]
 impl Plugin for Greeting {
     const NAME: &'static str = "greeting";
+    const POSITION: Position = Position::Last;
     type Config = Self;
     fn new(config: Self, _: &Setup) -> Result<Self, BoxError> {
         Ok(config)

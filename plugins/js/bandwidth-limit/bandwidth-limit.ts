@@ -87,6 +87,8 @@ const MARKED_HEADERS = [
   },
 ];
 
+export const position = "listed";
+
 export async function requestHandler(ctx: HandlerContext<Config>) {
   // A module reads a compressed body decoded, which would change its length and invalidate its ranges.
   const requestHeaders = new Headers(ctx.request.headers);

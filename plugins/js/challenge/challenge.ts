@@ -139,6 +139,8 @@ const parsedRules = new WeakMap<Config, Rules>();
 /** For each `IP PASS` with a correct signature and solution, the settings that it was verified with. */
 const verifiedPasses = new Map<string, Config>();
 
+export const position = "listed";
+
 // A request handler runs after all authentication, so `exempt_groups` works in any order of plugins.
 export function requestHandler(ctx: HandlerContext<Config>) {
   const { config, request } = ctx;

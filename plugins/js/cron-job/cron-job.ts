@@ -5,6 +5,8 @@ interface Env {
   STORE: KVNamespace;
 }
 
+export const position = "last";
+
 export default {
   // An exception marks the run as failed in the log. The stored rates stay until a later run succeeds.
   async scheduled(event: { scheduledTime: number }, env: Env): Promise<void> {

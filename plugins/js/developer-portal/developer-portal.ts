@@ -44,6 +44,8 @@ interface KeyRequest {
 
 type SignedUpCustomer = Customer & { keys: ApiKey[] };
 
+export const position = "last";
+
 export async function requestHandler(ctx: Context): Promise<Response> {
   try {
     return await dispatch(ctx);

@@ -36,4 +36,6 @@ app.delete("/notes/:id{[a-z0-9-]+}", async (c) => {
 
 app.notFound((c) => c.json({ error: "not found" }, 404));
 
+export const position = "last";
+
 export default app;

@@ -4,6 +4,8 @@ import type { Context } from "dgate";
 
 const INSERT = '<script src="/assets/consent.js" defer></script>';
 
+export const position = "after-auth";
+
 export function requestModifier(ctx: Context): void {
   // Request the complete page, because byte ranges of the original do not match the rewritten page. Requesting it uncompressed avoids decoding it.
   ctx.request.headers.set("accept-encoding", "identity");

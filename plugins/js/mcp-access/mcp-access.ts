@@ -81,6 +81,8 @@ const INVALID_PARAMS = -32602;
 const INTERNAL_ERROR = -32603;
 const HEADER_MISMATCH = -32020;
 
+export const position = "listed";
+
 export async function requestHandler(ctx: Context<Config | undefined>): Promise<Response> {
   const { request } = ctx;
   const config = readConfig(ctx);

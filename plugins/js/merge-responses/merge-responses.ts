@@ -15,6 +15,8 @@ const TIMEOUT_MS = 800;
 
 const FORWARDED_HEADERS = ["authorization", "accept-language", "traceparent"];
 
+export const position = "last";
+
 export async function requestHandler(ctx: Context): Promise<Response> {
   const headers = new Headers({ accept: "application/json", "x-request-id": ctx.id });
   for (const name of FORWARDED_HEADERS) {

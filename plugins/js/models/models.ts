@@ -152,6 +152,8 @@ const LASTING_FAILURES = 5;
 /** Events without content, after which a fallback is still possible. */
 const OPENING_EVENTS = ["message_start", "ping", "response.created", "response.in_progress", "response.queued"];
 
+export const position = "listed";
+
 export async function requestHandler(ctx: Context<Config | undefined>): Promise<Response> {
   const config = readConfig(ctx);
   const groups = ctx.consumer?.groups ?? [];

@@ -7,6 +7,9 @@ const sql = postgres(process.env.DATABASE_URL!, { max: 4 });
 
 export const identityHeaders = ["x-plan"];
 
+// Unauthenticated clients cause no query.
+export const position = "after-auth";
+
 export async function requestModifier(ctx: Context) {
   const [tenant] = await sql`select plan from tenants where host = ${ctx.url.hostname}`;
   if (!tenant) throw new HttpError(404, { detail: "unknown tenant" });

@@ -58,6 +58,8 @@ const CONTAINER_FIELD =
 /** The types of tool calls and tool results. */
 const TOOL_TYPE = /tool|function|mcp_|_call/;
 
+export const position = "listed";
+
 export async function requestHandler(ctx: Context<Config | undefined>): Promise<Response> {
   const { request } = ctx;
   // A route's `modules` have no `config`, and always redact.

@@ -12,6 +12,8 @@ export interface Link {
 
 const links = collection<Link>("links");
 
+export const position = "last";
+
 export async function requestHandler(ctx: Context): Promise<Response> {
   if (ctx.params.id === undefined) {
     if (ctx.request.method !== "POST") throw new HttpError(405, { headers: { allow: "POST" } });

@@ -98,6 +98,8 @@ const replayRequests = collection<Partial<ReplayProgress> | null>("webhook-relay
 /** The `backlog` and `dead` counters, and the expiring `seen:` and `lease:` markers. */
 const state = collection<number>("webhook-relay-state");
 
+export const position = "last";
+
 export default { fetch: receive, scheduled: deliverDueEvents } satisfies ExportedHandler<Env>;
 
 // Senders

@@ -352,12 +352,18 @@ declare module "dgate" {
   /**
    * Where the module belongs in a route's chain, exported as `position`.
    *
-   * - `"last"`: the request handler prepares the upstream's request, for example by signing it. It runs directly
+   * For a request handler:
+   * - `"listed"`: it passes requests on to the later entries, as middleware does.
+   * - `"last"`: it is a function, or it prepares the upstream's request, for example by signing it. It runs directly
    *   before the service, wherever the module is listed.
-   * - `"before-auth"`: the module must see the requests that other plugins reject. `dgate plugin add` and the dashboard
-   *   list a new entry before those plugins.
+   *
+   * For the other hooks:
+   * - `"before-auth"`: they stay in front of the access control that is listed later, to see the requests that it rejects.
+   * - `"after-auth"`: that access control runs first, so they see the consumer.
+   *
+   * An entry's `position` field adds to the export.
    */
-  export type Position = "last" | "before-auth";
+  export type Position = "listed" | "last" | "before-auth" | "after-auth";
 
   /** A JSON Schema for `ctx.config`, exported as `configSchema`. The `default` of each top-level property is applied. */
   export interface ConfigSchema {
@@ -386,8 +392,8 @@ declare module "dgate" {
   ) => MaybePromise<string | URL | Endpoint | null | void>;
 
   /**
-   * Handles the request instead of the upstream, and must return a value. Only the first module with a request handler
-   * is called.
+   * Handles the request instead of the upstream, and must return a value. A function exports `position = "last"`, and a
+   * handler that passes requests on with `ctx.next` exports `position = "listed"`.
    */
   export type RequestHandler<Config = any> = (ctx: HandlerContext<Config>) => MaybePromise<HandlerResult>;
 

@@ -16,6 +16,7 @@ mod declare;
 pub(crate) use declare::add_declared_fields;
 pub use declare::{expand_entries, is_used_in};
 
+use crate::input::EntryPosition;
 use crate::input::validate::nearest;
 use serde_json::{Value as Json, json};
 use std::sync::LazyLock;
@@ -137,6 +138,12 @@ impl ShippedPlugin {
     /// The value of the plugin's `position` export.
     pub fn position(&self) -> Option<&'static str> {
         INTERFACES[self.name]["position"].as_str()
+    }
+
+    /// The `position` of the entries that set none. Unlike the export `before-auth`, it allows
+    /// authentication before the entry, and it can accompany the export `last`.
+    pub fn entry_position(&self) -> Option<EntryPosition> {
+        serde_json::from_value(self.manifest()["entry_position"].take()).ok()
     }
 
     /// The module that runs the plugin, without a namespace.

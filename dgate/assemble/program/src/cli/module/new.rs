@@ -11,7 +11,9 @@ use dgate_model::config::{is_name, text};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-const FUNCTION: &str = r#"export default {
+const FUNCTION: &str = r#"export const position = "last";
+
+export default {
   async fetch(request, env, ctx) {
     const name = new URL(request.url).searchParams.get("name") ?? "world";
     return Response.json({ message: `Hello, ${name}!` });

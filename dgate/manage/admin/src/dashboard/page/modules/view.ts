@@ -29,6 +29,8 @@ import { sampleRequest, testPanel } from "./try.ts";
 
 const TEMPLATE = `import type { HandlerContext } from "dgate";
 
+export const position = "last";
+
 export function requestHandler(ctx: HandlerContext) {
   const name = new URL(ctx.request.url).searchParams.get("name") ?? "world";
   console.log("greeting", name);
