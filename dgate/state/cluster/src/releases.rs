@@ -12,7 +12,7 @@ use super::vocabulary::{RESPONSE_TIMEOUT, Vocabularies};
 use super::{tasks, wire};
 use dgate_ledger::{Entry, Op, Rejection};
 use dgate_model::input::DiagnosticKind;
-use dgate_model::input::release_3_5::OLDER_NODE;
+use dgate_model::input::release_4_0::OLDER_NODE;
 use dgate_model::resource::{Spec, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;

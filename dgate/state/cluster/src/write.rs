@@ -10,7 +10,7 @@ use dgate_control::{Applied, Rejection};
 use dgate_core::BoxFuture;
 use dgate_ledger::{Entry, Log};
 use dgate_model::input::DiagnosticKind;
-use dgate_model::input::release_3_5::{self, CHANGE_TOO_LARGE};
+use dgate_model::input::release_4_0::{self, CHANGE_TOO_LARGE};
 use dgate_model::rollout_stats::RolloutStats;
 use openraft::ServerState;
 use openraft::error::{CheckIsLeaderError, RaftError};
@@ -323,7 +323,7 @@ impl Cluster {
         let control = self.control.clone();
         match tasks::blocking(move || control.check(entry)).await {
             Ok(Err(rejection)) => rejection,
-            _ => Rejection::of_kind(release_3_5::kind_of(&reason), reason),
+            _ => Rejection::of_kind(release_4_0::kind_of(&reason), reason),
         }
     }
 

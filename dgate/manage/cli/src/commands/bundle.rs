@@ -25,7 +25,7 @@ use dgate_model::config::joined::{
     skipped_global_plugins,
 };
 use dgate_model::config::{self, ConfigError, Diagnostic, Environment, Files, Node, Span};
-use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
+use dgate_model::input::release_4_0::REVOKED_CREDENTIALS;
 use dgate_model::resource::{Identity, Key, Kind};
 use dgate_model::site;
 use dgate_store::seal::is_backup;

@@ -502,13 +502,9 @@ mod tests {
     }
 
     #[test]
-    fn recognizes_a_large_change_by_its_code_or_by_the_message_of_3_5() {
+    fn recognizes_a_large_change_by_its_code() {
         for (error, is_too_large) in [
             (r#"{"detail": "x", "code": "change_too_large"}"#, true),
-            (
-                r#"{"detail": "a change in a cluster can have at most 8 MiB"}"#,
-                true,
-            ),
             (r#"{"detail": "x", "code": "from_a_later_release"}"#, false),
         ] {
             let body = format!(r#"{{"errors": [{error}]}}"#);

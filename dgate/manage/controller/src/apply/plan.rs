@@ -12,7 +12,7 @@ use super::hold::{FrozenSources, StoredResource};
 use crate::resource::{DesiredResource, KINDS, ResourceKey, SourceId, fingerprint};
 use ahash::HashMap;
 use dgate_api::messages::{ChangeWarning, InputError};
-use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
+use dgate_model::input::release_4_0::REVOKED_CREDENTIALS;
 use dgate_model::problem::AccessFinding;
 use dgate_model::resource::Kind;
 use std::collections::{BTreeSet, HashSet};

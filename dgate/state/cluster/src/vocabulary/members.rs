@@ -6,7 +6,7 @@ use crate::peers::{Peers, Recipient};
 use crate::types::{Member, known_command_kinds};
 use crate::wire;
 use dgate_core::Registry;
-use dgate_model::input::release_3_5::OLDER_NODE;
+use dgate_model::input::release_4_0::OLDER_NODE;
 use dgate_model::resource::{Spec, State};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use super::Plan;
 use crate::withdrawals::{self, Withdrawal, ban_id, ban_keys, credentials_in, leave_out};
 use crate::{Change, Rejection};
 use dgate_core::consumer::{Credential, CredentialId};
-use dgate_model::input::release_3_5::REVOKED_CREDENTIALS;
+use dgate_model::input::release_4_0::REVOKED_CREDENTIALS;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Consumer, Key, Spec, State};
 use std::collections::{BTreeMap, BTreeSet};

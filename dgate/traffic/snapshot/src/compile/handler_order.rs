@@ -1,10 +1,11 @@
 //! Decides which `request_handlers` setting applies to a chain, and finds the resources for which
-//! the setting makes a difference.
+//! the setting makes a difference. It also finds the entries of older data that need
+//! `position: migrated`.
 
 use super::routes::RouteArtifact;
 use super::unavailable::broken_keys;
 use super::{Artifacts, Compilation, Snapshot};
-use crate::order::PluginOrder;
+use crate::order::{ListPosition, PluginOrder};
 use dgate_model::resource::{HandlerOrder, Key, Kind, Spec, State, Stored};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,6 +48,19 @@ impl Snapshot {
         found
     }
 
+    /// The entries without a `position` that need `migrated` to keep their place of release 4.0:
+    /// for each resource, the indexes in its `plugins`. Global entries are under [`Key::globals`].
+    /// `rollout` selects a candidate.
+    pub fn entries_to_mark(&self, rollout: Option<u64>) -> BTreeMap<Key, BTreeSet<usize>> {
+        let mut found = self.artifacts_of(rollout).entries_to_mark();
+        if let Some(rollout) = rollout.and_then(|id| self.artifacts.state.rollouts().get(&id)) {
+            found.retain(|key, _| {
+                key.namespace == rollout.settings.namespace || *key == Key::globals()
+            });
+        }
+        found
+    }
+
     /// The live resources that `request_handlers: last` keeps from running in the listed order.
     pub fn handlers_last(&self) -> &[Key] {
         self.handlers_last.get_or_init(|| {
@@ -58,9 +72,10 @@ impl Snapshot {
 }
 
 impl Artifacts {
-    /// Whether a chain without a setting has the same order in `state`.
+    /// Whether a chain without a setting or marks has the same order in `state`.
     pub(super) fn has_default_order_of(&self, state: &State) -> bool {
         default_order(&self.state) == default_order(state)
+            && self.state.has_entry_positions() == state.has_entry_positions()
     }
 
     /// A copy from which no chain can be reused.
@@ -73,22 +88,49 @@ impl Artifacts {
     }
 
     fn order_dependent(&self) -> BTreeMap<Key, Option<HandlerOrder>> {
+        let mut found = BTreeMap::new();
+        self.visit_chains(&mut |key, owners, order| {
+            if order.map_or_else(|| may_depend(owners), depends) {
+                found.insert(key.clone(), explicit_order(owners.iter().copied()));
+            }
+        });
+        found
+    }
+
+    fn entries_to_mark(&self) -> BTreeMap<Key, BTreeSet<usize>> {
+        let mut found = BTreeMap::<Key, BTreeSet<usize>>::new();
+        self.visit_chains(&mut |_, owners, order| {
+            let marks = match order {
+                Some(order) => order.migration_marks().to_vec(),
+                None => possible_marks(owners),
+            };
+            for mark in marks {
+                let mut keys = owners.iter().map(|owner| owner.spec.key());
+                let owner = match mark.owner {
+                    Some(kind) => keys.find(|key| key.kind == kind),
+                    None => Some(Key::globals()),
+                };
+                if let Some(owner) = owner {
+                    found.entry(owner).or_default().insert(mark.index);
+                }
+            }
+        });
+        found
+    }
+
+    /// Visits the chains of the routes, of the services that modules can choose, and of the routes
+    /// in code.
+    fn visit_chains(&self, visit: VisitChain<'_>) {
         let state = &self.state;
         let broken: BTreeSet<_> = broken_keys(&self.errors)
             .chain(&self.unavailable_routes)
             .collect();
-        let mut found = BTreeMap::new();
-        let mut add = |key: &Key, owners: &[&Arc<Stored>]| {
-            found.insert(key.clone(), explicit_order(owners.iter().copied()));
-        };
         for (key, stored) in state.of_kind(Kind::Route) {
             let routes = self.routes.get(&key.namespace);
             let compiled = routes.and_then(|all| all.get(&*key.name));
             let compiled = compiled.filter(|_| !broken.contains(key));
-            let owners = || route_owners(state, key, stored);
-            if compiled.map_or_else(|| may_depend(&owners()), |it| depends(&it.route.order)) {
-                add(key, &owners());
-            }
+            let owners = route_owners(state, key, stored);
+            visit(key, &owners, compiled.map(|it| &it.route.order));
         }
         for (namespace, routes) in self.routes.iter() {
             let services = routes.values().find_map(RouteArtifact::namespace_services);
@@ -96,27 +138,27 @@ impl Artifacts {
             let has_broken = broken.iter().any(|key| key.namespace == *namespace);
             for (key, stored) in state.of_kind_in_namespace(Kind::Service, namespace) {
                 let compiled = services.and_then(|all| all.choosable.get(&*key.name));
-                let is_dependent = match compiled.filter(|_| !broken.contains(key)) {
-                    Some(service) => depends(&service.order),
-                    None => has_broken && may_depend(&[stored]),
-                };
-                if is_dependent {
-                    add(key, &[stored]);
+                let compiled = compiled.filter(|_| !broken.contains(key));
+                if compiled.is_some() || has_broken {
+                    visit(key, &[stored], compiled.map(|service| &service.order));
                 }
             }
         }
         if let Some(namespace) = &self.app.namespace {
-            let all = self.app.routes.values();
-            let orders: Vec<_> = all.map(|artifact| &artifact.route.order).collect();
-            if orders.iter().any(|order| depends(order))
-                || orders.is_empty() && may_depend(&[namespace])
-            {
-                add(&namespace.spec.key(), &[namespace]);
+            let key = namespace.spec.key();
+            for artifact in self.app.routes.values() {
+                visit(&key, &[namespace], Some(&artifact.route.order));
+            }
+            if self.app.routes.values().next().is_none() {
+                visit(&key, &[namespace], None);
             }
         }
-        found
     }
 }
+
+/// Gets the resource that a chain belongs to, the resources that list its entries, and its order
+/// unless the chain does not compile.
+type VisitChain<'a> = &'a mut dyn FnMut(&Key, &[&Arc<Stored>], Option<&PluginOrder>);
 
 fn depends(order: &PluginOrder) -> bool {
     !order.order_dependent_handlers().is_empty()
@@ -132,6 +174,28 @@ fn may_depend(owners: &[&Arc<Stored>]) -> bool {
     }
     is_module.pop();
     is_module.contains(&true)
+}
+
+/// The marks of a chain that does not compile: each module that precedes another entry, because it
+/// may guard or prepare a later login. Access control may pass the other entries, which puts them
+/// behind more checks.
+fn possible_marks(owners: &[&Arc<Stored>]) -> Vec<ListPosition> {
+    let mut entries = Vec::new();
+    for owner in owners {
+        let kind = Some(owner.spec.key().kind);
+        for (index, usage) in owner.spec.plugins().iter().enumerate() {
+            entries.push((ListPosition { owner: kind, index }, usage));
+        }
+    }
+    let last = owners.last().map(|owner| &owner.spec);
+    if !matches!(last, Some(Spec::Route(route)) if !route.modules.is_empty()) {
+        entries.pop();
+    }
+    entries
+        .into_iter()
+        .filter(|(_, usage)| usage.module().is_some() && usage.position.is_none())
+        .map(|(listing, _)| listing)
+        .collect()
 }
 
 fn route_owners<'a>(state: &'a State, key: &Key, route: &'a Arc<Stored>) -> Vec<&'a Arc<Stored>> {

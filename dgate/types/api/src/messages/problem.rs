@@ -3,7 +3,7 @@
 
 use super::editing::Position;
 use super::lenient;
-use dgate_model::input::{Diagnostic, DiagnosticKind, Reference, Span, release_3_5};
+use dgate_model::input::{Diagnostic, DiagnosticKind, Reference, Span};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -74,17 +74,6 @@ pub struct MissingResource {
 
 const MISSING_RESOURCE: &str = "missing_resource";
 
-/// The other values of [`InputError::code`].
-const CODES: [(&str, DiagnosticKind); 7] = [
-    ("unknown_field", DiagnosticKind::UnknownField),
-    ("missing_import", DiagnosticKind::MissingImport),
-    ("missing_handler", DiagnosticKind::MissingHandler),
-    ("change_too_large", DiagnosticKind::ChangeTooLarge),
-    ("older_node", DiagnosticKind::OlderNode),
-    ("misplaced_site", DiagnosticKind::MisplacedSite),
-    ("side_door", DiagnosticKind::AuthBypass),
-];
-
 impl InputError {
     /// Returns the error's kind. The code of a later release is [`DiagnosticKind::Other`].
     pub fn kind(&self) -> DiagnosticKind {
@@ -94,18 +83,13 @@ impl InputError {
                 key: key.clone(),
             }));
         }
-        let Some(code) = &self.code else {
-            return release_3_5::kind_of(&self.detail);
-        };
-        let known = CODES.into_iter().find(|(known, _)| known == code);
-        known.map(|(_, kind)| kind).unwrap_or_default()
+        DiagnosticKind::from_code(self.code.as_deref().unwrap_or_default())
     }
 }
 
 impl From<Diagnostic> for InputError {
     fn from(error: Diagnostic) -> Self {
-        let known = CODES.into_iter().find(|(_, kind)| *kind == error.kind);
-        let mut code = known.map(|(code, _)| code);
+        let mut code = error.kind.code();
         let mut missing = None;
         if let DiagnosticKind::MissingResource(reference) = error.kind {
             let Reference { kind, key } = *reference;

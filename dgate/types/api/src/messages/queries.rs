@@ -160,6 +160,10 @@ pub struct ApplyQuery {
     /// depend on the order get `request_handlers: last`. `dgate restore` sets this.
     #[serde(default, deserialize_with = "flag")]
     pub listed_order: bool,
+    /// With `restore`, the backup is from release 5.0 or later. In an older one, plugin entries that
+    /// must keep their place get `position: migrated`. `dgate restore` sets this.
+    #[serde(default, deserialize_with = "flag")]
+    pub entry_positions: bool,
     /// In a restore, what to do with documents, secrets and consumers that are newer than the
     /// backup. By default, the restore fails with 412 if there are any.
     pub newer: Option<NewerData>,

@@ -29,7 +29,30 @@ pub enum DiagnosticKind {
     AuthBypass,
 }
 
+/// The kinds that are sent as a bare code.
+const CODES: [(&str, DiagnosticKind); 7] = [
+    ("unknown_field", DiagnosticKind::UnknownField),
+    ("missing_import", DiagnosticKind::MissingImport),
+    ("missing_handler", DiagnosticKind::MissingHandler),
+    ("change_too_large", DiagnosticKind::ChangeTooLarge),
+    ("older_node", DiagnosticKind::OlderNode),
+    ("misplaced_site", DiagnosticKind::MisplacedSite),
+    ("side_door", DiagnosticKind::AuthBypass),
+];
+
 impl DiagnosticKind {
+    /// The code that identifies this kind in the Admin API and between cluster nodes.
+    pub fn code(&self) -> Option<&'static str> {
+        let known = CODES.into_iter().find(|(_, kind)| kind == self);
+        known.map(|(code, _)| code)
+    }
+
+    /// Reads a [code](Self::code). The code of a later release is [`Self::Other`].
+    pub fn from_code(code: &str) -> Self {
+        let known = CODES.into_iter().find(|(known, _)| *known == code);
+        known.map(|(_, kind)| kind).unwrap_or_default()
+    }
+
     /// Runs `redact` on an error's message. If that hides something, the missing resource is
     /// dropped, because its key could reveal the same.
     pub fn redact_message(&mut self, message: &mut String, redact: impl FnOnce(&mut String)) {

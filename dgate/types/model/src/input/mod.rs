@@ -9,7 +9,7 @@ mod diagnostic_kind;
 mod format;
 mod json;
 mod plugin_use;
-pub mod release_3_5;
+pub mod release_4_0;
 mod request_match;
 pub mod source_map;
 pub mod text;

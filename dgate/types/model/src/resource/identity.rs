@@ -56,6 +56,10 @@ pub struct Identity {
     /// Only the command line reads this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_listed_order: bool,
+    /// Whether the backup's plugin entries have their `position: migrated`, as they do since
+    /// release 5.0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_entry_positions: bool,
 }
 
 /// Change history other than revisions. Earlier releases ignore it.
@@ -108,6 +112,7 @@ impl Identity {
             settings: None,
             site_hosts: Vec::new(),
             has_listed_order: false,
+            has_entry_positions: false,
         }
     }
 
@@ -126,6 +131,7 @@ impl Identity {
     pub fn merge(mut self, other: Self) -> Self {
         self.keys = self.keys.with(&other.keys);
         self.has_listed_order &= other.has_listed_order;
+        self.has_entry_positions &= other.has_entry_positions;
         self.resources.extend(other.resources);
         self.documents.extend(other.documents);
         self.credentials.extend(other.credentials);

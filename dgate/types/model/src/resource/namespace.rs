@@ -23,7 +23,7 @@ pub struct Namespace {
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
     /// The default for `request_handlers` of the namespace's services and routes. A write that
-    /// omits this field keeps the stored value.
+    /// omits this field keeps only a value that a migration has set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_handlers: Option<HandlerOrder>,
     /// The user's original form of the fields that serde would serialize differently.

@@ -87,8 +87,8 @@ pub struct Route {
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
     /// Where request handlers run: `listed`, at their position, or `last`, after all other hooks.
-    /// A write that omits this field keeps the stored value. Default: as in the service or the
-    /// namespace, or else `listed`.
+    /// A write that omits this field keeps only a value that a migration has set. Default: as in
+    /// the service or the namespace, or else `listed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_handlers: Option<HandlerOrder>,
     /// Strips the fixed path prefix, up to the first parameter or wildcard, before forwarding. The

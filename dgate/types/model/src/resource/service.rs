@@ -129,8 +129,8 @@ pub struct Service {
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
     /// The default for `request_handlers` of the service's routes. It also applies to the service's
-    /// plugins when a module chooses the service. A write that omits this field keeps the stored
-    /// value.
+    /// plugins when a module chooses the service. A write that omits this field keeps only a value
+    /// that a migration has set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_handlers: Option<HandlerOrder>,
     /// Labels for filtering lists. Modules can also read them.

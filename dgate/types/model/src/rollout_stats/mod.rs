@@ -425,9 +425,7 @@ mod as_pairs {
         map: &BTreeMap<UseKey, T>,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        // A node of release 3.5 ignores `UseKey::route`, and keeps the last of equal keys. In reverse
-        // order, that is the row for all routes.
-        serializer.collect_seq(map.iter().rev())
+        serializer.collect_seq(map)
     }
 
     pub(super) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(

@@ -45,6 +45,9 @@ pub struct Declarations {
     /// Whether the `source:` tag of a route or stream was written by anyone but a controller.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_manual_source: bool,
+    /// Whether a file has declared the resource's `request_handlers`, so that omitting it removes it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_handler_order: bool,
     /// Whether the consumer's owner has recorded a declaration.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_owner_record: bool,

@@ -1,7 +1,7 @@
 //! Reads and sets `request_handlers` on any kind of resource.
 
 use super::State;
-use crate::resource::{HandlerOrder, Kind, Spec};
+use crate::resource::{HandlerOrder, Key, Kind, Spec};
 
 impl Spec {
     /// The resource's own `request_handlers` setting.
@@ -38,26 +38,37 @@ impl Spec {
 impl State {
     /// Keeps what the migration of older data has added to a resource, if a new version omits it.
     pub fn retain_migrated_settings(&self, spec: &mut Spec) {
-        self.retain_handler_order(spec);
+        if spec.request_handlers().is_none() && self.has_migrated_handler_order(&spec.key()) {
+            spec.default_to_handlers_last();
+        }
+        self.retain_marks(spec);
         self.retain_older_defaults(spec);
     }
 
-    /// Copies a stored `request_handlers: last` to a new version that omits the setting. A resource
-    /// that a rollout creates has its stored version in the candidate.
-    fn retain_handler_order(&self, spec: &mut Spec) {
-        let key = spec.key();
-        let has_setting = matches!(key.kind, Kind::Namespace | Kind::Service | Kind::Route);
-        if !has_setting || spec.request_handlers().is_some() {
-            return;
+    /// Whether a resource has a `request_handlers: last` that no file is known to have declared. A
+    /// resource that a rollout creates has its stored version in the candidate.
+    pub fn has_migrated_handler_order(&self, key: &Key) -> bool {
+        if !matches!(key.kind, Kind::Namespace | Kind::Service | Kind::Route) {
+            return false;
         }
-        let live = self.get(&key).map(|stored| &stored.spec);
-        let stored = live.or_else(|| {
-            self.active_rollouts()
-                .flat_map(|rollout| rollout.candidate.0.iter())
-                .find(|other| other.request_handlers().is_some() && other.key() == key)
-        });
-        if stored.is_some_and(Spec::has_handlers_last) {
-            spec.default_to_handlers_last();
+        if let Some(stored) = self.get(key) {
+            let records = stored.declarations.as_ref();
+            let is_declared = records.is_some_and(|records| records.has_handler_order);
+            return stored.spec.has_handlers_last() && !is_declared;
         }
+        self.active_rollouts()
+            .flat_map(|rollout| rollout.candidate.0.iter())
+            .any(|other| other.has_handlers_last() && other.key() == *key)
+    }
+
+    /// Records that a resource's `request_handlers` does not come from a migration. Returns `false`
+    /// if that is already recorded, or the resource does not exist.
+    pub fn record_declared_handler_order(&mut self, key: &Key) -> bool {
+        let stored = self
+            .get(key)
+            .and_then(|stored| stored.declarations.as_deref());
+        let mut records = stored.cloned().unwrap_or_default();
+        records.has_handler_order = true;
+        self.set_declarations(key, records.into_stored())
     }
 }

@@ -5,6 +5,7 @@ mod authorship;
 mod canonical_json;
 mod customers;
 mod declarations;
+mod entry_marks;
 mod handler_order;
 mod hash;
 mod keys;
@@ -44,16 +45,17 @@ pub struct State {
     resources: SharedMap<Key, Arc<Stored>>,
     rollouts: Arc<BTreeMap<u64, Arc<Rollout>>>,
     keys: KeyRing,
-    listed_order_since: ListedOrderSince,
+    listed_order_since: MigratedSince,
+    entry_positions_since: MigratedSince,
     /// The hash cache, which must be invalidated whenever a resource is added, replaced or removed.
     checkpoints: hash::Checkpoints,
 }
 
-/// See [`State::listed_order_since`]. A new state needs no migration.
+/// The first revision after a migration, or `None` if it is pending. A new state needs no migration.
 #[derive(Clone, Copy, Debug)]
-struct ListedOrderSince(Option<u64>);
+struct MigratedSince(Option<u64>);
 
-impl Default for ListedOrderSince {
+impl Default for MigratedSince {
     fn default() -> Self {
         Self(Some(0))
     }
@@ -323,7 +325,23 @@ impl State {
     }
 
     pub fn set_listed_order_since(&mut self, revision: Option<u64>) {
-        self.listed_order_since = ListedOrderSince(revision);
+        self.listed_order_since = MigratedSince(revision);
+    }
+
+    /// The first revision in which plugin entries have their `position: migrated`. `None` for data
+    /// from a release before 5.0 that has not been migrated yet.
+    pub fn entry_positions_since(&self) -> Option<u64> {
+        self.entry_positions_since.0
+    }
+
+    pub fn set_entry_positions_since(&mut self, revision: Option<u64>) {
+        self.entry_positions_since = MigratedSince(revision);
+    }
+
+    /// Whether the stored entries have their `position: migrated`. Until then, each node computes
+    /// these marks when it compiles a chain.
+    pub fn has_entry_positions(&self) -> bool {
+        self.entry_positions_since().is_some()
     }
 
     /// Returns the hex-encoded HMAC-SHA-256 of a string under the digest key.

@@ -1,5 +1,5 @@
-//! The messages that release 3.5.0 recognizes by their first words, because it has no
-//! [`DiagnosticKind`]. They are a wire format in both directions, so do not reword them.
+//! The messages that release 4.0 recognizes by their first words. They are a wire format in both
+//! directions, so do not reword them.
 
 use super::DiagnosticKind;
 
@@ -13,8 +13,8 @@ pub const CHANGE_TOO_LARGE: &str = "a change in a cluster can have";
 /// warning cannot have a `code`, which clients take for an authentication bypass.
 pub const REVOKED_CREDENTIALS: &str = "this change revokes the";
 
-/// Returns the kind of an error that has arrived as a bare message: from a 3.5.0 gateway, or from a
-/// cluster's leader, which responds to all nodes in the format of 3.5.0.
+/// Returns the kind of an error that has arrived as a bare message, because the cluster's leader
+/// runs release 4.0.
 pub fn kind_of(message: &str) -> DiagnosticKind {
     if message.starts_with(OLDER_NODE) {
         DiagnosticKind::OlderNode
