@@ -1,16 +1,17 @@
-//! Limits authentication failures per IP address, for rate limits that the gateway reorders to run
-//! after authentication.
+//! Limits authentication failures per IP address, for rate limits that authentication has moved in
+//! front of.
 //!
 //! Once an IP address exhausts the limit, even valid credentials are rejected, because a different
 //! response would confirm a guess. The limit is checked again after authentication, during which
 //! many parallel guesses may have failed. Reserving a token up front would instead reject
 //! concurrent valid requests.
 
-use crate::Limiter;
-use crate::counter::Counter;
+use crate::gcra::Rate;
+use crate::{Count, Limiter, Period, RateLimitConfig};
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::AuthenticationObserver;
 use dgate_core::reply::CallOutcome;
+use dgate_core::units::Duration;
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
 };
@@ -22,42 +23,54 @@ use tower_layer::layer_fn;
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 
-/// Returns the layers to place around authentication, or `None` for a limit that is never
-/// reordered.
-pub(crate) fn monitoring_layers(limiter: &Arc<Limiter>) -> Option<AuthenticationObserver> {
-    let failures = Arc::new(FailureLimit {
-        counter: limiter.auth_failures.clone()?,
-        limiter: limiter.clone(),
-    });
-    let for_before = failures.clone();
+/// Returns the limit on failures for an enforced quota of requests, with its period as the window.
+/// A consumer's quota has none, because a few wrong keys would block an IP address for a month.
+pub(crate) fn rate_for_quota(config: &RateLimitConfig) -> Option<RateLimitConfig> {
+    const DAY: u64 = 24 * 60 * 60;
+
+    if !config.enforce || config.count != Count::Requests || config.is_by_consumer() {
+        return None;
+    }
+    let seconds: u64 = match config.period? {
+        Period::Minute => 60,
+        Period::Hour => 60 * 60,
+        Period::Day => DAY,
+        _ => 30 * DAY,
+    };
+    let mut rate = config.clone();
+    rate.window = Duration::from_secs(seconds);
+    // Nobody can exhaust a quota that exceeds the highest rate.
+    Rate::new(rate.limit.get(), rate.window.get(), 1)?;
+    Some(rate)
+}
+
+/// Returns the layers to place around authentication.
+pub(crate) fn monitoring_layers(limiter: &Arc<Limiter>) -> AuthenticationObserver {
+    let for_before = limiter.clone();
+    let for_after = limiter.clone();
     let before = move |inner| {
         Pipeline::of(BeforeAuth {
-            failures: for_before.clone(),
+            limiter: for_before.clone(),
             inner,
         })
     };
     let after = move |inner| {
         Pipeline::of(AfterAuth {
-            failures: failures.clone(),
+            limiter: for_after.clone(),
             inner,
         })
     };
-    Some(AuthenticationObserver::new(
+    AuthenticationObserver::new(
         PipelineLayer::new(layer_fn(before)),
         PipelineLayer::new(layer_fn(after)),
-    ))
+    )
 }
 
-struct FailureLimit {
-    counter: Arc<Counter>,
-    limiter: Arc<Limiter>,
-}
-
-impl FailureLimit {
-    /// Returns an error if the client's IP address has exhausted the limit.
-    fn limit_error(&self, ctx: &Exchange) -> Option<Error> {
-        let verdict = self.counter.check_exhausted(ctx, &HeaderMap::new())?;
-        Some(self.limiter.limit_error(verdict))
+impl Limiter {
+    /// Returns an error if the client's IP address has exhausted the limit on failures.
+    fn failures_error(&self, ctx: &Exchange) -> Option<Error> {
+        let verdict = self.auth_failures.check_exhausted(ctx, &HeaderMap::new())?;
+        Some(self.limit_error(verdict))
     }
 }
 
@@ -71,7 +84,7 @@ struct AuthStatus {
 /// An authentication attempt in progress. It counts as failed if the client disconnects, because
 /// the delay alone can reveal a wrong guess.
 struct Attempt {
-    failures: Arc<FailureLimit>,
+    limiter: Arc<Limiter>,
     ctx: Exchange,
     has_passed: Arc<AtomicBool>,
     has_ended: bool,
@@ -99,12 +112,12 @@ impl Attempt {
         let is_outage = error_status.is_some_and(|status| status.is_server_error());
         if !is_outage {
             let verdict = self
-                .failures
-                .counter
+                .limiter
+                .auth_failures
                 .count_locally_and_in_cluster(&self.ctx, &HeaderMap::new())
                 .await;
             if !verdict.allowed() {
-                return Err(self.failures.limiter.limit_error(verdict).into());
+                return Err(self.limiter.limit_error(verdict).into());
             }
         }
         Ok(result?)
@@ -114,8 +127,8 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if !self.has_ended && !self.has_passed() {
-            self.failures
-                .counter
+            self.limiter
+                .auth_failures
                 .count_locally(&self.ctx, &HeaderMap::new());
         }
     }
@@ -123,7 +136,7 @@ impl Drop for Attempt {
 
 /// Runs before authentication. Rejects blocked IP addresses and counts failed attempts.
 struct BeforeAuth {
-    failures: Arc<FailureLimit>,
+    limiter: Arc<Limiter>,
     inner: Pipeline,
 }
 
@@ -136,7 +149,7 @@ impl Answer for BeforeAuth {
         if ctx.is_shadow() {
             return self.inner.answer_in(ctx, req);
         }
-        if let Some(error) = self.failures.limit_error(&ctx) {
+        if let Some(error) = self.limiter.failures_error(&ctx) {
             return Box::pin(ready(Err(error.into())));
         }
         let has_passed = Arc::<AtomicBool>::default();
@@ -150,7 +163,7 @@ impl Answer for BeforeAuth {
             return future;
         }
         let attempt = Attempt {
-            failures: self.failures.clone(),
+            limiter: self.limiter.clone(),
             ctx,
             has_passed,
             has_ended: false,
@@ -161,7 +174,7 @@ impl Answer for BeforeAuth {
 
 /// Runs after successful authentication. Marks the attempt as passed and checks the limit again.
 struct AfterAuth {
-    failures: Arc<FailureLimit>,
+    limiter: Arc<Limiter>,
     inner: Pipeline,
 }
 
@@ -178,7 +191,7 @@ impl Answer for AfterAuth {
         for status in std::iter::successors(innermost.as_deref(), |inner| inner.outer.as_deref()) {
             status.has_passed.store(true, Relaxed);
         }
-        match self.failures.limit_error(&ctx) {
+        match self.limiter.failures_error(&ctx) {
             Some(error) => Box::pin(ready(Err(error.into()))),
             None => self.inner.answer_in(ctx, req),
         }

@@ -78,9 +78,8 @@ enum Policy {
 #[derive(Debug)]
 struct Limiter {
     counter: Counter,
-    /// Authentication failures per IP address. Only set if the gateway may reorder the limit to run
-    /// after authentication.
-    auth_failures: Option<Arc<Counter>>,
+    /// Authentication failures per IP address, for when authentication moves in front of the limit.
+    auth_failures: Counter,
     other_versions: OtherVersions,
     status: StatusCode,
     headers: RateLimitHeaders,
@@ -121,10 +120,8 @@ impl RateLimitLayer {
                 Some(zone) => zones::limiter(zone, &config, status, setup)?,
                 None => Limiter::new(&config, status, setup, None)?,
             };
-            if config.enforce
-                && let Some(watch) = auth_failures::monitoring_layers(&limiter)
-            {
-                setup.observe_authentication(watch);
+            if config.enforce {
+                setup.observe_authentication(auth_failures::monitoring_layers(&limiter));
             }
             if !config.is_budget() {
                 let reserve = config.reserve;
@@ -135,6 +132,9 @@ impl RateLimitLayer {
                     overage,
                 }));
             }
+        } else if let Some(rate) = auth_failures::rate_for_quota(&config) {
+            let limiter = Limiter::new(&rate, status, setup, None)?;
+            setup.observe_authentication(auth_failures::monitoring_layers(&limiter));
         }
         let budget = Budget::new(config, status, setup)
             .map_err(|error| FieldError::new("", format!("cannot load the budgets: {error}")))?;
@@ -163,19 +163,10 @@ impl Limiter {
         // Counts can be taken over only for the same keys.
         let live_counter = live.as_ref().map(|live| &live.counter);
         let live_counter = live_counter.filter(|live| *live.keys.by() == config.by);
-        let live_failures = live.as_ref().and_then(|live| live.auth_failures.as_deref());
-        let may_be_reordered = Fact::from_key(&config.by).is_some();
-        let auth_failures = may_be_reordered.then(|| {
-            Arc::new(Counter::for_auth_failures(
-                config,
-                rate,
-                setup,
-                live_failures,
-            ))
-        });
+        let live_failures = live.as_ref().map(|live| &live.auth_failures);
         let limiter = Arc::new(Self {
             counter: Counter::new(config, rate, setup, live_counter),
-            auth_failures,
+            auth_failures: Counter::for_auth_failures(config, rate, setup, live_failures),
             other_versions: OtherVersions::default(),
             headers: RateLimitHeaders::new(config, limit.into(), config.window.get()),
             status,

@@ -4,11 +4,11 @@
 //! 1. `OuterLayers`, such as error pages, which plugins add around the whole stack.
 //! 2. *Exclusive* plugins such as `cors`, of which only the most specific instance runs.
 //! 3. The gRPC timeout and the body limit.
-//! 4. All other plugins, and then the route's `modules`, as `order/plan.rs` arranges them.
+//! 4. All other plugins, and then the route's `modules`, as `order/rule.rs` arranges them.
 //! 5. The `upstream_path` rewrite.
 //! 6. The last handlers, such as `cache`, and then the upstream.
 
-use super::order::{ExclusivePlugin, PluginOrder, RouteShape, Step};
+use super::order::{ExclusivePlugin, PluginOrder, RouteModule, RouteShape, Step};
 use dgate_core::internal::pipeline::{at_end, nest_layers};
 use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::internal::plugin::Declarations;
@@ -170,12 +170,17 @@ pub fn without_plugins(
 ) -> Pipeline {
     let mut outer = OuterLayers::default();
     outer.add_upstream_path(path);
-    let with_exports = |module: &Arc<dyn Hooks>| (module.clone(), module.points());
-    let modules: Vec<_> = modules.iter().map(with_exports).collect();
+    let describe = |hooks: &Arc<dyn Hooks>| RouteModule {
+        hooks: hooks.clone(),
+        exported: hooks.points(),
+        position: None,
+    };
+    let modules: Vec<_> = modules.iter().map(describe).collect();
     let route = RouteShape {
         handler_order,
         has_service: upstream.is_some(),
         has_upstream_path: path.is_some(),
+        lacks_marks: false,
     };
     let mut order = PluginOrder::default();
     order.plan_stages(&[], &modules, route);

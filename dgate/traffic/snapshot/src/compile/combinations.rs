@@ -8,7 +8,7 @@
 //! [outdated value](super::outdated) of the owner.
 
 use super::super::order::{
-    ChainMember, PluginProblem, find_plugin_problems, find_supplied_credentials,
+    ChainMember, ListField, PluginProblem, find_plugin_problems, find_supplied_credentials,
 };
 use super::likely_mistakes::item_problem;
 use super::{Compilation, ListedPlugin, Snapshot, Warning, ineffective_plugins};
@@ -20,6 +20,9 @@ use std::sync::Arc;
 /// The plugin problems found on one route.
 pub(super) struct RouteProblems {
     problems: Vec<PluginProblem>,
+    /// The problems with the order in the other services that the route can choose, each with the
+    /// service's name.
+    of_other_services: Vec<(Arc<str>, PluginProblem)>,
     service: Option<Arc<str>>,
     has_modules: bool,
     /// The resources that contribute to the problems.
@@ -74,21 +77,10 @@ impl Compilation<'_> {
         let compiler = self.compiler;
         for source in &compiler.app_routes {
             // Unlike a configured route, this one is checked again with every change.
-            if let Some(problem) = self.check_overtaken_guards(&source.key) {
-                let all = &mut self.artifacts.outdated_combinations;
-                all.entry(source.key.clone()).or_default().push(problem);
-            }
             self.update_route_problems(&source.key);
         }
         for key in changes.keys_of_kind(Kind::Route) {
             if let Some(problem) = self.check_changed_body(key) {
-                self.report_outdated(problem);
-            }
-            if let Some(problem) = self.check_overtaken_guards(key) {
-                self.report_outdated(problem);
-            }
-            #[cfg(feature = "js")]
-            if let Some(problem) = self.check_module_after_function(key) {
                 self.report_outdated(problem);
             }
             self.update_route_problems(key);
@@ -118,10 +110,22 @@ impl Compilation<'_> {
     fn find_route_problems(&self, key: &Key) -> Option<RouteProblems> {
         let artifact = self.artifacts.route_artifact(key)?;
         let route = &artifact.route;
-        if route.order.plugins().is_empty() {
+        let service = route.info.service.clone();
+        let mut of_other_services = Vec::new();
+        let choosable = artifact.targets.compiled.iter();
+        for (name, other) in choosable.flat_map(|all| all.choosable.iter()) {
+            if service.as_ref() != Some(name) {
+                let problems = other.order.plan().problems.iter();
+                let errors = problems.filter(|problem| problem.defeats_protection);
+                of_other_services.extend(errors.map(|problem| (name.clone(), problem.clone())));
+            }
+        }
+        if route.order.plugins().is_empty()
+            && route.order.plan().problems.is_empty()
+            && of_other_services.is_empty()
+        {
             return None;
         }
-        let service = route.info.service.clone();
         let mut causes = list_owners(key, service.as_deref());
         let listed = self.artifacts.plugins_for(causes.iter().cloned());
         let members = route.order.arrange(&self.members(&key.namespace, &listed));
@@ -139,7 +143,7 @@ impl Compilation<'_> {
             ));
         }
         problems.extend(members.iter().filter_map(check_denied_groups));
-        if problems.is_empty() {
+        if problems.is_empty() && of_other_services.is_empty() {
             return None;
         }
         for consumer in route.order.impersonated_consumers() {
@@ -147,6 +151,7 @@ impl Compilation<'_> {
         }
         Some(RouteProblems {
             problems,
+            of_other_services,
             service,
             has_modules: !route.order.all_modules().is_empty(),
             causes,
@@ -191,50 +196,6 @@ impl Compilation<'_> {
         })
     }
 
-    /// Detects a request modifier in a route's `modules` that never runs, because an earlier
-    /// request handler passes no request on.
-    #[cfg(feature = "js")]
-    fn check_module_after_function(&self, key: &Key) -> Option<Problem> {
-        use dgate_core::HookSet;
-
-        let artifact = self.artifacts.routes.get(&key.namespace)?.get(&*key.name)?;
-        let order = &artifact.route.order;
-        if order.modules().is_empty() {
-            return None;
-        }
-        let compiled = &self.artifacts.modules.get(&key.namespace)?.compiled;
-        let owners = list_owners(key, artifact.route.info.service.as_deref());
-        let listed = self.artifacts.plugins_for(owners.into_iter());
-        let members = self.members(&key.namespace, &listed);
-        let function_at = |entry: usize| {
-            let Some(plugin) = order.plugins().get(entry) else {
-                let name = order.modules().get(entry - order.plugins().len())?;
-                return (!compiled.handler_may_forward(name)).then_some(name.as_str());
-            };
-            let member = members
-                .iter()
-                .find(|member| Arc::ptr_eq(&member.plugged.hooks, &plugin.hooks))?;
-            let is_function = member.settings.handler_never_forwards;
-            member.module_name().filter(|_| is_function)
-        };
-        let mut stages = order.plan().stages().iter();
-        let function =
-            stages.find_map(|stage| function_at(stage.entry).filter(|_| stage.is_handler()))?;
-        let index = stages
-            .filter(|stage| !stage.is_handler())
-            .filter_map(|stage| stage.entry.checked_sub(order.plugins().len()))
-            .find(|index| {
-                let name = &order.modules()[*index];
-                let hooks = self.artifacts.javascript_hooks(&key.namespace, name);
-                hooks.contains(HookSet::REQUEST_MODIFIER)
-            })?;
-        let name = &order.modules()[index];
-        let detail = format!(
-            "module `{name}`: it never runs, because the request handler of module `{function}` responds first: list it before `{function}`, or set `request_handlers: last`"
-        );
-        Some(Problem::invalid(key, format!("/modules/{index}"), detail))
-    }
-
     /// Groups the problems of all routes into warnings, each with a JSON pointer.
     fn combination_warnings(&self) -> Vec<(CombinationWarning, String)> {
         let mut instances = BTreeMap::<_, Vec<_>>::new();
@@ -258,6 +219,14 @@ impl Compilation<'_> {
                     Some(Kind::Service) => route.service.as_deref().unwrap_or_default(),
                     _ => namespace,
                 };
+                let instance = InstanceProblem {
+                    namespace,
+                    owner,
+                    problem,
+                };
+                instances.entry(instance).or_default().push((key, route));
+            }
+            for (owner, problem) in &route.of_other_services {
                 let instance = InstanceProblem {
                     namespace,
                     owner,
@@ -358,6 +327,7 @@ impl InstanceProblem<'_> {
     fn warning(&self, first_route: &Key, route_count: usize) -> (Warning, String) {
         let PluginProblem {
             listing,
+            field,
             pointer,
             detail,
             ..
@@ -377,10 +347,10 @@ impl InstanceProblem<'_> {
         } else {
             format!("{detail} ({routes})")
         };
-        let pointer = if pointer.is_empty() {
-            format!("/plugins/{}", listing.index)
-        } else {
-            format!("/plugins/{}/config{pointer}", listing.index)
+        let pointer = match field {
+            ListField::Modules => format!("/modules/{}", listing.index),
+            ListField::Plugins if pointer.is_empty() => format!("/plugins/{}", listing.index),
+            ListField::Plugins => format!("/plugins/{}/config{pointer}", listing.index),
         };
         (Warning { key, detail }, pointer)
     }

@@ -2,7 +2,7 @@
 
 use super::Compilation;
 use super::plugins::PluginArtifact;
-use crate::entry_condition::{Alternative, CacheEffect, EntryCondition, FixedResponse};
+use crate::entry_condition::{Alternative, CacheEffect, EntryCondition};
 use crate::order::{ChainMember, ListPosition};
 use crate::router::{Audience, Methods, Pattern};
 use dgate_core::plugin::{Behavior, CacheRole};
@@ -57,13 +57,7 @@ impl Compilation<'_> {
             listing,
             self.artifacts.consumers_or_empty(&key.namespace),
         );
-        let response = if member.role.always_rejects {
-            Some(FixedResponse::Rejection)
-        } else if member.role.always_responds && member.has_request_hook {
-            Some(FixedResponse::Early)
-        } else {
-            None
-        };
+        let response = member.fixed_response();
         let handles_preflights =
             member.is_exclusive && !member.declares(&Behavior::IgnoresPreflights);
         let owner = Owner {
@@ -104,7 +98,6 @@ impl Compilation<'_> {
         // The later entries and the service get the requests that skip this entry.
         role.always_responds = false;
         role.always_rejects = false;
-        plugin.settings.handler_never_forwards = false;
         plugin.condition = Some(condition);
     }
 

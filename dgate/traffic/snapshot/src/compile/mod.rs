@@ -42,7 +42,6 @@ mod module_plugins;
 mod modules;
 mod notices;
 mod outdated;
-mod overtaken_guards;
 mod path_rules;
 mod plugin_handover;
 mod plugin_paths;

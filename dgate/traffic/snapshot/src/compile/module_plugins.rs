@@ -94,9 +94,7 @@ impl Compilation<'_> {
         let modules = self.artifacts.modules.get(&owner.namespace)?;
         let module = modules.compiled.get(usage.module()?)?;
         let uncalled_hooks = modules.compiled.uncalled_hooks(usage.module()?);
-        let reads_consumer = modules.compiled.modifier_reads_consumer(usage.module()?);
         let sets_fields = modules.compiled.modifier_sets_fields(usage.module()?);
-        let may_forward = modules.compiled.handler_may_forward(usage.module()?);
         let schema = match module.plugin_schema() {
             Ok(schema) => schema,
             Err(error) => {
@@ -188,16 +186,13 @@ impl Compilation<'_> {
             !secret_fields.is_empty(),
             module.javascript_hooks(),
         );
-        settings.declares_position = module.declared_position().is_some();
-        settings.must_see_rejections = module.declared_position() == Some("before-auth");
-        settings.handler_never_forwards = !may_forward;
+        settings.exported_position = module.exported_position();
         settings.issues_tokens = token_header.is_some();
         settings.shipped_name = self.shipped_name(owner, usage);
         if module
             .javascript_hooks()
             .contains(dgate_core::HookSet::REQUEST_MODIFIER)
         {
-            settings.modifier_reads_consumer = reads_consumer;
             settings.modifier_sets_fields = sets_fields;
         }
         Some(PluginArtifact {

@@ -5,6 +5,7 @@ use super::Compilation;
 use super::rollout_changes::{modules_given_secrets, reconfigured_modules};
 use super::secrets::are_same_versions;
 use dgate_core::hook::{HookSet, Hooks};
+use dgate_model::config::EntryPosition;
 use dgate_model::config::nearest;
 use dgate_model::input::Diagnostic;
 #[cfg(feature = "js")]
@@ -122,6 +123,17 @@ impl super::Artifacts {
             return module.javascript_hooks();
         }
         self.exported_hooks(namespace, name)
+    }
+
+    #[cfg(feature = "js")]
+    pub(super) fn exported_position(&self, namespace: &str, name: &str) -> Option<EntryPosition> {
+        let module = self.modules.get(namespace)?.compiled.get(name)?;
+        module.exported_position()
+    }
+
+    #[cfg(not(feature = "js"))]
+    pub(super) fn exported_position(&self, _: &str, _: &str) -> Option<EntryPosition> {
+        None
     }
 
     /// The hooks that a module exports.

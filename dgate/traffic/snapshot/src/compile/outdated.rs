@@ -13,6 +13,10 @@ use dgate_model::resource::{Key, PLUGIN_RECORDS, Spec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+const HANDLERS_LAST: &str = "`request_handlers: last` also moves guards behind the entries that they protect: \
+    remove it, and add `export const position = \"last\";` to each module whose handler always responds by itself, \
+    or `export const position = \"listed\";` if it passes requests on";
+
 impl Compilation<'_> {
     /// Reports an outdated value, also as a warning. Every compilation in which the resource counts
     /// as changed must report it again, even if it reuses the resource's artifact.
@@ -35,11 +39,14 @@ impl Compilation<'_> {
     pub(super) fn find_outdated_values(&mut self) {
         let state = self.state;
         for key in self.changes.keys() {
-            let found = state
-                .get(key)
-                .and_then(|stored| outdated_value(&stored.spec));
-            if let Some((pointer, detail)) = found {
+            let Some(stored) = state.get(key) else {
+                continue;
+            };
+            if let Some((pointer, detail)) = outdated_value(&stored.spec) {
                 self.report_outdated(Problem::invalid(key, pointer, detail));
+            }
+            if stored.spec.has_handlers_last() {
+                self.report_outdated(Problem::invalid(key, "/request_handlers", HANDLERS_LAST));
             }
         }
     }

@@ -51,8 +51,8 @@ impl Compilation<'_> {
         Handover::for_candidate(&artifact.handover)
     }
 
-    /// Continues the state of a replaced entry that differs from `usage` only in its condition. The
-    /// instance itself cannot be reused, because routes recognize a changed entry by its instance.
+    /// Continues the state of a replaced entry that differs from `usage` only in its condition or
+    /// its position. The instance itself cannot be reused, because routes recognize a changed entry by its instance.
     fn handover_for_new_condition(&mut self, owner: Option<&Key>, usage: &PluginUse) -> Handover {
         let Some(old) = self.old else {
             return Handover::default();
@@ -109,6 +109,7 @@ fn may_declare(entry: &PluginUse, artifact: &PluginArtifact) -> bool {
     entry.name == usage.name
         && entry.when == usage.when
         && entry.unless == usage.unless
+        && entry.position == usage.position
         && (entry.config == usage.config || !artifact.secret_fields.is_empty())
 }
 

@@ -18,7 +18,9 @@ use dgate_core::internal::secrets::{self, Registration, Scope};
 use dgate_core::plugin::{BudgetView, Fact, FieldError, PluginInstance, Setup};
 use dgate_core::{Hooks, Registry};
 use dgate_model::config::nearest;
-use dgate_model::config::{Diagnostic, Node, PluginUse, join, openapi, validate_hiding};
+use dgate_model::config::{
+    Diagnostic, EntryPosition, Node, PluginUse, join, openapi, validate_hiding,
+};
 use dgate_model::resource::masks::{self, MASK};
 use dgate_model::resource::{Key, Kind, SharedMap, Spec};
 use dgate_model::shipped;
@@ -297,6 +299,7 @@ pub(crate) struct ListedPlugin<'a> {
     /// The kind of the resource that lists it. `None` for a global plugin.
     pub(crate) owner: Option<Kind>,
     index: usize,
+    position: Option<EntryPosition>,
     pub(crate) settings: ConfigSummary,
     pub(crate) condition: Option<&'a Arc<EntryCondition>>,
     pub(crate) plugged: &'a PluginInstance,
@@ -321,6 +324,7 @@ impl<'a> ListedPlugin<'a> {
             consumers,
         )
         .with_condition(self.condition)
+        .with_position(self.position)
     }
 }
 
@@ -339,6 +343,7 @@ impl super::Artifacts {
             let plugins = (0..).map_while(|index| self.plugins.get(&(owner.clone(), index)));
             all.extend(plugins.enumerate().map(|(index, artifact)| ListedPlugin {
                 index,
+                position: artifact.usage.position,
                 settings: artifact.settings,
                 condition: artifact.condition.as_ref(),
                 name: &artifact.usage.name,

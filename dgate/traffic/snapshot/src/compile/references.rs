@@ -248,7 +248,8 @@ impl Compilation<'_> {
         let members = self.members(&key.namespace, &listed);
         let plugins = sources.plugins.clone();
         let mut order = PluginOrder::new(&self.compiler.registry, &[&spec.plugins], plugins, &[]);
-        order.repair(&members);
+        let handler_order = self.handler_order([&sources.service.stored].into_iter());
+        order.plan_stages(&members, &[], RouteShape::with_service(handler_order));
         let running = order.arrange(&members);
         let forwards = sources.service.fallback.is_some()
             || running.iter().any(|member| {
@@ -268,8 +269,6 @@ impl Compilation<'_> {
         if forwards || running.iter().any(|member| member.is_module()) {
             record_changes_of_service(&mut order, &members, &spec.name, true);
         }
-        let handler_order = self.handler_order([&sources.service.stored].into_iter());
-        order.plan_stages(&running, &[], RouteShape::with_service(handler_order));
         let version = NEXT_VERSION.fetch_add(1, Relaxed);
         let mut choice = ServiceChoice::new(spec.name.as_str().into(), version);
         choice.service_details = Arc::new(service_details(spec));

@@ -7,7 +7,8 @@ use super::super::ambiguity::RouteResources;
 use super::super::choice::{Chooser, RouteServices, record_changes_of_service, token_issuers};
 use super::super::host_groups::HostGroups;
 use super::super::order::{
-    ChainMember, PluginOrder, RouteShape, track_client_credentials, track_upstream_headers,
+    ChainMember, PluginOrder, RouteModule, RouteShape, track_client_credentials,
+    track_upstream_headers,
 };
 use super::super::router::{Audience, Pattern};
 use super::super::{route_index, stack, upstream};
@@ -631,12 +632,20 @@ impl Compilation<'_> {
         let mut compares_credentials = may_require_auth && targets.compiled.is_some();
         // Order the plugins, and add the layers that `require_auth` and `hide_client` need.
         let mut order = PluginOrder::new(&self.compiler.registry, &lists, plugins, &spec.modules);
-        let mut active_plugins = Vec::new();
+        let mut listed = Vec::new();
         if listed_count > 0 {
             let owners = inputs.plugin_owners().map(|owner| owner.spec.key());
-            let listed = self.artifacts.plugins_for(owners);
-            let members = self.members(&key.namespace, &listed);
-            order.repair(&members);
+            listed = self.artifacts.plugins_for(owners);
+        }
+        let members = self.members(&key.namespace, &listed);
+        let shape = RouteShape {
+            handler_order: self.handler_order(inputs.plugin_owners()),
+            has_service,
+            has_upstream_path: upstream_path.is_some(),
+            lacks_marks: false,
+        };
+        order.plan_stages(&members, &self.route_modules(spec, &order), shape);
+        if listed_count > 0 {
             if may_require_auth {
                 compares_credentials |= order.watch_supplied_credentials(&members, false);
             }
@@ -646,17 +655,8 @@ impl Compilation<'_> {
             if let Some(service) = service {
                 watch_service_plugins(&mut order, &members, service, inputs, &targets);
             }
-            active_plugins = order.arrange(&members);
         }
-        let exported = |name: &String| self.artifacts.javascript_hooks(&key.namespace, name);
-        let modules = self.module_hooks(spec, &order).into_iter();
-        let modules: Vec<_> = modules.zip(spec.modules.iter().map(exported)).collect();
-        let shape = RouteShape {
-            handler_order: self.handler_order(inputs.plugin_owners()),
-            has_service,
-            has_upstream_path: upstream_path.is_some(),
-        };
-        order.plan_stages(&active_plugins, &modules, shape);
+        let active_plugins = order.arrange(&members);
         let destinations = match app {
             Some(_) => Box::default(),
             None => self.destinations(spec, &active_plugins, order.plan(), &inputs.modules),
@@ -765,6 +765,16 @@ impl Compilation<'_> {
             cost_modules,
             consumers,
         })
+    }
+
+    fn route_modules(&self, spec: &resource::Route, order: &PluginOrder) -> Vec<RouteModule> {
+        let describe = |(hooks, name): (Arc<dyn Hooks>, &String)| RouteModule {
+            hooks,
+            exported: self.artifacts.javascript_hooks(&spec.namespace, name),
+            position: self.artifacts.exported_position(&spec.namespace, name),
+        };
+        let hooks = self.module_hooks(spec, order).into_iter();
+        hooks.zip(&spec.modules).map(describe).collect()
     }
 
     /// See [`RouteServices::repeated_checks`].

@@ -1,6 +1,6 @@
 //! The layers that run or skip a conditional entry.
 //!
-//! A call is decided once, at the entry's position. Request handlers may run later, so they read
+//! A call is decided at the entry's position, and again only for moved access control. Request handlers may run later, so they read
 //! the stored decision. Outer layers are entered earlier, so they are entered provisionally, and a
 //! skip withholds the response from them.
 
@@ -43,7 +43,7 @@ struct OuterCall {
     withheld: Option<Result<Response, BoxError>>,
 }
 
-/// For each moved entry, the request as it has passed the entry's listed position.
+/// For each overtaken entry, the request as it has passed the entry's listed position.
 #[derive(Clone, Default)]
 struct ListedRequests(Vec<(Arc<EntryCondition>, Arc<http::Request<()>>)>);
 
@@ -158,6 +158,20 @@ impl Gate {
         })
     }
 
+    /// Decides again for the calls that have skipped the entry. All others go on to `inner`.
+    pub(crate) fn retry(&self, running: Pipeline, inner: Pipeline) -> Pipeline {
+        let deciding = self.decide(running, inner.clone());
+        let gate = self.clone();
+        let applies_now = move |ctx: &Exchange, req: &Request| {
+            let is_skipped = |own: &Arc<EntryCondition>| {
+                let verdict = own.verdict_for_call(ctx, req);
+                verdict.is_some_and(Verdict::is_skipped)
+            };
+            !gate.may_run(ctx) && !gate.condition.as_ref().is_some_and(is_skipped)
+        };
+        depending_on(applies_now, deciding, inner)
+    }
+
     /// Makes a layer that runs after the entry's position follow the decision.
     pub(crate) fn follow(
         &self,
@@ -200,7 +214,7 @@ pub(crate) fn depending_on_any<'a>(
 }
 
 /// Sends the calls that satisfy `predicate` to `matching`, and all others to `other`.
-pub(crate) fn depending_on(
+fn depending_on(
     predicate: impl Fn(&Exchange, &Request) -> bool + Send + Sync + 'static,
     matching: Pipeline,
     other: Pipeline,
@@ -215,8 +229,8 @@ pub(crate) fn depending_on(
 }
 
 impl EntryCondition {
-    /// Returns a layer for the listed position of an entry that runs later. The entries that it is
-    /// moved behind may belong to a team, which must not be able to exempt a request by modifying it.
+    /// Returns a layer for the listed position of an entry that runs later. The entries that
+    /// overtake it may belong to a team, which must not be able to exempt a request by modifying it.
     pub(crate) fn at_listed_position(self: &Arc<Self>) -> PipelineLayer {
         let condition = self.clone();
         on_request(move |ctx, req| {
@@ -233,7 +247,7 @@ impl EntryCondition {
         Some(head.clone())
     }
 
-    /// A moved entry is skipped only if it is also skipped at its listed position. Returns `None` if
+    /// An overtaken entry is skipped only if it is also skipped at its listed position. Returns `None` if
     /// the path [evades](Self::is_evaded_by) the condition.
     fn verdict_for_call<'a>(
         self: &'a Arc<Self>,

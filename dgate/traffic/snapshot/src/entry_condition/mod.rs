@@ -6,7 +6,7 @@
 
 mod gate;
 
-pub(crate) use gate::{Gate, depending_on, depending_on_any};
+pub(crate) use gate::{Gate, depending_on_any};
 
 use crate::router::{Audience, Methods};
 use dgate_core::authenticate::{omits_claim, original_path};

@@ -12,7 +12,7 @@
 
 use super::constants::constants_for;
 use super::member::{ChainMember, ConfigSummary};
-use super::plan::{Entry, Plan, Reach, RouteShape};
+use super::plan::{Plan, Reach, RouteShape};
 use crate::entry_condition::EntryCondition;
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
@@ -260,12 +260,10 @@ impl Checks {
         }
     }
 
-    /// Derives the checks from plugins that do not belong to a compiled route, in the order listed.
+    /// Derives the checks from plugins that do not belong to a compiled route.
     pub(crate) fn for_list(members: &[ChainMember<'_>]) -> Self {
-        let entry = |(at, member)| Entry::from_member(member, at);
-        let entries: Vec<_> = members.iter().enumerate().map(entry).collect();
-        let route = RouteShape::with_service(HandlerOrder::Listed);
-        Self::new(members, &Plan::new(&entries, route))
+        let plan = Plan::new(members, &[], RouteShape::with_service(HandlerOrder::Listed));
+        Self::new(&plan.arrange(members), &plan)
     }
 
     /// Adds the route's next module, if one of its hooks can reject a request before it reaches the

@@ -1,5 +1,5 @@
 //! Classifies how a plugin affects the credential that a later authentication plugin reads.
-//! `repair.rs` uses the result to decide whether to reorder the two.
+//! `dependencies.rs` uses the result to decide whether to reorder the two.
 //!
 //! A *location* is a header, cookie or query parameter in which the authentication plugin looks for
 //! a credential. Other plugins declare an `Effect` on each location that they write: `SetsConstant`

@@ -8,10 +8,10 @@
 use crate::entry_condition::{EntryCondition, FixedResponse};
 use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
-use dgate_core::hook::{HookSet, Position};
+use dgate_core::hook::HookSet;
 use dgate_core::internal::plugin::{Declarations, FactDependency, Input, Output, Role};
-use dgate_core::plugin::{Behavior, Effect, Fact, Login, PluginInstance};
-use dgate_model::config::PluginUse;
+use dgate_core::plugin::{Behavior, Effect, Fact, Login, Placement, PluginInstance};
+use dgate_model::config::{EntryPosition, PluginUse};
 use dgate_model::resource::Kind;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -57,18 +57,11 @@ pub(crate) struct ConfigSummary {
     pub(crate) has_secrets: bool,
     /// For a `module/NAME` entry, the hooks that the module exports.
     pub(crate) module_hooks: Option<HookSet>,
-    /// Whether a module's `requestModifier` appears to read `ctx.consumer`. Only for warnings.
-    pub(crate) modifier_reads_consumer: bool,
     /// Whether a module's `requestModifier` appears to set a header or parameter. Only for
     /// warnings.
     pub(crate) modifier_sets_fields: bool,
-    /// Whether a module exports a `position`. Only for warnings.
-    pub(crate) declares_position: bool,
-    /// Whether that position is `before-auth`.
-    pub(crate) must_see_rejections: bool,
-    /// Whether a module's request handler appears never to pass a request on. Only for checks of
-    /// the configuration.
-    pub(crate) handler_never_forwards: bool,
+    /// A module's `position` export.
+    pub(crate) exported_position: Option<EntryPosition>,
     /// Whether a module's request handler replaces a header with a token for `ctx.service`.
     pub(crate) issues_tokens: bool,
     /// `NAME`, if the entry is the stored form of `dgate/NAME`.
@@ -129,6 +122,10 @@ pub(crate) struct ChainMember<'a> {
     pub(crate) settings: ConfigSummary,
     /// The entry's `when` and `unless`.
     pub(crate) condition: Option<&'a Arc<EntryCondition>>,
+    /// The entry's `position` field.
+    pub(super) position: Option<EntryPosition>,
+    /// Whether a native plugin declares that it must see rejections, as `request-id` does.
+    pub(super) is_placed_before_auth: bool,
     /// The consumers in the route's namespace.
     pub(super) consumers: &'a Consumers,
     /// How the plugin authenticates requests, if it does.
@@ -189,6 +186,8 @@ impl<'a> ChainMember<'a> {
             declared,
             settings,
             condition: None,
+            position: None,
+            is_placed_before_auth: entry.is_some_and(|it| it.placement() == Placement::BeforeAuth),
             role,
             consumers,
             auth: role
@@ -208,6 +207,10 @@ impl<'a> ChainMember<'a> {
         Self { condition, ..self }
     }
 
+    pub(crate) fn with_position(self, position: Option<EntryPosition>) -> Self {
+        Self { position, ..self }
+    }
+
     pub(super) fn has_groups_condition(&self) -> bool {
         self.condition.is_some_and(|own| own.reads_groups())
     }
@@ -218,9 +221,22 @@ impl<'a> ChainMember<'a> {
             .is_some_and(|own| own.response == Some(FixedResponse::Rejection))
     }
 
-    /// Returns whether the request handlers of earlier entries must wait for this entry.
-    pub(super) fn precedes_handlers(&self) -> bool {
-        self.declares_access_control() || self.rejects_conditionally()
+    /// Returns how the entry responds to all requests for which it runs, in a request hook or a
+    /// layer.
+    pub(crate) fn fixed_response(&self) -> Option<FixedResponse> {
+        if let Some(condition) = self.condition {
+            return condition.response;
+        }
+        if self.role.always_rejects {
+            return Some(FixedResponse::Rejection);
+        }
+        (self.role.always_responds && self.has_request_hook).then_some(FixedResponse::Early)
+    }
+
+    /// Returns whether custom code records how each request ends, which includes rejections.
+    pub(super) fn observes_completion(&self) -> bool {
+        let points = self.plugged.hooks.points();
+        !self.is_built_in && points.contains(HookSet::REQUEST_COMPLETE)
     }
 
     pub(crate) fn name(&self) -> &'a str {
@@ -236,30 +252,6 @@ impl<'a> ChainMember<'a> {
         self.name()
             .strip_prefix(PluginUse::MODULE_PREFIX)
             .filter(|_| self.is_module())
-    }
-
-    /// Returns whether the plugin has a request handler that may guard the later plugins.
-    pub(super) fn is_guard(&self) -> bool {
-        let hooks = &self.plugged.hooks;
-        hooks.points().contains(HookSet::REQUEST_HANDLER)
-            && matches!(
-                hooks.handler_position(),
-                Position::Listed | Position::Undeclared
-            )
-    }
-
-    /// Returns whether the plugin's own request handler may reject some requests and pass others on.
-    pub(super) fn guards_in_handler(&self) -> bool {
-        let exported = self.settings.module_hooks;
-        self.is_guard()
-            && self.protects()
-            && !self.settings.handler_never_forwards
-            && exported.is_none_or(|hooks| hooks.contains(HookSet::REQUEST_HANDLER))
-    }
-
-    /// Like [`Self::guards_in_handler`], for a plugin that is not built in.
-    pub(crate) fn is_custom_guard(&self) -> bool {
-        !self.is_built_in && self.guards_in_handler()
     }
 
     /// Returns whether the plugin authenticates requests, even optionally, or has a rule for
@@ -313,7 +305,8 @@ impl<'a> ChainMember<'a> {
             return true;
         }
         // A plugin such as `http-log` observes what the client sent, and needs no transform's values.
-        if self.settings.shipped_name.is_some() && self.settings.must_see_rejections {
+        let is_before_auth = self.settings.exported_position == Some(EntryPosition::BeforeAuth);
+        if self.settings.shipped_name.is_some() && is_before_auth {
             return false;
         }
         let Some(exported) = self.settings.module_hooks else {
@@ -408,12 +401,6 @@ impl<'a> ChainMember<'a> {
     pub(crate) fn authenticates_and_modifies(&self) -> bool {
         let hooks = self.settings.module_hooks;
         self.auth.is_some() && hooks.is_some_and(|all| all.contains(HookSet::REQUEST_MODIFIER))
-    }
-
-    /// Returns whether this is an application's Rust plugin with a request modifier.
-    pub(crate) fn is_custom_rust_modifier(&self) -> bool {
-        let points = self.plugged.hooks.points();
-        !self.is_built_in && !self.is_module() && points.contains(HookSet::REQUEST_MODIFIER)
     }
 
     /// Returns whether the plugin is a transform that can add to the request body.

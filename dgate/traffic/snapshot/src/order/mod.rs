@@ -1,34 +1,37 @@
 //! Determines the execution order of a route's plugins and modules. The compiler builds a
-//! `PluginOrder` in four steps:
+//! `PluginOrder` in three steps:
 //!
 //! 1. `new` concatenates the global, namespace, service and route plugins. *Exclusive* plugins such
 //!    as `cors` move to the front, and only their most specific instance is kept.
-//! 2. `repair` moves plugins that cannot work in their listed position, such as `acl` before
-//!    `key-auth`.
+//! 2. `plan_stages` adds the modules, applies the `rule` that moves access control, and stores the
+//!    result as a `Plan`.
 //! 3. `wrap_plugins` surrounds individual plugins with a *wrapper* (`AuthenticationObserver`), a pair of layers
 //!    that run directly before and after the plugin.
-//! 4. `plan_stages` adds the modules, and places each request handler in a `Plan`.
 //!
 //! The route stores the result for its layer stack, rollouts, request explanations and the Admin
 //! API's sandbox.
 
+mod ambiguities;
 mod checks;
 mod constants;
 mod credential_effect;
+mod dependencies;
+mod entry;
 mod handler_path;
 mod hidden_client;
 mod member;
 mod plan;
 mod plugin_problems;
-mod repair;
+mod rule;
 mod steps;
 mod supplied_credentials;
 
 pub(crate) use checks::{AccessLevel, Check, Checks};
+pub(crate) use entry::RouteModule;
 pub(crate) use hidden_client::{track_client_credentials, track_upstream_headers};
 pub(crate) use member::{ChainMember, ConfigSummary, ListPosition};
 pub(crate) use plan::{Move as HandlerMove, Plan, Reach, RouteShape};
-pub(crate) use plugin_problems::{PluginProblem, find_plugin_problems};
+pub(crate) use plugin_problems::{ListField, PluginProblem, find_plugin_problems};
 pub(crate) use steps::{Step, all_handlers_skipped};
 pub(crate) use supplied_credentials::find_supplied_credentials;
 
@@ -36,14 +39,14 @@ use crate::entry_condition::{Gate, Subject};
 use crate::identity_headers::update_placeholders;
 use constants::{ConstantCredential, constants_for};
 use dgate_core::consumer::Consumers;
-use dgate_core::hook::{HookSet, Hooks};
+use dgate_core::hook::Hooks;
 use dgate_core::internal::plugin::Declarations;
 use dgate_core::layer::UpstreamPathLayer;
 use dgate_core::plugin::{AuthenticationObserver, PluginInstance};
 use dgate_core::{Pipeline, Registry};
 use dgate_model::config::PluginUse;
 use dgate_model::resource::HandlerOrder;
-use plan::Entry;
+use plan::Part;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use tower_layer::Layer;
@@ -59,8 +62,6 @@ pub struct PluginOrder {
     gates: Box<[Gate]>,
     /// The number of plugins up to the last one that authenticates consumers.
     authentication_end: usize,
-    /// The index that each of the plugins had before it was moved.
-    listed_at: Box<[usize]>,
     modules: Box<[String]>,
     module_hooks: Box<[Arc<dyn Hooks>]>,
     /// The positions of the `module/NAME` entries among the plugins.
@@ -71,22 +72,10 @@ pub struct PluginOrder {
     /// The fixed credentials that plugins set before an authentication plugin. They are rechecked
     /// when consumers change.
     constants: Box<[ConstantCredential]>,
-    moves: Box<[Move]>,
     /// Extra layers placed directly around plugins, with each plugin's position.
     wrappers: Vec<(usize, AuthenticationObserver)>,
     /// The same for request handlers.
     handler_wrappers: Vec<(usize, AuthenticationObserver)>,
-}
-
-/// A plugin that does not run where it is listed.
-struct Move {
-    listing: ListPosition,
-    explanation: String,
-    /// Lets the moved plugin observe the authentication that now precedes it, so that a rate limit
-    /// still counts failed attempts.
-    wrapper: Option<AuthenticationObserver>,
-    /// The positions of the authentication plugins that this plugin was moved past.
-    passed_auth_positions: Vec<usize>,
 }
 
 /// A running instance of an exclusive plugin, such as `cors`.
@@ -129,7 +118,7 @@ struct Exclusive<'a> {
 
 impl PluginOrder {
     /// Puts the [exclusive](Self::exclusive_plugins) plugins first. All other plugins, and the
-    /// modules, stay as listed until [`Self::repair`].
+    /// modules, stay as listed until [`Self::plan_stages`].
     ///
     /// `lists` go from the global plugins to the most specific ones. `instances` has one item for
     /// each of their entries.
@@ -182,60 +171,47 @@ impl PluginOrder {
         }
     }
 
-    /// Finds the authentication plugins, and reorders plugins that cannot work in their listed
-    /// position. Placeholders after an authentication plugin then see the headers that it sets.
-    pub(crate) fn repair(&mut self, all: &[ChainMember<'_>]) {
+    /// Orders the plugins, which are among `all`, and the `modules`, and derives the
+    /// [checks](Self::checks). Placeholders after an authentication plugin then see the headers that
+    /// it sets.
+    pub(crate) fn plan_stages(
+        &mut self,
+        all: &[ChainMember<'_>],
+        modules: &[RouteModule],
+        route: RouteShape,
+    ) {
         let listed = self.arrange(all);
-        let mut members = listed.clone();
-        let mut moves = Vec::new();
-        for (listing, explanation) in repair::repair(&mut members) {
-            // Find the authentication plugins that were listed after the moved plugin but now run
-            // before it.
-            let mut from_moved = listed.iter().skip_while(|member| member.listing != listing);
-            let wrapper = from_moved
-                .next()
-                .and_then(|member| member.role.auth_observer.clone());
-            let later_auth_plugins = from_moved.filter(|member| member.auth.is_some());
-            let earlier_position = |auth: &ChainMember<'_>| {
-                let mut earlier = members
-                    .iter()
-                    .take_while(|member| member.listing != listing);
-                earlier.position(|member| member.listing == auth.listing)
-            };
-            let passed_auth_positions = later_auth_plugins.filter_map(earlier_position).collect();
-            moves.push(Move {
-                listing,
-                explanation,
-                wrapper,
-                passed_auth_positions,
-            });
-        }
-        let last_authentication = members.iter().rposition(|member| member.sets_consumer);
-        self.authentication_end = last_authentication.map_or(0, |index| index + 1);
-        let listed_at = |member: &ChainMember<'_>| {
-            let mut all = listed.iter();
-            all.position(|other| other.listing == member.listing)
-        };
-        self.listed_at = members.iter().filter_map(listed_at).collect();
+        self.plan = Plan::new(&listed, modules, route);
+        self.handler_order = route.handler_order;
         self.constants = listed
             .iter()
             .enumerate()
             .flat_map(|(position, member)| constants_for(&listed[..position], member))
             .collect();
-        self.plugins = members
-            .iter()
-            .map(|member| member.plugged.clone())
+
+        let running = self.plan.arrange(&listed);
+        let last_authentication = running.iter().rposition(|member| member.sets_consumer);
+        self.authentication_end = last_authentication.map_or(0, |index| index + 1);
+        self.plugins = running.iter().map(|it| it.plugged.clone()).collect();
+        self.declarations = running.iter().map(|it| it.declared.clone()).collect();
+        self.module_positions = (0..running.len())
+            .filter(|at| running[*at].is_module())
             .collect();
-        self.declarations = members
-            .iter()
-            .map(|member| member.declared.clone())
-            .collect();
-        self.moves = moves.into();
-        self.add_gates(&members);
-        self.module_positions = (0..members.len())
-            .filter(|at| members[*at].is_module())
-            .collect();
+        self.module_hooks = modules.iter().map(|it| it.hooks.clone()).collect();
+        self.add_gates(&running);
+        self.checks = Checks::new(&running, &self.plan);
+        for (entry, (name, module)) in (running.len()..).zip(self.modules.iter().zip(modules)) {
+            if self.plan.reach(entry) != Reach::Skipped {
+                self.checks.add_module(name, module.exported);
+            }
+        }
+
         self.wrap_plugins(all, |member| update_placeholders(member.role));
+        if route.has_upstream_path {
+            let detect = |entry| (entry, handler_path::detect_own_path());
+            let wrappers: Vec<_> = self.handlers_before_path().map(detect).collect();
+            self.handler_wrappers.extend(wrappers);
+        }
     }
 
     /// Applies the conditions of the [running](Self::arrange) plugins.
@@ -272,7 +248,7 @@ impl PluginOrder {
     }
 
     /// Wraps each plugin in the layers that `wrapper_for` returns for it. Call this after
-    /// [`Self::repair`].
+    /// [`Self::plan_stages`].
     pub(crate) fn wrap_plugins(
         &mut self,
         all: &[ChainMember<'_>],
@@ -296,46 +272,10 @@ impl PluginOrder {
         }
     }
 
-    /// Describes where a reordered plugin runs, and why.
+    /// Describes the access control that has moved in front of a plugin, and why.
     pub(crate) fn explain_move(&self, listing: ListPosition) -> Option<String> {
-        let moved = self.moves.iter().find(|moved| moved.listing == listing)?;
-        let mut text = moved.explanation.clone();
-        if moved.wrapper.is_some() && !moved.passed_auth_positions.is_empty() {
-            text += "; failed authentication attempts count by IP address";
-        }
-        Some(text)
-    }
-
-    /// Plans the stages, and derives the [checks](Self::checks). Call it after [`Self::repair`],
-    /// with the [running](Self::arrange) plugins. Each module comes with the hooks that its code
-    /// exports.
-    pub(crate) fn plan_stages(
-        &mut self,
-        running: &[ChainMember<'_>],
-        modules: &[(Arc<dyn Hooks>, HookSet)],
-        route: RouteShape,
-    ) {
-        let plugins = running.iter().zip(&self.listed_at);
-        let mut entries: Vec<_> = plugins
-            .map(|(member, listed_at)| Entry::from_member(member, *listed_at))
-            .collect();
-        for (hooks, exported) in modules {
-            entries.push(Entry::from_module(&**hooks, *exported, entries.len()));
-        }
-        self.plan = Plan::new(&entries, route);
-        self.handler_order = route.handler_order;
-        self.module_hooks = modules.iter().map(|(hooks, _)| hooks.clone()).collect();
-        self.checks = Checks::new(running, &self.plan);
-        if self.plan.responder().is_none() {
-            for (name, (_, exported)) in self.modules.iter().zip(modules) {
-                self.checks.add_module(name, *exported);
-            }
-        }
-        if route.has_upstream_path {
-            let detect = |entry| (entry, handler_path::detect_own_path());
-            let wrappers: Vec<_> = self.handlers_before_path().map(detect).collect();
-            self.handler_wrappers.extend(wrappers);
-        }
+        let passed = self.plan.passed.iter().find(|it| it.listing == listing)?;
+        Some(passed.explanation.clone())
     }
 
     /// The entries whose request handlers see the client's path, and may set another.
@@ -371,12 +311,12 @@ impl PluginOrder {
 
     /// The names of the entries whose request handlers `request_handlers: last` affects.
     pub fn order_dependent_handlers(&self) -> &[String] {
-        self.plan.order_dependent()
+        &self.plan.order_dependent
     }
 
     /// The entries without a `position` that need `migrated` to keep their place of release 4.0.
     pub(crate) fn migration_marks(&self) -> &[ListPosition] {
-        &[]
+        &self.plan.marks
     }
 
     /// The `request_handlers` setting that applies.
@@ -387,7 +327,7 @@ impl PluginOrder {
     /// The number of [steps](Self::steps) up to the hooks of the first `count` plugins.
     pub(crate) fn step_count_for(&self, count: usize) -> usize {
         let mut stages = self.plan.stages().iter();
-        let last = stages.rposition(|stage| stage.entry < count && !stage.is_handler());
+        let last = stages.rposition(|stage| stage.entry < count && stage.part == Part::Hooks);
         last.map_or(0, |at| at + 1)
     }
 

@@ -1,138 +1,18 @@
-//! Decides where each part of a route's entries runs. An *entry* is a plugin or a module, and a
-//! *stage* is its request handler or its other hooks.
-//!
-//! Each entry wraps the entries after it. Users cannot interleave the lists that form a chain, so a
-//! request handler [moves](Move) if it would otherwise precede what protects it.
+//! Turns the [arrangement](Arrangement) of a route's entries into *stages*, each of which becomes
+//! one layer.
 //!
 //! The stack is a fold over this plan. The access audit, explanations and the dashboard read it.
 
-use super::member::ChainMember;
-use dgate_core::hook::{HookSet, Hooks};
+use super::ambiguities::position_problems;
+use super::entry::{Entry, Listed, ROUTE_LIST, RouteModule};
+use super::member::{ChainMember, ListPosition};
+use super::plugin_problems::PluginProblem;
+use super::rule::{Arrangement, Kind, Place, marks, waits};
+use dgate_core::hook::HookSet;
 use dgate_core::internal::pipeline::Neighbors;
-use dgate_core::plugin::{Behavior, Position};
+use dgate_core::plugin::{AuthenticationObserver, Position};
+use dgate_model::config::EntryPosition;
 use dgate_model::resource::HandlerOrder;
-
-/// What the plan needs to know about an entry.
-pub(super) struct Entry<'a> {
-    hooks: &'a dyn Hooks,
-    /// The entry's index before [`repair`](super::repair) moved any.
-    listed_at: usize,
-    is_built_in: bool,
-    is_exclusive: bool,
-    /// Whether the entry declares authentication, or a rule for groups or IP addresses.
-    controls_access: bool,
-    /// Whether the handler relies on `Next` for its response, as `cache` does.
-    calls_next: bool,
-    /// Whether the entry has a layer, or a hook other than the request handler.
-    has_other_hooks: bool,
-    /// Whether that layer or those hooks may respond with content.
-    may_serve: bool,
-    /// Whether they may do so before they pass the request on.
-    may_respond_early: bool,
-    /// Whether the entry has its own request handler, and not only one for its assets.
-    exports_handler: bool,
-    handles_errors: bool,
-    is_transform: bool,
-    has_outer_layer: bool,
-    /// Whether the entry has a condition, which is decided at its position.
-    is_conditional: bool,
-    /// Set if the entry responds to every request.
-    responds: Option<Responds>,
-}
-
-/// How an entry responds to every request.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Responds {
-    /// In a request hook or a layer, with content or a redirect.
-    Early,
-    /// In a request hook or a layer, with an error.
-    WithRejection,
-    InHandler,
-}
-
-impl<'a> Entry<'a> {
-    pub(super) fn from_member(member: &ChainMember<'a>, listed_at: usize) -> Self {
-        let hooks = &*member.plugged.hooks;
-        let exported = member.settings.module_hooks.unwrap_or(hooks.points());
-        let responds = if !member.has_request_hook {
-            Responds::InHandler
-        } else if member.role.always_rejects {
-            Responds::WithRejection
-        } else {
-            Responds::Early
-        };
-        // Built-in plugins and native authentication respond only to reject a request, unless they
-        // declare otherwise.
-        let is_custom = !member.is_built_in && (member.auth.is_none() || member.is_module());
-        Self {
-            listed_at,
-            is_built_in: member.is_built_in,
-            is_exclusive: member.is_exclusive,
-            controls_access: member.precedes_handlers(),
-            is_conditional: member.condition.is_some(),
-            calls_next: member.calls_next,
-            has_other_hooks: member.plugged.layer.is_some() || has_other_hooks(hooks),
-            may_serve: is_custom && (member.has_request_hook || may_serve(exported)),
-            may_respond_early: is_custom && member.has_request_hook,
-            is_transform: member.declares(&Behavior::WritesForUpstream),
-            has_outer_layer: !member.declared.outer.is_empty(),
-            responds: member.role.always_responds.then_some(responds),
-            ..Self::from_module(hooks, exported, listed_at)
-        }
-    }
-
-    /// Describes an item of a route's `modules`, whose code exports the hooks in `exported`.
-    pub(super) fn from_module(hooks: &'a dyn Hooks, exported: HookSet, listed_at: usize) -> Self {
-        Self {
-            hooks,
-            listed_at,
-            is_built_in: false,
-            is_exclusive: false,
-            controls_access: false,
-            calls_next: false,
-            has_other_hooks: has_other_hooks(hooks),
-            may_serve: may_serve(exported),
-            may_respond_early: exported.contains(HookSet::REQUEST_MODIFIER),
-            handles_errors: exported.contains(HookSet::ERROR_HANDLER),
-            exports_handler: exported.contains(HookSet::REQUEST_HANDLER),
-            is_transform: false,
-            has_outer_layer: false,
-            is_conditional: false,
-            responds: None,
-        }
-    }
-
-    fn has_handler(&self) -> bool {
-        self.hooks.points().contains(HookSet::REQUEST_HANDLER)
-    }
-
-    /// Whether the handler may reject requests that later entries would serve.
-    fn is_guard(&self) -> bool {
-        matches!(
-            self.hooks.handler_position(),
-            Position::Listed | Position::Undeclared
-        )
-    }
-
-    fn watches(&self, handler: &Self) -> bool {
-        self.hooks.handler_position() == Position::AroundHandlers
-            && self.listed_at < handler.listed_at
-            && !handler.hooks.never_authenticates()
-    }
-}
-
-fn has_other_hooks(hooks: &dyn Hooks) -> bool {
-    hooks.points() | HookSet::REQUEST_HANDLER != HookSet::REQUEST_HANDLER
-}
-
-fn may_serve(hooks: HookSet) -> bool {
-    let responding = [
-        HookSet::REQUEST_MODIFIER,
-        HookSet::RESPONSE_MODIFIER,
-        HookSet::ERROR_HANDLER,
-    ];
-    responding.into_iter().any(|hook| hooks.contains(hook))
-}
 
 /// The settings of a route that affect its plan.
 #[derive(Clone, Copy)]
@@ -140,6 +20,8 @@ pub(crate) struct RouteShape {
     pub(crate) handler_order: HandlerOrder,
     pub(crate) has_service: bool,
     pub(crate) has_upstream_path: bool,
+    /// Whether the route is older data whose [marks](Plan::marks) are not stored yet.
+    pub(crate) lacks_marks: bool,
 }
 
 impl RouteShape {
@@ -149,6 +31,7 @@ impl RouteShape {
             handler_order,
             has_service: true,
             has_upstream_path: false,
+            lacks_marks: false,
         }
     }
 }
@@ -161,25 +44,47 @@ pub(crate) struct Stage {
     pub(crate) part: Part,
     /// For an additional stage of an entry such as `cache`, the entry whose handler it watches.
     pub(super) watched: Option<usize>,
+    pub(super) overtaking: Overtaking,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
     /// The entry's layer, and all hooks except the request handler.
-    Hooks {
-        /// A guard that is listed earlier but runs later, if this entry could serve past it.
-        overtakes: Option<usize>,
-    },
-    Handler {
-        neighbors: Neighbors,
-        /// Whether an entry [overtakes](Self::Hooks) this handler.
-        is_overtaken: bool,
-    },
+    Hooks,
+    /// The hooks of moved access control again, for the calls that have skipped them so far.
+    Retry,
+    /// The condition of a [`Response`](Self::Response), where its entry is listed.
+    Decision,
+    /// The hooks of a `mock` or `redirect` that follows a handler to the end of the stack.
+    Response,
+    Handler(Neighbors),
+}
+
+/// How a stage relates to the *guards* that run after an entry that is listed later. A guard is a
+/// request handler that does not declare `last`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Overtaking {
+    None,
+    /// The stage could serve past the guard with this entry index.
+    Overtakes(usize),
+    /// The stage is such a guard.
+    IsOvertaken,
+    /// The stage runs between the two, and may serve without the guard.
+    Admits,
 }
 
 impl Stage {
+    fn new(entry: usize, part: Part) -> Self {
+        Self {
+            entry,
+            part,
+            watched: None,
+            overtaking: Overtaking::None,
+        }
+    }
+
     pub(crate) fn is_handler(&self) -> bool {
-        matches!(self.part, Part::Handler { .. })
+        matches!(self.part, Part::Handler(_))
     }
 }
 
@@ -187,13 +92,13 @@ impl Stage {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Move {
     AfterAccessControl,
-    /// It declares that it acts on the call to the service, or it serves assets.
+    /// It declares `last`, or it serves assets.
     Declared,
     /// It is the last handler of a route without a service.
     ReplacesService,
     /// The route has `request_handlers: last`.
     Setting,
-    /// An earlier guard runs there.
+    /// An earlier guard serves assets, and therefore runs last.
     FollowsGuard,
 }
 
@@ -206,6 +111,15 @@ pub(crate) struct MovedHandler {
     pub(crate) reason: Move,
 }
 
+/// An entry whose hooks run after access control that is listed later.
+pub(super) struct PassedEntry {
+    pub(super) listing: ListPosition,
+    pub(super) explanation: String,
+    /// The layers with which a rate limit still counts failed attempts, and the authentication
+    /// entries that they surround.
+    pub(super) observer: Option<(AuthenticationObserver, Vec<usize>)>,
+}
+
 /// Which of an entry's hooks run, given the [responder](Plan::responder).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
@@ -215,58 +129,73 @@ pub(crate) enum Reach {
 }
 
 /// The stages of a route, outermost first. Entries are numbered in execution order: the plugins,
-/// and then the route's `modules`.
+/// and then the route's `modules`. A handler that is last does not change its entry's number.
 #[derive(Default)]
 pub(crate) struct Plan {
     stages: Box<[Stage]>,
     /// The index of the first of the [last handlers](Self::last_handlers).
     last_start: usize,
+    /// The index of each entry in the listed order.
+    pub(super) listed_at: Box<[usize]>,
     moved: Box<[MovedHandler]>,
+    pub(super) passed: Box<[PassedEntry]>,
     responder: Option<usize>,
     /// Empty without a responder.
     reach: Box<[Reach]>,
-    order_dependent: Box<[String]>,
-    /// The entries that request handlers wait for, because they control access.
-    access_control: Box<[usize]>,
-}
-
-/// Where a request handler runs.
-#[derive(Clone, Copy)]
-struct Slot {
-    entry: usize,
-    /// The entry whose hooks directly precede the handler. For a last handler, this is the number of
-    /// entries.
-    after: usize,
-    reason: Move,
+    /// The names of the handlers whose effect depends on `request_handlers`.
+    pub(super) order_dependent: Box<[String]>,
+    /// The entries without a `position` that need `migrated` to keep their place of release 4.0.
+    pub(super) marks: Box<[ListPosition]>,
+    /// The positions that are missing, or that cannot have their effect.
+    pub(crate) problems: Box<[PluginProblem]>,
 }
 
 impl Plan {
-    pub(super) fn new(entries: &[Entry<'_>], route: RouteShape) -> Self {
-        let chain = Chain::new(entries);
-        let listed = chain.slots(HandlerOrder::Listed, route.has_service);
-        let order_dependent = chain.order_dependent(&listed, route.has_upstream_path);
-        let mut slots = match route.handler_order {
-            HandlerOrder::Listed => listed,
-            HandlerOrder::Last => chain.slots(HandlerOrder::Last, route.has_service),
-        };
-        slots.sort_by_key(|slot| slot.after);
-        let (stages, last_start) = chain.stages(&slots);
-        let responder = entries.iter().position(|entry| entry.responds.is_some());
+    /// Plans the `members`, which are in the listed order, and then the `modules`.
+    pub(super) fn new(
+        members: &[ChainMember<'_>],
+        modules: &[RouteModule],
+        route: RouteShape,
+    ) -> Self {
+        let mut members = members.to_vec();
+        let mut listed = Listed::new(&members, modules, HandlerOrder::Listed);
+        let marked = marks(&listed.items, ROUTE_LIST).into_iter();
+        let marked = marked.map(|item| listed.entry(item));
+        let marks: Box<[_]> = marked
+            .filter(|entry| entry.position.is_none())
+            .map(|entry| entry.listing)
+            .collect();
+        if route.lacks_marks && !marks.is_empty() {
+            for member in members.iter_mut().filter(|it| marks.contains(&it.listing)) {
+                member.position = Some(EntryPosition::Migrated);
+            }
+            listed = Listed::new(&members, modules, HandlerOrder::Listed);
+        }
+        let mut chain = Chain::new(listed, route);
+        let order_dependent = chain.order_dependent();
+        if route.handler_order == HandlerOrder::Last {
+            chain = Chain::new(Listed::new(&members, modules, HandlerOrder::Last), route);
+        }
+        let (stages, last_start) = chain.stages();
         Self {
             stages: stages.into(),
             last_start,
-            moved: chain.moved(&slots),
-            reach: responder.map_or_else(Box::default, |at| chain.reach(&slots, at)),
-            responder,
+            moved: chain.moved_handlers(),
+            passed: chain.passed_entries(),
+            responder: chain.responder().map(|item| chain.number(item)),
+            reach: chain.reach(),
             order_dependent,
-            access_control: (0..entries.len())
-                .filter(|at| entries[*at].controls_access)
-                .collect(),
+            marks,
+            problems: position_problems(&chain.listed, &chain.arrangement, route.has_service)
+                .into(),
+            listed_at: chain.listed_at.into(),
         }
     }
 
-    pub(super) fn access_control(&self) -> &[usize] {
-        &self.access_control
+    /// Puts the `members` from which the plan was made into the order of its entries.
+    pub(super) fn arrange<'a>(&self, members: &[ChainMember<'a>]) -> Vec<ChainMember<'a>> {
+        let listed = self.listed_at.iter().filter_map(|at| members.get(*at));
+        listed.copied().collect()
     }
 
     pub(crate) fn stages(&self) -> &[Stage] {
@@ -297,249 +226,340 @@ impl Plan {
         let index = self.stages.iter().position(is_wanted);
         index.unwrap_or(self.stages.len())
     }
-
-    /// The names of the handlers whose effect depends on `request_handlers`.
-    pub(super) fn order_dependent(&self) -> &[String] {
-        &self.order_dependent
-    }
 }
 
-/// The entries of a route, in execution order.
+/// The entries of a route with their arrangement. Its methods refer to items by their index.
 struct Chain<'a> {
-    entries: &'a [Entry<'a>],
-    /// The first entry that lets no request pass its hooks, or else the number of entries. No
-    /// handler moves past it.
-    end: usize,
+    listed: Listed<'a>,
+    route: RouteShape,
+    arrangement: Arrangement,
+    /// The items in execution order.
+    running: Vec<usize>,
+    /// For each entry number, the index of the entry in the listed order.
+    listed_at: Vec<usize>,
+    /// The inverse of `listed_at`.
+    numbers: Vec<usize>,
 }
 
 impl<'a> Chain<'a> {
-    fn new(entries: &'a [Entry<'a>]) -> Self {
-        let stops = |entry: &Entry<'_>| entry.responds.is_some_and(|at| at != Responds::InHandler);
-        let end = entries.iter().position(stops).unwrap_or(entries.len());
-        Self { entries, end }
-    }
-
-    fn is_last(&self, slot: &Slot) -> bool {
-        slot.after == self.entries.len()
-    }
-
-    /// How the entry at `end` responds.
-    fn early_response(&self) -> Option<Responds> {
-        self.entries.get(self.end)?.responds
-    }
-
-    /// Places the request handlers, and returns them in the listed order.
-    fn slots(&self, order: HandlerOrder, has_service: bool) -> Vec<Slot> {
-        let entries = self.entries;
-        let mut listed: Vec<usize> = (0..entries.len()).collect();
-        listed.sort_by_key(|at| entries[*at].listed_at);
-        let may_respond = |at: &usize| entries[*at].has_handler() && !entries[*at].calls_next;
-        let substitute = listed.iter().copied().rfind(may_respond);
-        let substitute = substitute.filter(|_| !has_service && self.early_response().is_none());
-
-        // A handler follows the access control, and every entry that is listed before it.
-        let precedes_handlers = |entry: &Entry<'_>| entry.controls_access || entry.is_exclusive;
-        let protected = entries[..self.end].iter().rposition(precedes_handlers);
-        let mut earliest = protected.unwrap_or(0);
-        let mut last_guard = 0;
-        let mut slots = Vec::new();
-        for at in listed {
-            let entry = &entries[at];
-            earliest = earliest.max(at);
-            if !entry.has_handler() {
-                continue;
-            }
-            let reason = if !entry.is_guard() || entry.hooks.serves_assets() {
-                Move::Declared
-            } else if substitute == Some(at) {
-                Move::ReplacesService
-            } else if order == HandlerOrder::Last {
-                Move::Setting
-            } else if last_guard > earliest {
-                Move::FollowsGuard
-            } else {
-                Move::AfterAccessControl
-            };
-            let later_response = self.early_response().filter(|_| at < self.end);
-            let after = match (reason, later_response) {
-                // Rejecting every request is access control too.
-                (_, Some(Responds::WithRejection)) => entries.len(),
-                (Move::AfterAccessControl, _) => earliest,
-                (Move::FollowsGuard, _) => last_guard,
-                (_, Some(_)) if entry.is_guard() => self.end - 1,
-                _ => entries.len(),
-            };
-            if entry.is_guard() && entry.exports_handler {
-                last_guard = after;
-            }
-            slots.push(Slot {
-                entry: at,
-                after,
-                reason,
-            });
+    fn new(listed: Listed<'a>, route: RouteShape) -> Self {
+        let arrangement = Arrangement::new(&listed.items, route.has_service);
+        let mut first_items = arrangement.chain.clone();
+        first_items.retain(|&at| at == 0 || listed.entry_of[at - 1] != listed.entry_of[at]);
+        first_items.sort_by_key(|at| {
+            let responds_last =
+                listed.items[*at].kind.is_responder() && arrangement.last.contains(at);
+            (listed.entry(*at).member.is_none(), responds_last)
+        });
+        let listed_at: Vec<_> = first_items.iter().map(|at| listed.entry_of[*at]).collect();
+        let mut numbers = vec![0; listed_at.len()];
+        for (number, entry) in listed_at.iter().enumerate() {
+            numbers[*entry] = number;
         }
-        slots
+        Self {
+            running: arrangement.running().collect(),
+            listed,
+            route,
+            arrangement,
+            listed_at,
+            numbers,
+        }
     }
 
-    /// Returns the entries that are listed after a handler, but whose hooks run before it.
-    fn overtakers(&self, slot: &Slot) -> impl DoubleEndedIterator<Item = usize> {
-        let listed_at = self.entries[slot.entry].listed_at;
-        (0..self.end.min(slot.after + 1)).filter(move |at| {
-            let other = &self.entries[*at];
-            other.listed_at > listed_at && other.has_other_hooks
+    /// The number of the item's entry.
+    fn number(&self, item: usize) -> usize {
+        self.numbers[self.listed.entry_of[item]]
+    }
+
+    fn entry(&self, number: usize) -> &Entry<'a> {
+        &self.listed.entries[self.listed_at[number]]
+    }
+
+    fn is_handler(&self, item: usize) -> bool {
+        self.listed.items[item].kind == Kind::Handler
+    }
+
+    fn is_last(&self, item: usize) -> bool {
+        self.arrangement.last.contains(&item)
+    }
+
+    fn responder(&self) -> Option<usize> {
+        self.running.iter().copied().find(|item| {
+            let entry = self.listed.entry(*item);
+            entry.always_responds() && entry.responds_in_handler() == self.is_handler(*item)
         })
     }
 
-    /// `slots` are in execution order.
-    fn moved(&self, slots: &[Slot]) -> Box<[MovedHandler]> {
-        let listed_at = |entry: &usize| self.entries[*entry].listed_at;
-        let mut last_listed_handler = None;
+    /// The items that run before the [responder](Self::responder), in execution order.
+    fn before_responder(&self) -> &[usize] {
+        let responder = self.responder();
+        let end = self.running.iter().position(|at| Some(*at) == responder);
+        &self.running[..end.unwrap_or(self.running.len())]
+    }
+
+    /// Also returns the index of the first last handler.
+    fn stages(&self) -> (Vec<Stage>, usize) {
+        let items = &self.listed.items;
+        let watchers = self.watchers();
+        let handler = |item| Stage::new(self.number(item), Part::Handler(Neighbors::default()));
+        let watching = |watched: usize, is_included: &dyn Fn(usize) -> bool| {
+            let may_authenticate = !self.listed.entry(watched).hooks.never_authenticates();
+            let all = watchers
+                .iter()
+                .filter(|at| may_authenticate && is_included(**at));
+            Vec::from_iter(all.map(|at| Stage {
+                watched: Some(self.number(watched)),
+                ..handler(*at)
+            }))
+        };
+        let retries = |before: Option<usize>| {
+            let controls = self.arrangement.retried_before(items, before).into_iter();
+            controls.map(|control| Stage::new(self.number(control), Part::Retry))
+        };
+
+        let mut stages = Vec::with_capacity(items.len());
+        for &at in &self.arrangement.chain {
+            stages.extend(retries(Some(at)));
+            match (self.is_handler(at), self.is_last(at)) {
+                (true, false) => {
+                    stages.extend(watching(at, &|watcher| watcher < at));
+                    stages.push(handler(at));
+                }
+                (false, false) if self.listed.entry(at).has_hooks_stage() => {
+                    stages.push(Stage::new(self.number(at), Part::Hooks));
+                }
+                (false, true) if items[at].is_conditional => {
+                    stages.push(Stage::new(self.number(at), Part::Decision));
+                }
+                _ => {}
+            }
+        }
+        stages.extend(retries(None));
+        let last_start = stages.len();
+        for &at in &self.arrangement.last {
+            if !self.is_handler(at) {
+                stages.push(Stage::new(self.number(at), Part::Response));
+                continue;
+            }
+            // A budget also covers a function that is listed before it, in whichever list.
+            let is_later_meter = |other| other > at && self.listed.entry(other).measures_tokens();
+            stages.extend(watching(at, &is_later_meter));
+            stages.push(handler(at));
+            stages.extend(watching(at, &|watcher| watcher < at));
+        }
+        for watcher in &watchers {
+            link_stages(&mut stages, self.number(*watcher));
+        }
+        self.find_overtaken_guards(&mut stages);
+        (stages, last_start)
+    }
+
+    /// The handlers that also run around other handlers. An early response skips the last handlers,
+    /// so those then watch no others.
+    fn watchers(&self) -> Vec<usize> {
+        let mut all = self.before_responder().to_vec();
+        all.retain(|at| {
+            let position = self.listed.entry(*at).hooks.handler_position();
+            self.is_handler(*at) && position == Position::AroundHandlers
+        });
+        all
+    }
+
+    /// Sets [`Stage::overtaking`].
+    fn find_overtaken_guards(&self, stages: &mut [Stage]) {
+        let items = self.listed.items.iter().enumerate();
+        let guards = items.filter(|(_, item)| item.may_guard());
+        let guards: Vec<_> = guards.map(|(at, _)| self.number(at)).collect();
+        let may_serve = |stage: &Stage| {
+            stage.is_handler()
+                || stage.part != Part::Decision && self.entry(stage.entry).may_serve()
+        };
+        for at in 0..stages.len() {
+            let stage = stages[at];
+            if stage.is_handler() || !may_serve(&stage) {
+                continue;
+            }
+            for later in stages[at + 1..].iter_mut().filter(|it| it.is_handler()) {
+                if guards.contains(&later.entry)
+                    && self.listed_at[later.entry] < self.listed_at[stage.entry]
+                {
+                    later.overtaking = Overtaking::IsOvertaken;
+                }
+            }
+            let overtaken = stages[at + 1..].iter().find(|later| {
+                later.overtaking == Overtaking::IsOvertaken
+                    && self.listed_at[later.entry] < self.listed_at[stage.entry]
+            });
+            if let Some(guard) = overtaken {
+                stages[at].overtaking = Overtaking::Overtakes(guard.entry);
+            }
+        }
+        let mut is_pending = false;
+        for stage in stages {
+            match stage.overtaking {
+                Overtaking::Overtakes(_) => is_pending = true,
+                Overtaking::None if is_pending && may_serve(stage) => {
+                    stage.overtaking = Overtaking::Admits;
+                    is_pending = false;
+                }
+                Overtaking::IsOvertaken => is_pending = false,
+                Overtaking::None | Overtaking::Admits => {}
+            }
+        }
+    }
+
+    fn moved_handlers(&self) -> Box<[MovedHandler]> {
+        let reached = self.before_responder();
         let mut moved = Vec::new();
-        for slot in slots {
-            let hooks = self.overtakers(slot).next_back();
-            let handler = last_listed_handler.filter(|at| listed_at(at) > listed_at(&slot.entry));
-            moved.extend(hooks.max(handler).map(|after| MovedHandler {
-                entry: slot.entry,
-                after,
-                reason: slot.reason,
+        for (rank, &at) in self.running.iter().enumerate() {
+            if !self.is_handler(at) {
+                continue;
+            }
+            let mut earlier = reached.iter().take(rank);
+            let overtaker = earlier.rfind(|other| {
+                **other > at
+                    && (self.is_handler(**other) || self.listed.entry(**other).has_other_hooks())
+            });
+            moved.extend(overtaker.map(|other| MovedHandler {
+                entry: self.number(at),
+                after: self.number(*other),
+                reason: self.reason_for_move(at),
             }));
-            let handlers = last_listed_handler.into_iter().chain([slot.entry]);
-            last_listed_handler = handlers.max_by_key(listed_at);
         }
         moved.into()
     }
 
-    /// Lists the stages for `slots`, which are in execution order. Also returns the index of the
-    /// first last handler.
-    fn stages(&self, slots: &[Slot]) -> (Vec<Stage>, usize) {
-        let entries = self.entries;
-        let mut overtakes = vec![None; entries.len()];
-        let mut is_overtaken = vec![false; entries.len()];
-        for guard in slots.iter().filter(|slot| entries[slot.entry].is_guard()) {
-            for at in self.overtakers(guard).filter(|at| entries[*at].may_serve) {
-                overtakes[at].get_or_insert(guard.entry);
-                is_overtaken[guard.entry] = true;
-            }
+    fn reason_for_move(&self, handler: usize) -> Move {
+        if !self.is_last(handler) {
+            Move::AfterAccessControl
+        } else if self.listed.items[handler].place == Place::Last
+            || self.listed.entry(handler).hooks.serves_assets()
+        {
+            Move::Declared
+        } else if self.arrangement.function == Some(handler) {
+            Move::ReplacesService
+        } else if self.route.handler_order == HandlerOrder::Last {
+            Move::Setting
+        } else {
+            Move::FollowsGuard
         }
-        let handler = |entry: usize| Stage {
-            entry,
-            part: Part::Handler {
-                neighbors: Neighbors::default(),
-                is_overtaken: is_overtaken[entry],
-            },
-            watched: None,
-        };
-        // An early response skips the last handlers, so they also watch no others.
-        let all = slots.iter().map(|slot| slot.entry);
-        let watchers: Vec<usize> = all
-            .filter(|at| entries[*at].hooks.handler_position() == Position::AroundHandlers)
-            .filter(|_| self.early_response().is_none())
-            .collect();
-        let watchers_of = |watched: usize| {
-            let all = watchers.iter().copied();
-            let watching = all.filter(move |at| entries[*at].watches(&entries[watched]));
-            watching.map(move |at| Stage {
-                watched: Some(watched),
-                ..handler(at)
-            })
-        };
-
-        let mut stages = Vec::with_capacity(entries.len());
-        let mut slots = slots.iter().peekable();
-        for (at, entry) in entries.iter().enumerate() {
-            let marks_position =
-                entry.controls_access || entry.is_exclusive || entry.is_conditional;
-            if entry.has_other_hooks || marks_position {
-                let overtakes = overtakes[at];
-                let part = Part::Hooks { overtakes };
-                stages.push(Stage {
-                    entry: at,
-                    part,
-                    watched: None,
-                });
-            }
-            while let Some(slot) = slots.next_if(|slot| slot.after == at) {
-                stages.extend(watchers_of(slot.entry));
-                stages.push(handler(slot.entry));
-            }
-        }
-        let last_start = stages.len();
-        for slot in slots {
-            stages.push(handler(slot.entry));
-            stages.extend(watchers_of(slot.entry));
-        }
-        for watcher in watchers {
-            link_stages(&mut stages, watcher);
-        }
-        (stages, last_start)
     }
 
-    fn reach(&self, slots: &[Slot], responder: usize) -> Box<[Reach]> {
-        let mut all = Vec::with_capacity(self.entries.len());
-        for (at, entry) in self.entries.iter().enumerate() {
-            // An outer layer, such as error pages, wraps all plugins wherever it is listed.
-            let is_outside = entry.has_outer_layer && !entry.has_handler();
-            let runs = at <= responder || is_outside;
-            all.push(if runs {
-                Reach::AllHooks
-            } else {
-                Reach::Skipped
+    fn passed_entries(&self) -> Box<[PassedEntry]> {
+        let items = &self.listed.items;
+        let mut passed = Vec::new();
+        for (at, item) in items.iter().enumerate() {
+            let controls = self.arrangement.passed_by(items, at);
+            let (Some(&last), Some(member)) = (controls.last(), self.listed.entry(at).member)
+            else {
+                continue;
+            };
+            if matches!(item.kind, Kind::Handler | Kind::Empty) {
+                continue;
+            }
+            let control = item.needs.last().copied().unwrap_or(last);
+            let name = |item: usize| self.listed.entry(item).hooks.name();
+            let reason = match &self.listed.reasons[at] {
+                Some(reason) => reason.clone(),
+                None if item.place == Place::AfterAuth => "its position is `after-auth`".to_owned(),
+                None if item.kind == Kind::Mock => "it serves content".to_owned(),
+                None => {
+                    let waits_for_any = |other: &usize| {
+                        controls
+                            .iter()
+                            .any(|control| waits(items, *other, *control))
+                    };
+                    let waiting = (0..at).rfind(waits_for_any).unwrap_or(last);
+                    format!("it must run after `{}`", name(waiting))
+                }
+            };
+            let mut explanation = format!("runs after `{}`, because {reason}", name(control));
+            let logins = controls
+                .iter()
+                .filter(|at| items[**at].kind == Kind::Authentication);
+            let logins: Vec<_> = logins.map(|at| self.number(*at)).collect();
+            let observer = member.role.auth_observer.clone();
+            let observer = observer.filter(|_| !logins.is_empty());
+            if observer.is_some() {
+                explanation += "; failed authentication attempts count by IP address";
+            }
+            passed.push(PassedEntry {
+                listing: member.listing,
+                explanation,
+                observer: observer.map(|observer| (observer, logins)),
             });
         }
-        let is_skipped = |slot: &&Slot| self.early_response().is_some() && slot.after >= self.end;
-        for slot in slots.iter().filter(is_skipped) {
-            if slot.entry < responder {
-                let has_other_hooks = self.entries[slot.entry].has_other_hooks;
-                all[slot.entry] = if has_other_hooks {
-                    Reach::WithoutHandler
-                } else {
-                    Reach::Skipped
-                };
+        passed.into()
+    }
+
+    fn reach(&self) -> Box<[Reach]> {
+        let Some(responder) = self.responder() else {
+            return Box::default();
+        };
+        let mut all = vec![Reach::Skipped; self.listed_at.len()];
+        for &at in self.before_responder() {
+            let entry = self.listed.entry(at);
+            if self.is_handler(at) || !entry.has_handler() {
+                all[self.number(at)] = Reach::AllHooks;
+            } else if entry.has_other_hooks() {
+                all[self.number(at)] = Reach::WithoutHandler;
+            }
+        }
+        for (number, reach) in all.iter_mut().enumerate() {
+            // An outer layer, such as error pages, wraps all plugins wherever it is listed.
+            let entry = self.entry(number);
+            if number == self.number(responder) || entry.has_outer_layer() && !entry.has_handler() {
+                *reach = Reach::AllHooks;
             }
         }
         all.into()
     }
 
-    /// Names the handlers of the `listed` slots that `request_handlers: last` would affect.
-    fn order_dependent(&self, listed: &[Slot], has_upstream_path: bool) -> Box<[String]> {
-        let entries = self.entries;
-        let reaches_service = self.early_response().is_none();
-        let is_dependent = |slot: &&Slot| {
-            let handler = &entries[slot.entry];
-            if slot.entry >= self.end {
-                return false;
-            }
-            if handler.is_built_in {
+    /// Names the handlers that `request_handlers: last` would affect.
+    fn order_dependent(&self) -> Box<[String]> {
+        let items = &self.listed.items;
+        let reached = self.before_responder();
+        let reaches_service = self.responder().is_none();
+        let is_dependent = |rank: usize, at: usize| {
+            let handler = self.listed.entry(at);
+            let (outer, inner) = reached.split_at(rank);
+            let mut inner_hooks = inner.iter().filter(|other| !self.is_handler(**other));
+            if handler.is_built_in() {
                 // An error handler may format the rejections of `openapi`.
-                let mut inner = entries[..self.end].iter().skip(slot.after + 1);
-                return inner.any(|other| other.handles_errors);
+                return inner_hooks.any(|it| {
+                    self.listed
+                        .entry(*it)
+                        .exported
+                        .contains(HookSet::ERROR_HANDLER)
+                });
             }
             // The setting also lets a guard decide about the redirects of the entries that overtake it.
-            let mut overtakers = self.overtakers(slot);
-            if handler.is_guard() && overtakers.any(|at| entries[at].may_respond_early) {
+            let mut overtakers = outer
+                .iter()
+                .filter(|it| **it > at && !self.is_handler(**it));
+            if items[at].may_guard()
+                && overtakers.any(|other| self.listed.entry(*other).may_respond_early())
+            {
                 return true;
             }
-            if self.is_last(slot) {
+            if self.is_last(at) {
                 return false;
             }
-            let has_later_hooks = (0..self.end).any(|at| {
-                let other = &entries[at];
-                // These only prepare their own last handlers.
-                let is_neutral = other.is_built_in && !other.is_guard();
-                let is_inside = at > slot.after && other.has_other_hooks && !is_neutral;
-                other.listed_at > handler.listed_at && (is_inside || other.is_transform)
+            let has_later_hooks = inner_hooks.any(|other| !items[*other].kind.is_passive())
+                || reached
+                    .iter()
+                    .any(|other| *other > at && items[*other].kind == Kind::Transform);
+            let passes_last_handler = self.arrangement.last.iter().any(|other| {
+                let position = self.listed.entry(*other).hooks.handler_position();
+                *other < at && position != Position::AroundHandlers
             });
-            let passes_last_handler = listed.iter().any(|other| {
-                let entry = &entries[other.entry];
-                self.is_last(other)
-                    && entry.listed_at < handler.listed_at
-                    && !entry.watches(handler)
-            });
-            has_later_hooks || reaches_service && (has_upstream_path || passes_last_handler)
+            has_later_hooks
+                || reaches_service && (self.route.has_upstream_path || passes_last_handler)
         };
-        let dependent = listed.iter().filter(is_dependent);
-        dependent
-            .map(|slot| entries[slot.entry].hooks.name().to_owned())
+        let ranked = reached.iter().copied().enumerate();
+        ranked
+            .filter(|(rank, at)| self.is_handler(*at) && is_dependent(*rank, *at))
+            .map(|(_, at)| self.listed.entry(at).hooks.name().to_owned())
             .collect()
     }
 }
@@ -549,8 +569,8 @@ fn link_stages(stages: &mut [Stage], entry: usize) {
     let own = stages.iter_mut().filter(|stage| stage.entry == entry);
     let all: Vec<_> = own
         .filter_map(|stage| match &mut stage.part {
-            Part::Handler { neighbors, .. } => Some(neighbors),
-            Part::Hooks { .. } => None,
+            Part::Handler(neighbors) => Some(neighbors),
+            _ => None,
         })
         .collect();
     let count = all.len();

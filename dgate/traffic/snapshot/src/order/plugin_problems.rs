@@ -1,23 +1,23 @@
 //! Finds the plugin configuration problems that remain on a route after
-//! [reordering](super::repair), such as an `acl` without any authentication. The compiler reports
+//! [reordering](super::rule), such as an `acl` without any authentication. The compiler reports
 //! them as warnings, or as errors in new input if they defeat a protection.
 //!
 //! The checks compare the inputs and outputs that each plugin (`ChainMember`) declares. A `Fact` is
 //! one such value, for example a header or the authenticated consumer. The *responder* is the first
 //! plugin that responds to every request, so the plugins after it never run.
 
+use super::dependencies::misplacement;
 use super::member::{ChainMember, ListPosition};
-use super::plan::{Plan, Stage};
-use super::repair::misplacement;
-use dgate_core::hook::{HookSet, Position};
+use super::plan::Plan;
+use dgate_core::hook::HookSet;
 use dgate_core::internal::plugin::{FactDependency, Input};
 use dgate_core::plugin::{Behavior, Effect, Fact};
-use dgate_model::resource::Kind;
 
 /// A reason why a plugin does not work as configured on one route.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PluginProblem {
     pub(crate) listing: ListPosition,
+    pub(crate) field: ListField,
     /// A JSON pointer into the plugin's configuration.
     pub(crate) pointer: String,
     pub(crate) detail: String,
@@ -29,6 +29,13 @@ pub(crate) struct PluginProblem {
     pub(crate) missing_usage: Option<Usage>,
     /// Whether the route lacks a protection that it appears to have, which is an error in new input.
     pub(crate) defeats_protection: bool,
+}
+
+/// The field that lists an entry.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ListField {
+    Plugins,
+    Modules,
 }
 
 /// The quantity that a quota counts.
@@ -50,10 +57,20 @@ impl Usage {
 impl PluginProblem {
     pub(crate) fn new(member: &ChainMember<'_>, pointer: &str, detail: &str) -> Self {
         let name = member.settings.display_name(member.name());
+        let detail = format!("plugin `{name}`: {detail}");
         Self {
-            listing: member.listing,
             pointer: pointer.to_owned(),
-            detail: format!("plugin `{name}`: {detail}"),
+            ..Self::at(member.listing, ListField::Plugins, detail)
+        }
+    }
+
+    /// A problem with a whole entry. `detail` starts with the entry's name.
+    pub(super) fn at(listing: ListPosition, field: ListField, detail: String) -> Self {
+        Self {
+            listing,
+            field,
+            pointer: String::new(),
+            detail,
             is_acceptable_on_some_routes: false,
             missing_usage: None,
             defeats_protection: false,
@@ -84,7 +101,7 @@ pub(crate) fn find_plugin_problems(
         };
         has_app_layers || active_plugins.iter().any(may_provide)
     };
-    let mut problems = Vec::new();
+    let mut problems = plan.problems.to_vec();
     for (position, member) in active_plugins.iter().enumerate() {
         if let Some(found) = misplacement(active_plugins, position) {
             let detail = format!(
@@ -100,7 +117,6 @@ pub(crate) fn find_plugin_problems(
             problems.push(problem.defeating_protection(is_error));
         }
         let earlier = &active_plugins[..position];
-        problems.extend(check_unseen_rejections(earlier, member));
         problems.extend(check_override_by_groups(earlier, member));
         if !has_app_layers {
             problems.extend(check_unknown_groups(active_plugins, member));
@@ -109,10 +125,6 @@ pub(crate) fn find_plugin_problems(
             member
                 .inputs()
                 .find_map(|input| check_stripped_credential(earlier, member, input)),
-        );
-        problems.extend(
-            check_module_before_auth(active_plugins, member)
-                .or_else(|| check_early_consumer_read(active_plugins, position)),
         );
         problems.extend(check_early_placeholder(&active_plugins[position..], member));
         problems.extend(check_public_accounts(active_plugins, member));
@@ -135,9 +147,7 @@ pub(crate) fn find_plugin_problems(
             });
         }
     }
-    problems.extend(check_plugins_after_function(active_plugins, plan));
     if let Some(responder) = active_plugins.last() {
-        problems.extend(check_replaced_service(responder, skipped));
         for member in skipped {
             problems.extend(check_skipped_guard(responder, member));
             problems.extend(check_skipped_transform(responder, member));
@@ -241,74 +251,6 @@ fn check_public_accounts(
     Some(PluginProblem::new(member, "", detail).defeating_protection(true))
 }
 
-/// Detects a module that must see rejections, such as `ip-ban`, but runs after authentication.
-fn check_unseen_rejections(
-    earlier: &[ChainMember<'_>],
-    member: &ChainMember<'_>,
-) -> Option<PluginProblem> {
-    if !member.settings.must_see_rejections {
-        return None;
-    }
-    let authentication = earlier.iter().find(|other| other.requires_credential())?;
-    let name = authentication.name();
-    let advice = match authentication.listing.owner {
-        owner if owner == member.listing.owner => format!("list it before `{name}`"),
-        Some(kind) => format!("list it before `{name}` in the {kind}'s `plugins`"),
-        None => format!("move `{name}` from `proxy.plugins` to the namespace, after this plugin"),
-    };
-    let detail = format!("it never sees the requests that `{name}` rejects: {advice}");
-    // Users cannot interleave lists, and the module still sees the upstream's rejections.
-    let is_same_list = authentication.listing.owner == member.listing.owner;
-    let is_error = is_same_list && member.protects();
-    Some(PluginProblem::new(member, "", &detail).defeating_protection(is_error))
-}
-
-/// Detects a service's module that sees unauthenticated requests. Native plugins are reordered in
-/// this case, but request modifiers never are. A module that declares a position has chosen which
-/// of its hooks precede authentication.
-fn check_module_before_auth(
-    active_plugins: &[ChainMember<'_>],
-    member: &ChainMember<'_>,
-) -> Option<PluginProblem> {
-    let hooks = member.settings.module_hooks?;
-    if member.settings.declares_position {
-        return None;
-    }
-    if member.listing.owner != Some(Kind::Service) || !hooks.contains(HookSet::REQUEST_MODIFIER) {
-        return None;
-    }
-    let authentication = active_plugins
-        .iter()
-        .find(|other| other.requires_credential())?;
-    if authentication.listing.owner != Some(Kind::Route) {
-        return None;
-    }
-    let detail = format!(
-        "its `requestModifier` runs before the route's `{}` authenticates the request: use `requestHandler`, or put both plugins in one list",
-        authentication.name()
-    );
-    Some(PluginProblem::new(member, "", &detail))
-}
-
-/// Detects a module that reads the consumer before any plugin has identified one.
-fn check_early_consumer_read(
-    active_plugins: &[ChainMember<'_>],
-    position: usize,
-) -> Option<PluginProblem> {
-    let member = &active_plugins[position];
-    let provider = active_plugins
-        .iter()
-        .position(|other| other.sets_consumer)?;
-    if !member.settings.modifier_reads_consumer || provider <= position {
-        return None;
-    }
-    let name = active_plugins[provider].name();
-    let detail = format!(
-        "`ctx.consumer` is undefined in its `requestModifier`, which runs before `{name}` authenticates the request: use `requestHandler`, or list the module after `{name}`"
-    );
-    Some(PluginProblem::new(member, "", &detail))
-}
-
 /// Detects a plugin that reads a credential after an authentication plugin has stripped it.
 fn check_stripped_credential(
     earlier: &[ChainMember<'_>],
@@ -394,64 +336,6 @@ fn check_unmeasured_usage(
     })
 }
 
-/// Detects the plugins that run only after a module's request handler that passes no request on.
-fn check_plugins_after_function(
-    active_plugins: &[ChainMember<'_>],
-    plan: &Plan,
-) -> Vec<PluginProblem> {
-    let member = |stage: &Stage| active_plugins.get(stage.entry);
-    let end = plan.first_stage(|stage| {
-        stage.is_handler() && member(stage).is_some_and(|it| it.settings.handler_never_forwards)
-    });
-    let (before, after) = plan.stages().split_at(end);
-    let Some(function) = after.first().and_then(member) else {
-        return Vec::new();
-    };
-    let name = function.name();
-    let cause =
-        format!("because the request handler of `{name}` responds first: list it before `{name}`");
-    let mut problems = Vec::new();
-    let handlers = after.iter().filter(|stage| stage.is_handler());
-    for guard in handlers
-        .filter_map(member)
-        .filter(|it| it.guards_in_handler())
-    {
-        let detail = format!("its request handler never runs, {cause}, or remove it");
-        problems.push(PluginProblem::new(guard, "", &detail).defeating_protection(true));
-    }
-    let detail = format!("it never runs, {cause}, or set `request_handlers: last`");
-    let skipped = after
-        .iter()
-        .filter(|stage| !stage.is_handler() && before.iter().all(|it| it.entry != stage.entry))
-        .filter_map(member)
-        .filter(|it| !it.guards_in_handler())
-        // An outer layer wraps all plugins, and a plugin such as `cache` only prepares its handler.
-        .filter(|it| {
-            let is_listed = matches!(
-                it.plugged.hooks.handler_position(),
-                Position::Listed | Position::Undeclared
-            );
-            it.declared.outer.is_empty() && (is_listed || exports_modifier(it))
-        });
-    for member in skipped {
-        let is_error = member.protects() && (member.has_request_hook || !member.may_reject);
-        problems.push(PluginProblem {
-            is_acceptable_on_some_routes: !is_error,
-            defeats_protection: is_error,
-            ..PluginProblem::new(member, "", &detail)
-        });
-    }
-    problems
-}
-
-/// Returns whether a plugin is a module with a request or response modifier. These hooks run where
-/// the module is listed, whatever the position of its request handler.
-fn exports_modifier(member: &ChainMember<'_>) -> bool {
-    member.settings.module_hooks.is_some_and(|hooks| {
-        hooks.contains(HookSet::REQUEST_MODIFIER) || hooks.contains(HookSet::RESPONSE_MODIFIER)
-    })
-}
-
 /// Detects a guard that never runs, because an earlier plugin in the same list always responds.
 fn check_skipped_guard(
     responder: &ChainMember<'_>,
@@ -470,25 +354,6 @@ fn check_skipped_guard(
         "it never runs, because `{name}` responds to every request first: list it before `{name}`, or remove it"
     );
     Some(PluginProblem::new(skipped, "", &detail).defeating_protection(true))
-}
-
-/// Detects a service's plugin that responds before a route's access check. A namespace-wide
-/// maintenance page or redirect is meant for all clients, but a service's may not be.
-fn check_replaced_service(
-    responder: &ChainMember<'_>,
-    skipped: &[ChainMember<'_>],
-) -> Option<PluginProblem> {
-    if responder.role.always_rejects || responder.listing.owner != Some(Kind::Service) {
-        return None;
-    }
-    let is_route_check = |member: &&ChainMember<'_>| {
-        member.listing.owner == Some(Kind::Route) && member.controls_access()
-    };
-    let name = skipped.iter().find(is_route_check)?.name();
-    let detail = format!(
-        "it responds before `{name}` checks the request: list it after `{name}`, or remove that plugin"
-    );
-    Some(PluginProblem::new(responder, "", &detail))
 }
 
 /// Detects a response transform that misses the responses from an earlier plugin in the same list.

@@ -1,12 +1,9 @@
 //! Turns each stage of a [`Plan`](super::plan::Plan) into a tower layer.
 
 use super::PluginOrder;
-use super::plan::{Move, Part, Stage};
-use crate::entry_condition::{
-    EntryCondition, FixedResponse, Gate, Subject, depending_on, depending_on_any,
-};
+use super::plan::{Overtaking, Part, Stage};
+use crate::entry_condition::{EntryCondition, Gate, depending_on_any};
 use crate::identity_headers::remove_unverified;
-use crate::on_request::on_request;
 use dgate_core::hook::{Handlers, HookSet, Hooks, Position};
 use dgate_core::internal::hook::{
     HandlerLayer, ModuleLayer, admitting, overtaken, overtaking, plugin_with_whole_responses,
@@ -16,7 +13,7 @@ use dgate_core::internal::pipeline::{Neighbors, nest_layers};
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::{AuthenticationObserver, PluginInstance};
 use dgate_core::{
-    BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
+    BoxError, BoxFuture, Error, ErrorKind, Pipeline, PipelineLayer, Request, Response,
 };
 use dgate_model::resource::HandlerOrder;
 use std::sync::Arc;
@@ -28,10 +25,6 @@ static OPEN: Gate = Gate {
     overridden_by: Vec::new(),
 };
 
-/// The moved guards that a call has already passed, by the address of their hooks.
-#[derive(Clone, Default)]
-struct PassedGuards(Vec<usize>);
-
 /// A stage and the gateway's layers around it.
 pub(crate) struct Step<'a> {
     order: &'a PluginOrder,
@@ -39,8 +32,6 @@ pub(crate) struct Step<'a> {
     /// Set if `Range` requests are repeated from here on. Contains the items of `modules` whose
     /// response hooks must then run again.
     repeats_ranges: Option<Vec<Arc<dyn Hooks>>>,
-    /// Whether this stage starts the consecutive handlers that lead to an overtaken guard.
-    leads_to_guard: bool,
 }
 
 impl PluginOrder {
@@ -62,7 +53,6 @@ impl PluginOrder {
             order: self,
             stage,
             repeats_ranges: None,
-            leads_to_guard: false,
         }
     }
 
@@ -71,18 +61,18 @@ impl PluginOrder {
     }
 
     fn listed_at(&self, entry: usize) -> usize {
-        self.listed_at.get(entry).copied().unwrap_or(entry)
+        self.plan.listed_at.get(entry).copied().unwrap_or(entry)
     }
 
-    /// The conditions of the moved entries that are listed directly before the hooks of `entry`.
-    fn conditions_listed_before(&self, entry: usize) -> Vec<&Arc<EntryCondition>> {
+    /// The conditions of the entries that the hooks of `entry` are the first to overtake.
+    fn overtaken_conditions(&self, entry: usize) -> Vec<&Arc<EntryCondition>> {
         let mut found = Vec::new();
-        for (moved, gate) in self.gates.iter().enumerate().skip(entry + 1) {
+        for (passed, gate) in self.gates.iter().enumerate().skip(entry + 1) {
             let Some(condition) = gate.condition.as_ref().filter(|own| own.reads_request()) else {
                 continue;
             };
             let first_listed_later = self.plan.stages().iter().find(|stage| {
-                !stage.is_handler() && self.listed_at(stage.entry) > self.listed_at(moved)
+                stage.part == Part::Hooks && self.listed_at(stage.entry) > self.listed_at(passed)
             });
             if first_listed_later.is_some_and(|stage| stage.entry == entry) {
                 found.push(condition);
@@ -101,10 +91,6 @@ impl PluginOrder {
             let hooks_count = segment.partition_point(|step| !step.stage.is_handler());
             let (hooks, handlers) = segment.split_at_mut(hooks_count);
             prepare_ranges(hooks, handlers);
-            let has_guard = handlers.iter().any(Step::is_overtaken);
-            if let Some(first) = handlers.first_mut() {
-                first.leads_to_guard = has_guard && !first.is_overtaken();
-            }
         }
         steps
     }
@@ -172,39 +158,32 @@ fn prepare_ranges<'a>(hooks: &mut [Step<'a>], handlers: &mut [Step<'a>]) {
     }
 }
 
-/// Runs moved guards before `stack`, for the calls that skip the access control that moved them.
-fn with_unmoved_guards(mut guards: Vec<Step<'_>>, stack: Pipeline) -> Pipeline {
-    prepare_ranges(&mut [], &mut guards);
-    nest_layers(guards.into_iter(), stack, |guard, inner| {
-        let address = guard.hooks_address();
-        let record = on_request(move |ctx, _| {
-            let passed = ctx.call_var::<PassedGuards>().unwrap_or_default();
-            let mut passed = Arc::unwrap_or_clone(passed);
-            passed.0.push(address);
-            ctx.set_call_var(passed);
-        });
-        guard.layer(record.layer(inner))
-    })
-}
-
 impl Layer<Pipeline> for Step<'_> {
     type Service = Pipeline;
 
     fn layer(&self, inner: Pipeline) -> Pipeline {
         let mut stack = match (self.stage.part, self.order.gate(self.stage.entry)) {
-            (Part::Hooks { overtakes }, None) => self.hooks_stack(overtakes, inner),
-            (Part::Hooks { overtakes }, Some(gate)) => {
-                self.conditional_hooks(gate, overtakes, inner)
-            }
-            (Part::Handler { .. }, _) if self.order.gates.is_empty() => self.with_wrappers(inner),
-            (Part::Handler { .. }, _) => self.conditional_handler(&inner),
+            (Part::Handler(_), _) if self.order.gates.is_empty() => self.with_wrappers(inner),
+            (Part::Handler(_), _) => self.conditional_handler(&inner),
+            (Part::Decision | Part::Retry, None) => inner,
+            (Part::Hooks | Part::Response, None) => self.hooks_stack(inner),
+            (Part::Hooks, Some(gate)) => self.conditional_hooks(gate, inner),
+            (Part::Retry, Some(gate)) => gate.retry(self.hooks_stack(inner.clone()), inner),
+            (Part::Decision, Some(gate)) => gate.decide(inner.clone(), inner),
+            (Part::Response, Some(gate)) => depending_on_any([gate], |runs| {
+                if runs {
+                    self.hooks_stack(inner.clone())
+                } else {
+                    inner.clone()
+                }
+            }),
         };
-        if !self.stage.is_handler() {
-            for condition in self.order.conditions_listed_before(self.stage.entry) {
+        if self.stage.part == Part::Hooks {
+            for condition in self.order.overtaken_conditions(self.stage.entry) {
                 stack = condition.at_listed_position().layer(stack);
             }
         }
-        if self.leads_to_guard {
+        if self.stage.overtaking == Overtaking::Admits {
             stack = admitting(stack);
         }
         match &self.repeats_ranges {
@@ -229,75 +208,30 @@ impl Step<'_> {
     }
 
     fn is_overtaken(&self) -> bool {
-        matches!(self.stage.part, Part::Handler { is_overtaken, .. } if is_overtaken)
+        self.stage.overtaking == Overtaking::IsOvertaken
     }
 
-    fn hooks_stack(&self, overtakes: Option<usize>, inner: Pipeline) -> Pipeline {
+    fn hooks_stack(&self, inner: Pipeline) -> Pipeline {
         let stack = self.with_wrappers(inner);
-        let Some(guard) = overtakes else {
+        let Overtaking::Overtakes(guard) = self.stage.overtaking else {
             return stack;
         };
         let guards = self.overtaken_guards();
         let gates = guards
             .iter()
             .map(|guard| self.order.gate_or_open(Some(guard.stage.entry)));
-        let moved = depending_on_any(gates, |has_guard| {
+        depending_on_any(gates, |has_guard| {
             if has_guard {
                 self.behind_guard(guard, stack.clone())
             } else {
                 stack.clone()
             }
-        });
-        let Some(awaited) = self.awaited_conditions(&guards) else {
-            return moved;
-        };
-        let skips_all = move |ctx: &Exchange, req: &Request| {
-            let subject = Subject::new(ctx, req).before_authentication();
-            awaited.iter().all(|own| own.verdict(&subject).is_skipped())
-        };
-        depending_on(skips_all, with_unmoved_guards(guards, stack), moved)
-    }
-
-    /// The conditions of the access control that keeps `guards` behind this entry. Returns `None` if
-    /// a request that skips it would still find the guards there.
-    fn awaited_conditions(&self, guards: &[Step<'_>]) -> Option<Vec<Arc<EntryCondition>>> {
-        let plan = &self.order.plan;
-        for guard in guards {
-            let reason = plan.moved_handler(guard.stage.entry)?.reason;
-            if !matches!(reason, Move::AfterAccessControl | Move::FollowsGuard) {
-                return None;
-            }
-        }
-        let mut conditions = Vec::new();
-        for &entry in plan.access_control() {
-            if entry >= self.stage.entry {
-                conditions.push(self.order.gate(entry)?.condition.clone()?);
-            }
-        }
-        (!conditions.is_empty()).then_some(conditions)
-    }
-
-    fn hooks_address(&self) -> usize {
-        Arc::as_ptr(self.hooks()).cast::<()>().addr()
+        })
     }
 
     /// Builds the stage that decides whether a call runs the entry.
-    fn conditional_hooks(
-        &self,
-        gate: &Gate,
-        overtakes: Option<usize>,
-        inner: Pipeline,
-    ) -> Pipeline {
-        let response = gate.condition.as_ref().and_then(|own| own.response);
-        let running = if response == Some(FixedResponse::Early) {
-            // The guards that wait for later entries would never run, so they run here instead.
-            let guards = self.waiting_guards().into_iter();
-            nest_layers(guards, self.with_wrappers(inner.clone()), |guard, inner| {
-                guard.layer(inner)
-            })
-        } else {
-            self.hooks_stack(overtakes, inner.clone())
-        };
+    fn conditional_hooks(&self, gate: &Gate, inner: Pipeline) -> Pipeline {
+        let running = self.hooks_stack(inner.clone());
         let (earlier, own) = self.order.declarations.split_at(self.stage.entry);
         let removal = own.first().and_then(|own| remove_unverified(own, earlier));
         let skipping = match removal {
@@ -305,25 +239,6 @@ impl Step<'_> {
             None => inner,
         };
         gate.decide(running, skipping)
-    }
-
-    /// The guards that are listed before this entry, but run after its hooks.
-    fn waiting_guards(&self) -> Vec<Step<'_>> {
-        let order = self.order;
-        let entry = self.stage.entry;
-        let stages = order.plan.stages().iter();
-        stages
-            .skip_while(|stage| stage.entry != entry)
-            .filter(|stage| stage.is_handler())
-            .filter(|stage| order.listed_at(stage.entry) < order.listed_at(entry))
-            .map(|stage| order.step(*stage))
-            .filter(|step| {
-                matches!(
-                    step.hooks().handler_position(),
-                    Position::Listed | Position::Undeclared
-                )
-            })
-            .collect()
     }
 
     /// Builds a handler stage of a route with conditions. It is skipped with its entry, and with
@@ -341,16 +256,7 @@ impl Step<'_> {
             })
         };
         let stack = unless_skipped(self.stage.watched, self.with_running_neighbors(inner));
-        let stack = unless_skipped(Some(self.stage.entry), stack);
-        if !self.is_overtaken() {
-            return stack;
-        }
-        let address = self.hooks_address();
-        let has_passed = move |ctx: &Exchange, _: &Request| {
-            let passed = ctx.call_var::<PassedGuards>();
-            passed.is_some_and(|passed| passed.0.contains(&address))
-        };
-        depending_on(has_passed, admitting(inner.clone()), stack)
+        unless_skipped(Some(self.stage.entry), stack)
     }
 
     /// Builds a handler stage whose [`Neighbors`] leave out the stages that the call skips.
@@ -369,10 +275,7 @@ impl Step<'_> {
                     precedes_handler,
                     follows_handler,
                 };
-                let part = Part::Handler {
-                    neighbors,
-                    is_overtaken: self.is_overtaken(),
-                };
+                let part = Part::Handler(neighbors);
                 let step = order.step(Stage { part, ..self.stage });
                 step.with_wrappers(inner.clone())
             })
@@ -407,7 +310,8 @@ impl Step<'_> {
     /// Whether this handler only acts on the call to the service, so that it may be skipped.
     pub(crate) fn is_part_of_service_call(&self) -> bool {
         let hooks = self.hooks();
-        let is_watching = matches!(self.stage.part, Part::Handler { neighbors, .. } if neighbors.precedes_handler);
+        let is_watching =
+            matches!(self.stage.part, Part::Handler(neighbors) if neighbors.precedes_handler);
         hooks.never_authenticates()
             && matches!(
                 hooks.handler_position(),
@@ -423,7 +327,7 @@ impl Step<'_> {
     }
 
     fn unconditional_handler(&self) -> Option<HandlerLayer> {
-        let Part::Handler { neighbors, .. } = self.stage.part else {
+        let Part::Handler(neighbors) = self.stage.part else {
             return None;
         };
         Some(match self.plugin() {
@@ -444,21 +348,21 @@ impl Step<'_> {
         stack
     }
 
-    /// Innermost first. An authentication plugin also gets the wrappers of plugins that were moved
-    /// after it.
+    /// Innermost first. An authentication plugin also gets the observers of the plugins that it has
+    /// passed.
     fn wrappers(&self) -> Vec<&AuthenticationObserver> {
         let order = self.order;
         let entry = self.stage.entry;
-        let (own, moves) = match self.stage.part {
-            Part::Hooks { .. } => (&order.wrappers, &*order.moves),
-            Part::Handler { .. } => (&order.handler_wrappers, &[][..]),
+        let (own, passed) = if self.stage.is_handler() {
+            (&order.handler_wrappers, &[][..])
+        } else {
+            (&order.wrappers, &*order.plan.passed)
         };
-        let moved_past = moves
-            .iter()
-            .filter(|moved| moved.passed_auth_positions.contains(&entry));
+        let observers = passed.iter().filter_map(|it| it.observer.as_ref());
         let own = own.iter().filter(|(at, _)| *at == entry);
-        moved_past
-            .filter_map(|moved| moved.wrapper.as_ref())
+        observers
+            .filter(|(_, logins)| logins.contains(&entry))
+            .map(|(observer, _)| observer)
             .chain(own.map(|(_, wrapper)| wrapper))
             .collect()
     }

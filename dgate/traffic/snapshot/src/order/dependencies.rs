@@ -1,23 +1,15 @@
-//! Reorders plugins that cannot work in their listed position, such as an `acl` listed before
-//! `key-auth`.
-//!
-//! A plugin only moves later, to directly after the plugin that it depends on. Authentication
-//! plugins never move, so a plugin listed after one always runs after it. No plugin moves past one
-//! that always responds, because it would never run.
-//!
-//! `repair` calls `misplacement` for each plugin to find a later plugin that must run first, either
-//! because it provides an input or because this plugin would break its authentication. `MovePlan`
-//! then determines which dependent plugins must move too, or that moving is unsafe.
+//! Finds what a plugin depends on, from the inputs and outputs that the plugins declare. The
+//! [rule](super::rule) then moves the access control that an earlier plugin depends on, such as a
+//! `key-auth` that is listed after `acl`.
 //!
 //! Explanations omit header and parameter names, because these come from settings that may be
 //! secret.
 
 use super::credential_effect::{CredentialEffect, credential_effect};
-use super::member::{ChainMember, ListPosition};
-use crate::entry_condition::FixedResponse;
+use super::member::ChainMember;
 use dgate_core::authenticate::{X_CONSUMER_GROUPS, X_CONSUMER_USERNAME, X_CREDENTIAL_IDENTIFIER};
 use dgate_core::internal::plugin::{FactDependency, Input};
-use dgate_core::plugin::{Behavior, Effect, Fact, Login};
+use dgate_core::plugin::{Effect, Fact, Login};
 use dgate_model::resource::Kind;
 
 /// Why a plugin has to run after a later one.
@@ -26,134 +18,60 @@ pub(super) struct Misplacement {
     pub(super) after: usize,
     /// A clause that follows "because" in messages.
     pub(super) reason: String,
-    /// Whether the listed order may be intentional. If so, the plugin causes a warning and is not
-    /// moved.
+    /// Whether the listed order may be intentional. If so, it causes a warning, and nothing moves.
     may_be_intentional: bool,
     /// Whether the listed order lets every client pass authentication.
     pub(super) admits_everyone: bool,
 }
 
-/// Fixes the order where that is safe. Returns the moved plugins, each with an explanation.
-pub(super) fn repair(members: &mut Vec<ChainMember<'_>>) -> Vec<(ListPosition, String)> {
-    let mut moves = Vec::new();
-    // Iterate backwards, so that plugins that move past the same plugin keep their relative order.
-    for listed_at in (0..members.len()).rev() {
-        let guard = members[..listed_at]
-            .iter()
-            .rfind(|member| member.is_guard())
-            .map(ChainMember::name);
-        let position = match misplacement(members, listed_at) {
-            Some(found) => move_later(members, listed_at, &found, &mut moves),
-            None => Some(listed_at),
-        };
-        if let Some(position) = position
-            && let Some(guard) = guard
-            && let Some(found) = follow_guard(members, position, guard)
-        {
-            move_later(members, position, &found, &mut moves);
-        }
-    }
-    moves
-}
-
-/// Moves the plugin at `position` with its dependents, and records them in `moves`. Returns the
-/// plugin's new position, or `None` if it must stay.
-fn move_later(
-    members: &mut Vec<ChainMember<'_>>,
-    position: usize,
-    misplacement: &Misplacement,
-    moves: &mut Vec<(ListPosition, String)>,
-) -> Option<usize> {
-    if misplacement.may_be_intentional {
-        return None;
-    }
-    let span = position..=misplacement.after;
-    let MovePlan { moving, staying } =
-        MovePlan::plan(&members[..position], &members[span.clone()])?;
-    let misplaced = members[position];
-    let target = members[misplacement.after].name();
-    for member in &moving {
-        let reason = if member.listing == misplaced.listing {
-            misplacement.reason.clone()
-        } else {
-            format!("it must run after `{}`", misplaced.name())
-        };
-        moves.retain(|(listing, _)| *listing != member.listing);
-        moves.push((
-            member.listing,
-            format!("runs after `{target}`, because {reason}"),
-        ));
-    }
-    let new_position = position + staying.len();
-    members.splice(span, staying.into_iter().chain(moving));
-    Some(new_position)
-}
-
-/// Moves a transform together with the earlier `guard`, whose request handler runs after the access
-/// control. The guard would otherwise take the transform's values for the client's. A conditional
-/// `mock` or `redirect` moves too, because the guard runs before it, and may serve protected content.
+/// Returns the later plugins that must move in front of the plugin at `position`, in the listed
+/// order. `moves_along` tells which other plugins would move with them.
 ///
-/// The transform stays if an entry in between may read its values, because adding a handler must
-/// not change what that entry sees. No order satisfies both, so `overtaken_guards` rejects the route.
-fn follow_guard(members: &[ChainMember<'_>], position: usize, guard: &str) -> Option<Misplacement> {
-    let condition = members[position].condition;
-    let responds = condition.is_some_and(|own| own.response == Some(FixedResponse::Early));
-    if !responds && !members[position].declares(&Behavior::WritesForUpstream) {
-        return None;
+/// Authentication waits for nothing. Neither does a plugin that may also prepare the request for a
+/// plugin that would pass it.
+pub(super) fn needs(
+    members: &[ChainMember<'_>],
+    position: usize,
+    moves_along: impl Fn(usize) -> bool,
+) -> Vec<Misplacement> {
+    let member = &members[position];
+    if member.auth.is_some() || member.is_exclusive {
+        return Vec::new();
     }
-    let mut later = position + 1..reachable_end(members, position);
-    let after = later.rfind(|at| members[*at].precedes_handlers())?;
-    let mut passed = members[position + 1..=after].iter();
-    if !responds && passed.any(ChainMember::has_undeclared_inputs) {
-        return None;
+    let mut found: Vec<_> = conflicts(members, position).collect();
+    found.sort_by_key(|conflict| conflict.after);
+    let Some(end) = found.last().map(|conflict| conflict.after) else {
+        return found;
+    };
+    let mut passing = (position + 1..=end).filter(|at| *at == end || moves_along(*at));
+    if found.iter().any(|conflict| conflict.may_be_intentional)
+        || passing.any(|at| must_precede(&members[..=end], position, at))
+    {
+        found.clear();
     }
-    Some(Misplacement {
-        after,
-        reason: format!("it follows the request handler of `{guard}`"),
-        may_be_intentional: false,
-        admits_everyone: false,
-    })
+    found
 }
 
-/// The plugins that move together, and the plugins that they move past.
-struct MovePlan<'a> {
-    moving: Vec<ChainMember<'a>>,
-    staying: Vec<ChainMember<'a>>,
+/// Returns whether the plugin at `position` may have to run before the one at `later`.
+pub(super) fn prepares(members: &[ChainMember<'_>], position: usize, later: usize) -> bool {
+    let member = &members[position];
+    let other = &members[later];
+    let provides_input = |input: &Input| member.effect_on(&input.fact).is_some();
+    member.observes_completion()
+        || member.is_opaque && !member.is_module() && other.auth.is_some()
+        || other.auth.is_none() && other.role.inputs.iter().any(provides_input)
+        || must_precede(members, position, later)
 }
 
-impl<'a> MovePlan<'a> {
-    /// Plans to move the first plugin of `span` after the last one. Returns `None` if that could
-    /// break another plugin.
-    fn plan(earlier: &[ChainMember<'a>], span: &[ChainMember<'a>]) -> Option<Self> {
-        let (first, others) = span.split_first()?;
-        if first.auth.is_some() || first.is_exclusive {
-            return None;
-        }
-        let target = others.last()?.listing;
-        let mut moving = vec![*first];
-        let mut staying = Vec::new();
-        for other in others {
-            let has_to_stay = |member: &ChainMember<'_>| {
-                may_prepare_request_for(earlier, member, other)
-                    || must_precede_auth(earlier, member, other, others)
-            };
-            if moving.iter().any(has_to_stay) {
-                return None;
-            }
-            let is_dependent = moving
-                .iter()
-                .any(|member| member.affects(other) || other.affects(member));
-            if is_dependent && other.auth.is_none() && other.listing != target {
-                moving.push(*other);
-            } else {
-                staying.push(*other);
-            }
-        }
-        Some(Self { moving, staying })
-    }
+fn must_precede(members: &[ChainMember<'_>], position: usize, later: usize) -> bool {
+    let earlier = &members[..position];
+    let member = &members[position];
+    let other = &members[later];
+    may_prepare_request_for(earlier, member, other)
+        || must_precede_auth(earlier, member, other, &members[position + 1..])
 }
 
-/// Returns whether `member` may prepare the request for a later plugin that cannot move with it.
+/// Returns whether `member` may prepare the request for a later plugin.
 fn may_prepare_request_for(
     earlier: &[ChainMember<'_>],
     member: &ChainMember<'_>,
@@ -176,8 +94,8 @@ fn may_prepare_request_for(
     })
 }
 
-/// Returns whether moving `member` after `authenticator`, one of the `later` plugins, would change
-/// the behaviour of a working route.
+/// Returns whether moving `authenticator`, one of the `later` plugins, in front of `member` would
+/// change the behaviour of a working route.
 fn must_precede_auth(
     earlier: &[ChainMember<'_>],
     member: &ChainMember<'_>,
@@ -221,30 +139,23 @@ fn erases_identity(member: &ChainMember<'_>, authenticator: &ChainMember<'_>) ->
     })
 }
 
-/// Returns the index of the first plugin after `position` that always responds, or the number of
-/// plugins if there is none.
-fn reachable_end(members: &[ChainMember<'_>], position: usize) -> usize {
-    let mut later = position + 1..members.len();
-    later
-        .find(|&at| members[at].role.always_responds)
-        .unwrap_or(members.len())
-}
-
 /// Returns why the plugin at `position` cannot work there. A possibly intentional misplacement
-/// takes precedence, followed by the one that requires the longest move.
+/// takes precedence, followed by the most distant one.
 pub(super) fn misplacement(members: &[ChainMember<'_>], position: usize) -> Option<Misplacement> {
-    let members = &members[..reachable_end(members, position)];
-    let inputs = members[position].inputs();
-    let missing = inputs.filter_map(|input| find_later_provider(members, position, input));
-    let later = position + 1..members.len();
-    let broken = later.filter_map(|at| find_auth_conflict(members, position, at));
-    missing.chain(broken).max_by_key(|conflict| {
+    conflicts(members, position).max_by_key(|conflict| {
         (
             conflict.admits_everyone,
             conflict.may_be_intentional,
             conflict.after,
         )
     })
+}
+
+fn conflicts(members: &[ChainMember<'_>], position: usize) -> impl Iterator<Item = Misplacement> {
+    let inputs = members[position].inputs();
+    let missing = inputs.filter_map(move |input| find_later_provider(members, position, input));
+    let later = position + 1..members.len();
+    missing.chain(later.filter_map(move |at| find_auth_conflict(members, position, at)))
 }
 
 /// Finds the later plugin that provides an input.
@@ -289,7 +200,7 @@ fn find_later_provider(
             "it needs {input_name} that `{}` provides",
             members[after].name()
         ),
-        // The plugin already works for consumers that were authenticated earlier, and moving it
+        // The plugin already works for consumers that were authenticated earlier, and a move
         // might admit additional ones.
         may_be_intentional: !earlier.is_empty(),
         admits_everyone: false,
