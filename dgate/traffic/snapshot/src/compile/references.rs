@@ -249,7 +249,11 @@ impl Compilation<'_> {
         let plugins = sources.plugins.clone();
         let mut order = PluginOrder::new(&self.compiler.registry, &[&spec.plugins], plugins, &[]);
         let handler_order = self.handler_order([&sources.service.stored].into_iter());
-        order.plan_stages(&members, &[], RouteShape::with_service(handler_order));
+        let shape = RouteShape {
+            lacks_marks: !self.state.has_entry_positions(),
+            ..RouteShape::with_service(handler_order)
+        };
+        order.plan_stages(&members, &[], shape);
         let running = order.arrange(&members);
         let forwards = sources.service.fallback.is_some()
             || running.iter().any(|member| {

@@ -642,7 +642,7 @@ impl Compilation<'_> {
             handler_order: self.handler_order(inputs.plugin_owners()),
             has_service,
             has_upstream_path: upstream_path.is_some(),
-            lacks_marks: false,
+            lacks_marks: !self.state.has_entry_positions(),
         };
         order.plan_stages(&members, &self.route_modules(spec, &order), shape);
         if listed_count > 0 {
