@@ -30,7 +30,7 @@ struct Release {
     response: &'static str,
 }
 
-const RELEASES: [Release; 8] = [
+const RELEASES: [Release; 9] = [
     Release {
         archive: "format-2",
         storages: &["data"],
@@ -95,6 +95,7 @@ const RELEASES: [Release; 8] = [
         response: "x-consumer-username: ann",
     },
     FORMAT_9,
+    FORMAT_10,
 ];
 
 const FORMAT_9: Release = Release {
@@ -105,6 +106,16 @@ const FORMAT_9: Release = Release {
     backup_documents: None,
     request: "GET /shop HTTP/1.1\r\nHost: x.test\r\napikey: shared-key-0123456789\r\n\r\n",
     response: "x-consumer-username: shop-admin",
+};
+
+const FORMAT_10: Release = Release {
+    archive: "format-10",
+    storages: &["data", "clean"],
+    nodes: 3,
+    backup_export: "export.json",
+    backup_documents: None,
+    request: "GET /token HTTP/1.1\r\nHost: x.test\r\napikey: ann-key-0123456789\r\n\r\n",
+    response: "x-token: token-2",
 };
 
 /// The key of the Admin API in every archive.
@@ -150,21 +161,8 @@ async fn restores_backup_of_each_release() {
         let folder = unpacked.path().join("single");
         // The storage directory `restored` is new, so the stored state is not used.
         let gateway = serve(&folder, "restored");
-        let output = TestDir::new()
-            .env(
-                "DGATE_ADMIN_API",
-                &format!("http://{}", gateway.admin_addr()),
-            )
-            .env("DGATE_ADMIN_KEY", ADMIN_KEY)
-            .run(&[
-                "restore",
-                folder.join("gate.backup").to_str().unwrap(),
-                // The configuration file creates a route that was deleted before the backup.
-                "--prune",
-                "--passphrase-file",
-                folder.join("passphrase.txt").to_str().unwrap(),
-            ]);
-        assert_eq!(output.code, Some(0), "{output:?}");
+        // The configuration file creates a route that was deleted before the backup.
+        restore(&gateway, &folder, &["--prune"]);
 
         let mut export = read_json(folder.join(release.backup_export));
         if let Some(count) = release.backup_documents {
@@ -252,19 +250,7 @@ async fn keeps_the_handler_order_of_release_3_5() {
 
     let folder = unpacked.path().join("outdated");
     let restored = serve(&folder, "restored");
-    let output = TestDir::new()
-        .env(
-            "DGATE_ADMIN_API",
-            &format!("http://{}", restored.admin_addr()),
-        )
-        .env("DGATE_ADMIN_KEY", ADMIN_KEY)
-        .run(&[
-            "restore",
-            folder.join("gate.backup").to_str().unwrap(),
-            "--passphrase-file",
-            folder.join("passphrase.txt").to_str().unwrap(),
-        ]);
-    assert_eq!(output.code, Some(0), "{output:?}");
+    restore(&restored, &folder, &[]);
     assert_handlers_are_protected(&restored).await;
 
     let nodes = [1, 2, 3].map(|number| {
@@ -275,6 +261,93 @@ async fn keeps_the_handler_order_of_release_3_5() {
     });
     for node in &nodes {
         assert_handlers_are_protected(node).await;
+    }
+}
+
+const ANN: &str = "apikey: ann-key-0123456789\r\n";
+const EVE: &str = "apikey: eve-key-0123456789\r\n";
+const MEMBER: &str = "x-member: yes\r\n";
+
+/// Requests to the routes of release 4.0 whose lists have another order in new input, or are
+/// rejected there: the path, the headers and the status. Each limit allows two requests.
+const CHECKS_OF_RELEASE_4_0: [(&str, &str, u16); 20] = [
+    // `[function, rate-limit, key-auth]`
+    ("/limited", "", 401),
+    ("/limited", ANN, 200),
+    ("/limited", ANN, 429),
+    // The service's modifier rejects a key that the route's `key-auth` hides.
+    ("/modifier", "", 401),
+    ("/modifier", ANN, 200),
+    ("/modifier", EVE, 403),
+    // The same, after the service's function.
+    ("/function-modifier", "", 401),
+    ("/function-modifier", ANN, 200),
+    ("/function-modifier", EVE, 403),
+    // The service's conditional `mock` stays public.
+    ("/inherited-mock", "", 401),
+    ("/inherited-mock/health", "", 200),
+    // `[function, conditional mock, key-auth]`. Release 4.0 served the function for this header.
+    ("/preview", "x-preview: 1\r\n", 401),
+    ("/preview", "", 401),
+    ("/preview", ANN, 200),
+    // `[guard, rate-limit]`
+    ("/guarded", "", 403),
+    ("/guarded", MEMBER, 200),
+    ("/guarded", MEMBER, 200),
+    ("/guarded", MEMBER, 429),
+    // `[function, check]` with `request_handlers: last`
+    ("/last", "", 403),
+    ("/last", MEMBER, 200),
+];
+
+async fn assert_checks_of_release_4_0(gateway: &Process) {
+    for (path, headers, status) in CHECKS_OF_RELEASE_4_0 {
+        let reply = proxy_get(gateway, path, headers).await;
+        assert_eq!(reply.status, status, "{path} {headers}");
+    }
+    // `[function, response-transform, key-auth]`
+    let redacted = proxy_get(gateway, "/redacted", ANN).await;
+    assert_eq!(redacted.json(), json!({"page": "private"}));
+}
+
+/// The candidate of the paused rollout adds a route with `[function, rate-limit, key-auth]`.
+async fn assert_checks_of_the_candidate(gateway: &Process) {
+    for (key, status) in [("", 401), (ANN, 200), (ANN, 429)] {
+        let headers = format!("x-candidate: yes\r\n{key}");
+        let reply = proxy_get(gateway, "/candidate", &headers).await;
+        assert_eq!(reply.status, status, "{headers}");
+    }
+}
+
+#[tokio::test]
+async fn keeps_the_checks_of_release_4_0() {
+    let _addresses = StoredAddresses::reserve();
+    let unpacked = FORMAT_10.unpack();
+    let single = unpacked.path().join("single");
+    // The second startup reads what the migration has written.
+    for storage in ["data", "clean", "clean"] {
+        let gateway = serve(&single, storage);
+        assert_checks_of_release_4_0(&gateway).await;
+        assert_checks_of_the_candidate(&gateway).await;
+    }
+
+    // The unchanged configuration file declares the routes.
+    assert_checks_of_release_4_0(&serve(&unpacked.path().join("declared"), "data")).await;
+
+    let restored = serve(&single, "restored");
+    restore(&restored, &single, &[]);
+    assert_checks_of_release_4_0(&restored).await;
+
+    let cluster = unpacked.path().join("cluster");
+    let nodes = [1, 2, 3].map(|number| serve(&cluster.join(format!("node{number}")), "data"));
+    for node in &nodes {
+        poll_until(DEADLINE, "the migration", async || {
+            let route = admin_get(node, "/api/v1/route/default/limited").await;
+            route["plugins"][1]["position"] == "migrated"
+        })
+        .await;
+        assert_checks_of_release_4_0(node).await;
+        assert_checks_of_the_candidate(node).await;
     }
 }
 
@@ -355,6 +428,27 @@ fn serve(folder: &Path, storage: &str) -> Process {
         .env("DGATE_LOG__FORMAT", "json")
         .env("DGATE_STORAGE__PATH", storage.to_str().unwrap())
         .serve(&["-c", config.to_str().unwrap()])
+}
+
+/// Restores the backup in `folder`.
+fn restore(gateway: &Process, folder: &Path, options: &[&str]) {
+    let backup = folder.join("gate.backup");
+    let passphrase = folder.join("passphrase.txt");
+    let mut words = vec!["restore", backup.to_str().unwrap()];
+    words.extend(["--passphrase-file", passphrase.to_str().unwrap()]);
+    words.extend(options);
+    let admin_url = format!("http://{}", gateway.admin_addr());
+    let output = TestDir::new()
+        .env("DGATE_ADMIN_API", &admin_url)
+        .env("DGATE_ADMIN_KEY", ADMIN_KEY)
+        .run(&words);
+    assert_eq!(output.code, Some(0), "{output:?}");
+}
+
+/// Each of the `headers` ends with a line break.
+async fn proxy_get(gateway: &Process, path: &str, headers: &str) -> client::Reply {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: x.test\r\n{headers}\r\n");
+    client::send_raw(gateway.addr(), request.as_str()).await
 }
 
 async fn admin_get(gateway: &Process, path: &str) -> Value {
