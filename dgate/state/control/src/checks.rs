@@ -19,6 +19,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 impl Control {
+    /// Accepts outdated values in new input. For a gateway that serves nothing, and is only built to
+    /// list them.
+    pub fn allow_outdated_values(&self) {
+        self.writer.lock().allows_outdated_values = true;
+    }
+
     /// Compiles and checks a planned change, if the configuration or the global settings change.
     /// Adds the compiler's warnings to the plan. `deletes` is the key of a change that is a single
     /// deletion.
@@ -77,7 +83,7 @@ impl Control {
         {
             return Err(rollout::rejection(error, &planned.input_pointers));
         }
-        if planned.is_new_input() {
+        if planned.is_new_input() && !writer.allows_outdated_values {
             check_outdated_values(writer, planned, current, &snapshot)?;
         }
         self.check_admin_routes(writer, planned, current, &snapshot)?;

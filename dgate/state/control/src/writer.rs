@@ -19,6 +19,8 @@ pub(super) struct Writer {
     pub(super) has_compiled: bool,
     /// See [`Control::allow_bypasses`](super::Control::allow_bypasses).
     pub(super) allows_bypasses: bool,
+    /// See [`Control::allow_outdated_values`](super::Control::allow_outdated_values).
+    pub(super) allows_outdated_values: bool,
     sequence: u64,
 }
 
@@ -62,6 +64,7 @@ impl Writer {
             compiled,
             has_compiled: false,
             allows_bypasses: false,
+            allows_outdated_values: false,
             sequence: 0,
         }
     }
@@ -104,7 +107,7 @@ impl Writer {
     pub(super) fn check_settings(&self, state: &State, first: &Snapshot) -> Result<(), Rejection> {
         let mut outdated = first.outdated_values();
         outdated.retain(|problem| problem.key.is_globals());
-        if !outdated.is_empty() {
+        if !outdated.is_empty() && !self.allows_outdated_values {
             let locate = |_: &Key| Some("/proxy".to_owned());
             return Err(Rejection::from_problems(outdated, &locate));
         }

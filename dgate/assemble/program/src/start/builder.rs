@@ -91,6 +91,8 @@ pub struct Builder {
     pub(crate) open_admin: Option<std::net::SocketAddr>,
     /// Whether the caller audits the gateway itself, and never serves it.
     pub(crate) allows_bypasses: bool,
+    /// Whether the caller reports the outdated values itself, and never serves the gateway.
+    pub(crate) allows_outdated_values: bool,
     /// Whether the caller checks the complete configuration of a gateway without a cluster.
     pub(crate) checks_only_node: bool,
     /// Retains the modules that a rehearsal has compiled.
@@ -798,6 +800,9 @@ impl Builder {
         control.set_open_admin(self.open_admin);
         if self.allows_bypasses {
             control.allow_bypasses();
+        }
+        if self.allows_outdated_values {
+            control.allow_outdated_values();
         }
         #[cfg(feature = "js")]
         stores.connect(control.snapshot());

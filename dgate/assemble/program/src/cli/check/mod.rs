@@ -54,8 +54,8 @@ pub(super) struct Check {
     /// File of merge patches to apply to the resources in the other files; can be repeated
     #[arg(long = "overlay", value_name = "FILE", value_hint = clap::ValueHint::AnyPath)]
     overlays: Vec<PathBuf>,
-    /// Also name each place that this release runs differently than 3.5. Bundles and exports are
-    /// checked together, on top of the configuration file
+    /// Also name each plugin entry that needs a step after release 4.0, with the line to add.
+    /// Bundles and exports are checked together, on top of the configuration file
     #[arg(long)]
     upgrade: bool,
     #[command(flatten)]
@@ -106,9 +106,6 @@ impl Report {
                 if !self.is_silent {
                     warnings.extend(findings.audit_notes);
                     warnings.iter().for_each(|warning| eprintln!("{warning}"));
-                    if let Some(gateway) = &findings.gateway {
-                        print_order_notes(name, gateway);
-                    }
                     eprintln!("{}: ok{kind}", name.display());
                 }
                 self.warnings.extend(warnings);
@@ -141,14 +138,6 @@ impl Report {
             ..Findings::default()
         });
         self.add_file_result(file, findings);
-    }
-}
-
-/// Names the resources that release 3.5 ran in another order, unless they choose one.
-fn print_order_notes(file: &Path, gateway: &Gateway) {
-    let dependent = gateway.control().snapshot().load().order_dependent(None);
-    for (key, _) in dependent.iter().filter(|(_, order)| order.is_none()) {
-        eprintln!("{}: note: {key}: {}", file.display(), upgrade::ORDER);
     }
 }
 
