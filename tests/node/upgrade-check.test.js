@@ -1,102 +1,117 @@
-// Checks that `dgate check --upgrade` names the places that release 3.5 ran differently, and no others.
+// Checks that `dgate check --upgrade` names each entry that needs a step after release 4.0, and no others.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { project } from "./project.js";
 
-const use = (name, config = {}) => ({ name, config });
-const transform = (config) => use("request-transform", config);
-const limit = (config) => use("rate-limit", { limit: 1, window: "1m", ...config });
-const service = (name, fields) => ({ name, urls: [`http://${name}.test`], ...fields });
-const price = { input: 1, output: 2 };
-const placeholder = { set: { headers: { "x-a": "{client.ip}" } } };
-const split = (name) => use("traffic-split", { rules: [{ backends: [{ service: name, weight: 1 }] }] });
+const FUNCTION = 'export const requestHandler = () => "private";';
+const GUARD = "export const requestHandler = (ctx) => ctx.next();";
+const MODIFIER = 'export const requestModifier = (ctx) => ctx.request.headers.set("x-a", "1");';
+const declare = (source, position) => `${source}\nexport const position = "${position}";`;
 
-const RESOURCES = {
-  services: [
-    service("app"),
-    service("other"),
-    service("keyed", { plugins: [transform({ set: { headers: { "x-key": "k" } } })] }),
-    service("breaking", { circuit_breaker: { fallback: { service: "other" } } }),
-  ],
-  modules: [
-    { name: "m", source: "export const requestHandler = (ctx) => ctx.next();" },
-    { name: "token", package: "dgate/upstream-jwt" },
-  ],
-};
+const MODULES = Object.entries({
+  function: FUNCTION,
+  last: declare(FUNCTION, "last"),
+  guard: declare(GUARD, "listed"),
+  modifier: MODIFIER,
+  early: declare(MODIFIER, "before-auth"),
+  late: declare(MODIFIER, "after-auth"),
+}).map(([name, source]) => ({ name, source }));
 
-/** The fields of a route, and a part of each of its notes. */
-const CASES = [
-  [{}],
-  [{ plugins: ["module/m", limit()] }, "`request_handlers`"],
-  [{ plugins: ["module/m", limit()], request_handlers: "listed" }],
-  [{ plugins: [transform(placeholder)] }, "now a placeholder"],
-  [{ plugins: [transform({ ...placeholder, placeholders: true })] }],
-  [{ plugins: [limit({ limit_from: "plan" })] }, "`by: client_ip`"],
-  [{ plugins: [limit({ limit_from: "plan", by: "client_ip" })] }],
-  [{ plugins: [use("rate-limit", { limit: 1, period: "month" })] }, "`by: client_ip`"],
-  [{ plugins: ["token-usage", limit({ count: "tokens", by: "route" })], methods: ["POST"] }, "`scope: node`"],
-  [{ plugins: ["token-usage", limit({ count: "tokens", by: "route", scope: "node" })] }, "WebSocket"],
-  [{ plugins: ["module/m"], max_body: "1GiB" }, "`max_buffered_body`"],
-  [{ max_body: "1GiB" }],
-  [{ plugins: [transform({ remove: { headers: ["x-a-*"] } })] }, "wildcard", "other spellings"],
-  [{ plugins: [transform({ set: { json: { "/a": 1 } } })] }, "starts like JSON", "a form with a field"],
-  [{ plugins: [use("response-transform", { remove: { json: ["/a"] } })] }, "another `ETag`", "sent as text"],
-  [{ plugins: [transform({ rename: { headers: { a: "B", b: "c" } } })] }, "two transforms"],
-  [{ plugins: [transform({ set: { headers: { Host: "a.test" } } })] }, "`Host`"],
-  [{ plugins: [transform({ set: { headers: { Host: "a.test" } } })], preserve_host: true }],
-  [{ plugins: [use("cache", { ttl: "1m" })] }, "`ignore_headers`", "`bypass.cookies`"],
-  [{ plugins: [use("cache", { bypass: { cookies: ["id"] } })] }, "`ignore_headers`"],
-  [{ plugins: [use("token-usage", { prices: { a: price } })] }, "highest listed price"],
-  [{ plugins: [use("token-usage", { prices: { a: price, "*": price } })] }],
-  [{ plugins: [split("other")] }],
-  [{ plugins: [split("other")], service: "keyed" }, "no longer passes on"],
-  [{ plugins: [use("mirror", { service: "other" })], service: "keyed" }, "no longer passes on"],
-  [{ plugins: [split("keyed")] }, "now run"],
-  [{ plugins: [split("breaking")] }, "fallback of a selected service"],
-  [{ plugins: [use("module/token", { secret: "x".repeat(40) }), split("other")] }, "`audience`"],
-  [{ paths: ["/wide/**"] }],
-  [{ paths: ["/wide/get"], methods: ["GET"] }, "`exact_methods: true`"],
-  [{ paths: ["/wide/exact"], methods: ["GET"], exact_methods: true }],
-  [{ methods: ["GET"] }],
-  [{ paths: ["/wide/admin"], plugins: ["key-auth"], service: "other" }, "letter case"],
+const LIMIT = { name: "rate-limit", config: { limit: 1, window: "1m" } };
+const QUOTA = { name: "rate-limit", config: { limit: 1, window: "1m", by: "consumer" } };
+const ACL = { name: "acl", config: { allow: ["staff"] } };
+const MOCK = { name: "mock", config: { body: "ok" }, when: { headers: { "x-probe": "1" } } };
+const TRANSFORM = { name: "request-transform", config: { set: { headers: { "x-b": "1" } } } };
+
+/** Lists that need no step. Each case has a route with `plugins`, whose own service lists `inherited`. */
+const UNCHANGED = [
+  { plugins: [LIMIT, "module/modifier", "key-auth", "module/function"] },
+  { plugins: ["module/last", LIMIT, "key-auth"] },
+  { plugins: ["module/guard", TRANSFORM, "key-auth"] },
+  { plugins: [ACL, QUOTA, "key-auth"] },
+  { plugins: ["module/guard", { ...LIMIT, position: "before-auth" }, "key-auth"] },
+  { plugins: ["module/guard", { ...LIMIT, position: "after-auth" }, "key-auth"] },
+  { plugins: ["module/guard", { ...LIMIT, position: "migrated" }, "key-auth"] },
+  { inherited: ["module/modifier"], plugins: [LIMIT] },
+  { inherited: ["module/modifier", "key-auth"], plugins: [ACL] },
+  { inherited: ["module/early"], plugins: ["key-auth"] },
+  { inherited: ["module/late"], plugins: ["key-auth"] },
 ];
 
-/** Runs a check that must pass, and returns its notes. */
-function notes(folder, ...words) {
-  const { status, stderr } = folder.dgate("check", ...words);
-  assert.equal(status, 0, stderr);
-  return stderr.split("\n").filter((line) => line.includes(": note: "));
+/** `lines` has a pattern for each line about the case, in order. */
+const CHANGED = [
+  { plugins: ["module/function", LIMIT], lines: [/^route .*`export const position = "last";`.*"listed"/] },
+  { plugins: ["module/last"], request_handlers: "last", lines: [/^route .*`request_handlers/] },
+  { inherited: ["module/modifier"], plugins: ["key-auth"], lines: [/^service .*"before-auth".*"after-auth"/] },
+  { plugins: ["module/guard", "module/modifier", "key-auth"], lines: [/^route .*"before-auth".*"after-auth"/] },
+  { inherited: ["key-auth"], plugins: ["dgate/ip-ban"], lines: [/^route .*`position: listed`/] },
+  {
+    plugins: ["module/guard", LIMIT, "key-auth"],
+    lines: [/^note: route .*`rate-limit`.*`key-auth`.*`position: before-auth`.*`position: after-auth`[^`]*$/],
+  },
+  { plugins: [ACL, LIMIT, "key-auth"], lines: [/^note: route .*`rate-limit`.*`position: before-auth`/] },
+  { inherited: [MOCK], plugins: ["key-auth"], lines: [/^note: service .*`mock`.*route .*`position: before-auth`/] },
+  { plugins: ["module/guard", MOCK, "key-auth"], lines: [/^note: route .*`mock`.*`unless`/] },
+  {
+    plugins: ["module/function", LIMIT, "key-auth"],
+    lines: [/^route .*`export const position = "last";`/, /^note: route .*`rate-limit`.*declares `last`/],
+  },
+];
+
+function resources(cases) {
+  const services = cases.map(({ inherited }, at) => ({ name: `c${at}`, urls: [`http://c${at}.test`], plugins: inherited }));
+  const routes = cases.map(({ plugins, request_handlers }, at) => {
+    return { name: `c${at}`, paths: [`/c${at}`], service: `c${at}`, plugins, request_handlers };
+  });
+  return { modules: MODULES, services, routes };
 }
 
-test("names each affected route once, and without --upgrade only those with another order", (t) => {
-  const routes = CASES.map(([fields], at) => ({ name: `r${at}`, paths: [`/r${at}`], service: "app", ...fields }));
-  const resources = { ...RESOURCES, routes };
-  const folder = project(t, {
-    "dgate.yaml": JSON.stringify({ version: 1, storage: "none", resources }),
-    "stored.yaml": JSON.stringify(resources),
-  });
-  for (const files of [["stored.yaml"], ["dgate.yaml", "stored.yaml"]]) {
-    const all = notes(folder, "--upgrade", ...files);
-    for (const [at, [fields, ...expected]] of CASES.entries()) {
-      const own = all.filter((line) => line.startsWith(`${files[0]}:1:`) && line.includes(`route \`default/r${at}\``));
-      const found = own.map((line) => expected.find((part) => line.includes(part)) ?? line);
-      assert.deepEqual(found, expected, JSON.stringify(fields));
-    }
-    assert.equal(all.length, CASES.flatMap(([, ...expected]) => expected).length, all.join("\n"));
-  }
-  assert.match(notes(folder, "stored.yaml").join("\n"), /^.*route `default\/r1`.*`request_handlers`.*$/);
+const configuration = (fields) => JSON.stringify({ version: 1, storage: "none", ...fields }, null, 1);
+
+/** Runs a check, and returns its lines without warnings. */
+function check(folder, ...words) {
+  const { status, stderr } = folder.dgate("check", ...words);
+  return { status, lines: stderr.split("\n").filter((line) => line && !line.includes(": warning: ")) };
+}
+
+test("says nothing about a file that needs no step", (t) => {
+  const folder = project(t, { "dgate.yaml": configuration({ resources: resources(UNCHANGED) }) });
+  assert.deepEqual(check(folder, "--upgrade", "dgate.yaml"), { status: 0, lines: ["dgate.yaml: ok"] });
 });
 
-test("checks the settings, and an export with the global plugins", (t) => {
-  const proxy = { response_headers: { "x-a": "{client.ip}" }, plugins: ["key-auth", limit({ limit_from: "plan" })] };
-  const route = { name: "r", paths: ["/**"], service: "app", plugins: [use("acl", { allow: ["staff"] })] };
-  const folder = project(t, {
-    "dgate.yaml": JSON.stringify({ version: 1, proxy }),
-    "stored.yaml": JSON.stringify({ services: [service("app")], routes: [route] }),
-  });
-  const expected = /^.*without `storage`.*\n.*now a placeholder.*\n.*`proxy.plugins`.*`by: client_ip`.*$/;
-  assert.match(notes(folder, "--upgrade", "dgate.yaml", "stored.yaml").join("\n"), expected);
-  assert.doesNotMatch(folder.dgate("check", "--upgrade", "dgate.yaml", "stored.yaml").stderr, /warning:.*route/);
-  assert.match(folder.dgate("check", "stored.yaml").stderr, /route `default\/r`/);
+test("names each error and each moved entry once, in one run", (t) => {
+  const all = resources(CHANGED);
+  const folder = project(t, { "dgate.yaml": configuration({ resources: all }), "stored.yaml": JSON.stringify(all) });
+  for (const files of [["stored.yaml"], ["dgate.yaml"], ["dgate.yaml", "stored.yaml"]]) {
+    const { status, lines } = check(folder, "--upgrade", ...files);
+    assert.equal(status, 78);
+    const located = lines.filter((line) => line.startsWith(files[0])).map((line) => line.replace(/^\S+:\d+:\d+: /, ""));
+    for (const [at, { lines: expected }] of CHANGED.entries()) {
+      const own = located.filter((line) => line.includes(`\`default/c${at}\``));
+      assert.equal(own.length, expected.length, `c${at}\n${lines.join("\n")}`);
+      for (const [index, pattern] of expected.entries()) assert.match(own[index], pattern);
+    }
+    const count = CHANGED.flatMap((it) => it.lines).length;
+    assert.equal(lines.filter((line) => line.includes("`default/")).length, count, lines.join("\n"));
+  }
+});
+
+test("names a global plugin at its line, if a stored route's authentication passes it", (t) => {
+  const file = configuration({ proxy: { plugins: ["request-id", MOCK] } });
+  const stored = resources([{ plugins: ["key-auth"] }, { plugins: ["key-auth"] }]);
+  const folder = project(t, { "dgate.yaml": file, "stored.yaml": JSON.stringify(stored) });
+  const { status, lines } = check(folder, "--upgrade", "dgate.yaml", "stored.yaml");
+  assert.equal(status, 0);
+  const notes = lines.filter((line) => line.includes(": note: "));
+  assert.equal(notes.length, 1, lines.join("\n"));
+  assert.match(notes[0], /^dgate\.yaml:\d+:\d+: note: `proxy\.plugins`.*`mock`.*2 routes.*`position: before-auth`/);
+  const line = Number(notes[0].split(":")[1]);
+  assert.match(file.split("\n").slice(line - 1, line + 1).join(""), /"name": "mock"/);
+});
+
+test("prints notes only with --upgrade", (t) => {
+  const folder = project(t, { "bundle.yaml": JSON.stringify(resources([{ plugins: [MOCK, "key-auth"] }])) });
+  assert.match(check(folder, "--upgrade", "bundle.yaml").lines[0], /: note: /);
+  assert.deepEqual(check(folder, "bundle.yaml"), { status: 0, lines: ["bundle.yaml: ok (a bundle, for dgate apply)"] });
 });

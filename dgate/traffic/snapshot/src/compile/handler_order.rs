@@ -105,12 +105,7 @@ impl Artifacts {
                 None => possible_marks(owners),
             };
             for mark in marks {
-                let mut keys = owners.iter().map(|owner| owner.spec.key());
-                let owner = match mark.owner {
-                    Some(kind) => keys.find(|key| key.kind == kind),
-                    None => Some(Key::globals()),
-                };
-                if let Some(owner) = owner {
+                if let Some(owner) = owner_of(mark, owners) {
                     found.entry(owner).or_default().insert(mark.index);
                 }
             }
@@ -120,7 +115,7 @@ impl Artifacts {
 
     /// Visits the chains of the routes, of the services that modules can choose, and of the routes
     /// in code.
-    fn visit_chains(&self, visit: VisitChain<'_>) {
+    pub(super) fn visit_chains(&self, visit: VisitChain<'_>) {
         let state = &self.state;
         let broken: BTreeSet<_> = broken_keys(&self.errors)
             .chain(&self.unavailable_routes)
@@ -159,6 +154,15 @@ impl Artifacts {
 /// Gets the resource that a chain belongs to, the resources that list its entries, and its order
 /// unless the chain does not compile.
 type VisitChain<'a> = &'a mut dyn FnMut(&Key, &[&Arc<Stored>], Option<&PluginOrder>);
+
+/// The one of a chain's `owners` that lists an entry.
+pub(super) fn owner_of(listing: ListPosition, owners: &[&Arc<Stored>]) -> Option<Key> {
+    let Some(kind) = listing.owner else {
+        return Some(Key::globals());
+    };
+    let mut keys = owners.iter().map(|owner| owner.spec.key());
+    keys.find(|key| key.kind == kind)
+}
 
 fn depends(order: &PluginOrder) -> bool {
     !order.order_dependent_handlers().is_empty()

@@ -49,6 +49,7 @@ mod plugin_schemas;
 mod plugins;
 mod preload;
 mod references;
+mod reordered;
 mod rollout_changes;
 mod rollouts;
 mod route_info;

@@ -22,6 +22,7 @@ mod hidden_client;
 mod member;
 mod plan;
 mod plugin_problems;
+mod reordered;
 mod rule;
 mod steps;
 mod supplied_credentials;
@@ -32,6 +33,7 @@ pub(crate) use hidden_client::{track_client_credentials, track_upstream_headers}
 pub(crate) use member::{ChainMember, ConfigSummary, ListPosition};
 pub(crate) use plan::{Move as HandlerMove, Plan, Reach, RouteShape};
 pub(crate) use plugin_problems::{ListField, PluginProblem, find_plugin_problems};
+pub(crate) use reordered::Reordered;
 pub(crate) use steps::{Step, all_handlers_skipped};
 pub(crate) use supplied_credentials::find_supplied_credentials;
 
@@ -317,6 +319,11 @@ impl PluginOrder {
     /// The entries without a `position` that need `migrated` to keep their place of release 4.0.
     pub(crate) fn migration_marks(&self) -> &[ListPosition] {
         &self.plan.marks
+    }
+
+    /// The valid entries that run after access control that release 4.0 ran later.
+    pub(crate) fn reordered_entries(&self) -> &[Reordered] {
+        &self.plan.reordered
     }
 
     /// The `request_handlers` setting that applies.

@@ -7,6 +7,7 @@ use super::ambiguities::position_problems;
 use super::entry::{Entry, Listed, ROUTE_LIST, RouteModule};
 use super::member::{ChainMember, ListPosition};
 use super::plugin_problems::PluginProblem;
+use super::reordered::{Reordered, find_reordered};
 use super::rule::{Arrangement, Kind, Place, marks, waits};
 use dgate_core::hook::HookSet;
 use dgate_core::internal::pipeline::Neighbors;
@@ -146,6 +147,7 @@ pub(crate) struct Plan {
     pub(super) order_dependent: Box<[String]>,
     /// The entries without a `position` that need `migrated` to keep their place of release 4.0.
     pub(super) marks: Box<[ListPosition]>,
+    pub(super) reordered: Box<[Reordered]>,
     /// The positions that are missing, or that cannot have their effect.
     pub(crate) problems: Box<[PluginProblem]>,
 }
@@ -165,6 +167,7 @@ impl Plan {
             .filter(|entry| entry.position.is_none())
             .map(|entry| entry.listing)
             .collect();
+        let reordered = find_reordered(&listed);
         if route.lacks_marks && !marks.is_empty() {
             for member in members.iter_mut().filter(|it| marks.contains(&it.listing)) {
                 member.position = Some(EntryPosition::Migrated);
@@ -186,6 +189,7 @@ impl Plan {
             reach: chain.reach(),
             order_dependent,
             marks,
+            reordered,
             problems: position_problems(&chain.listed, &chain.arrangement, route.has_service)
                 .into(),
             listed_at: chain.listed_at.into(),

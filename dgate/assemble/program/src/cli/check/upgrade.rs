@@ -16,6 +16,7 @@ use dgate_model::config::joined::{
     BundleReader, JoinedBundle, OnUnsetVariable, expand_folders, has_settings,
 };
 use dgate_model::config::{self, Diagnostic, Environment, Node, Span};
+use dgate_model::problem::Problem;
 use dgate_model::resource::Key;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -167,6 +168,20 @@ fn render_in_bundle(joined: &JoinedBundle, pointers: &HashMap<Key, String>, step
     joined.format_error(&joined.bundle.diagnose(&pointer, &step.text))
 }
 
+impl Step {
+    fn new(problem: Problem, is_error: bool) -> Self {
+        let label = if is_error { "" } else { "note: " };
+        Self {
+            text: format!("{label}{}: {}", problem.key, problem.detail),
+            subject: Subject {
+                key: problem.key,
+                pointer: problem.pointer,
+                is_error,
+            },
+        }
+    }
+}
+
 impl Subject {
     /// The JSON pointer within a file, given the pointers of the file's resources.
     fn pointer_in(&self, resources: &HashMap<Key, String>) -> Option<String> {
@@ -176,18 +191,11 @@ impl Subject {
 
 fn find_steps(gateway: &Gateway) -> Vec<Step> {
     let snapshot = gateway.control().snapshot().load_full();
-    let mut steps = Vec::new();
-    for problem in snapshot.outdated_values() {
-        steps.push(Step {
-            text: format!("{}: {}", problem.key, problem.detail),
-            subject: Subject {
-                key: problem.key,
-                pointer: problem.pointer,
-                is_error: true,
-            },
-        });
-    }
-    steps
+    let errors = snapshot.outdated_values().into_iter();
+    let notes = snapshot.reordered_entries().into_iter();
+    let errors = errors.map(|problem| Step::new(problem, true));
+    let notes = notes.map(|problem| Step::new(problem, false));
+    errors.chain(notes).collect()
 }
 
 /// The result for files from which a gateway could be built.
