@@ -60,7 +60,11 @@ const CHANGED = [
 ];
 
 function resources(cases) {
-  const services = cases.map(({ inherited }, at) => ({ name: `c${at}`, urls: [`http://c${at}.test`], plugins: inherited }));
+  const services = cases.map(({ inherited }, at) => ({
+    name: `c${at}`,
+    urls: [`http://c${at}.test`],
+    plugins: inherited,
+  }));
   const routes = cases.map(({ plugins, request_handlers }, at) => {
     return { name: `c${at}`, paths: [`/c${at}`], service: `c${at}`, plugins, request_handlers };
   });
@@ -107,7 +111,13 @@ test("names a global plugin at its line, if a stored route's authentication pass
   assert.equal(notes.length, 1, lines.join("\n"));
   assert.match(notes[0], /^dgate\.yaml:\d+:\d+: note: `proxy\.plugins`.*`mock`.*2 routes.*`position: before-auth`/);
   const line = Number(notes[0].split(":")[1]);
-  assert.match(file.split("\n").slice(line - 1, line + 1).join(""), /"name": "mock"/);
+  assert.match(
+    file
+      .split("\n")
+      .slice(line - 1, line + 1)
+      .join(""),
+    /"name": "mock"/,
+  );
 });
 
 test("prints notes only with --upgrade", (t) => {
