@@ -9,7 +9,7 @@ use super::{Storage, condition, expect_status};
 
 const URL: &str = "http://127.0.0.1:9";
 const STAMP: &str = "export function responseModifier() {}";
-const GUARD: &str = "export const requestHandler = (ctx) => ctx.next();";
+const GUARD: &str = "export const position = 'listed', requestHandler = (ctx) => ctx.next();";
 const CHECK: &str = "export const requestModifier = () => new Response(null, { status: 403 });";
 const FUNCTION: &str = "export const requestHandler = () => 'own';";
 
@@ -214,54 +214,47 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             alone("cache", json!({"bypass": {"cookies": ["session\u{a0}"]}})),
         ),
         (
-            "handler never runs",
+            "it may never run",
             with_function_and(GUARD, json!(["module/m", "module/other"])),
         ),
         (
-            "it never runs",
+            "it may never run",
             with_function_and_check(json!({"plugins": ["module/m", "module/other"]})),
         ),
         (
-            "it never runs",
+            "it may never run",
             with_function_and_check(json!({"modules": ["m", "other"]})),
         ),
         (
-            "it never runs",
+            "it may never run",
             with_function_and_check(json!({"plugins": ["module/m"], "modules": ["other"]})),
         ),
         (
-            "it never runs",
+            "it may never run",
             with_inherited(FUNCTION, json!({"plugins": ["csrf"]})),
         ),
         (
-            "it never runs",
+            "it may never run",
             with_inherited(FUNCTION, json!({"modules": ["m"]})),
         ),
         (
-            "inherited request handler",
-            with_inherited(GUARD, json!({"plugins": ["module/m", allowlist()]})),
+            "also moves guards",
+            with_inherited(GUARD, json!({"request_handlers": "last"})),
         ),
         (
-            "inherited request handler",
-            with_inherited(
-                GUARD,
-                json!({"plugins": [set_header()], "request_handlers": "last"}),
-            ),
+            "`key-auth` would move in front of it",
+            with_inherited(GUARD, json!({"plugins": ["module/m", "key-auth"]})),
         ),
         (
-            "inherited request handler",
-            with_inherited(GUARD, json!({"modules": ["m"], "request_handlers": "last"})),
-        ),
-        (
-            "waits for `ip-restriction`",
-            with_guard_and(CHECK, json!(["module/other", "module/m", allowlist()])),
-        ),
-        (
-            "waits for `key-auth`",
+            "`ip-restriction` would move in front of it",
             with_guard_and(
-                "",
-                json!(["module/other", set_header(), "module/m", "key-auth"]),
+                "export function requestComplete() {}",
+                json!(["module/other", "module/m", allowlist()]),
             ),
+        ),
+        (
+            "precedes `key-auth` of a later list",
+            with_inherited(CHECK, json!({"plugins": ["key-auth"]})),
         ),
         ("calls can be free", with_cost_hook(json!({}))),
         ("too early", early_denylist),
@@ -390,8 +383,8 @@ async fn stored_value_has_a_condition_and_blocks_no_other_change() {
 async fn similar_values_that_work_are_accepted() {
     let maintenance = plugin("mock", json!({"status": 503}));
     let as_plugin = |source: &str| with_module(source, json!({"plugins": ["module/m"]}));
-    let mut chosen_by_owner = with_inherited(GUARD, json!({"plugins": ["module/m"]}));
-    chosen_by_owner["services"][0]["request_handlers"] = json!("last");
+    let last = |name: &str| json!({"name": name, "position": "last"});
+    let before_auth = json!({"name": "module/m", "position": "before-auth"});
     let http_log = plugin(
         "dgate/http-log",
         json!({"url": "https://logs.example.com/"}),
@@ -399,7 +392,7 @@ async fn similar_values_that_work_are_accepted() {
     let bandwidth_limit = plugin("dgate/bandwidth-limit", json!({"limit": "1MiB"}));
     let gateway = TestGateway::start(json!({}));
     for bundle in [
-        chosen_by_owner,
+        with_inherited(GUARD, json!({"plugins": [before_auth, "key-auth"]})),
         with_guard_and(CHECK, json!([allowlist(), "module/other", "module/m"])),
         with_guard_and(CHECK, json!(["module/m", "module/other", allowlist()])),
         with_guard_and(CHECK, json!(["module/other", allowlist(), "module/m"])),
@@ -412,27 +405,19 @@ async fn similar_values_that_work_are_accepted() {
             "",
             json!(["module/other", set_header(), http_log, "key-auth"]),
         ),
-        with_guard_and(CHECK, json!([bandwidth_limit, "module/m", "key-auth"])),
+        with_guard_and(CHECK, json!([bandwidth_limit, "key-auth", "module/m"])),
         with_inherited(GUARD, json!({"plugins": [allowlist(), "module/m"]})),
         with_inherited(GUARD, json!({"plugins": [set_header(), allowlist()]})),
-        with_inherited(FUNCTION, json!({"plugins": ["module/m", allowlist()]})),
-        with_inherited(
-            FUNCTION,
-            json!({"plugins": ["csrf"], "request_handlers": "last"}),
-        ),
+        with_inherited(FUNCTION, json!({"plugins": [before_auth, allowlist()]})),
         with_cost_hook(json!({"*": {"input": 5, "output": 25}})),
         with_plugins(json!([allowlist(), "mock"])),
         with_plugins(json!([maintenance, allowlist()])),
         with_function_and(GUARD, json!(["module/other", "module/m"])),
-        with_function_and(FUNCTION, json!(["module/m", "module/other"])),
+        with_function_and(GUARD, json!([last("module/m"), "module/other"])),
         with_function_and_check(json!({"plugins": ["module/other", "module/m"]})),
         with_function_and_check(json!({"modules": ["other", "m"]})),
-        with_function_and_check(json!({"modules": ["m", "other"], "request_handlers": "last"})),
         with_module(FUNCTION, json!({"plugins": ["module/m", allowlist()]})),
-        with_module(
-            FUNCTION,
-            json!({"plugins": ["module/m", "csrf"], "request_handlers": "last"}),
-        ),
+        with_module(FUNCTION, json!({"plugins": [last("module/m"), "csrf"]})),
         with_service("plugins", json!(["mock"]), json!({"plugins": ["key-auth"]})),
         route_with(json!({"paths": ["/users/:id"]})),
         route_with(json!({"paths": ["~^/users/:id$"], "plugins": ["key-auth"]})),

@@ -292,6 +292,18 @@ impl Site {
         self
     }
 
+    /// Like [`Self::with_plugins`], where the second plugin moves along with the access control.
+    pub(super) async fn with_overtaker(&self, plugins: [&'static str; 3]) -> &Self {
+        let entry = |name: &str| {
+            if name == plugins[1] {
+                return Some(json!({"name": plugin_entry(name), "position": "before-auth"}));
+            }
+            Some(plugin_entry(name))
+        };
+        self.configure_with([&[], &[], &plugins, &[]], entry).await;
+        self
+    }
+
     pub(super) async fn get(&self, path: &str, headers: &[(&str, &str)]) -> Reply {
         call(self.gateway.addr(), "GET", path, headers, None).await
     }
@@ -536,7 +548,8 @@ async fn authentication_may_reject_with_any_status_before_a_moved_handler() {
 #[tokio::test]
 async fn a_module_responds_to_preflights_before_a_moved_handler() {
     let site = Site::start(&[]).await;
-    site.with_plugins(&["token", "preflight", "key-auth"]).await;
+    site.with_overtaker(["token", "preflight", "key-auth"])
+        .await;
     let headers = [("access-control-request-method", "PUT")];
     let reply = call(site.gateway.addr(), "OPTIONS", "/", &headers, None).await;
     assert_eq!(reply.status, 204);

@@ -9,6 +9,7 @@ mod invariants;
 mod layers;
 mod order;
 mod outcomes;
+mod positions;
 mod routing;
 mod selection;
 mod services;

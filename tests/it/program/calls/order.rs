@@ -1,8 +1,10 @@
-//! Each entry wraps the entries after it, and the moves that keep a handler behind its protection.
+//! Each entry wraps the entries after it, and a handler stays behind its protection.
 
 use super::admission::{Site, admitted_by};
 use super::{ANN, Backend, configured, get};
 use dgate::{Body, BoxError, Exchange, Flow, Request, Setup};
+use dgate_tests::client::Reply;
+use dgate_tests::gateway::{TestGateway, call};
 use serde_json::{Value, json};
 
 const TOKEN: (&str, &str) = ("x-token", "1");
@@ -54,7 +56,7 @@ async fn an_entry_that_overtakes_a_guard_cannot_serve() {
         ["token", "fallback", "key-auth"],
         ["deny-later", "fallback", "any-address"],
     ] {
-        site.with_plugins(&plugins).await;
+        site.with_overtaker(plugins).await;
         assert_eq!(status(&site, &[]).await, 500, "{plugins:?}");
     }
     for (plugins, expected) in [
@@ -62,7 +64,7 @@ async fn an_entry_that_overtakes_a_guard_cannot_serve() {
         (["function", "idle-modifier", "any-address"], "function"),
         (["idle-handler", "idle-response", "any-address"], "backend"),
     ] {
-        let reply = site.with_plugins(&plugins).await.get("/", &[]).await;
+        let reply = site.with_overtaker(plugins).await.get("/", &[]).await;
         assert_eq!(admitted_by(&reply), Some(expected), "{plugins:?}");
     }
 }
@@ -78,8 +80,8 @@ async fn a_cache_hit_passes_the_entries_after_a_handler() {
     assert_eq!(site.app.take_requests().len(), 1);
 }
 
-/// A gateway with one route, the services `app` and `other`, and some modules.
-async fn route_with(mut route: Value, app: &Backend, other: &Backend) -> dgate::DGate {
+/// One route, the services `app` and `other`, and some modules.
+fn resources(mut route: Value, app: &Backend, other: &Backend) -> Value {
     let modules = [
         ("function", "export const requestHandler = () => 'content';"),
         (
@@ -93,7 +95,8 @@ async fn route_with(mut route: Value, app: &Backend, other: &Backend) -> dgate::
         ),
         (
             "guard",
-            "export const requestHandler = (ctx) => ctx.request.headers.has('x-token') ? ctx.next() : new Response(null, { status: 401 });",
+            "export const position = 'listed';
+            export const requestHandler = (ctx) => ctx.request.headers.has('x-token') ? ctx.next() : new Response(null, { status: 401 });",
         ),
         (
             "echo",
@@ -105,7 +108,8 @@ async fn route_with(mut route: Value, app: &Backend, other: &Backend) -> dgate::
         ),
         (
             "choose",
-            "export const requestHandler = (ctx) => ctx.next(ctx.request, { service: 'other' });",
+            "export const position = 'listed';
+            export const requestHandler = (ctx) => ctx.next(ctx.request, { service: 'other' });",
         ),
         (
             "paths",
@@ -114,25 +118,42 @@ async fn route_with(mut route: Value, app: &Backend, other: &Backend) -> dgate::
     ];
     route["name"] = "all".into();
     route["paths"] = json!(["/**"]);
-    let resources = json!({
+    json!({
         "modules": modules.map(|(name, source)| json!({"name": name, "source": source})),
         "services": [{"name": "app", "urls": [app.url]}, {"name": "other", "urls": [other.url]}],
         "routes": [route],
-    });
-    configured(resources).build().await.unwrap()
+    })
+}
+
+async fn route_with(route: Value, app: &Backend, other: &Backend) -> dgate::DGate {
+    let builder = configured(resources(route, app, other));
+    builder.build().await.unwrap()
+}
+
+/// Like [`route_with`], for a route that is an error in new input.
+async fn stored_route(route: Value, app: &Backend) -> TestGateway {
+    let mut all = resources(route, app, app);
+    all["consumers"] = json!([{"name": "ann", "credentials": [{"key": ANN.1}]}]);
+    let gateway = TestGateway::start(json!({}));
+    gateway.restore(all).await;
+    gateway
+}
+
+async fn get_root(gateway: &TestGateway, headers: &[(&str, &str)]) -> Reply {
+    call(gateway.addr(), "GET", "/", headers, None).await
 }
 
 #[tokio::test]
-async fn a_function_passes_later_checks_without_a_service_or_with_the_setting() {
+async fn a_stored_function_passes_later_checks_without_a_service_or_with_the_setting() {
     let app = Backend::start("app").await;
     for route in [
         json!({"plugins": ["module/function", "module/check"]}),
         json!({"modules": ["function", "check"]}),
         json!({"service": "app", "request_handlers": "last", "plugins": ["module/function", "module/check"]}),
     ] {
-        let gateway = route_with(route.clone(), &app, &app).await;
-        assert_eq!(get(&gateway, "/", &[]).await.status(), 403, "{route}");
-        assert_eq!(get(&gateway, "/", &[TOKEN]).await.body(), "content");
+        let gateway = stored_route(route.clone(), &app).await;
+        assert_eq!(get_root(&gateway, &[]).await.status, 403, "{route}");
+        assert_eq!(get_root(&gateway, &[TOKEN]).await.text(), "content");
     }
 }
 
@@ -147,8 +168,8 @@ async fn a_conditional_response_does_not_run_a_function_before_access_control() 
     ] {
         for (check, expected) in [(json!("key-auth"), 401), (allowlist.clone(), 403)] {
             let route = json!({"plugins": ["module/function", responder, check]});
-            let gateway = route_with(route.clone(), &app, &app).await;
-            let status = get(&gateway, "/", &[TOKEN]).await.status();
+            let gateway = stored_route(route.clone(), &app).await;
+            let status = get_root(&gateway, &[TOKEN]).await.status;
             assert_eq!(status, expected, "{route}");
         }
     }
@@ -162,9 +183,9 @@ fn set_token(value: &str) -> Value {
 async fn a_handler_does_not_hide_a_transform_from_a_later_module() {
     let app = Backend::start("app").await;
     let plugins = json!(["module/guard", set_token("set"), "module/echo", "key-auth"]);
-    let route = json!({"service": "app", "request_handlers": "last", "plugins": plugins});
-    let gateway = route_with(route, &app, &app).await;
-    assert_eq!(get(&gateway, "/", &[ANN]).await.headers()["x-seen"], "set");
+    let gateway = route_with(json!({"service": "app", "plugins": plugins}), &app, &app).await;
+    let response = get(&gateway, "/", &[ANN, TOKEN]).await;
+    assert_eq!(response.headers()["x-seen"], "set");
 }
 
 #[tokio::test]
@@ -186,9 +207,9 @@ async fn the_setting_keeps_a_later_redirect_behind_a_guard() {
     for (handler, expected) in [("module/guard", 401), ("module/function", 307)] {
         let plugins = [handler, "module/download"];
         let route = json!({"service": "app", "request_handlers": "last", "plugins": plugins});
-        let gateway = route_with(route, &app, &app).await;
-        assert_eq!(get(&gateway, "/", &[]).await.status(), expected);
-        assert_eq!(get(&gateway, "/", &[TOKEN]).await.status(), 307);
+        let gateway = stored_route(route, &app).await;
+        assert_eq!(get_root(&gateway, &[]).await.status, expected);
+        assert_eq!(get_root(&gateway, &[TOKEN]).await.status, 307);
     }
 }
 
@@ -201,18 +222,6 @@ async fn a_guard_with_assets_precedes_a_later_handler() {
         admitted_by(&site.get("/", &[TOKEN]).await),
         Some("function")
     );
-}
-
-#[tokio::test]
-async fn warns_about_a_plugin_that_a_function_never_calls() {
-    let site = Site::start(&[]).await;
-    for (handler, is_expected) in [("function", true), ("token", false)] {
-        let (_, applied) = site
-            .configure([&[], &[handler], &["one-request"], &[]])
-            .await;
-        let has_warning = applied["warnings"].to_string().contains("it never runs");
-        assert_eq!(has_warning, is_expected, "{applied}");
-    }
 }
 
 #[tokio::test]
@@ -268,7 +277,8 @@ impl dgate::Plugin for Rebuild {
 #[tokio::test]
 async fn the_cache_separates_chosen_services_behind_a_new_request() {
     let (app, other) = (Backend::start("app").await, Backend::start("other").await);
-    let source = "export const requestHandler = (ctx) =>
+    let source = "export const position = 'listed';
+    export const requestHandler = (ctx) =>
         ctx.request.headers.has('accept') ? ctx.next(ctx.request, { service: 'other' }) : ctx.next();";
     let plugins = json!([{"name": "cache", "config": {"ttl": "1h"}}, "module/choose", "rebuild"]);
     let builder = configured(json!({
