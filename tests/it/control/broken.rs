@@ -358,13 +358,15 @@ async fn repair_cannot_drop_authenticate() {
     for (exports, expected) in [
         (hook, 422),
         ("export * from './lib';", 422),
-        ("export default (() => ({ authenticate() {} }))();", 422),
-        ("export const authenticate = ;", 422),
+        ("export default { authenticate() {} };", 422),
         (
             "export const requestModifier = () => 'www-authenticate';",
             200,
         ),
+        // The exports are unknown, whatever words the source contains.
         ("export default (() => ({ requestModifier() {} }))();", 200),
+        ("export default create('www-authenticate');", 200),
+        ("export const header = 'www-authenticate' +;", 200),
     ] {
         let source = format!("throw new Error('expired'); {exports}");
         let modules = [module("m", &source), module("lib", hook)];

@@ -157,26 +157,21 @@ async fn explain_lists_completion_hook() {
 }
 
 #[tokio::test]
-async fn warns_that_modules_list_skips_completion_hook() {
-    let upstream = TestUpstream::echo();
-    let sink = TestUpstream::echo();
-    // An entry of `modules` has no `config`, so the source contains the sink's URL.
-    let source = REPORT.replace("ctx.config.url", &json!(sink.url()).to_string())
-        + "export function requestModifier() {}";
-    let mut resources = reporting_bundle(&upstream, &sink, &source);
-    let gateway = start(resources.clone());
-
-    resources["routes"][0]["plugins"] = json!([]);
-    resources["routes"][0]["modules"] = json!(["m"]);
-    assert_contains(
-        &gateway.apply(resources).await.to_string(),
-        "`requestComplete`, which is not called",
-    );
-    assert_responses(&gateway, json!([["GET /", 200]])).await;
-    assert_eq!(
-        shut_down_and_collect(gateway, &sink, &["status"]),
-        json!([])
-    );
+async fn runs_completion_hook_of_an_item_of_modules() {
+    for other_hook in ["", "export function requestModifier() {}"] {
+        let upstream = TestUpstream::echo();
+        let sink = TestUpstream::echo();
+        let source = REPORT.replace("ctx.config.url", "ctx.env.SINK") + other_hook;
+        let mut resources = reporting_bundle(&upstream, &sink, &source);
+        resources["routes"][0]["plugins"] = json!([]);
+        resources["routes"][0]["modules"] = json!([{"name": "m", "env": {"SINK": sink.url()}}]);
+        let gateway = start(resources);
+        assert_responses(&gateway, json!([["GET /", 200]])).await;
+        assert_eq!(
+            shut_down_and_collect(gateway, &sink, &["status"]),
+            json!([[200]])
+        );
+    }
 }
 
 #[test]
@@ -186,7 +181,7 @@ fn module_run_waits_for_completion_hook() {
         export async function requestComplete(ctx, { status }) { await sleep(20); console.log('ended with', status); }";
     let output = TestDir::new()
         .file("m.ts", source)
-        .run(&["module", "run", "m.ts", "--plugin"]);
+        .run(&["module", "run", "m.ts"]);
     assert_contains(&output.stderr, "ended with 200");
 }
 

@@ -65,6 +65,77 @@ async fn no_route_accepts_a_declared_identity_header_from_a_client() {
 }
 
 #[tokio::test]
+async fn item_of_modules_declares_identity_headers() {
+    let upstream = TestUpstream::echo();
+    let hook =
+        "export function requestModifier(ctx) { ctx.request.headers.set('x-tenant', 'acme') }";
+    let bundle_with = |export: &str| {
+        let source = format!("export const identityHeaders = {export}; {hook}");
+        let mut resources = module_plugin_bundle(&upstream, &source, json!([]));
+        resources["routes"][0]["paths"] = json!(["/private"]);
+        resources["routes"][0]["modules"] = json!(["m"]);
+        let public = json!({"name": "public", "paths": ["/public"], "service": "app"});
+        push(&mut resources["routes"], public);
+        resources
+    };
+    let gateway = start(bundle_with("['x-tenant']"));
+    for (path, tenant) in [("private", Some("acme")), ("public", None)] {
+        send(&gateway, &format!("GET /{path}\nx-tenant: forged")).await;
+        let received = upstream.requests().pop().unwrap();
+        assert_eq!(received.header("x-tenant"), tenant, "{path}");
+    }
+    assert_rejected(&gateway, bundle_with("['host']"), "`identityHeaders[0]`").await;
+}
+
+#[tokio::test]
+async fn authenticate_passes_on_only_declared_headers() {
+    let upstream = TestUpstream::echo();
+    let gateway = start(json!({}));
+    for (code, status) in [
+        ("headers.set('x-tenant', 'acme')", 500),
+        ("headers.append('x-sent', 'more')", 500),
+        (
+            "ctx.request = new Request(ctx.request, { headers: { 'x-tenant': 'acme' } })",
+            500,
+        ),
+        ("headers.set('x-org-id', '7')", 200),
+        ("headers.delete('x-sent')", 200),
+        // The upstream verifies a credential itself.
+        ("headers.set('authorization', 'Bearer internal')", 200),
+        (
+            "ctx.request = new Request(ctx.request, { headers: [...headers] })",
+            200,
+        ),
+        ("headers.set('x-tenant', 'acme'); return null", 401),
+    ] {
+        let source = format!(
+            "export const identityHeaders = ['x-org-*'];
+            export function authenticate(ctx) {{ const {{ headers }} = ctx.request; {code}; return 'ann' }}"
+        );
+        let resources = module_plugin_bundle(&upstream, &source, json!(["module/m"]));
+        gateway.apply(resources).await;
+        let reply = send(&gateway, "GET /\nx-sent: 1\nx-twice: 1\nx-twice: 2").await;
+        assert_eq!(reply.status, status, "{code}");
+    }
+    assert!(
+        upstream
+            .requests()
+            .iter()
+            .all(|request| request.header("x-tenant").is_none())
+    );
+}
+
+#[tokio::test]
+async fn source_text_does_not_decide_whether_a_module_can_call_services() {
+    let upstream = TestUpstream::echo();
+    let source = "export const requestHandler = (ctx) => ctx['ne' + 'xt'](ctx.request, { ['ser' + 'vice']: 'app' });";
+    let mut resources = module_plugin_bundle(&upstream, source, json!(["module/m"]));
+    resources["routes"][0]["service"] = Value::Null;
+    assert_responses(&start(resources), json!([["GET /", 200]])).await;
+    assert_eq!(upstream.requests().len(), 1);
+}
+
+#[tokio::test]
 async fn rejects_identity_headers_that_it_cannot_protect() {
     let upstream = TestUpstream::echo();
     let gateway = start(json!({}));
@@ -259,6 +330,7 @@ async fn malformed_credentials_export_is_rejected_unless_stored() {
             .admin("POST", "/api/v1/apply", Some(bundle.clone()))
             .await;
         assert_eq!(rejected.status, 422, "{export}");
+        assert_contains(&rejected.text(), "invalid export `credentials`");
         assert!(!rejected.text().contains("hunter22"));
         let warnings = gateway.restore(bundle).await["warnings"].to_string();
         assert_contains(&warnings, warning);
@@ -289,34 +361,46 @@ async fn explain_names_configured_credential_location() {
 }
 
 #[tokio::test]
-async fn warns_when_earlier_plugin_can_cause_403() {
+async fn only_a_possible_credential_from_an_earlier_entry_fails_require_auth() {
     let upstream = TestUpstream::echo();
     let gateway = start(json!({}));
-    let template =
-        |text: &str| transform(json!({"placeholders": true, "set": {"headers": {"x-a": text}}}));
+    let set = |name: &str, text: &str| {
+        transform(json!({"placeholders": true, "set": {"headers": {name: text}}}))
+    };
     let module = || json!("module/early");
 
-    // Without a `credentials` export, any value that an earlier entry adds could be the credential.
-    // Each row has that entry, the code of `module/early` (if listed), whether applying the bundle
-    // warns, and the status of a request with a valid token.
-    for (earlier, code, expects_warning, status) in [
-        // A copy of what the client has sent still counts as the client's own value.
-        (template("{request.uri}"), "", false, 200),
-        (template("{request.header.x-twice}"), "", false, 200),
-        // The client has not sent this combined value.
+    // Without a `credentials` export, the gateway cannot know where the module reads. Each row has an
+    // earlier entry, the code of `module/early` (if listed), whether the bundle is an error in new
+    // input, and the status of a request with a valid token.
+    for (earlier, code, is_rejected, status) in [
+        (set("x-environment", "production"), "", false, 200),
         (
-            template("https://{request.host}{request.uri}"),
+            set("x-url", "https://{request.host}{request.uri}"),
             "",
-            true,
+            false,
+            200,
+        ),
+        (set("x-key", "constant"), "", true, 403),
+        (set("x-client", "${secret:client}"), "", true, 403),
+        // A copy of what the client has sent still counts as the client's own value.
+        (set("x-key", "{request.uri}"), "", false, 200),
+        (set("x-key", "{request.header.x-twice}"), "", false, 200),
+        (
+            module(),
+            "ctx.request.headers.set('x-correlation', 'b')",
+            false,
+            200,
+        ),
+        (
+            module(),
+            "ctx.request.headers.set('x-key', 'b')",
+            false,
             403,
         ),
-        (module(), "ctx.request.headers.delete('x-a')", false, 200),
-        (module(), "ctx.request.headers.set('x-a', 'b')", true, 403),
-        // This code might add a value, but only copies the client's headers.
         (
             module(),
             "return new Request(ctx.request, { headers: [...ctx.request.headers] })",
-            true,
+            false,
             200,
         ),
     ] {
@@ -327,10 +411,13 @@ async fn warns_when_earlier_plugin_can_cause_403() {
             &mut resources["modules"],
             json!({"name": "early", "source": source}),
         );
-        let result = gateway.apply(resources).await.to_string();
-        let has_warning = result.contains("or export `credentials`");
-        assert_eq!(has_warning, expects_warning, "{earlier} {code}: {result}");
-
+        resources["secrets"] = json!([{"name": "client", "data": "the-gateway-itself"}]);
+        if is_rejected {
+            assert_rejected(&gateway, resources.clone(), "`position: after-auth`").await;
+            gateway.restore(resources).await;
+        } else {
+            gateway.apply(resources).await;
+        }
         let reply = send(&gateway, "GET /?token=good-token\nx-twice: 1\nx-twice: 2").await;
         assert_eq!(reply.status, status, "{earlier} {code}");
     }

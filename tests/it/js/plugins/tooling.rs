@@ -140,3 +140,29 @@ async fn authenticates_and_modifies_response_as_layer_in_rust_application() {
     assert_eq!(response.headers()["x-name"], "eve");
     assert_eq!(response.headers()["x-stamp"], "standard");
 }
+
+#[test]
+fn module_run_shows_the_export_that_authenticate_needs() {
+    let source = "export const identityHeaders = ['x-org-*'];
+        export function authenticate(ctx) { ctx.request.headers.set('x-tenant', 'acme'); return { name: 'ann' } }";
+    let output = TestDir::new()
+        .file("m.ts", source)
+        .run(&["module", "run", "m.ts"]);
+    let line = r#"export const identityHeaders = ["x-org-*", "x-tenant"];"#;
+    assert!(output.stderr.contains(line), "{}", output.stderr);
+}
+
+#[tokio::test]
+async fn layer_removes_identity_headers_of_the_client() {
+    let source = "export const identityHeaders = ['x-tenant'];
+        export const authenticate = (ctx) => ({ name: ctx.request.headers.get('x-tenant') ?? 'none' });";
+    let dir = TestDir::new().file("m.ts", source);
+    let module = JsModule::load(dir.path().join("m.ts")).await.unwrap();
+    let whoami = Pipeline::handler(|ctx: Exchange| async move {
+        [("x-name", ctx.identity().unwrap().name.clone())]
+    });
+    let stack = Pipeline::builder().layer(module).service(whoami);
+    let request = http::Request::get("/").header("x-tenant", "forged");
+    let response = stack.oneshot(request.body(Body::empty()).unwrap()).await;
+    assert_eq!(response.unwrap().headers()["x-name"], "none");
+}

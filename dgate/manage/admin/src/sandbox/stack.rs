@@ -187,7 +187,7 @@ impl StackParts<'_> {
         if !self.placement.is_in_modules {
             route_hooks.retain(|hooks| hooks.name() != self.module.name);
         } else if !route.placement.is_in_modules {
-            route_hooks.insert(0, self.compiled.clone());
+            route_hooks.insert(0, self.as_route_module());
         }
         let mut modules = self.instantiate_plugins()?;
         modules.extend(route_hooks);
@@ -198,6 +198,11 @@ impl StackParts<'_> {
             path.as_ref(),
             upstream,
         ))
+    }
+
+    /// The module under test as an item of a route's `modules`.
+    fn as_route_module(&self) -> Arc<dyn Hooks> {
+        Arc::new(JsModule::clone(&self.compiled).with_completion_hook())
     }
 
     /// Instantiates the module under test once for each plugin configuration.
@@ -228,7 +233,7 @@ impl StackParts<'_> {
         let echo = self.build_recording_upstream(echo, false)?;
         let mut hooks = self.instantiate_plugins()?;
         if self.placement.is_in_modules {
-            hooks.push(self.compiled.clone());
+            hooks.push(self.as_route_module());
         }
         Ok(stack::without_plugins(
             hooks.as_slice(),

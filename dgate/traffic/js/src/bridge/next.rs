@@ -146,9 +146,7 @@ pub(super) fn unusable_service(
             format!("it does not exist in namespace `{}`", call.module.namespace)
         }
         ChoiceError::TooManyCalls(error) => error.to_string(),
-        ChoiceError::NotOffered => {
-            "only a module on a route can select a service, and the call must not use a computed property name: use `ctx.next(request, { service })`".to_owned()
-        }
+        ChoiceError::NotOffered => "only a module on a route can select a service".to_owned(),
     };
     let message = format!("ctx.next: cannot use service `{name}`: {reason}");
     Exception::throw_type(ctx, &message)

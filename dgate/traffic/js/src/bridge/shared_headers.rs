@@ -74,6 +74,11 @@ pub(crate) struct SharedHeaders {
 }
 
 impl SharedHeaders {
+    /// The headers as the hook has left them, before the framing is restored.
+    pub(crate) fn current(&self) -> &HeaderMap {
+        &self.map
+    }
+
     /// The original `Content-Length`.
     pub(super) fn content_length(&self) -> Option<&HeaderValue> {
         let Some(framing) = &self.framing else {

@@ -37,6 +37,12 @@ impl Modules {
         })
     }
 
+    /// Returns whether any module can call services by name. Used by `dgate-snapshot`.
+    pub fn may_choose_services(&self) -> bool {
+        let mut modules = self.0.modules.values();
+        modules.any(|module| module.may_call_services())
+    }
+
     /// Merges or drops what the candidates of ended rollouts have written to the modules' caches.
     pub fn settle_caches(&self, results: &dyn Fn(u64) -> Option<RolloutResult>) {
         for module in self.0.prepared.keys().filter_map(|name| self.get(name)) {

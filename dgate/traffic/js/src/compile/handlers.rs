@@ -8,6 +8,7 @@ use crate::hooks::JsModule;
 use crate::invocation::misnamed_hooks::resembles;
 use dgate_core::hook::HookSet;
 use dgate_model::resource::{Module, ModuleApi};
+use dgate_model::shipped;
 
 /// Returns a module's hooks and the function that handles requests.
 ///
@@ -30,6 +31,22 @@ pub(super) fn choose(module: &Module, exports: Exports) -> Result<(HookSet, Hook
         return Ok((exports.hooks | HookSet::REQUEST_HANDLER, Hook::Fetch));
     }
     Ok((exports.hooks, Hook::RequestHandler))
+}
+
+/// Whether a module can call services by name. This follows from its settings and its exports, and
+/// never from what its code looks like, because it decides which identity headers routes remove.
+pub(super) fn may_call_services(module: &Module, exports: &Exports) -> bool {
+    if module.private {
+        return false;
+    }
+    if let Some(plugin) = module.package.as_deref().and_then(shipped::find) {
+        return plugin.calls_services();
+    }
+    exports.hooks != HookSet::NONE
+        || exports.fetch
+        || exports.authenticate
+        || exports.request_complete
+        || exports.scheduled
 }
 
 /// Returns the error for an exported `fetch` that is never called.

@@ -418,7 +418,6 @@ impl Engine {
             .unwrap_or_default();
         let mentions_cf = members.iter().any(|m| m.accesses("cf"));
         let has_tracer = members.iter().any(|member| member.has_tracer());
-        let passes_options = members.iter().any(|m| m.may_pass_options_to_next());
         let compiled = members.iter().zip(group.exports()).enumerate();
         let compiled = compiled.map(|(index, (member, exports))| {
             let module = &member.module;
@@ -475,7 +474,7 @@ impl Engine {
                 is_v1: member.is_v1(),
                 may_use_sent_request: sent_request::may_be_used(member, hooks),
                 has_tracer,
-                may_call_services: passes_options && !module.private,
+                may_call_services: handlers::may_call_services(module, exports),
                 isolation: debugging::isolation(isolation),
             };
             Ok((module.name.clone(), Arc::new(JsModule(Arc::new(inner)))))

@@ -14,23 +14,6 @@ impl Modules {
         }
     }
 
-    /// Whether the module's `requestModifier` appears to set a header or a query parameter.
-    pub fn modifier_sets_fields(&self, module: &str) -> bool {
-        if let Some(used_properties) = self.properties_used_by_modifier(module)
-            && !used_properties
-                .iter()
-                .any(|name| name == "request" || name == "url")
-        {
-            return false;
-        }
-        self.any_reachable_module(module, |code| {
-            code.is_v1()
-                || code.accesses("set")
-                || code.accesses("append")
-                || code.uses("Request").next().is_some()
-        })
-    }
-
     /// The properties of `ctx` that `requestModifier` uses, or `None` if it may use any.
     fn properties_used_by_modifier(&self, module: &str) -> Option<&[String]> {
         let mut functions = self.0.prepared.get(module)?.transpiled.functions.iter();

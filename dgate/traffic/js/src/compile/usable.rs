@@ -4,12 +4,10 @@
 use super::imports::{PreparedModules, specifiers, with_imports};
 use super::loads::LoadResult;
 use super::{Fault, Modules, PreparedModule};
-use crate::engine::code::sibling;
+use crate::engine::code::{Hook, sibling};
 use dgate_typescript::{DefaultExport, ImportKind};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-
-const AUTHENTICATE: &str = "authenticate";
 
 /// Up to this many modules are loaded one at a time to find the one that fails.
 const MAX_LINEAR_SEARCH: usize = 8;
@@ -153,44 +151,43 @@ impl Modules {
         self.0.is_out_of_time
     }
 
-    /// Whether a module may export `authenticate` here, but does not in `newer`. `source` is the
-    /// module's source in this version.
-    pub fn loses_authenticate(&self, newer: &Self, name: &str, source: &str) -> bool {
-        let had_hook = self.may_export_authenticate(name);
-        had_hook.unwrap_or_else(|| source.contains(AUTHENTICATE))
-            && newer.may_export_authenticate(name) == Some(false)
+    /// Whether a module exports `authenticate` here, but does not in `newer`.
+    pub fn loses_authenticate(&self, newer: &Self, name: &str) -> bool {
+        self.exports_authenticate(name) == Some(true)
+            && newer.exports_authenticate(name) == Some(false)
             && !self
                 .code_with_imports(name)
                 .eq(newer.code_with_imports(name))
     }
 
-    /// Returns `None` if the module has a syntax error. The exports of a module that does not load
-    /// may be unknown, and then it is enough that its code contains the name.
-    fn may_export_authenticate(&self, name: &str) -> Option<bool> {
+    /// For a module that does not load, the `export` statements decide. Returns `None` if they
+    /// cannot, because the module has a syntax error or computes its exports.
+    fn exports_authenticate(&self, name: &str) -> Option<bool> {
         if let Some(module) = self.get(name) {
             return Some(module.exports_authenticate());
         }
-        let transpiled = &self.0.prepared.get(name)?.transpiled;
-        let mut names: Vec<_> = transpiled
-            .exports
-            .iter()
-            .map(|export| &export.name)
-            .collect();
-        let mut imports = transpiled.imports.iter();
-        let mut is_unknown =
-            names.is_empty() || imports.any(|import| import.kind == ImportKind::Star);
-        match &transpiled.default_export {
-            Some(DefaultExport::Object { properties, open }) => {
-                names.extend(properties.iter().map(|property| &property.name));
-                is_unknown |= open;
-            }
-            _ => is_unknown |= names.iter().any(|name| *name == "default"),
+        let hook = Hook::Authenticate.name();
+        let member = self.0.prepared.get(name)?;
+        let transpiled = &member.transpiled;
+        if transpiled.export(hook).is_some() {
+            return Some(true);
         }
-        let mut code = self.code_with_imports(name);
-        Some(
-            names.iter().any(|name| *name == AUTHENTICATE)
-                || is_unknown && code.any(|code| code.contains(AUTHENTICATE)),
-        )
+        let has_computed_default = match &transpiled.default_export {
+            Some(DefaultExport::Object { properties, open }) => {
+                if properties.iter().any(|property| property.name == hook) {
+                    return Some(true);
+                }
+                *open
+            }
+            _ => transpiled.export("default").is_some(),
+        };
+        let mut imports = transpiled.imports.iter();
+        if imports.any(|import| import.kind == ImportKind::Star) {
+            let mut imported = with_imports(member, &self.0.prepared).into_iter();
+            let is_exported = imported.any(|other| other.transpiled.export(hook).is_some());
+            return is_exported.then_some(true);
+        }
+        (!has_computed_default && !transpiled.exports.is_empty()).then_some(false)
     }
 
     fn code_with_imports<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {

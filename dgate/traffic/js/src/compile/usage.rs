@@ -19,7 +19,7 @@ pub(super) const QUERY: Query = Query {
         "addEventListener", "cf", "Promise", "then", "waitUntil", "WebAssembly", "webSocket",
         "fetch", "next", "passThroughOnException", "setPersonal",
         // For `plugin_warnings`.
-        "append", "consumer", "Request", "set",
+        "consumer",
         // For `legacy`.
         "body", "namespace", "readBody", "readJson", "request", "response", "route", "service", "upstream",
         // `RegExp` and its static properties.
@@ -129,19 +129,6 @@ impl PreparedModule {
             })
             .collect()
     }
-
-    /// Whether the module may call `ctx.next` with options. Only direct calls without them rule
-    /// that out.
-    pub(super) fn may_pass_options_to_next(&self) -> bool {
-        // The string "next" is usually data. It counts as a computed key only if the module also
-        // names the option.
-        let names_option = self.uses("service").next().is_some();
-        self.uses("next")
-            .filter(|occurrence| names_option || !matches!(occurrence.owner, Owner::Literal))
-            .any(|occurrence| {
-                is_access(occurrence) && !matches!(occurrence.action, Action::Call(0 | 1))
-            })
-    }
 }
 
 impl Modules {
@@ -165,13 +152,6 @@ impl Modules {
             || self.any_reachable_module(name, |code| {
                 code.accesses("next") || is_worker && forwards_as_worker(code)
             })
-    }
-
-    /// Returns whether any module may call `ctx.next` with the `service` option. Used by
-    /// `dgate-snapshot`.
-    pub fn may_choose_services(&self) -> bool {
-        let mut modules = self.0.prepared.values();
-        modules.any(|member| !member.module.private && member.may_pass_options_to_next())
     }
 }
 
@@ -223,20 +203,6 @@ mod tests {
         let with = ["a.webSocket", "a?.['webSocket']", "({ webSocket }) => 1"];
         let without = ["const webSocket = 1; use(webSocket)", "a.webSocketUrl"];
         check(|module| module.accesses("webSocket"), &with, &without);
-    }
-
-    #[test]
-    fn finds_every_way_to_pass_options_to_next() {
-        let with = [
-            "c.next(a, b)",
-            "c.next(...all)",
-            "c.next.call(c, a, b)",
-            "({ next: send }) => send(a, b)",
-            "c['next'](a, b)",
-            "const key = 'next'; c[key](a, { service: 'b' })",
-        ];
-        let without = ["c.next(); c.next(service)", "respond('next')"];
-        check(PreparedModule::may_pass_options_to_next, &with, &without);
     }
 
     #[test]

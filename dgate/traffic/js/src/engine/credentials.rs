@@ -16,7 +16,7 @@ const EXPECTED_ITEM: &str =
 /// Applies an entry's `config` to the export. `schema` is the module's `configSchema`.
 ///
 /// # Errors
-/// The reason why the export is ignored.
+/// The reason why the export is invalid.
 pub(crate) fn resolve(
     export: &Json,
     config: &Json,

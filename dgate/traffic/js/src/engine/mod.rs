@@ -45,6 +45,7 @@ pub(super) mod grpc_trailers;
 pub(super) mod header_strings;
 pub(super) mod hook;
 pub(super) mod host_environment;
+pub(super) mod identity_headers;
 pub(super) mod imports;
 #[cfg_attr(
     not(feature = "testing"),

@@ -8,7 +8,8 @@
 use super::glue::Glue;
 use crate::engine::invoke::Invoke;
 use dgate_core::internal::exchange::EntryId;
-use dgate_core::internal::plugin::DeclaredCredential;
+use dgate_core::internal::plugin::{CredentialLocation, DeclaredCredential, HeaderPattern};
+use http::HeaderName;
 use rquickjs::{JsLifetime, Object, Result};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,9 +25,24 @@ pub(crate) struct PluginEntry {
     pub(crate) authenticates: bool,
     /// Where `authenticate` reads the credential, if the module declares that.
     pub(crate) credentials: Vec<DeclaredCredential>,
+    /// The valid items of the `identityHeaders` export.
+    pub(crate) identity_headers: Vec<HeaderPattern>,
+    /// Whether the entry is a tower layer, so that no router removes a client's identity headers.
+    pub(crate) is_layer: bool,
 }
 
 impl PluginEntry {
+    pub(crate) fn is_identity_header(&self, name: &HeaderName) -> bool {
+        let mut patterns = self.identity_headers.iter();
+        patterns.any(|pattern| pattern.matches(name))
+    }
+
+    pub(crate) fn is_credential_header(&self, name: &HeaderName) -> bool {
+        self.credentials.iter().any(|credential| {
+            matches!(&credential.location, CredentialLocation::Header(own) if own == name)
+        })
+    }
+
     pub(crate) fn id(this: &Arc<Self>) -> EntryId {
         EntryId(Arc::as_ptr(this).addr())
     }

@@ -3,16 +3,17 @@
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, incoming};
-use super::results::FinishedHook;
+use super::results::{FinishedHook, ModifiedRequest};
 use crate::bridge::body_buffer::{BodyBackup, BodySource};
 use crate::bridge::json_writer::to_json;
 use crate::bridge::message::{Negotiation, SpecialHeaderFlags};
 use crate::bridge::response::as_response;
 use crate::engine::code::Hook;
+use crate::engine::identity_headers::{find_undeclared, undeclared_error};
 use crate::engine::raw::{self, is_plain};
 use crate::engine::rejection::CHALLENGE;
 use crate::engine::text::text;
-use dgate_core::authenticate::{Access, AuthenticationResult};
+use dgate_core::authenticate::{Access, AuthenticationResult, drop_all};
 use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::Identity;
 use dgate_core::internal::ExchangeInternals;
@@ -20,7 +21,7 @@ use dgate_core::internal::exchange::SiteConsumers;
 use dgate_core::internal::hook::Challenge;
 use dgate_core::reply::CallOutcome;
 use dgate_core::{Error, ErrorKind, Exchange, Flow, Interrupt, Request};
-use http::HeaderValue;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use rquickjs::Value;
 use serde::Deserialize;
 use smallvec::SmallVec;
@@ -80,6 +81,14 @@ impl JsModule {
     /// Sets the consumer of the exchange, or rejects the request.
     pub(super) async fn authenticate(&self, ctx: &Exchange, req: &mut Request) -> Flow<()> {
         ctx.mark_passed_through_module();
+        if let Some(entry) = &self.0.meta.plugin
+            && entry.is_layer
+            && !entry.identity_headers.is_empty()
+        {
+            drop_all(req.headers_mut(), |name| {
+                entry.is_identity_header(name) && !entry.is_credential_header(name)
+            });
+        }
         let notable = SpecialHeaderFlags::from(req.headers());
         if self.has_hook(Hook::ErrorHandler) {
             self.save_head(ctx, req, notable, true);
@@ -99,6 +108,7 @@ impl JsModule {
             BodySource::Request,
         );
         let headers = std::mem::take(req.headers_mut());
+        let headers_before = headers.clone();
         let arguments = Arguments {
             hook: Hook::Authenticate,
             request: Some(incoming(ctx, req.method(), req.uri(), headers, cursor)),
@@ -113,7 +123,11 @@ impl JsModule {
             }
             let auth_outcome = finished.auth_outcome(value)?;
             let nothing = Value::new_undefined(finished.ctx.clone());
-            Ok((auth_outcome, finished.request(nothing, &negotiation)?))
+            let modified = finished.request(nothing, &negotiation)?;
+            if !matches!(auth_outcome, AuthOutcome::Rejected) {
+                finished.check_added_headers(&headers_before, &modified)?;
+            }
+            Ok((auth_outcome, modified))
         });
         let (auth_outcome, modified) = invocation.await.inspect_err(|error| {
             if error.kind() == ErrorKind::AuthUnavailable {
@@ -227,6 +241,31 @@ impl<'js> FinishedHook<'_, 'js> {
             .map_err(|error| self.type_error(&format!("{INVALID_RESULT_MESSAGE}: {error}")))?;
         self.check_name(&identity.name)?;
         Ok(identity)
+    }
+
+    /// Throws if the hook has set a header that the module does not declare.
+    fn check_added_headers(
+        &self,
+        before: &HeaderMap,
+        modified: &ModifiedRequest,
+    ) -> rquickjs::Result<()> {
+        let after = match modified {
+            ModifiedRequest::InPlace(headers, _) => headers.current(),
+            ModifiedRequest::Replaced(request) => &request.headers,
+            ModifiedRequest::Untouched(..) | ModifiedRequest::Reply(_) => return Ok(()),
+        };
+        let entry = self.context.borrow().call().module.plugin.clone();
+        let Some(entry) = entry else {
+            return Ok(());
+        };
+        // A new value in place of the credential is one that the upstream verifies itself.
+        let is_declared =
+            |name: &HeaderName| entry.is_identity_header(name) || entry.is_credential_header(name);
+        let undeclared = find_undeclared(before, after, is_declared);
+        if undeclared.is_empty() {
+            return Ok(());
+        }
+        Err(self.type_error(&undeclared_error(&entry.identity_headers, &undeclared)))
     }
 
     fn check_name(&self, name: &str) -> rquickjs::Result<()> {

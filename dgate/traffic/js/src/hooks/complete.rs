@@ -1,8 +1,7 @@
 //! Runs the `requestComplete` hook after a request has finished.
 //!
-//! The hook is enabled only when the module runs as a plugin or tower layer. For backward
-//! compatibility it is ignored in a route's `modules`, where existing code may export an unrelated
-//! function with this name.
+//! Each entry, item of a route's `modules` and tower layer enables the hook in its own copy of the
+//! module.
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, incoming};
@@ -21,8 +20,10 @@ impl JsModule {
         exports.is_some_and(|exports| exports.request_complete)
     }
 
-    /// Enables `requestComplete`, if the module exports it.
-    pub(super) fn with_completion_hook(mut self) -> Self {
+    /// Enables `requestComplete`, if the module exports it. Needed by `dgate-snapshot` and
+    /// `dgate-admin`.
+    #[doc(hidden)]
+    pub fn with_completion_hook(mut self) -> Self {
         if self.exports_request_complete() {
             let inner = Arc::make_mut(&mut self.0);
             inner.exports = inner.exports | HookSet::REQUEST_COMPLETE;

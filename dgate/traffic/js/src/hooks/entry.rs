@@ -6,6 +6,7 @@ use super::{Inner, JsModule};
 use crate::engine::code::Hook;
 use crate::engine::config_schema::ConfigSchema;
 use crate::engine::credentials;
+use crate::engine::identity_headers::IdentityHeaders;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::plugin_entry::PluginEntry;
 use crate::engine::position::{Position, PositionExport};
@@ -20,7 +21,8 @@ impl JsModule {
     /// plain module, it sets `ctx.config`. All layers of a module share its engines.
     ///
     /// A stack outside a gateway has no declared consumers, so `authenticate` must return
-    /// `{ name }` there.
+    /// `{ name }` there. Before that hook runs, the layer removes the module's `identityHeaders` from
+    /// the request.
     ///
     /// # Errors
     /// `config` does not match the module's `configSchema`, it refers to a secret, the schema is
@@ -41,7 +43,35 @@ impl JsModule {
         if let Err(detail) = self.declared_credentials(&config) {
             tracing::warn!(target: "dgate::module", module = &*self.0.meta.name, "{detail}");
         }
-        Ok(self.with_config(&config))
+        Ok(self.with_entry(PluginEntry {
+            is_layer: true,
+            ..self.new_entry(&config)
+        }))
+    }
+
+    fn new_entry(&self, config: &Json) -> PluginEntry {
+        let credentials = self.declared_credentials(config).ok().flatten();
+        PluginEntry {
+            name: format!("{}{}", PluginUse::MODULE_PREFIX, self.0.meta.name),
+            config: config.to_string(),
+            authenticates: self.exports_authenticate(),
+            credentials: credentials.unwrap_or_default(),
+            identity_headers: self.identity_headers().patterns,
+            is_layer: false,
+        }
+    }
+
+    fn with_entry(&self, entry: PluginEntry) -> Self {
+        let mut meta = ModuleInfo::clone(&self.0.meta);
+        if entry.authenticates {
+            meta.metrics.init_error_counter(Hook::Authenticate);
+        }
+        meta.plugin = Some(Arc::new(entry));
+        Self(Arc::new(Inner {
+            meta: Arc::new(meta),
+            ..Inner::clone(&self.0)
+        }))
+        .with_completion_hook()
     }
 
     /// Whether `authenticate` runs, which it does only in a plugin.
@@ -93,9 +123,9 @@ impl JsModule {
             || has_schema && self.plugin_schema().is_ok()
     }
 
-    /// Returns whether `dgate dev` and `dgate module run` should run the module as a plugin. If the
-    /// module exports other hooks, `requestComplete` could be a helper function, so a
-    /// `configSchema` export is also required.
+    /// Returns whether `dgate dev` and `dgate module run` should run the module as a plugin. A
+    /// module with other hooks besides `requestComplete` also works in a route's `modules`, unless it
+    /// exports `configSchema`.
     pub fn is_unambiguous_plugin(&self) -> bool {
         let has_schema = self.0.group.config_schema(self.0.meta.index).is_some();
         self.exports_authenticate()
@@ -139,7 +169,7 @@ impl JsModule {
     /// The credentials that the module declares for an entry, or `None` without the export.
     ///
     /// # Errors
-    /// The warning about an export that is ignored.
+    /// The message about an invalid export.
     pub fn declared_credentials(
         &self,
         config: &Json,
@@ -150,36 +180,20 @@ impl JsModule {
         let schema = self.plugin_schema().map_err(|error| error.to_string())?;
         credentials::resolve(export, config, schema.json())
             .map(Some)
-            .map_err(|detail| format!("the export `credentials` is ignored: {detail}"))
+            .map_err(|detail| {
+                format!("invalid export `credentials`: {detail}. Rename it if it is unrelated")
+            })
     }
 
-    /// The module's `identityHeaders` export, which the caller validates.
-    pub fn identity_headers_export(&self) -> Option<&Json> {
+    /// The module's `identityHeaders` export.
+    pub fn identity_headers(&self) -> IdentityHeaders {
         let export = self.0.group.identity_headers(self.0.meta.index);
-        export.filter(|value| !value.is_null())
+        let export = export.filter(|value| !value.is_null());
+        export.map(IdentityHeaders::from_export).unwrap_or_default()
     }
 
     /// The module as a plugin. The caller applies the [schema](Self::plugin_schema) to `config`.
     pub fn with_config(&self, config: &Json) -> Self {
-        let mut meta = ModuleInfo::clone(&self.0.meta);
-        let authenticates = self.exports_authenticate();
-        if authenticates {
-            meta.metrics.init_error_counter(Hook::Authenticate);
-        }
-        meta.plugin = Some(Arc::new(PluginEntry {
-            name: format!("{}{}", PluginUse::MODULE_PREFIX, meta.name),
-            config: config.to_string(),
-            authenticates,
-            credentials: self
-                .declared_credentials(config)
-                .ok()
-                .flatten()
-                .unwrap_or_default(),
-        }));
-        Self(Arc::new(Inner {
-            meta: Arc::new(meta),
-            ..Inner::clone(&self.0)
-        }))
-        .with_completion_hook()
+        self.with_entry(self.new_entry(config))
     }
 }

@@ -69,7 +69,7 @@ pub(super) struct Inner {
     pub(super) may_use_sent_request: bool,
     /// Whether the module's group bundles `@opentelemetry/api`.
     pub(super) has_tracer: bool,
-    /// Whether code in the module's group may pass a service to `ctx.next`.
+    /// Whether the module's hooks can pass a service to `ctx.next`.
     pub(super) may_call_services: bool,
     pub(super) isolation: Isolation,
     pub(super) assets: Option<ModuleAssets>,

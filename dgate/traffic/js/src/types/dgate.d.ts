@@ -476,7 +476,10 @@ declare module "dgate" {
   export interface Module<Config = any> extends ExportedHandler {
     configSchema?: ConfigSchema;
     credentials?: Credentials;
-    /** Headers in which the plugin tells the upstream who the client is. No route to that upstream accepts them from clients. */
+    /**
+     * Headers in which the module tells the upstream who the client is. No route to that upstream accepts them from clients.
+     * `authenticate` fails if it sets a custom header that is not listed.
+     */
     identityHeaders?: readonly string[];
     position?: Position;
     authenticate?: Authenticate<Config>;

@@ -58,6 +58,8 @@ pub(crate) struct ChoosableService {
     pub(crate) upstream: Upstream,
     pub(crate) order: PluginOrder,
     pub(crate) outer: OuterLayers,
+    /// Whether the plugins compare a credential with the client's original headers.
+    pub(crate) compares_credentials: bool,
 }
 
 impl ChoosableService {

@@ -134,8 +134,15 @@ impl Compilation<'_> {
             route.order.plan(),
             self.compiler.has_application_layers,
         );
-        if route.info.may_require_auth && !route.info.internals.has_allowlist {
-            problems.extend(find_supplied_credentials(&members));
+        // The services that only a module could select do not count, because most modules select none.
+        let mut destinations = route.destinations.iter();
+        let requires_auth = destinations.any(|destination| destination.require_auth.is_some())
+            || route.info.may_require_auth && !artifact.targets.names.is_empty();
+        if requires_auth && !route.info.internals.has_allowlist {
+            problems.extend(find_supplied_credentials(
+                &members,
+                route.is_behind_require_auth,
+            ));
         }
         if let Spec::Route(spec) = &artifact.stored.spec {
             problems.extend(ineffective_plugins::plugin_problems(

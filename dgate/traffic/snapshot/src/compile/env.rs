@@ -84,11 +84,17 @@ pub fn module_hooks(
             hooks.push(super::modules::IMPORTED.clone());
             continue;
         }
-        let has_hooks = module.points() != dgate_core::hook::HookSet::NONE;
-        match route.module_env.get(name) {
-            Some(env) if has_hooks => hooks.push(Arc::new(module.with_env(env, secrets))),
-            _ => hooks.push(module),
-        }
+        let completes = module.exports_request_complete();
+        let has_hooks = completes || module.points() != dgate_core::hook::HookSet::NONE;
+        let item = match route.module_env.get(name) {
+            Some(env) if has_hooks => module.with_env(env, secrets),
+            _ if completes => dgate_js::JsModule::clone(&module),
+            _ => {
+                hooks.push(module);
+                continue;
+            }
+        };
+        hooks.push(Arc::new(item.with_completion_hook()));
     }
     hooks
 }

@@ -6,6 +6,7 @@ use super::super::identity_headers::{Recipient, RouteIdentity, given_by, needed_
 use super::Compilation;
 use super::routes::RouteArtifact;
 use dgate_core::internal::plugin::{Declarations, HeaderPattern, Role};
+use dgate_core::plugin::Behavior;
 use dgate_model::resource::{Key, Kind, Spec};
 use http::HeaderName;
 use std::collections::BTreeSet;
@@ -22,7 +23,9 @@ impl Compilation<'_> {
         let service_key = own_service.map(|name| Key::new(Kind::Service, namespace, name));
         let owners = [Key::namespace(namespace)].into_iter().chain(service_key);
         let listed = self.artifacts.plugins_for(owners.chain([key.clone()]));
-        let chain: Vec<&Role> = listed.iter().map(|plugin| &plugin.declared.role).collect();
+        let of_modules = self.role_of_listed_modules(namespace, &artifact.stored.spec);
+        let plugins = listed.iter().map(|plugin| &plugin.declared.role);
+        let chain: Vec<&Role> = plugins.chain([&of_modules]).collect();
 
         let mut services: Vec<String> = Vec::new();
         let mut recipients: BTreeSet<Recipient> = BTreeSet::new();
@@ -86,6 +89,24 @@ impl Compilation<'_> {
             recipients: recipients.into_iter().collect(),
             needed: needed.into(),
         }
+    }
+
+    /// Declares the identity headers of the items in a route's `modules`.
+    fn role_of_listed_modules(&self, namespace: &str, route: &Spec) -> Role {
+        let mut role = Role::default();
+        if let Spec::Route(route) = route
+            && let Some(modules) = self.artifacts.modules.get(namespace)
+        {
+            for pattern in route
+                .modules
+                .iter()
+                .flat_map(|name| modules.identity_headers(name))
+            {
+                let behavior = Behavior::ReservesHeader(pattern.text());
+                role.behaviors.push((String::new(), behavior));
+            }
+        }
+        role
     }
 
     /// Returns the `pending` services, and the services that their fallbacks and plugins lead to.

@@ -62,7 +62,7 @@ impl Compilation<'_> {
         };
         let stored = self.state.of_kind_in_namespace(Kind::Module, namespace);
         let mut compiled = stored.filter_map(|(key, _)| modules.compiled.get(&key.name));
-        modules.may_choose_services && compiled.any(|module| module.is_scheduled())
+        compiled.any(|module| module.is_scheduled() && module.may_call_services())
     }
 }
 

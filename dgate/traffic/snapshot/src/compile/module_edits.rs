@@ -5,7 +5,7 @@
 use super::secrets::are_same_versions;
 use super::{Artifacts, Compiler, Snapshot};
 use dgate_model::problem::{CompileReason, Problem};
-use dgate_model::resource::{Key, Kind, Spec, State};
+use dgate_model::resource::{Key, Kind, State};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -93,12 +93,9 @@ fn find_lost_authentication(before: &Artifacts, after: &Artifacts) -> Vec<Proble
             continue;
         };
         for stored in &old.stored {
-            let Spec::Module(spec) = &stored.spec else {
-                continue;
-            };
             let module = stored.spec.key();
             let name = &module.name;
-            if old.loses_authenticate(new, spec)
+            if old.loses_authenticate(new, name)
                 && let Some(owner) = owner_of_unchanged_entry(&before.state, &after.state, &module)
             {
                 let detail = format!(

@@ -94,7 +94,6 @@ impl Compilation<'_> {
         let modules = self.artifacts.modules.get(&owner.namespace)?;
         let module = modules.compiled.get(usage.module()?)?;
         let uncalled_hooks = modules.compiled.uncalled_hooks(usage.module()?);
-        let sets_fields = modules.compiled.modifier_sets_fields(usage.module()?);
         let schema = match module.plugin_schema() {
             Ok(schema) => schema,
             Err(error) => {
@@ -175,8 +174,12 @@ impl Compilation<'_> {
         if let Some(name) = token_header {
             setup.declare("", Behavior::ReservesHeader(name.to_owned()));
         }
-        if let Some(export) = module.identity_headers_export() {
-            declare_identity_headers(&setup, export);
+        let identity_headers = module.identity_headers();
+        for pattern in &identity_headers.patterns {
+            setup.declare("", Behavior::ReservesHeader(pattern.text()));
+        }
+        for detail in &identity_headers.errors {
+            setup.warn_outdated("", detail);
         }
         for detail in &uncalled_hooks {
             setup.warn_outdated("", detail);
@@ -189,12 +192,6 @@ impl Compilation<'_> {
         settings.exported_position = module.exported_position();
         settings.issues_tokens = token_header.is_some();
         settings.shipped_name = self.shipped_name(owner, usage);
-        if module
-            .javascript_hooks()
-            .contains(dgate_core::HookSet::REQUEST_MODIFIER)
-        {
-            settings.modifier_sets_fields = sets_fields;
-        }
         Some(PluginArtifact {
             usage: usage.clone(),
             settings,
@@ -222,35 +219,5 @@ impl Compilation<'_> {
         _: &ConfigWithSecrets,
     ) -> Option<PluginArtifact> {
         None
-    }
-}
-
-/// Reserves the headers in a module's `identityHeaders` export, so that no route to the same upstream
-/// accepts them from a client.
-#[cfg(feature = "js")]
-fn declare_identity_headers(setup: &dgate_core::plugin::Setup, export: &serde_json::Value) {
-    use dgate_core::internal::plugin::HeaderPattern;
-    use dgate_core::plugin::Behavior;
-
-    const MAX_HEADERS: usize = 32;
-
-    let Some(items) = export.as_array().filter(|all| all.len() <= MAX_HEADERS) else {
-        let detail = format!(
-            "the export `identityHeaders` must be a list of up to {MAX_HEADERS} header names, such as `[\"x-tenant\"]`"
-        );
-        setup.warn_outdated("", &detail);
-        return;
-    };
-    for (index, item) in items.iter().enumerate() {
-        if let Some(name) = item.as_str()
-            && HeaderPattern::parse(name).is_some()
-        {
-            setup.declare("", Behavior::ReservesHeader(name.to_ascii_lowercase()));
-        } else {
-            let detail = format!(
-                "`identityHeaders[{index}]` is not the name of a custom header: remove it, or use a name such as `x-tenant` that is neither a standard header nor `X-Consumer-*`"
-            );
-            setup.warn_outdated("", &detail);
-        }
     }
 }

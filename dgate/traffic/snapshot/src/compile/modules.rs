@@ -5,6 +5,7 @@ use super::Compilation;
 use super::rollout_changes::{modules_given_secrets, reconfigured_modules};
 use super::secrets::are_same_versions;
 use dgate_core::hook::{HookSet, Hooks};
+use dgate_core::internal::plugin::HeaderPattern;
 use dgate_model::config::EntryPosition;
 use dgate_model::config::nearest;
 use dgate_model::input::Diagnostic;
@@ -17,8 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-/// A module in a route's `modules` list whose `requestComplete` never runs, or that is only a
-/// library of another listed module.
+/// A module in a route's `modules` list that is only a library of another listed module.
 #[derive(Clone)]
 pub struct ModuleWithoutHooks {
     /// The warning about the route.
@@ -81,7 +81,7 @@ pub(super) struct ModuleArtifacts {
     errors: Vec<Problem>,
     /// The exports that can never take effect, which are errors only in new input.
     outdated: Vec<Problem>,
-    /// Whether any module may pass a service to `ctx.next`. Only then can a route depend on all
+    /// Whether any module can pass a service to `ctx.next`. Only then can a route depend on all
     /// services.
     pub(super) may_choose_services: bool,
     pub(super) warnings: Vec<Warning>,
@@ -94,7 +94,7 @@ pub(super) struct ModuleArtifacts {
 }
 
 impl ModuleArtifacts {
-    /// Whether the named module, or code in its engine, may pass a service to `ctx.next`.
+    /// Whether the named module can pass a service to `ctx.next`.
     #[cfg(feature = "js")]
     pub(super) fn may_call_services(&self, name: &str) -> bool {
         let module = self.compiled.get(name);
@@ -136,11 +136,18 @@ impl super::Artifacts {
         None
     }
 
-    /// The hooks that a module exports.
+    /// The hooks that a module runs as an item of a route's `modules`.
     pub(crate) fn exported_hooks(&self, namespace: &str, name: &str) -> HookSet {
         let modules = self.modules.get(namespace);
         #[cfg(feature = "js")]
-        let hooks = modules.and_then(|all| Some(all.compiled.get(name)?.exports()));
+        let hooks = modules.and_then(|all| {
+            let module = all.compiled.get(name)?;
+            Some(
+                dgate_js::JsModule::clone(&module)
+                    .with_completion_hook()
+                    .exports(),
+            )
+        });
         #[cfg(not(feature = "js"))]
         let hooks = modules.and_then(|all| Some(all.hooks.get(name)?.points()));
         hooks.unwrap_or(HookSet::NONE)
@@ -166,15 +173,14 @@ impl ModuleArtifacts {
             .is_some_and(|module| module.exports_authenticate())
     }
 
-    /// Whether a module may export `authenticate` here, but does not in `newer`.
+    /// Whether a module exports `authenticate` here, but does not in `newer`.
     #[cfg(feature = "js")]
-    pub(super) fn loses_authenticate(&self, newer: &Self, module: &resource::Module) -> bool {
-        self.compiled
-            .loses_authenticate(&newer.compiled, &module.name, module.code())
+    pub(super) fn loses_authenticate(&self, newer: &Self, name: &str) -> bool {
+        self.compiled.loses_authenticate(&newer.compiled, name)
     }
 
     #[cfg(not(feature = "js"))]
-    pub(super) fn loses_authenticate(&self, _: &Self, _: &resource::Module) -> bool {
+    pub(super) fn loses_authenticate(&self, _: &Self, _: &str) -> bool {
         false
     }
 
@@ -193,24 +199,24 @@ impl ModuleArtifacts {
         false
     }
 
-    /// The name of an exported hook that runs only in a `module/NAME` entry.
-    fn plugin_only_hook(&self, name: &str) -> Option<&'static str> {
-        if self.exports_authenticate(name) {
-            return Some("authenticate");
-        }
-        #[cfg(feature = "js")]
-        if self.compiled.get(name)?.exports_request_complete() {
-            return Some("requestComplete");
-        }
-        None
+    /// The valid items of a module's `identityHeaders` export.
+    #[cfg(feature = "js")]
+    pub(super) fn identity_headers(&self, name: &str) -> Vec<HeaderPattern> {
+        let module = self.compiled.get(name);
+        module.map_or_else(Vec::new, |module| module.identity_headers().patterns)
     }
 
-    /// Builds the warning for a module in a route's `modules` that exports no hook, or a
-    /// plugin-only hook.
+    #[cfg(not(feature = "js"))]
+    pub(super) fn identity_headers(&self, _: &str) -> Vec<HeaderPattern> {
+        Vec::new()
+    }
+
+    /// Builds the warning for a module in a route's `modules` that exports no hook, or
+    /// `authenticate`.
     fn no_hook_warning(&self, module: &str, route: &Key) -> Warning {
-        if let Some(hook) = self.plugin_only_hook(module) {
+        if self.exports_authenticate(module) {
             let detail = format!(
-                "module `{module}` exports `{hook}`, which is not called for the `modules` of route `{}`: list `module/{module}` in `plugins` instead, or rename the function if it is not a hook",
+                "module `{module}` exports `authenticate`, which is not called for the `modules` of route `{}`: list `module/{module}` in `plugins` instead, or rename the function if it is not a hook",
                 route.name
             );
             return Warning {
@@ -556,15 +562,16 @@ impl Compilation<'_> {
             } else if let Some(modules) = self.artifacts.modules.get(&key.namespace).cloned()
                 && let Some(hooks) = modules.hooks.get(name)
             {
-                let has_hooks = hooks.points() != HookSet::NONE;
+                let has_hooks =
+                    self.artifacts.exported_hooks(&key.namespace, name) != HookSet::NONE;
                 let module = Key::new(Kind::Module, &*key.namespace, &**name);
                 self.check_shipped_requirements(key, spec, &module, &pointer);
-                if !has_hooks || modules.plugin_only_hook(name).is_some() {
+                if !has_hooks || modules.exports_authenticate(name) {
                     let warning = modules.no_hook_warning(name, key);
                     let module = module.clone();
-                    let is_usable = has_hooks || modules.is_library_of(name, &spec.modules);
+                    let is_library = modules.is_library_of(name, &spec.modules);
                     // The route would look protected, and accept every request.
-                    if is_usable && !modules.exports_authenticate(name) {
+                    if is_library && !modules.exports_authenticate(name) {
                         let usage = ModuleWithoutHooks { warning, module };
                         self.artifacts.modules_without_hooks.push(usage);
                     } else {
@@ -597,7 +604,11 @@ impl Compilation<'_> {
                 }
                 #[cfg(feature = "js")]
                 if has_hooks {
-                    for detail in modules.compiled.uncalled_hooks(name) {
+                    let mut details = modules.compiled.uncalled_hooks(name);
+                    if let Some(compiled) = modules.compiled.get(name) {
+                        details.extend(compiled.identity_headers().errors);
+                    }
+                    for detail in details {
                         let detail = format!("module `{name}`: {detail}");
                         self.report_outdated(Problem {
                             other: Some(module.clone()),

@@ -51,6 +51,12 @@ impl ForwardingTargets {
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.compiled.as_ref().map(Arc::as_ptr) == other.compiled.as_ref().map(Arc::as_ptr)
     }
+
+    /// Whether a service's plugins need the client's original headers.
+    pub(super) fn compares_credentials(&self) -> bool {
+        let mut services = self.compiled.iter().flat_map(|all| all.choosable.values());
+        services.any(|service| service.compares_credentials)
+    }
 }
 
 /// The compiled parts of one selectable service, compared by pointer to detect changes.
@@ -81,6 +87,7 @@ impl ChoosableService {
             upstream: Upstream::builder().build().ok()?,
             order: PluginOrder::default(),
             outer: Default::default(),
+            compares_credentials: false,
         })
     }
 }
@@ -132,22 +139,25 @@ impl Compilation<'_> {
         }
         pending.extend(route_service.map(str::to_owned));
         let mut names = BTreeSet::new();
-        let mut lists_modules = false;
+        let mut may_choose = false;
         while let Some(name) = pending.pop() {
             if names.contains(&name) {
                 continue;
             }
             let key = Key::new(Kind::Service, namespace, &*name);
             let service = self.service_sources(&key)?.service;
-            let mut plugins = service.stored.spec.plugins().iter();
-            lists_modules |=
-                route_service != Some(&*name) && plugins.any(|usage| usage.module().is_some());
+            if route_service != Some(&*name)
+                && let Some(modules) = self.artifacts.modules.get(namespace)
+            {
+                let plugins = service.stored.spec.plugins().iter();
+                let mut listed = plugins.filter_map(|usage| usage.module());
+                may_choose |= listed.any(|module| modules.may_call_services(module));
+            }
             pending.extend(service.fallback.map(|stored| stored.spec.key().name));
             pending.extend(self.artifacts.forwarded_by_plugins([key].into_iter()));
             names.insert(name);
         }
-        let modules = self.artifacts.modules.get(namespace);
-        let compiled = if lists_modules && modules.is_some_and(|all| all.may_choose_services) {
+        let compiled = if may_choose {
             self.namespace_services(namespace)
         } else {
             let previous = previous.and_then(|previous| previous.compiled.as_ref());
@@ -261,9 +271,8 @@ impl Compilation<'_> {
                     || is_handler(&member.plugged.hooks) && !member.declared.services.is_empty()
             });
         // The request may be forwarded to a service with `require_auth`.
-        if spec.require_auth.is_enabled() || forwards {
-            order.watch_supplied_credentials(&members, true);
-        }
+        let compares_credentials = (spec.require_auth.is_enabled() || forwards)
+            && order.watch_supplied_credentials(&members, true);
         if spec.hide_client {
             order.wrap_plugins(&members, track_client_credentials);
             order.wrap_plugins(&members, |member| {
@@ -283,6 +292,7 @@ impl Compilation<'_> {
             outer: self
                 .outer_layers([key.clone()])
                 .without(&self.outer_layers([])),
+            compares_credentials,
             order,
         }
     }

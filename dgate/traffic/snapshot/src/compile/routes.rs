@@ -329,9 +329,7 @@ impl Compilation<'_> {
         let may_call_services = |modules: &Arc<ModuleArtifacts>| {
             let listed = inputs.plugins().filter_map(PluginUse::module);
             let mut names = listed.chain(spec.modules.iter().map(String::as_str));
-            modules.may_choose_services
-                && (inputs.all_modules().any(is_handler)
-                    || names.any(|name| modules.may_call_services(name)))
+            names.any(|name| modules.may_call_services(name))
         };
         if namespace_modules.is_some_and(may_call_services) {
             inputs.namespace_services = Some(self.namespace_services(&key.namespace));
@@ -629,7 +627,7 @@ impl Compilation<'_> {
         let may_require_auth = reachable
             .iter()
             .any(|service| service.require_auth.is_enabled());
-        let mut compares_credentials = may_require_auth && targets.compiled.is_some();
+        let mut compares_credentials = may_require_auth && targets.compares_credentials();
         // Order the plugins, and add the layers that `require_auth` and `hide_client` need.
         let mut order = PluginOrder::new(&self.compiler.registry, &lists, plugins, &spec.modules);
         let mut listed = Vec::new();

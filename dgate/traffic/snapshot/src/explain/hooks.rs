@@ -442,7 +442,7 @@ fn effective_hooks(instance: &ListedPlugin<'_>) -> HookSet {
         return points;
     };
     // `module_hooks` covers only the module's code. Add the handler that serves static assets, and
-    // the completion hook that only a `module/NAME` entry enables.
+    // the completion hook that the entry enables.
     for added in [HookSet::REQUEST_HANDLER, HookSet::REQUEST_COMPLETE] {
         if points.contains(added) {
             hooks = hooks | added;

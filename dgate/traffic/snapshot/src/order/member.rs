@@ -57,9 +57,6 @@ pub(crate) struct ConfigSummary {
     pub(crate) has_secrets: bool,
     /// For a `module/NAME` entry, the hooks that the module exports.
     pub(crate) module_hooks: Option<HookSet>,
-    /// Whether a module's `requestModifier` appears to set a header or parameter. Only for
-    /// warnings.
-    pub(crate) modifier_sets_fields: bool,
     /// A module's `position` export.
     pub(crate) exported_position: Option<EntryPosition>,
     /// Whether a module's request handler replaces a header with a token for `ctx.service`.

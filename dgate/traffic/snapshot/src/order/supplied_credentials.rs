@@ -8,7 +8,9 @@
 //! A transform may still move a token from a cookie to `Authorization`.
 //!
 //! `forward-auth`, and modules that do not export `credentials`, may read a credential from any
-//! header or query parameter. For those plugins, every header and parameter is checked.
+//! header or query parameter. For those plugins, a field is also checked if it has the name of a
+//! credential, such as `X-Token`, or if a transform fills it with a default or a secret. Other fields,
+//! such as a constant `X-Environment`, only describe the request.
 
 use super::plugin_problems::PluginProblem;
 use super::{ChainMember, PluginOrder};
@@ -17,6 +19,8 @@ use dgate_core::authenticate::{claims_identity, original_header_values, original
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::SuppliedCredential;
 use dgate_core::internal::placeholder::read_original_head;
+use dgate_core::internal::plugin::Output;
+use dgate_core::internal::secrets::is_credential_header;
 use dgate_core::plugin::{AuthenticationObserver, Behavior, CredentialMatch, Effect, Fact};
 use dgate_core::{Exchange, Request, cookie, query};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
@@ -66,7 +70,7 @@ impl PluginOrder {
         let members = self.arrange(all);
         let mut needs_original_headers = false;
         for (position, member) in members.iter().enumerate() {
-            let mut locations = credential_locations(member);
+            let mut locations = credential_locations(member, &members[..position]);
             locations.retain(|location| {
                 let mut earlier = members[..position].iter();
                 follows_modules || earlier.any(|writer| may_supply(writer, location, member))
@@ -82,8 +86,8 @@ impl PluginOrder {
 }
 
 /// Returns the locations from which a plugin may read a credential. Empty unless the plugin
-/// authenticates.
-fn credential_locations(member: &ChainMember<'_>) -> Vec<Fact> {
+/// authenticates. A wildcard stands for the fields that [have a credential's name](is_location_of).
+fn credential_locations(member: &ChainMember<'_>, earlier: &[ChainMember<'_>]) -> Vec<Fact> {
     let Some(auth) = member.auth else {
         return Vec::new();
     };
@@ -93,8 +97,46 @@ fn credential_locations(member: &ChainMember<'_>) -> Vec<Fact> {
         if !auth.withholds_other_headers {
             locations.push(Fact::header("*"));
         }
+        let mut fields = defaults_and_secrets(earlier);
+        fields.retain(|field| locations.iter().any(|location| location.includes(field)));
+        locations.extend(fields);
     }
     locations
+}
+
+/// Returns the fields that may contain a credential under any name: those with a default for clients
+/// that send none, those that a plugin with secrets sets, and their copies.
+fn defaults_and_secrets(writers: &[ChainMember<'_>]) -> Vec<Fact> {
+    let mut fields = Vec::<Fact>::new();
+    for writer in writers {
+        for (_, behavior) in &writer.role.behaviors {
+            if let Behavior::CopiesHeader { from, to } = behavior
+                && fields
+                    .iter()
+                    .any(|field| field.includes(&Fact::header(from)))
+            {
+                fields.push(Fact::header(to));
+            }
+        }
+        for output in generated_outputs(writer) {
+            if output.effect == Effect::SetsDefault || writer.settings.has_secrets {
+                fields.push(output.fact.clone());
+            }
+        }
+    }
+    fields
+}
+
+/// Returns whether one of the [`credential_locations`] stands for this header or query parameter.
+fn is_location_of(location: &Fact, field: &Fact) -> bool {
+    match (location, field) {
+        (Fact::Header(pattern), Fact::Header(name)) | (Fact::Query(pattern), Fact::Query(name))
+            if pattern.ends_with('*') =>
+        {
+            location.includes(field) && is_credential_header(&name.to_ascii_lowercase())
+        }
+        _ => location.overlaps(field),
+    }
 }
 
 /// Returns whether the plugin authenticates without declaring every location from which it reads
@@ -111,9 +153,13 @@ fn is_non_credential_header(header: &str) -> bool {
         .any(|name| header.eq_ignore_ascii_case(name))
 }
 
-/// Finds the plugins that may make `require_auth` reject valid clients, because they set a value
-/// before an authentication plugin whose credential is unknown.
-pub(crate) fn find_supplied_credentials(members: &[ChainMember<'_>]) -> Vec<PluginProblem> {
+/// Finds the plugins that make `require_auth` reject valid clients, because they set a possible
+/// credential before an authentication plugin whose credential is unknown. That is an error in new
+/// input if the setting `covers_route`, because the value then admits nobody.
+pub(crate) fn find_supplied_credentials(
+    members: &[ChainMember<'_>],
+    covers_route: bool,
+) -> Vec<PluginProblem> {
     let verifies_every_request = |member: &ChainMember<'_>| {
         let rule = member.role.address_rule.as_ref();
         member.requires_credential() && !has_unknown_credential(member)
@@ -126,7 +172,7 @@ pub(crate) fn find_supplied_credentials(members: &[ChainMember<'_>]) -> Vec<Plug
         return Vec::new();
     };
     let reader = &members[position];
-    let locations = credential_locations(reader);
+    let locations = credential_locations(reader, &members[..position]);
     let reads_all_headers = locations.contains(&Fact::header("*"));
     let name = reader.name();
     let alternative = if reader.is_module() {
@@ -138,29 +184,38 @@ pub(crate) fn find_supplied_credentials(members: &[ChainMember<'_>]) -> Vec<Plug
     };
     let mut problems = Vec::new();
     for writer in &members[..position] {
-        let may_set_anything =
-            writer.settings.modifier_sets_fields || writer.is_opaque && !writer.is_module();
-        let problem = if sets_generated_value(writer, &locations) {
-            format!(
-                "it sets a value that `{name}` might accept as a credential, so `require_auth` rejects these requests with 403"
-            )
-        } else if may_set_anything && reads_all_headers {
-            format!(
-                "if it sets a header or query parameter, which `{name}` might accept as a credential, `require_auth` rejects the request with 403"
-            )
-        } else {
+        let is_credential = |output: &&Output| {
+            let mut all = locations.iter();
+            all.any(|location| is_location_of(location, &output.fact))
+        };
+        let Some(output) = generated_outputs(writer).find(is_credential) else {
             continue;
         };
-        let detail = format!("{problem}: list it after `{name}`{alternative}");
-        problems.push(PluginProblem::new(writer, "", &detail));
+        let field = match &output.fact {
+            Fact::Header(field) | Fact::Query(field) if !writer.settings.has_secrets => {
+                format!("`{field}`")
+            }
+            _ => "a value".to_owned(),
+        };
+        let detail = format!(
+            "it sets {field}, which `{name}` might accept as a credential, so `require_auth` rejects these requests with 403: set `position: after-auth` on the entry{alternative}"
+        );
+        // A default for a plugin that declares this credential is deliberate, and clients that send
+        // their own still pass.
+        let is_default_credential = output.effect == Effect::SetsDefault
+            && members
+                .iter()
+                .any(|member| member.checks_credential(&output.fact));
+        let is_error = covers_route && !is_default_credential;
+        problems.push(PluginProblem::new(writer, "", &detail).defeating_protection(is_error));
     }
     problems
 }
 
-/// Returns whether `writer` declares that it sets one of `locations` to a value that the client did
-/// not send.
-fn sets_generated_value(writer: &ChainMember<'_>, locations: &[Fact]) -> bool {
-    writer.role.outputs.iter().any(|output| {
+/// Returns the headers and query parameters that `writer` declares to set to a value that the client
+/// did not send.
+fn generated_outputs<'a>(writer: &'a ChainMember<'_>) -> impl Iterator<Item = &'a Output> {
+    writer.role.outputs.iter().filter(move |output| {
         let computes = match &output.fact {
             Fact::Header(name) if !is_non_credential_header(name) => {
                 Behavior::ComputesHeader(name.clone())
@@ -168,10 +223,9 @@ fn sets_generated_value(writer: &ChainMember<'_>, locations: &[Fact]) -> bool {
             Fact::Query(name) => Behavior::ComputesQuery(name.clone()),
             _ => return false,
         };
-        let is_generated = output.constant.is_some()
+        output.constant.is_some()
             || writer.declares(&computes)
-            || !writer.is_built_in && output.effect == Effect::Provides;
-        is_generated && locations.iter().any(|location| output.affects(location))
+            || !writer.is_built_in && output.effect == Effect::Provides
     })
 }
 
@@ -312,7 +366,7 @@ fn values_at(location: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> 
         let target = original_uri(ctx).unwrap_or_else(|| req.uri().clone());
         let parameters = query::parameters(target.query().unwrap_or_default());
         return parameters
-            .filter(|parameter| location.includes(&Fact::query(parameter.name())))
+            .filter(|parameter| is_location_of(location, &Fact::query(parameter.name())))
             .map(|parameter| FieldValue {
                 field: parameter.name().into_owned(),
                 value: parameter.value().into_owned(),
@@ -321,13 +375,11 @@ fn values_at(location: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> 
     };
     let names: Vec<HeaderName> = if pattern.ends_with('*') {
         let all = req.headers().keys();
-        all.filter(|name| {
-            location.includes(&Fact::header(name)) && !is_non_credential_header(name.as_str())
-        })
-        // An earlier plugin has set these for the anonymous consumer.
-        .filter(|name| ctx.identity().is_none() || !claims_identity(name))
-        .cloned()
-        .collect()
+        all.filter(|name| is_location_of(location, &Fact::header(name)))
+            // An earlier plugin has set these for the anonymous consumer.
+            .filter(|name| ctx.identity().is_none() || !claims_identity(name))
+            .cloned()
+            .collect()
     } else {
         pattern.parse::<HeaderName>().into_iter().collect()
     };

@@ -159,6 +159,10 @@ async fn rejects_custom_credential_supplied_by_transform() {
     let add =
         |part: &str, name: &str| plugin("request-transform", json!({"add": {part: {name: KEY}}}));
     let add_token = add("headers", "x-token");
+    let label = plugin(
+        "request-transform",
+        json!({"set": {"headers": {"x-environment": "production"}}}),
+    );
     let rename = plugin(
         "request-transform",
         json!({"rename": {"headers": {"x-old": "x-new"}}}),
@@ -177,7 +181,11 @@ async fn rejects_custom_credential_supplied_by_transform() {
     for (plugins, status) in [
         // The value comes from the request.
         (json!([add_client_ip, forward]), 200),
-        // A fixed value precedes a check that might read it.
+        // A constant for all requests describes them.
+        (json!([label, forward]), 200),
+        (json!([label, "module/m"]), 200),
+        // A default precedes a check that might read it.
+        (json!([add("headers", "x-client"), forward]), 403),
         (json!([add_token, "module/m"]), 403),
         (json!([add_token, forward]), 403),
         (json!([add("query", "token"), "module/m"]), 403),
@@ -195,7 +203,7 @@ async fn rejects_custom_credential_supplied_by_transform() {
         ),
     ] {
         let mut bundle =
-            fixture.with_require_auth(json!(true), json!([site_with(plugins.clone())]));
+            fixture.with_require_auth(json!(["/admin"]), json!([site_with(plugins.clone())]));
         bundle["modules"] =
             json!([{"name": "m", "source": "export const authenticate = () => ({ name: 'bob' })"}]);
 
@@ -207,12 +215,16 @@ async fn rejects_custom_credential_supplied_by_transform() {
         // A client without the token gets the status of the case.
         let unrelated =
             "x-old: 1\r\nx-request-id: a\r\nauthorization: Other b\r\ncookie: c=d; e\r\n";
-        let actual = fixture.status_with("/?page=2", unrelated).await;
+        let actual = fixture.status_with("/admin?page=2", unrelated).await;
         assert_eq!(actual, status, "{plugins}");
 
         // A client that sends the token itself is always accepted.
         let token = format!("x-token: {KEY}\r\n");
-        assert_eq!(fixture.status_with("/", &token).await, 200, "{plugins}");
+        assert_eq!(
+            fixture.status_with("/admin", &token).await,
+            200,
+            "{plugins}"
+        );
     }
 }
 

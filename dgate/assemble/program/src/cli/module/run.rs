@@ -249,9 +249,6 @@ impl Run {
             let has_mode = self.plugin || self.no_plugin || self.config.is_some();
             if let Some(module) = module.filter(|_| !has_mode && !is_worker) {
                 self.plugin = module.is_unambiguous_plugin();
-                if !self.plugin && module.is_plugin_by_default() {
-                    eprintln!("hint: add --plugin to run `requestComplete`");
-                }
             }
             bundle["routes"] = json!([self.route(key)]);
             apply(&gateway, &bundle, files)?;
