@@ -209,6 +209,20 @@ test("every plugin has a form that fits a phone, and adding one writes only its 
   assert.deepEqual(entries.sort(), items.map(({ name }) => `  - name: ${name}`).sort());
 });
 
+test("the form shows an entry's position, keeps it, and sets it", async (t) => {
+  const modules = [{ name: "hello", source: 'export const requestHandler = () => "hello";' }];
+  const plugins = [{ name: "module/hello", position: "last" }];
+  const { page } = await editRoute(t, { plugins }, { resources: { modules } });
+  const position = (name) => group(page, name).getByLabel("position");
+  assert.equal(await position("module/hello").inputValue(), "last");
+
+  await addPlugin(page, "request-transform");
+  await see(page.locator("#toasts"), "request-transform is listed before module/hello");
+  await position("request-transform").selectOption("after-auth");
+  await accessible(page);
+  assert.match(await yaml(page), /request-transform\s+position: after-auth\s+- name: module\/hello\s+position: last/);
+});
+
 test("a new plugin goes where it works, and the user can move it", async (t) => {
   const modules = [{ name: "hello", source: 'export const requestHandler = () => "hello";' }];
   const consumers = [{ name: "ann", credentials: [{ key: "key-of-ann-in-the-test" }] }];

@@ -244,6 +244,23 @@ test("each host keeps its login when others come and go, and a foreign route kee
   assert.equal(await open("other.test"), "200 other");
 });
 
+test("a Worker without a service is `last`, and a deployment keeps another position", async (t) => {
+  const app = worker(t, { routes: ["a.test/*"] }, responding("1"));
+  const { open, run } = await target(t, app);
+  const entries = () => JSON.parse(run("get", "route", "shop", "--output", "json")).modules;
+  run("deploy");
+  assert.deepEqual(entries(), [{ name: "shop", position: "last" }]);
+  run("plugin", "add", "route", "shop", "dgate/upstream-jwt", `secret=${"s".repeat(32)}`);
+  assert.equal(await open("a.test"), "200 1");
+
+  run("put", "service", "origin", "urls=127.0.0.1:9");
+  for (const entry of [{ name: "shop", position: "listed" }, "shop"]) {
+    run("patch", "route", "shop", "service=origin", `modules:=${JSON.stringify([entry])}`);
+    run("deploy");
+    assert.deepEqual(entries(), [entry]);
+  }
+});
+
 test("a plugin on the first route of a Worker applies to all its routes, in one revision", async (t) => {
   const app = worker(t, { routes: ["a.test/*", "b.test/api/*"] }, responding("1"));
   const { open, run } = await target(t, app);

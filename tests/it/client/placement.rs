@@ -3,18 +3,21 @@
 use super::*;
 use dgate_tests::client::get;
 use dgate_tests::gateway::call_api;
-use dgate_tests::upstream::TestUpstream;
 
 fn gateway_with(plugins: Value) -> Process {
     let modules = [
-        ("function", "export const requestHandler = () => 'own';"),
+        (
+            "function",
+            "export const position = 'last', requestHandler = () => 'own';",
+        ),
+        ("undeclared", "export const requestHandler = () => 'own';"),
         (
             "guard",
-            "export const requestHandler = ({ next }) => next();",
+            "export const position = 'listed', requestHandler = ({ next }) => next();",
         ),
         (
             "members",
-            "export const requestHandler = (ctx) => ctx.request.headers.has('x-member') ? ctx.next() : new Response(null, { status: 401 });",
+            "export const position = 'listed', requestHandler = (ctx) => ctx.request.headers.has('x-member') ? ctx.next() : new Response(null, { status: 401 });",
         ),
         (
             "download",
@@ -22,22 +25,7 @@ fn gateway_with(plugins: Value) -> Process {
         ),
         ("modifier", "export function requestModifier() {}"),
         ("fallback", "export function errorHandler() {}"),
-        (
-            "worker",
-            "export default { fetch: () => new Response('own') };",
-        ),
-        (
-            "proxy",
-            "export default { fetch: (request) => fetch(request) };",
-        ),
-        (
-            "signer",
-            "export const position = 'last'; export const requestHandler = (ctx) => ctx.next();",
-        ),
-        (
-            "login",
-            "export const authenticate = () => false; export const requestHandler = () => 'own';",
-        ),
+        ("login", "export const authenticate = () => false;"),
     ];
     let modules = modules.map(|(name, source)| json!({"name": name, "source": source}));
     Process::start(json!({"resources": {
@@ -62,54 +50,68 @@ fn names(dir: &TestDir) -> Vec<Value> {
 #[tokio::test]
 async fn places_each_kind_of_entry() {
     let gateway = gateway_with(json!([]));
-    // `+` marks the new entry.
+    // `+` marks the new entry, and an entry's `position` field follows `=`.
     for expected in [
         "+key-auth",
         "key-auth +rate-limit",
         "unknown +rate-limit",
         "key-auth +rate-limit module/function",
         "+rate-limit module/guard module/function cors",
+        "+rate-limit module/undeclared key-auth",
         "module/guard compress +rate-limit",
         "+key-auth mock",
+        "mock=before-auth +key-auth",
         "+rate-limit module/function cache",
         "cache +rate-limit",
-        "module/signer +rate-limit",
         "module/login +acl",
-        "module/login +acl module/modifier",
         "module/modifier +key-auth",
         "rate-limit +key-auth module/guard module/modifier",
         "+forward-auth module/guard rate-limit module/function",
         "+module/login module/guard module/modifier",
         "module/guard key-auth +acl module/modifier",
         "module/guard dgate/ip-ban +key-auth module/modifier",
+        "module/guard module/modifier=migrated +key-auth",
+        "dgate/upstream-jwt +key-auth",
         "+key-auth mock module/guard",
         "module/function +cors",
         "+dgate/ip-ban key-auth",
+        "key-auth +dgate/ip-ban=listed",
+        "+module/modifier=before-auth key-auth",
         "cors request-id dgate/http-log +dgate/ip-ban ip-restriction key-auth",
         "+dgate/http-log dgate/ip-ban key-auth",
         "+dgate/crowdsec module/login",
         "+request-id key-auth",
         "module/guard +module/function",
-        "module/proxy +module/function",
         "module/guard +mock",
         "module/guard +request-transform",
         "module/guard +module/fallback",
         "module/guard +module/modifier module/function",
         "module/guard +redirect",
         "module/guard +files",
-        "+module/guard files",
+        "files +module/guard",
         "+module/guard module/function",
-        "+dgate/challenge module/worker",
+        "module/undeclared +module/guard",
+        "module/undeclared=listed +module/guard",
+        "+dgate/challenge module/undeclared=last",
+        "module/function=listed +module/modifier",
         "+cache module/function",
+        "+cache module/undeclared",
         "cache +module/function",
+        "cache +module/undeclared",
         "cache +dgate/upstream-jwt",
     ] {
-        let mut listed: Vec<_> = expected.split(' ').collect();
-        let index = listed.iter().position(|name| name.starts_with('+'));
-        let plugin = &listed.remove(index.unwrap())[1..];
+        let mut listed: Vec<_> = expected
+            .split(' ')
+            .map(|entry| entry.split_once('=').unwrap_or((entry, "")))
+            .collect();
+        let index = listed.iter().position(|(name, _)| name.starts_with('+'));
+        let (plugin, position) = listed.remove(index.unwrap());
+        let (names, positions): (Vec<_>, Vec<_>) = listed.into_iter().unzip();
         let path = format!(
-            "placement?namespace=default&plugin={plugin}&listed={}",
-            listed.join(",")
+            "placement?namespace=default&plugin={}&position={position}&listed={}&positions={}",
+            &plugin[1..],
+            names.join(","),
+            positions.join(",")
         );
         let placement = call_api(gateway.admin_addr(), "GET", &path, None).await;
         assert_eq!(placement.json()["index"], json!(index), "{expected}");
@@ -155,31 +157,41 @@ fn explicit_position_wins() {
     assert_eq!(names(&dir), expected);
 }
 
-#[test]
-fn appends_if_gateway_cannot_place_entries() {
-    let older = TestUpstream::with(|request| async move {
-        let (status, body) = match request.path() {
-            "/api/v1/status" => (200, json!({"version": "3.5.0"})),
-            "/api/v1/plugin" => (200, json!({"items": [{"name": "csrf", "schema": {}}]})),
-            "/api/v1/route/default/all" => (200, json!({"plugins": [{"name": "mock"}]})),
-            // That release takes `placement` for a kind, and rejects the query.
-            _ => (400, json!({"code": "malformed"})),
-        };
-        let response = http::Response::builder()
-            .status(status)
-            .header("x-dgate-revision", "1");
-        response.body(body.to_string()).unwrap()
-    });
-    add(
-        &TestDir::new().env("DGATE_ADMIN_API", &older.url()),
-        &["csrf"],
-    );
+#[tokio::test(flavor = "multi_thread")]
+async fn guard_is_added_once_the_handler_declares_its_position() {
+    let gateway = gateway_with(json!(["module/undeclared"]));
+    let dir = client(&gateway);
+    let rejected = dir.run(&["plugin", "add", "route", "all", "module/members"]);
+    assert!(rejected.stderr.contains("position"), "{rejected:?}");
 
-    let mut requests = older.requests().into_iter();
-    let patch = requests.find(|request| request.method == "PATCH").unwrap();
-    let patch: Value = serde_json::from_slice(&patch.body).unwrap();
-    assert_eq!(
-        patch["plugins"],
-        json!([{"name": "mock"}, {"name": "csrf"}])
+    let set = ["plugin", "set", "route", "all", "module/undeclared"];
+    assert_exit_code(dir.run(&[&set[..], &["--position", "last"]].concat()), 0);
+    add(&dir, &["module/members"]);
+    assert_eq!(names(&dir), ["module/members", "module/undeclared"]);
+    assert_eq!(get(gateway.addr(), "/").await.status, 401);
+}
+
+#[test]
+fn commands_keep_the_position_of_an_entry() {
+    let gateway = gateway_with(json!(["key-auth"]));
+    let dir = client(&gateway);
+    add(
+        &dir,
+        &["request-id", "header_name=a", "--position", "before-auth"],
     );
+    let again = add(&dir, &["request-id", "header_name=a"]);
+    assert!(again.stdout.contains("nothing to change"), "{again:?}");
+    let set = [
+        "plugin",
+        "set",
+        "route",
+        "all",
+        "request-id",
+        "header_name=b",
+    ];
+    assert_exit_code(dir.run(&set), 0);
+
+    let route = json_output(&dir, &["get", "route", "all"]);
+    assert_eq!(route["plugins"][0]["config"]["header_name"], "b");
+    assert_eq!(route["plugins"][0]["position"], "before-auth");
 }

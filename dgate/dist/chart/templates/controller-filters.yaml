@@ -70,7 +70,7 @@ spec:
                         description: The name of a listener, a rule or a port.
                         type: string
                 plugins:
-                  description: Plugins as on a route. Each is a name, or an object with `name`, `config`, `when` and `unless`.
+                  description: Plugins as on a route. Each is a name, or an object with `name`, `config`, `when`, `unless` and `position`.
                   type: array
                   items:
                     x-kubernetes-preserve-unknown-fields: true
@@ -85,6 +85,14 @@ spec:
                       - { required: [config, unless], maxProperties: 3 }
                       - { required: [when, unless], maxProperties: 3 }
                       - { required: [config, when, unless], maxProperties: 4 }
+                      - { required: [position], maxProperties: 2 }
+                      - { required: [config, position], maxProperties: 3 }
+                      - { required: [when, position], maxProperties: 3 }
+                      - { required: [unless, position], maxProperties: 3 }
+                      - { required: [config, when, position], maxProperties: 4 }
+                      - { required: [config, unless, position], maxProperties: 4 }
+                      - { required: [when, unless, position], maxProperties: 4 }
+                      - { required: [config, when, unless, position], maxProperties: 5 }
                 modules:
                   description: Modules in TypeScript or JavaScript. Each has one of `source`, `configMap` and `package`.
                   type: array

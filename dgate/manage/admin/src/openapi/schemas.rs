@@ -76,6 +76,7 @@ fn add_plugins(all: &mut Definitions, plugins: &Registry) {
             },
             "when": entry["properties"]["when"],
             "unless": entry["properties"]["unless"],
+            "position": entry["properties"]["position"],
         },
     });
     all.insert("PluginUse", plugin);

@@ -68,22 +68,40 @@ impl Deploy {
                 "nothing was changed",
             ));
         }
-        let client = &self.client;
         let worker = Worker::read(&self.dir, self.env.as_deref()).map_err(invalid)?;
+        match self.deploy(program, &worker, true) {
+            Err(failure) if failure.has_older_node => {
+                note("a cluster node runs an older release: trying again without `position`");
+                self.deploy(program, &worker, false)
+            }
+            result => result,
+        }
+    }
+
+    fn deploy(
+        &self,
+        program: &Program,
+        worker: &Worker,
+        may_write_position: bool,
+    ) -> Result<ExitCode, Failure> {
+        let client = &self.client;
         let wait = self
             .wait
             .map(|limit| Wait::for_gateway(&client.connection, limit))
             .transpose()?;
         let gateway = GatewayLookup::new(program, &client.connection, OPERATION);
-        let deployment = self.deployment(&worker, &gateway)?;
-        self.show(&worker, &deployment);
+        // Release 4 rejects an entry's `position`.
+        let major_version = client.connection.open()?.major_version()?;
+        let supports_position = may_write_position && major_version != Some(4);
+        let deployment = self.deployment(worker, &gateway, supports_position)?;
+        self.show(worker, &deployment);
         let mut merged = MergedBundle::for_worker(
             &gateway,
             &self.dir,
             deployment.bundle,
             worker.main.as_deref(),
         )?;
-        self.check_secrets_stay_private(&worker, &merged)?;
+        self.check_secrets_stay_private(worker, &merged)?;
         if !deployment.removed_routes.is_empty() {
             let deletions = deployment.removed_routes.iter();
             let deletions = deletions.map(|key| json!({"kind": "route", "key": key}));
@@ -112,6 +130,7 @@ impl Deploy {
         &self,
         worker: &Worker,
         gateway: &GatewayLookup<'_>,
+        supports_position: bool,
     ) -> Result<Deployment, Failure> {
         let secrets = self
             .secrets_file
@@ -140,6 +159,7 @@ impl Deploy {
             patterns,
             routes,
             protected_routes,
+            supports_position,
             stored: &|kind, name| gateway.stored(&Key::new(kind, namespace, name)),
         };
         Deployment::new(worker, secrets.variables, &target)

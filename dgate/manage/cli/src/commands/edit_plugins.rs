@@ -65,6 +65,8 @@ pub struct Add {
     #[arg(long, value_name = "PLUGIN", conflicts_with = "before")]
     after: Option<String>,
     #[command(flatten)]
+    position: PositionOption,
+    #[command(flatten)]
     scope: WorkerScope,
     #[command(flatten)]
     writer: PluginWriter,
@@ -76,8 +78,10 @@ pub struct Set {
     #[command(flatten)]
     subject: ListedPlugin,
     /// Plugin configuration fields, in `dgate patch` syntax
-    #[arg(value_name = "FIELD=VALUE", required = true)]
+    #[arg(value_name = "FIELD=VALUE", required_unless_present = "position")]
     fields: Vec<String>,
+    #[command(flatten)]
+    position: PositionOption,
     #[command(flatten)]
     scope: WorkerScope,
     #[command(flatten)]
@@ -91,6 +95,22 @@ pub struct Remove {
     subject: ListedPlugin,
     #[command(flatten)]
     writer: PluginWriter,
+}
+
+/// The `--position` option.
+#[derive(clap::Args)]
+struct PositionOption {
+    /// Set the entry's `position` field, which declares where it runs
+    #[arg(long, value_parser = ["listed", "last", "before-auth", "after-auth"])]
+    position: Option<String>,
+}
+
+impl PositionOption {
+    fn write_to(&self, entry: &mut Value) {
+        if let Some(position) = &self.position {
+            entry["position"] = position.as_str().into();
+        }
+    }
 }
 
 /// A plugin, and the resource that lists it.
@@ -126,23 +146,37 @@ impl Add {
         let mut config = json!({});
         fields::set(&mut config, &self.fields, &schema)?;
         require_route(&api, &target, name, &operation)?;
-        let with_config = json!({"name": name, "config": config});
+        let mut without_config = json!({"name": name});
+        self.position.write_to(&mut without_config);
+        let mut with_config = without_config.clone();
+        with_config["config"] = config;
         let mut masked_entry = with_config.clone();
         masks::hide_in_config(&mut masked_entry["config"], &schema);
         let new = if self.fields.is_empty() {
-            json!({"name": name})
+            without_config
         } else {
             with_config.clone()
         };
         let edit = |list: &mut Vec<Value>| {
-            if list.contains(&new) || list.contains(&with_config) {
-                return Ok(());
-            }
-            // The gateway masks sensitive values, so a matching masked entry may or may not differ.
-            // Resend it, which is a no-op if the values are equal.
-            if let Some(entry) = list.iter_mut().find(|entry| **entry == masked_entry) {
-                entry.clone_from(&new);
-                return Ok(());
+            for entry in list.iter_mut() {
+                // Without --position, an entry with any position is the requested one.
+                let position = new.get("position").or(entry.get("position")).cloned();
+                let positioned = |form: &Value| {
+                    let mut form = form.clone();
+                    if let Some(position) = &position {
+                        form["position"] = position.clone();
+                    }
+                    form
+                };
+                if *entry == positioned(&new) || *entry == positioned(&with_config) {
+                    return Ok(());
+                }
+                // The gateway masks sensitive values, so a matching masked entry may or may not
+                // differ. Resend it, which is a no-op if the values are equal.
+                if *entry == positioned(&masked_entry) {
+                    *entry = positioned(&new);
+                    return Ok(());
+                }
             }
             if find(list, name).is_some() {
                 let cause = "it already exists with another configuration";
@@ -156,18 +190,19 @@ impl Add {
                 let listed = listed_name(list, other);
                 find(list, &listed).ok_or_else(|| not_listed(&operation, other, &target))
             };
+            let mut entry = new.clone();
+            // For `dgate/NAME`, the gateway creates the module.
+            entry["name"] = plugin.name.as_str().into();
             let at = match (&self.before, &self.after) {
                 (Some(other), _) => position_of(other)?,
                 (None, Some(other)) => position_of(other)? + 1,
                 (None, None) => {
-                    let placement = ask_placement(&api, &target, &plugin.name, list, &operation)?;
+                    let placement = ask_placement(&api, &target, &entry, list, &operation)?;
                     explanation = placement.explanation;
                     placement.index.min(list.len())
                 }
             };
-            list.insert(at, new.clone());
-            // For `dgate/NAME`, the gateway creates the module.
-            list[at]["name"] = plugin.name.as_str().into();
+            list.insert(at, entry);
             Ok(())
         };
         let success_message = format!("added plugin {name} to {target}");
@@ -211,8 +246,11 @@ impl Set {
                 let hint = "use `dgate patch` with 'plugins:=[…]' to write the whole list";
                 return Err(Failure::new(&operation, cause, hint));
             }
-            fields::set(&mut list[at]["config"], &self.fields, &schema)?;
-            remove_nulls(&mut list[at]["config"]);
+            if !self.fields.is_empty() {
+                fields::set(&mut list[at]["config"], &self.fields, &schema)?;
+                remove_nulls(&mut list[at]["config"]);
+            }
+            self.position.write_to(&mut list[at]);
             Ok(())
         };
         let success_message = format!("changed plugin {name} of {target}");
@@ -309,29 +347,28 @@ fn require_route(api: &Api, target: &Target, plugin: &str, operation: &str) -> R
     Ok(())
 }
 
-/// Asks the gateway where a new entry belongs. A gateway before 4.0 does not know, so the entry goes
-/// to the end.
+/// Asks the gateway where a new entry belongs.
 fn ask_placement(
     api: &Api,
     target: &Target,
-    plugin: &str,
+    new: &Value,
     list: &[Value],
     operation: &str,
 ) -> Result<PluginPlacement, Failure> {
-    if api.major_version()?.is_some_and(|major| major < 4) {
-        return Ok(PluginPlacement {
-            index: list.len(),
-            explanation: None,
-        });
-    }
-    let names: Vec<_> = list
-        .iter()
-        .map(|entry| entry["name"].as_str().unwrap_or_default())
-        .collect();
+    let joined = |field: &str| {
+        let values = list
+            .iter()
+            .map(|entry| entry[field].as_str().unwrap_or_default());
+        values.collect::<Vec<_>>().join(",")
+    };
+    // Release 4 rejects the parameters for positions, and has no entries with that field.
+    let has_positions = list.iter().any(|entry| entry["position"].is_string());
     let line = PLACE_PLUGIN.line_with_query(&PlacementQuery {
         namespace: target.namespace(),
-        plugin: plugin.to_owned(),
-        listed: Some(names.join(",")),
+        plugin: new["name"].as_str().unwrap_or_default().to_owned(),
+        position: new["position"].as_str().map(str::to_owned),
+        listed: Some(joined("name")),
+        positions: has_positions.then(|| joined("position")),
     });
     let response = api.call(&line, None)?;
     Ok(response.read(operation, "nothing was changed")?.message)

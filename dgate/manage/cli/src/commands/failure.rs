@@ -39,6 +39,8 @@ pub struct Failure {
     name: Box<str>,
     /// Additional fields in JSON output.
     fields: Vec<(&'static str, Value)>,
+    /// Whether a cluster has rejected the change because one of its nodes runs an older release.
+    pub(super) has_older_node: bool,
 }
 
 impl Failure {
@@ -54,6 +56,7 @@ impl Failure {
             code: 1,
             name: "failed".into(),
             fields: Vec::new(),
+            has_older_node: false,
         }
     }
 
@@ -446,6 +449,7 @@ impl Problem {
         Failure {
             lines,
             code,
+            has_older_node: self.has_error(&DiagnosticKind::OlderNode),
             ..Failure::new(operation, &self.detail, hint).with_code(self.name())
         }
     }

@@ -5,7 +5,7 @@ use super::bindings::bound_to;
 use super::hyperdrive;
 use super::local::bind_secrets;
 use super::names;
-use super::placement::{ProtectedRoutes, StoredRoutes, items, protects_hosts_of};
+use super::placement::{ProtectedRoutes, StoredRoutes, declare_last, items, protects_hosts_of};
 use super::routes::{self, Pattern};
 use super::variables::{SecretFiles, Variables};
 use super::worker::Worker;
@@ -27,6 +27,8 @@ pub(crate) struct Target<'a, E> {
     pub(crate) routes: Vec<Json>,
     /// Needed only if the Worker has several routes.
     pub(crate) protected_routes: ProtectedRoutes,
+    /// Whether all nodes of the gateway know an entry's `position`.
+    pub(crate) supports_position: bool,
     pub(crate) stored: ReadResource<'a, E>,
 }
 
@@ -248,7 +250,12 @@ fn plan_routes<E>(worker: &Worker, target: &Target<'_, E>, summary: &mut Vec<Str
                 .to_owned(),
         );
     }
-    let routes = stored.assign(&patterns, &target.protected_routes);
+    let mut routes = stored.assign(&patterns, &target.protected_routes);
+    if target.supports_position {
+        for route in &mut routes {
+            declare_last(&worker.name, route);
+        }
+    }
     let route_key = |route: &Json| {
         format!(
             "{}/{}",

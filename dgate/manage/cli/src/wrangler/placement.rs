@@ -9,6 +9,7 @@
 
 use super::names;
 use super::routes::{self, Pattern};
+use dgate_model::config::EntryPosition;
 use dgate_model::resource::is_read_only;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,6 +171,24 @@ impl<'a> StoredRoutes<'a> {
         }
         route["paths"] = group.paths.into();
         route
+    }
+}
+
+/// Sets `position: last` in the Worker's entry, if the Worker takes the place of the route's service.
+/// Cloudflare rejects a `position` export. In front of a service, the Worker may be a guard.
+pub(super) fn declare_last(module: &str, route: &mut Json) {
+    if !route["service"].is_null() {
+        return;
+    }
+    let entries = route.get_mut("modules").and_then(Json::as_array_mut);
+    let Some(entry) = entries.and_then(|entries| entries.last_mut()) else {
+        return;
+    };
+    if *entry == module {
+        *entry = json!({"name": module});
+    }
+    if entry["name"] == module && entry["position"].is_null() {
+        entry["position"] = json!(EntryPosition::Last);
     }
 }
 

@@ -12,11 +12,12 @@ use dgate_api::messages::{
     ListQuery, OpenListener, OwnerProblems, Page, Part, Problem, RevisionsQuery,
 };
 use dgate_cli::commands::{Api, ApiResponse, Connection};
-use dgate_model::input::DiagnosticKind;
+use dgate_model::input::{DiagnosticKind, EntryPosition};
 use dgate_model::resource::Kind;
 
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::{Value, json};
 use std::sync::Arc;
 
 const PAGE_SIZE: usize = 500;
@@ -93,7 +94,7 @@ impl Admin {
         lost_after_seconds: Option<u32>,
     ) -> Result<(), String> {
         let owner = self.owner.to_owned();
-        let body = serde_json::json!(OwnerProblems {
+        let body = json!(OwnerProblems {
             owner,
             problems,
             lost_after_seconds
@@ -209,21 +210,29 @@ impl Admin {
         self.send(bundle, true).await
     }
 
-    async fn send(&self, bundle: String, dry_run: bool) -> Result<ApplyOutcome, String> {
+    async fn send(&self, mut bundle: String, dry_run: bool) -> Result<ApplyOutcome, String> {
         let query = ApplyQuery {
             owner: Some(self.owner.to_owned()),
             part: Some(Part::Changes),
             dry_run,
             ..ApplyQuery::default()
         };
-        let response = self
-            .call(APPLY.line_with_query(&query), Some(bundle))
-            .await?;
-        if !matches!(response.status.as_u16(), 400 | 403 | 409 | 422) {
-            return read(response, "apply").map(ApplyOutcome::Applied);
-        }
-        let Problem { detail, errors, .. } =
-            serde_json::from_str(&response.text()).unwrap_or_default();
+        let (detail, errors) = loop {
+            let line = APPLY.line_with_query(&query);
+            let response = self.call(line, Some(bundle.clone())).await?;
+            if !matches!(response.status.as_u16(), 400 | 403 | 409 | 422) {
+                return read(response, "apply").map(ApplyOutcome::Applied);
+            }
+            let Problem { detail, errors, .. } =
+                serde_json::from_str(&response.text()).unwrap_or_default();
+            if has_older_node(&errors)
+                && let Some(unmarked) = without_migrated_positions(&bundle)
+            {
+                bundle = unmarked;
+                continue;
+            }
+            break (detail, errors);
+        };
         let details: Vec<_> = errors.iter().map(|error| error.detail.as_str()).collect();
         let reason = if details.is_empty() {
             detail
@@ -232,10 +241,7 @@ impl Admin {
         };
         // An outdated cluster node does not make the resources invalid, so their routes must not
         // fail closed. The caller retries.
-        if errors
-            .iter()
-            .any(|error| error.kind() == DiagnosticKind::OlderNode)
-        {
+        if has_older_node(&errors) {
             return Err(reason);
         }
         Ok(ApplyOutcome::Rejected(ChangeRejection { reason, errors }))
@@ -252,6 +258,27 @@ impl Admin {
     }
 }
 
+fn has_older_node(errors: &[InputError]) -> bool {
+    let mut kinds = errors.iter().map(InputError::kind);
+    kinds.any(|kind| kind == DiagnosticKind::OlderNode)
+}
+
+/// Removes `position: migrated` from the routes of a bundle, or returns `None` if it has none. A
+/// cluster with an older node rejects the field, and adds it by itself after the upgrade.
+fn without_migrated_positions(bundle: &str) -> Option<String> {
+    let mut bundle: Value = serde_json::from_str(bundle).ok()?;
+    let routes = bundle.get_mut("routes")?.as_array_mut()?.iter_mut();
+    let lists = routes.filter_map(|route| route.get_mut("plugins")?.as_array_mut());
+    let mut is_changed = false;
+    for entry in lists.flatten().filter_map(Value::as_object_mut) {
+        if entry.get("position") == Some(&json!(EntryPosition::Migrated)) {
+            entry.remove("position");
+            is_changed = true;
+        }
+    }
+    is_changed.then(|| bundle.to_string())
+}
+
 fn read<T: DeserializeOwned>(response: ApiResponse, what: &str) -> Result<T, String> {
     let hint = "run the same version of the gateway and the controller";
     if !response.is_success() {
@@ -266,8 +293,21 @@ fn read<T: DeserializeOwned>(response: ApiResponse, what: &str) -> Result<T, Str
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::testing::admin_at;
     use dgate_tests::upstream::TestUpstream;
+
+    #[test]
+    fn an_older_cluster_gets_no_migrated_positions_but_the_declared_ones() {
+        let bundle = |first: Value| {
+            let plugins = json!([first, {"name": "module/b", "position": "after-auth"}, "jwt"]);
+            json!({"routes": [{"plugins": plugins}, {}]}).to_string()
+        };
+        let marked = bundle(json!({"name": "module/a", "position": "migrated"}));
+        let unmarked = bundle(json!({"name": "module/a"}));
+        assert_eq!(without_migrated_positions(&unmarked), None);
+        assert_eq!(without_migrated_positions(&marked), Some(unmarked));
+    }
 
     /// An error, unlike a rejection, makes the controller retry instead of closing routes.
     #[tokio::test]

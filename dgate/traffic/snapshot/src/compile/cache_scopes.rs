@@ -86,8 +86,10 @@ impl ResponseDependencies {
         if uses_paths && old.paths != new.paths {
             return false;
         }
-        // `module_env` is not serialized.
-        old.module_env == new.module_env && is_equal_without::<Route>(&IGNORED_FIELDS, old, new)
+        // `module_env` and `module_positions` are not serialized.
+        old.module_env == new.module_env
+            && old.module_positions == new.module_positions
+            && is_equal_without::<Route>(&IGNORED_FIELDS, old, new)
     }
 }
 

@@ -10,8 +10,13 @@ pub struct PlacementQuery {
     pub namespace: String,
     /// The name of the new plugin, such as `rate-limit`, `module/guard` or `dgate/ip-ban`.
     pub plugin: String,
+    /// The `position` field of the new entry, if it has one.
+    pub position: Option<String>,
     /// The names of the list's entries in their order, separated by commas.
     pub listed: Option<String>,
+    /// The `position` fields of those entries, separated by commas. An entry without the field has
+    /// an empty item, as in `,last`.
+    pub positions: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

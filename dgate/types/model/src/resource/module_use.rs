@@ -1,11 +1,12 @@
-//! Reads and writes the long form, `{name, env}`, of an entry in a route's `modules`.
+//! Reads and writes the long form, `{name, env, position}`, of an entry in a route's `modules`.
 //!
 //! [`Route::modules`] only stores names, so the derived serde implementations only handle the short
 //! form.
 
 use super::Route;
 use super::env::Env;
-use crate::input::{Diagnostic, Node, schema_of, typed_at, validate_at};
+use crate::input::{Diagnostic, EntryPosition, Node, schema_of, typed_at, validate_at};
+use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 impl Route {
@@ -46,16 +47,29 @@ impl Route {
             if let Some(env) = env.filter(|env| !env.is_empty()) {
                 route.module_env.insert(name.clone(), env);
             }
+            if let Ok(position) = EntryPosition::deserialize(&entry["position"]) {
+                route.module_positions.insert(name.clone(), position);
+            }
         }
         Ok(route)
     }
 
-    /// Serializes the route, using the long form for modules with an `env`.
+    /// Serializes the route, using the long form for modules with an `env` or a `position`.
     pub(super) fn serialized(&self) -> serde_json::Result<Json> {
         let mut json = serde_json::to_value(self)?;
         for (at, name) in self.modules.iter().enumerate() {
-            if let Some(env) = self.module_env.get(name) {
-                json["modules"][at] = json!({"name": name, "env": env});
+            let env = self.module_env.get(name);
+            let position = self.module_positions.get(name);
+            if env.is_none() && position.is_none() {
+                continue;
+            }
+            let entry = &mut json["modules"][at];
+            *entry = json!({"name": name});
+            if let Some(env) = env {
+                entry["env"] = json!(env);
+            }
+            if let Some(position) = position {
+                entry["position"] = json!(position);
             }
         }
         Ok(json)

@@ -5,7 +5,7 @@ use super::declared::Declared;
 use super::handler_order::HandlerOrder;
 use super::rollout::Percent;
 use super::{EnvValue, default_namespace, is_default};
-use crate::input::{NAME, PluginUse, address};
+use crate::input::{EntryPosition, NAME, PluginUse, address};
 use dgate_core::units::{Limit, Size};
 use dgate_core::upstream::TimeoutsConfig;
 use schemars::JsonSchema;
@@ -75,7 +75,7 @@ pub struct Route {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
     /// Modules from the same namespace to run inside the plugins, outermost first. Each entry is a
-    /// name, or `{name, env}` to set variables for this route.
+    /// name, or `{name, env, position}` with the module's variables and position on this route.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(with = "Vec<ModuleUse>")]
     pub modules: Vec<String>,
@@ -83,6 +83,9 @@ pub struct Route {
     /// [`Spec::read`](super::Spec::read) and [`Spec::to_json`](super::Spec::to_json).
     #[serde(skip)]
     pub module_env: BTreeMap<String, BTreeMap<String, EnvValue>>,
+    /// The `position` of entries in `modules`, by the name of the module. Serde skips it too.
+    #[serde(skip)]
+    pub module_positions: BTreeMap<String, EntryPosition>,
     /// The route's plugins, which run after namespace and service plugins.
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
@@ -152,6 +155,9 @@ struct ModuleUse {
     /// Variables to merge into the module's `env`, overriding any with the same name.
     #[schemars(default, skip_serializing_if = "BTreeMap::is_empty")]
     env: BTreeMap<String, EnvValue>,
+    /// Where the module runs in relation to the other entries, as in `plugins`.
+    #[schemars(default, skip_serializing_if = "Option::is_none")]
+    position: Option<EntryPosition>,
 }
 
 /// How a route handles a request path that differs from its pattern only by a trailing slash.

@@ -98,6 +98,14 @@ impl Filter {
             .any(|name| self.has_plugin(name))
     }
 
+    /// Whether the Filter has an authentication plugin, or a module, which can be one.
+    pub(crate) fn may_authenticate(&self) -> bool {
+        self.looks_up_consumers()
+            || self.has_plugin("forward-auth")
+            || self.has_plugin("oidc")
+            || !self.modules.is_empty()
+    }
+
     pub(crate) fn has_plugin(&self, name: &str) -> bool {
         self.plugins
             .iter()
@@ -287,4 +295,9 @@ pub(crate) fn is_conditional(entry: &Value) -> bool {
 /// Returns the name of an entry in a Filter's `plugins`.
 pub(crate) fn plugin_name(entry: &Value) -> Option<&str> {
     entry.as_str().or(entry["name"].as_str())
+}
+
+/// Returns `NAME` for the entry `module/NAME`.
+pub(crate) fn module_name(entry: &Value) -> Option<&str> {
+    plugin_name(entry)?.strip_prefix(PluginUse::MODULE_PREFIX)
 }

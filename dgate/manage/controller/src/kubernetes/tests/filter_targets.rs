@@ -55,6 +55,28 @@ async fn a_conditional_response_of_the_gateway_keeps_the_checks_of_its_routes() 
 }
 
 #[tokio::test]
+async fn a_teams_authentication_passes_a_modifier_of_the_gateway_only_if_that_is_declared() {
+    let mut fixture = two_routes().await;
+    put(&mut fixture, "mine", ROUTE, "plugins: [key-auth]");
+    let guard = "export const position = 'listed', requestHandler = (ctx) => ctx.next();";
+    let check = "export const requestModifier = () => new Response(null, { status: 418 });";
+    let after_auth = "export const position = 'after-auth';";
+    for (entry, export, status) in [
+        ("module/check", "", "418"),
+        ("module/check", after_auth, "401"),
+        ("{name: module/check, position: after-auth}", "", "401"),
+    ] {
+        let modules = json!([
+            {"name": "guard", "source": guard},
+            {"name": "check", "source": format!("{check}{export}")},
+        ]);
+        let fields = format!("plugins: [module/guard, {entry}], modules: {modules}");
+        put(&mut fixture, "platform", GATEWAY, &fields);
+        expect(&mut fixture, [status, status, "418"]).await;
+    }
+}
+
+#[tokio::test]
 async fn a_filter_applies_to_its_gateway_route_or_rule() {
     let mut fixture = two_routes().await;
     let cases = [

@@ -3,13 +3,17 @@
 use super::backend::Backend;
 use super::policy::NON_RESTRICTING_PLUGINS;
 use crate::kubernetes::objects::ObjectKey;
-use crate::kubernetes::objects::filter::is_conditional;
+use crate::kubernetes::objects::filter::{Filter, is_conditional, module_name};
 use crate::resource::{
     Resource, ResourceKey, fixed_status, literal, module_plugin, plugin, strings_mut,
 };
+use dgate_model::config::EntryPosition;
 use dgate_model::resource::Kind;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
+
+/// The built-in plugins that can make later authentication move in front of them.
+const PLUGINS_AFTER_AUTH: [&str; 4] = ["acl", "concurrency-limit", "mock", "rate-limit"];
 
 #[derive(Clone, Default)]
 pub(super) struct RouteHandler {
@@ -103,6 +107,36 @@ impl RouteHandler {
     pub(super) fn add_plugin_with_secrets(&mut self, entry: Value) {
         if !self.has_listener_responder || is_harmless(&entry) {
             self.plugins.push(entry);
+        }
+    }
+
+    /// Keeps the entries that may have to precede the authentication of `next` in front of it.
+    ///
+    /// Authentication moves before the first entry that depends on it, and the gateway rejects the
+    /// route if it passes such an entry without a position. That entry's author does not know the
+    /// later Filters, whose authors cannot change it. Unlike `before-auth`, `migrated` yields to a
+    /// module's export.
+    pub(super) fn keep_entries_before(&mut self, next: &Filter) {
+        if !next.may_authenticate() {
+            return;
+        }
+        let may_depend_on_auth = |entry: &Value| {
+            let mut names = PLUGINS_AFTER_AUTH.iter();
+            module_name(entry).is_some() || names.any(|name| is_plugin(entry, name))
+        };
+        let Some(first) = self.plugins.iter().position(may_depend_on_auth) else {
+            return;
+        };
+        for entry in &mut self.plugins[first + 1..] {
+            let may_prepare = module_name(entry).is_some()
+                || is_plugin(entry, "request-transform") && next.has_plugin("forward-auth");
+            if !may_prepare || !entry["position"].is_null() {
+                continue;
+            }
+            if entry.is_string() {
+                *entry = json!({"name": entry.take()});
+            }
+            entry["position"] = json!(EntryPosition::Migrated);
         }
     }
 

@@ -190,6 +190,7 @@ fn plugin_use(defs: &mut Definitions, plugins: &Registry) -> Json {
             "config": {"type": "object", "description": "Configuration of the plugin. Empty by default."},
             "when": entry["properties"]["when"],
             "unless": entry["properties"]["unless"],
+            "position": entry["properties"]["position"],
         },
         "additionalProperties": false,
     });

@@ -10,7 +10,7 @@ import { readOnlyValue, renderControl, renderObject } from "./fields.ts";
 import { PRIMARY_FIELDS_BY_PLUGIN, type PrimaryFields } from "./primary.ts";
 import { type NewRow, renderRows } from "./rows.ts";
 import { type Fields, getField, isEmpty, isObject, listShapes, type Schema } from "./schema.ts";
-import { actionButton, type Binding, helpText, wrapControl } from "./slot.ts";
+import { actionButton, type Binding, bindField, helpText, withAriaLabel, wrapControl } from "./slot.ts";
 
 interface ShippedModule {
   name: string;
@@ -69,8 +69,25 @@ function newModuleNotice(module: ShippedModule | undefined, plugins: Plugin[]): 
   return h("p", { class: "notice info" }, withInlineCode(sentences.join(" ")));
 }
 
-/** An entry is a name, or an object with `name`, `config`, `when` and `unless`. */
+/** An entry is a name, or an object with `name`, `config`, `when`, `unless` and `position`. */
 const pluginName = (entry: unknown) => String(isObject(entry) ? entry.name : entry);
+
+const POSITIONS = {
+  listed: "Passes requests on (listed)",
+  last: "Directly before the service (last)",
+  "before-auth": "Before access control (before-auth)",
+  "after-auth": "After access control (after-auth)",
+};
+
+/** `entry` is bound to an entry in its long form. */
+function renderPosition(entry: Binding): HTMLElement {
+  const field = bindField(entry, "position");
+  const value = String(field.get() ?? "");
+  const options: [string, string][] = [["", "Default position"], ...Object.entries(POSITIONS)];
+  if (!options.some(([known]) => known === value)) options.push([value, value]);
+  const chooser = select(options, value, (chosen) => field.set(chosen || undefined));
+  return wrapControl(field, false, false, withAriaLabel(chooser, field.label));
+}
 
 function renderPluginSettings(entry: Binding, plugins: Plugin[]): HTMLElement {
   const name = pluginName(entry.get());
@@ -91,13 +108,14 @@ function renderPluginSettings(entry: Binding, plugins: Plugin[]): HTMLElement {
     },
   };
   const body = configFields(binding, schema, PRIMARY_FIELDS_BY_PLUGIN[name]);
+  const longEntry = { ...entry, get: longForm };
   return h(
     "div",
     { class: "rows group" },
     h("p", { class: "help" }, helpText(schema), credentialsHint(name)),
     newModuleNotice(module, plugins),
     body,
-    h("div", { class: "condition-fields" }, renderConditions({ ...entry, get: longForm })),
+    h("div", { class: "condition-fields" }, renderConditions(longEntry), renderPosition(longEntry)),
   );
 }
 
@@ -136,7 +154,9 @@ async function placeEntry(row: NewRow, plugin: string, namespace: string): Promi
   const earlierNames = () => row.earlier()?.map(pluginName).join(",");
   const listed = earlierNames();
   if (!listed) return;
-  const { index, explanation } = await get<Placement>("placement", { namespace, plugin, listed });
+  const fields = row.earlier()?.map((entry) => getField(entry, "position") ?? "");
+  const query = { namespace, plugin, listed, positions: fields?.join(",") };
+  const { index, explanation } = await get<Placement>("placement", query);
   if (earlierNames() !== listed) return;
   row.moveUpTo(index);
   if (explanation) toast(withInlineCode(`\`${plugin}\` is listed ${explanation}.`), 8000);

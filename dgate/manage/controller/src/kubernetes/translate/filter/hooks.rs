@@ -3,7 +3,7 @@
 use super::{consumers, counters, scopes, secrets};
 use crate::kubernetes::objects::filter::{
     EntryReference, EnvValue, Filter, FilterModule, NOT_ISOLATED_PLUGINS, PLUGINS_WITH_CONSUMERS,
-    plugin_name,
+    module_name, plugin_name,
 };
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::translate::handler::RouteHandler;
@@ -46,6 +46,9 @@ pub(super) fn add(
     filter.check()?;
     if handler.filters.contains(key) {
         return Ok(());
+    }
+    if !handler.filters.is_empty() {
+        handler.keep_entries_before(filter);
     }
     handler.filters.push(key.clone());
     let mut translator = HookTranslator {
@@ -364,8 +367,4 @@ fn check_permissions(plugin: &str, config: &Value) -> Result<(), String> {
         return Err("the plugin `openapi` needs `document`, and cannot use `document_file` in a Filter: set `document: {configMap: {name: NAME, key: KEY}}`".to_owned());
     }
     Ok(())
-}
-
-fn module_name(entry: &Value) -> Option<&str> {
-    plugin_name(entry)?.strip_prefix(PluginUse::MODULE_PREFIX)
 }
