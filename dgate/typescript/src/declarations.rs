@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
-use crate::{nesting, parse};
+use crate::parse;
 
 /// The declarations that precede a file's first syntax error.
 #[derive(Clone, Debug, Default)]
@@ -21,8 +21,7 @@ pub(crate) fn collect(source: &str) -> Declarations {
     let mut finder = DeclarationFinder(Declarations::default());
     // `<T>value` is valid only without JSX.
     for has_jsx in [false, true] {
-        let module = parse::valid_prefix(source, has_jsx);
-        if nesting::check(&module).is_none() {
+        if let Some(module) = parse::valid_prefix(source, has_jsx) {
             module.visit_with(&mut finder);
         }
     }

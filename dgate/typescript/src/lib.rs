@@ -20,8 +20,8 @@
 //! # Ok::<(), Vec<dgate_typescript::Diagnostic>>(())
 //! ```
 //!
-//! The files, in the order of their use: `nesting` (required stack size), `literals` (long
-//! strings), `parse`, `legality` (unsupported syntax that swc accepts), `scope` (redeclarations),
+//! The files, in the order of their use: `nesting` with `tokens` (the limits of the parser),
+//! `parse`, `legality` (unsupported syntax that swc accepts), `scope` (redeclarations),
 //! `accessor` (compiles `accessor` fields), `namespaces` (connects merged namespaces), `collect`
 //! (imports and exports), `outline` with `argument` (top-level functions), `usage` (uses of given
 //! names), `script` (service worker syntax), `names` (shortens bundles), `emit` (code and source
@@ -38,7 +38,6 @@ mod diagnostic;
 mod emit;
 mod extents;
 mod legality;
-mod literals;
 mod module;
 mod names;
 mod namespaces;
@@ -51,6 +50,7 @@ pub mod probes;
 mod scope;
 mod script;
 mod source_map;
+mod tokens;
 pub mod usage;
 
 pub use declarations::Declarations;
@@ -61,10 +61,14 @@ pub use module::{
     DefaultExport, DynamicImport, Export, ExportFrom, Import, ImportKind, Imported, ImportedName,
     Property, Transpiled,
 };
+use nesting::{STACK, run_with_stack_size};
 pub use outline::Outline;
 use pipeline::Input;
 pub use position::Position;
 pub use source_map::SourceMap;
+
+/// The highest measured memory use per token, in bytes.
+const MEMORY_PER_TOKEN: usize = 160;
 
 /// The language of a module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +96,7 @@ pub fn is_bundle(source: &str) -> bool {
 /// Compiles a module to JavaScript, and returns its imports and exports.
 ///
 /// `name` is used only in internal compiler error messages. Any byte order mark is removed.
-/// Compilation runs on a separate thread, because the required stack size depends on the source,
+/// Compilation runs on a separate thread, because it needs a large stack,
 /// and takes about a millisecond for a few hundred lines. The caller must limit the size of
 /// `source`.
 ///
@@ -117,24 +121,47 @@ pub fn transpile_for_engine(
     transpile_with(name, source, language, Some(query))
 }
 
-/// Estimates the memory needed to compile a source, in bytes. The estimate is the same on every
+/// Whether compiling a source may need more than `bytes` of memory. The result is the same on every
 /// machine. Used by `dgate-js`.
-pub fn memory_to_compile(source: &str) -> u64 {
-    let literals = nesting::long_literals(source);
-    nesting::estimate_memory(&literals::blank(source, &literals))
+pub fn needs_more_memory(source: &str, language: Language, bytes: usize) -> bool {
+    let limit = bytes / MEMORY_PER_TOKEN;
+    if source.len() <= limit || max_token_count(source) <= limit {
+        return false;
+    }
+    // Only the parser can tell how much of the source is in strings and comments.
+    let (source, language) = normalize(source, language);
+    let count = || parse::has_more_tokens(source, language, limit);
+    // If the thread fails, so does compilation, with a better message.
+    matches!(run_with_stack_size(STACK, count), Ok(Some(true)))
+}
+
+/// An upper bound for the number of tokens: each word and each punctuation character counts.
+fn max_token_count(source: &str) -> usize {
+    let mut count = 0;
+    let mut is_in_word = false;
+    for byte in source.bytes() {
+        let is_word = byte.is_ascii_alphanumeric() || byte == b'_';
+        let continues_word = is_word && is_in_word;
+        count += usize::from(!byte.is_ascii_whitespace() && !continues_word);
+        is_in_word = is_word;
+    }
+    count
 }
 
 /// Lists a file's imports and types for the command line. The result is empty if the file is too
 /// large or too deeply nested to parse.
 pub fn declarations(source: &str) -> Declarations {
-    let Some(stack) = nesting::measure(source)
-        .ok()
-        .and_then(|needed| needed.stack)
-    else {
-        return Declarations::default();
-    };
-    let found = run_with_stack_size(stack, || declarations::collect(source));
+    let found = run_with_stack_size(STACK, || declarations::collect(source));
     found.ok().flatten().unwrap_or_default()
+}
+
+/// Removes a byte order mark, and selects JavaScript for a bundle.
+fn normalize(source: &str, language: Language) -> (&str, Language) {
+    let source = source.strip_prefix('\u{feff}').unwrap_or(source);
+    if is_bundle(source) {
+        return (source, Language::JavaScript);
+    }
+    (source, language)
 }
 
 fn transpile_with(
@@ -143,127 +170,17 @@ fn transpile_with(
     language: Language,
     engine_query: Option<usage::Query>,
 ) -> Result<Transpiled, Vec<Diagnostic>> {
-    let source = source.strip_prefix('\u{feff}').unwrap_or(source);
-    let language = if is_bundle(source) {
-        Language::JavaScript
-    } else {
-        language
-    };
-    let original_input = Input {
-        name,
+    let (source, language) = normalize(source, language);
+    let input = Input {
         source,
-        blanked: source,
-        literals: &[],
         language,
         engine_query,
     };
-    let literals = nesting::long_literals(source);
-    if literals.is_empty() {
-        return compile(&original_input);
-    }
-    let blanked = literals::blank(source, &literals);
-    let without_literals = Input {
-        blanked: &blanked,
-        literals: &literals,
-        ..original_input
+    let lines = position::LineIndex::new(source);
+    let message = match run_with_stack_size(STACK, || pipeline::run(&input, &lines)) {
+        Ok(Some(result)) => return result,
+        Ok(None) => format!("the compiler failed on `{name}`"),
+        Err(error) => format!("cannot start a thread to compile `{name}`: {error}"),
     };
-    // Retry with the original source, in case the scanner misidentified a literal.
-    compile(&without_literals).or_else(|errors| compile(&original_input).map_err(|_| errors))
-}
-
-/// Compiles a source on a thread whose stack is sized for it.
-fn compile(input: &Input<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
-    let Input {
-        name,
-        blanked: source,
-        language,
-        ..
-    } = *input;
-    let lines = position::LineIndex::new(input.source);
-    let requirements =
-        nesting::measure(source).map_err(|error| vec![error.into_diagnostic(&lines)])?;
-    let stack = choose_stack(source, language, &requirements)
-        .map_err(|errors| diagnostic::into_diagnostics(errors, &lines))?;
-    let file_error = |message: String| vec![SpannedError::at(0, message).into_diagnostic(&lines)];
-    let panic_error = || {
-        // swc's debug assertions fail on an unterminated class.
-        if requirements.unclosed {
-            let end = source.trim_end().len() as u32;
-            vec![SpannedError::at(end, "unexpected end of file").into_diagnostic(&lines)]
-        } else {
-            file_error(format!("the compiler failed on `{name}`"))
-        }
-    };
-
-    // A stack sized for individual parts is unsafe for reparsing in another language, whose
-    // statement boundaries may differ.
-    run_with_stack_size(stack.size, || {
-        pipeline::run(input, &lines, stack.fits_whole_source)
-    })
-    .map_err(|error| {
-        file_error(format!(
-            "cannot start a thread to compile `{name}`: {error}"
-        ))
-    })?
-    .unwrap_or_else(|| Err(panic_error()))
-}
-
-/// The stack of the thread that compiles a source. A large source is split into *parts*, which are
-/// runs of top-level statements, so that it needs a smaller stack.
-struct Stack {
-    size: usize,
-    /// False if the size is based only on the source's largest part.
-    fits_whole_source: bool,
-}
-
-/// Sizes the stack for the largest part if every part of a large source parses separately, and
-/// otherwise for the whole source. Fails if the stack would be too large.
-fn choose_stack(
-    source: &str,
-    language: Language,
-    requirements: &nesting::Requirements,
-) -> Result<Stack, Vec<SpannedError>> {
-    // Stays `None` if the parser panics while checking the parts.
-    let mut invalid_part = None;
-    if let Some(parts) = &requirements.parts {
-        let find_invalid = || parse::first_invalid_part(source, &parts.ends, language);
-        if let Ok(Some(found)) = run_with_stack_size(parts.stack, find_invalid) {
-            if found.is_none() {
-                return Ok(Stack {
-                    size: parts.stack,
-                    fits_whole_source: false,
-                });
-            }
-            invalid_part = found;
-        }
-    }
-    if let Some(size) = requirements.stack {
-        return Ok(Stack {
-            size,
-            fits_whole_source: true,
-        });
-    }
-    if let Some(parts) = &requirements.parts
-        && let Some(index) = invalid_part
-    {
-        let find_errors = || parse::errors_in_part(source, &parts.ends, index, language);
-        if let Ok(Some(Some(errors))) =
-            run_with_stack_size(parts.stack.saturating_mul(2), find_errors)
-        {
-            return Err(errors);
-        }
-    }
-    Err(vec![nesting::too_large()])
-}
-
-/// Runs `work` on a thread with the given stack size. Returns `None` if it panics.
-fn run_with_stack_size<T: Send>(
-    size: usize,
-    work: impl FnOnce() -> T + Send,
-) -> std::io::Result<Option<T>> {
-    std::thread::scope(|scope| {
-        let builder = std::thread::Builder::new().name("dgate-typescript".into());
-        let thread = builder.stack_size(size).spawn_scoped(scope, work)?;
-        Ok(thread.join().ok())
-    })
+    Err(vec![SpannedError::at(0, message).into_diagnostic(&lines)])
 }

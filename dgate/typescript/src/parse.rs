@@ -1,14 +1,14 @@
 //! Parses a source with swc, and formats its errors.
 
-use swc_core::common::{BytePos, DUMMY_SP, Spanned};
-use swc_core::ecma::ast::{EsVersion, Expr, JSXElement, JSXFragment, Module, ModuleItem};
+use swc_core::common::{DUMMY_SP, Spanned};
+use swc_core::ecma::ast::{JSXElement, JSXFragment, Module, ModuleItem};
 use swc_core::ecma::parser::error::{Error, SyntaxError};
-use swc_core::ecma::parser::{EsSyntax, Lexer, Parser, StringInput, Syntax, TsSyntax};
+use swc_core::ecma::parser::{EsSyntax, Syntax, TsSyntax};
 use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::Language;
 use crate::diagnostic::SpannedError;
-use crate::nesting;
+use crate::nesting::{self, Parsed, Parser};
 
 /// swc's positions start here. 0 marks code that the compiler has added.
 pub(crate) const BASE: u32 = 1;
@@ -32,60 +32,11 @@ pub(crate) fn error_at(node: &impl Spanned, message: impl Into<String>) -> Spann
     }
 }
 
-/// Splits `source` at `ends`, and returns the index of the first part that does not consist of
-/// complete statements. If all parts are valid, parsing the whole source recurses no deeper than
-/// parsing one part.
-pub(crate) fn first_invalid_part(
-    source: &str,
-    ends: &[usize],
-    language: Language,
-) -> Option<usize> {
-    let mut start = 0;
-    ends.iter().position(|&end| {
-        let part = &source[start..end];
-        start = end;
-        let Ok(module) = parse_as(part, syntax(language, false)) else {
-            return true;
-        };
-        // The `;` at the end of a part could be in a comment.
-        let last_statement_end = module.body.last().map(|item| range(item).1 as usize);
-        end != source.len() && last_statement_end != Some(part.len())
-    })
-}
-
-/// Returns one part's syntax errors. The next part is parsed with it, so that a split inside a
-/// statement causes no false errors.
-pub(crate) fn errors_in_part(
-    source: &str,
-    ends: &[usize],
-    index: usize,
-    language: Language,
-) -> Option<Vec<SpannedError>> {
-    let start = index.checked_sub(1).map_or(0, |before| ends[before]);
-    let next = ends.get(index + 1).copied();
-    let two_parts = &source[start..next.unwrap_or(source.len())];
-    let mut errors = parse_as(two_parts, syntax(language, false)).err()?;
-    for spanned_error in &mut errors {
-        spanned_error.start += start as u32;
-        spanned_error.end += start as u32;
-    }
-    errors.retain(|spanned_error| next.is_none() || (spanned_error.start as usize) < ends[index]);
-    (!errors.is_empty()).then_some(errors)
-}
-
-/// Parses a module, or returns all its errors. With `guess_language`, unexpected JSX or TypeScript
-/// syntax gets a specific error message.
-pub(crate) fn parse(
-    source: &str,
-    language: Language,
-    guess_language: bool,
-) -> Result<Module, Vec<SpannedError>> {
+/// Parses a module, or returns all its errors. Unexpected JSX or TypeScript syntax gets a specific
+/// error message.
+pub(crate) fn parse(source: &str, language: Language) -> Parsed {
     let mut errors = match parse_as(source, syntax(language, false)) {
-        Ok(module) => {
-            return nesting::check(&module)
-                .map_or(Ok(module), |spanned_error| Err(vec![spanned_error]));
-        }
-        Err(errors) if !guess_language => return Err(errors),
+        Ok(module) => return Ok(module),
         Err(errors) => errors,
     };
     // Code in another language may be misread as comparisons or type assertions, which causes
@@ -93,7 +44,6 @@ pub(crate) fn parse(
     // reported instead.
     if looks_like_jsx(source)
         && let Ok(module) = parse_as(source, syntax(language, true))
-        && nesting::check(&module).is_none()
     {
         let mut jsx = JsxFinder(Vec::new());
         module.visit_with(&mut jsx);
@@ -116,30 +66,30 @@ pub(crate) fn parse(
 
 /// Parses JavaScript that is valid only outside strict mode, such as `with` or `010`.
 pub(crate) fn script(source: &str) -> Option<Module> {
-    let mut parser = parser(source, syntax(Language::JavaScript, false));
-    let script = parser.parse_script().ok()?;
-    let module = Module {
-        span: script.span,
-        body: script.body.into_iter().map(ModuleItem::Stmt).collect(),
-        shebang: script.shebang,
-    };
-    let is_valid = parser.take_errors().is_empty() && nesting::check(&module).is_none();
-    is_valid.then_some(module)
+    let syntax = syntax(Language::JavaScript, false);
+    nesting::parse(source, syntax, usize::MAX, read_script)?.ok()
 }
 
-/// Parses the TypeScript statements before the first one with a syntax error.
-pub(crate) fn valid_prefix(source: &str, has_jsx: bool) -> Module {
-    if let Ok(module) = parser(source, syntax(Language::TypeScript, has_jsx)).parse_module() {
-        return module;
+/// Parses the TypeScript statements before the first one with a syntax error. Returns `None` if
+/// they are nested too deeply.
+pub(crate) fn valid_prefix(source: &str, has_jsx: bool) -> Option<Module> {
+    let syntax = syntax(Language::TypeScript, has_jsx);
+    let whole = nesting::parse(source, syntax, usize::MAX, |parser| {
+        parser.parse_module().map_err(|_| Vec::new())
+    });
+    if let Some(Ok(module)) = whole {
+        return Some(module);
     }
-    let mut parser = parser(source, syntax(Language::TypeScript, has_jsx));
-    let items = std::iter::from_fn(|| parser.parse_module_item().ok());
-    Module {
-        span: DUMMY_SP,
-        // The limit guards against an error recovery that consumes nothing.
-        body: items.take(source.len()).collect(),
-        shebang: None,
-    }
+    let prefix = nesting::parse(source, syntax, usize::MAX, |parser| {
+        let items = std::iter::from_fn(|| parser.parse_module_item().ok());
+        Ok(Module {
+            span: DUMMY_SP,
+            // The limit guards against an error recovery that consumes nothing.
+            body: items.take(source.len()).collect(),
+            shebang: None,
+        })
+    });
+    prefix?.ok()
 }
 
 /// Parses generated code.
@@ -147,10 +97,19 @@ pub(crate) fn output(code: &str) -> Option<Module> {
     parse_as(code, syntax(Language::JavaScript, false)).ok()
 }
 
-/// Parses a source that consists of one expression.
-pub(crate) fn expression(source: &str) -> Option<Expr> {
-    let statement = output(source)?.body.pop()?.stmt()?;
-    Some(*statement.expr()?.expr)
+/// Whether [`parse`] or [`script`] would read more than `limit` tokens.
+pub(crate) fn has_more_tokens(source: &str, language: Language, limit: usize) -> bool {
+    let parse_module = |syntax| nesting::parse(source, syntax, limit, |p| read_module(p, source));
+    match parse_module(syntax(language, false)) {
+        None => true,
+        Some(Ok(_)) => false,
+        Some(Err(_)) => {
+            let script_syntax = syntax(Language::JavaScript, false);
+            nesting::parse(source, script_syntax, limit, read_script).is_none()
+                || parse_module(syntax(language, true)).is_none()
+                || parse_module(syntax(Language::TypeScript, false)).is_none()
+        }
+    }
 }
 
 /// Whether to try parsing as JSX. With very many tags, that would take too long.
@@ -177,13 +136,24 @@ fn syntax(language: Language, jsx: bool) -> Syntax {
     }
 }
 
-fn parser(source: &str, syntax: Syntax) -> Parser<Lexer<'_>> {
-    let input = StringInput::new(source, BytePos(BASE), BytePos(BASE + source.len() as u32));
-    Parser::new_from(Lexer::new(syntax, EsVersion::latest(), input, None))
+fn parse_as(source: &str, syntax: Syntax) -> Parsed {
+    let read = |parser: &mut Parser<'_>| read_module(parser, source);
+    nesting::parse(source, syntax, usize::MAX, read).expect("the number of tokens is unlimited")
 }
 
-fn parse_as(source: &str, syntax: Syntax) -> Result<Module, Vec<SpannedError>> {
-    let mut parser = parser(source, syntax);
+/// Reads a script. Its errors are not described, because those of the module are reported.
+fn read_script(parser: &mut Parser<'_>) -> Parsed {
+    match parser.parse_script() {
+        Ok(script) if parser.take_errors().is_empty() => Ok(Module {
+            span: script.span,
+            body: script.body.into_iter().map(ModuleItem::Stmt).collect(),
+            shebang: script.shebang,
+        }),
+        _ => Err(Vec::new()),
+    }
+}
+
+fn read_module(parser: &mut Parser<'_>, source: &str) -> Parsed {
     let result = parser.parse_module();
     // Report an unexpected end of file after the last token, ignoring trailing blank lines.
     let end = source.trim_end().len() as u32;

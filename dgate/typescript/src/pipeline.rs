@@ -1,8 +1,6 @@
 //! Runs the compiler passes in order: validation, transformation, analysis and code generation. It
 //! runs on the thread spawned by [`transpile`](crate::transpile), with swc's globals set.
 
-use std::ops::Range;
-
 use swc_core::common::{GLOBALS, Globals, Mark};
 use swc_core::ecma::ast::{Module, Program};
 use swc_core::ecma::transforms::base::fixer::fixer;
@@ -15,59 +13,42 @@ use swc_core::ecma::transforms::typescript::{Config, typescript};
 use crate::diagnostic::{SpannedError, into_diagnostics};
 use crate::position::LineIndex;
 use crate::{
-    Diagnostic, Extents, Language, Transpiled, accessor, collect, emit, is_bundle, legality,
-    literals, names, namespaces, nesting, outline, parse, scope, script, usage,
+    Diagnostic, Extents, Language, Transpiled, accessor, collect, emit, is_bundle, legality, names,
+    namespaces, outline, parse, scope, script, usage,
 };
 
 /// A source, and how to compile it.
 #[derive(Clone, Copy)]
 pub(crate) struct Input<'a> {
-    pub(crate) name: &'a str,
     pub(crate) source: &'a str,
-    /// The parser's input: `source` with the `literals` ranges replaced by spaces.
-    pub(crate) blanked: &'a str,
-    pub(crate) literals: &'a [Range<usize>],
     pub(crate) language: Language,
     /// Set when compiling for `dgate-js`, which also enables scripts and function source ranges.
     pub(crate) engine_query: Option<usage::Query>,
 }
 
-pub(crate) fn run(
-    input: &Input<'_>,
-    lines: &LineIndex<'_>,
-    guess_language: bool,
-) -> Result<Transpiled, Vec<Diagnostic>> {
+pub(crate) fn run(input: &Input<'_>, lines: &LineIndex<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
     GLOBALS
         .set(&Globals::new(), || {
             // `false`: helper functions are written into the module, because there is no package to
             // import them from.
-            HELPERS.set(&Helpers::new(false), || {
-                compile(input, lines, guess_language)
-            })
+            HELPERS.set(&Helpers::new(false), || compile(input, lines))
         })
         .map_err(|errors| into_diagnostics(errors, lines))
 }
 
-fn compile(
-    input: &Input<'_>,
-    lines: &LineIndex<'_>,
-    guess_language: bool,
-) -> Result<Transpiled, Vec<SpannedError>> {
+fn compile(input: &Input<'_>, lines: &LineIndex<'_>) -> Result<Transpiled, Vec<SpannedError>> {
     let source = input.source;
     let is_for_engine = input.engine_query.is_some();
     let mut is_typescript = input.language == Language::TypeScript;
-    let mut module = match parse::parse(input.blanked, input.language, guess_language) {
-        Err(errors) if is_for_engine && guess_language => {
+    let mut module = match parse::parse(source, input.language) {
+        Err(errors) if is_for_engine => {
             is_typescript = false;
-            parse::script(input.blanked)
+            parse::script(source)
                 .filter(script::is_script)
                 .ok_or(errors)?
         }
         parsed => parsed?,
     };
-    if !literals::restore(&mut module, source, input.literals) {
-        return Err(vec![nesting::too_large()]);
-    }
     let is_script = is_for_engine && script::is_script(&module);
 
     let mut errors = legality::check(&module);

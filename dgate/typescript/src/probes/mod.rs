@@ -22,9 +22,7 @@ mod bindings;
 mod visitor;
 
 use crate::position::LineIndex;
-use crate::{
-    Language, Position, Transpiled, choose_stack, literals, nesting, parse, run_with_stack_size,
-};
+use crate::{Position, Transpiled, nesting, parse};
 
 /// The global function that creates a frame from the indices of a module and a function.
 pub const ENTER: &str = "$dgate_enter";
@@ -99,17 +97,12 @@ pub fn add(
 ) -> Option<Probes> {
     let code = &transpiled.code;
     let map = transpiled.map.as_ref();
-    let blanked = literals::blank(code, &nesting::long_literals(code));
-    let (probes, insertions) = [&*blanked, code].into_iter().find_map(|text| {
-        let requirements = nesting::measure(text).ok()?;
-        let stack = choose_stack(text, Language::JavaScript, &requirements).ok()?;
-        let visit = || {
-            let module = parse::output(text).or_else(|| parse::script(text))?;
-            let lines = LineIndex::new(code);
-            Some(visitor::visit(&module, index, &lines, map, &mut *files))
-        };
-        run_with_stack_size(stack.size.saturating_mul(2), visit).ok()??
-    })?;
+    let visit = || {
+        let module = parse::output(code).or_else(|| parse::script(code))?;
+        let lines = LineIndex::new(code);
+        Some(visitor::visit(&module, index, &lines, map, files))
+    };
+    let (probes, insertions) = nesting::run_with_stack_size(nesting::STACK, visit).ok()???;
     transpiled.extents.insert(code, insertions);
     Some(probes)
 }

@@ -1,6 +1,6 @@
 //! Tests with malicious and damaged sources. The process must survive.
 
-use dgate_typescript::{Language, transpile};
+use dgate_typescript::{Language, needs_more_memory, transpile};
 
 const SAMPLE: &str = r#"
 import def, { type Context, Level as L } from './levels';
@@ -229,4 +229,82 @@ fn accepts_reasonable_nesting() {
             transpile("deep", &source, language).unwrap();
         }
     }
+}
+
+/// The parser builds these chains in a loop, and then clones or drops them recursively. Each link
+/// contains something that resembles the end of an expression.
+#[test]
+fn survives_long_chains() {
+    let links = [
+        "!",
+        ".b",
+        "(b, c)",
+        "<b, c>()",
+        "<<b>() => c, d>()",
+        "<b<c>>()",
+        " + /[,;)]/",
+        "`${b};${c}`",
+        " + class implements b, c {}",
+        " + <b>,</b>",
+    ];
+    for link in links {
+        let source = format!("(x = a{}) => 1; <b/>", link.repeat(40_000));
+        assert!(transpile("long", &source, Language::TypeScript).is_err());
+    }
+}
+
+#[test]
+fn rejects_sources_that_need_too_much_stack_or_time() {
+    let sources = [
+        "!".repeat(8 << 20),
+        "a:".repeat(100_000),
+        "if (a) b; else ".repeat(100_000) + ";",
+        "if (a) b, c; else while (d) ".repeat(100_000) + ";",
+        format!("type A = {}", "B<".repeat(1_000_000)),
+        format!("x = {}1", "<T>".repeat(100_000)),
+    ];
+    for source in sources {
+        let faults = transpile("deep", &source, Language::TypeScript).unwrap_err();
+        assert_eq!(faults[0].message, "nested too deeply", "{}", &source[..40]);
+    }
+}
+
+#[test]
+fn accepts_long_code_that_resembles_nesting() {
+    let statements = [
+        "if (a) /[(]/.test(b);",
+        "a = b[c & 255] << 8 | b[c >>> 16 & 255];",
+        "a = '(' + `[${b}{` + b / c; // (",
+        "if (a) b; else if (c) d;",
+        // Without semicolons, the parser starts again with a larger stack.
+        "a.b(c).d(e).f(g)",
+    ];
+    for statement in statements {
+        let source = format!("{statement}\n").repeat(3000);
+        transpile("long", &source, Language::JavaScript).unwrap();
+    }
+    let generic = "f<A<B>>(<T,>(x: T) => <U>(x));".repeat(300);
+    transpile("long", &generic, Language::TypeScript).unwrap();
+}
+
+#[test]
+fn accepts_deepest_trees_below_the_limit() {
+    for level in ["a => ", "async (a) => ", "a ? 1 : ", "!", "a = "] {
+        let source = format!("x = {}1;", level.repeat(1900));
+        transpile("deep", &source, Language::TypeScript).unwrap();
+    }
+    let branches = "if (a) b; else ".repeat(1900) + ";";
+    transpile("deep", &branches, Language::JavaScript).unwrap();
+}
+
+#[test]
+fn counts_only_code_for_the_memory_limit() {
+    let needs_more = |source: &str| needs_more_memory(source, Language::JavaScript, 1 << 20);
+    let code = "f(a,b);".repeat(2000);
+    assert!(needs_more(&code));
+    assert!(!needs_more(&format!("x = '{code}'; /* {code} */")));
+    assert!(!needs_more(&format!("x = '{code}'; let y = ;")));
+    // The compiler also tries to read an invalid module as a script and as TypeScript.
+    assert!(needs_more(&format!("await: {code}")));
+    assert!(needs_more(&format!("let a: b; {code}")));
 }

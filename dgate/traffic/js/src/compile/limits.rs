@@ -1,6 +1,6 @@
 //! Derives the time and memory limits for compiling and loading a module from its `limits` setting.
 
-use dgate_model::resource::Module;
+use dgate_model::resource::{Language, Module};
 use std::time::Duration;
 
 /// Loading may take this many times the `cpu` limit, within [`MIN_LOAD_TIME`] and
@@ -14,8 +14,6 @@ const MAX_LOAD_TIME: Duration = Duration::from_secs(15);
 /// Compiling may take this many times the `memory` limit, and at least [`MIN_COMPILE_BYTES`].
 const COMPILE_MEMORY_FACTOR: usize = 4;
 const MIN_COMPILE_BYTES: usize = 512 * 1024 * 1024;
-/// Sources below this size always compile within the minimum, however dense their code is.
-const MAX_UNCHECKED_SOURCE_BYTES: usize = 3_000_000;
 
 /// Returns the CPU time limit for a module's top-level code.
 pub(super) fn load_time(cpu: Duration) -> Duration {
@@ -27,18 +25,17 @@ pub(super) fn load_time(cpu: Duration) -> Duration {
 /// writes are rejected. For compatibility with earlier releases, modules from files or storage
 /// still compile.
 pub fn size_problem(module: &Module) -> Option<String> {
-    if module.source.len() < MAX_UNCHECKED_SOURCE_BYTES {
-        return None;
-    }
     let scaled = module.limits.memory().saturating_mul(COMPILE_MEMORY_FACTOR);
-    let allowed = scaled.max(MIN_COMPILE_BYTES) as u64;
-    let needed = dgate_typescript::memory_to_compile(&module.source);
-    if needed <= allowed {
+    let allowed = scaled.max(MIN_COMPILE_BYTES);
+    let language = match module.language {
+        Language::JavaScript => dgate_typescript::Language::JavaScript,
+        _ => dgate_typescript::Language::TypeScript,
+    };
+    if !dgate_typescript::needs_more_memory(&module.source, language, allowed) {
         return None;
     }
     Some(format!(
-        "the module is too large to compile: it needs about {} MiB, and may use {} MiB; make it smaller, or raise `limits.memory`",
-        needed.div_ceil(1 << 20),
+        "the module is too large to compile: the compiler may use {} MiB, and needs more; make the module smaller, or raise `limits.memory`",
         allowed >> 20
     ))
 }
