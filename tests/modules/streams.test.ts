@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, expect, gateway, mockFetch, test } from "dgate/test";
 
 type Step = { readable: ReadableStream<Uint8Array>; writable: WritableStream<Uint8Array> };
@@ -133,6 +134,94 @@ describe("byte streams", () => {
     expect((await one.getReader({ mode: "byob" }).read(new Uint8Array(4))).value).toEqual(Uint8Array.of(1));
     expect((await two.getReader().read()).value).toEqual(Uint8Array.of(1));
   });
+});
+
+describe("pipes", () => {
+  const numbers = (count: number) => Array.from({ length: count }, (_, at) => at);
+  const idle = () => new Promise((resolve) => setTimeout(resolve, 1));
+
+  for (const highWaterMark of [1, 3, Infinity]) {
+    test(`keep the order of synchronous and asynchronous stages with a buffer of ${highWaterMark}`, async () => {
+      const stage = (every: number) => {
+        const transformer: Transformer<number, number> = {
+          transform: (chunk, out) =>
+            chunk % every === 0 ? Promise.resolve().then(() => out.enqueue(chunk)) : out.enqueue(chunk),
+        };
+        return new TransformStream(transformer, { highWaterMark });
+      };
+      const output = streamOf(numbers(500)).pipeThrough(stage(2)).pipeThrough(stage(3)).pipeThrough(stage(499));
+      expect(await Array.fromAsync(output)).toEqual(numbers(500));
+    });
+  }
+
+  test("read no further than their buffers, and pass a cancellation back", async () => {
+    let pulls = 0;
+    const canceled = Promise.withResolvers();
+    const source = new ReadableStream({ pull: (out) => out.enqueue(pulls++), cancel: canceled.resolve });
+    const reader = source.pipeThrough(new TransformStream()).pipeThrough(new TransformStream()).getReader();
+    await idle();
+    expect(pulls).toBe(3);
+    await reader.read();
+    await idle();
+    expect(pulls).toBe(4);
+    await reader.cancel("enough");
+    expect(await canceled.promise).toBe("enough");
+  });
+
+  test("finish their writes before they release the destination", async () => {
+    const written: number[] = [];
+    const write = (chunk: number) => idle().then(() => void written.push(chunk));
+    const destination = new WritableStream({ write }, { highWaterMark: 2 });
+    await streamOf(numbers(3)).pipeTo(destination, { preventClose: true });
+    expect(written).toEqual(numbers(3));
+    const writer = destination.getWriter();
+    await writer.ready;
+    expect(writer.desiredSize).toBe(2);
+  });
+
+  test("pass an exception of a transform in both directions", async () => {
+    const canceled = Promise.withResolvers();
+    const source = new ReadableStream({ pull: (out) => out.enqueue(1), cancel: canceled.resolve });
+    const broken = new TransformStream({
+      transform() {
+        throw new Error("broken");
+      },
+    });
+    expect(await failure(source.pipeThrough(broken).pipeTo(new WritableStream()))).toBe("Error: broken");
+    expect(String(await canceled.promise)).toBe("Error: broken");
+  });
+
+  test("fill the buffers of a BYOB reader", async () => {
+    const bytes = streamOf([utf8("ab"), utf8("cde")]).pipeThrough(new IdentityTransformStream());
+    const reader = bytes.getReader({ mode: "byob" });
+    expect((await reader.read(new Uint8Array(4), { min: 4 })).value).toEqual(utf8("abcd"));
+    expect((await reader.read(new Uint8Array(4))).value).toEqual(utf8("e"));
+    expect((await reader.read(new Uint8Array(4))).done).toBe(true);
+  });
+
+  test("work while a module replaces queueMicrotask", async () => {
+    const original = queueMicrotask;
+    Object.assign(globalThis, { queueMicrotask() {} });
+    try {
+      const [branch] = streamOf(numbers(3)).pipeThrough(new TransformStream()).tee();
+      expect(await Array.fromAsync(branch)).toEqual(numbers(3));
+    } finally {
+      Object.assign(globalThis, { queueMicrotask: original });
+    }
+  });
+});
+
+test("a transform that waits for a reader keeps the store of its writer", async () => {
+  const storage = new AsyncLocalStorage<string>();
+  const { readable, writable } = new TransformStream({ transform: (_, out) => out.enqueue(storage.getStore()) });
+  const writer = writable.getWriter();
+  const reader = readable.getReader();
+  for (const name of ["first", "second"]) {
+    await new Promise((resolve) => setTimeout(resolve, 1));
+    const written = storage.run(name, () => writer.write(null));
+    expect((await storage.run("reader", () => reader.read())).value).toBe(name);
+    await written;
+  }
 });
 
 test("text streams keep characters that are split between chunks", async () => {

@@ -75,6 +75,30 @@ async fn keeps_store_in_response_body() {
     assert_eq!(reply.text(), "kept kept;kept kept;");
 }
 
+/// The first request writes, and its chunks wait until the second request reads them.
+#[tokio::test]
+async fn runs_shared_transform_in_context_of_writer() {
+    let source = format!(
+        "{STORAGE} const transform = (_, out) => out.enqueue(currentStore());
+        const shared = new TransformStream({{ transform }});
+        export function requestHandler(ctx) {{
+            if (ctx.query.has('write')) return storage.run('writer', () => {{
+                ctx.waitUntil(ReadableStream.from([1, 2, 3]).pipeTo(shared.writable));
+                return 'writing';
+            }});
+            return storage.run('reader', async () => {{
+                const seen = [];
+                for await (const store of shared.readable) seen.push(store, currentStore());
+                return seen.join(' ');
+            }});
+        }}"
+    );
+    let gateway = gateway(&[("m", &source, generous_limits())], None);
+    assert_eq!(get(gateway.addr(), "/m?write").await.text(), "writing");
+    let reply = get(gateway.addr(), "/m").await;
+    assert_eq!(reply.text(), "writer reader writer reader writer reader");
+}
+
 #[tokio::test]
 async fn isolates_store_from_bound_module() {
     let caller = format!(

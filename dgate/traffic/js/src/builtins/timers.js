@@ -48,6 +48,8 @@ function runJob(callback) {
     Promise.reject(error);
   }
 }
+// Streams use this function, because a module may replace the global one.
+native.queueMicrotask = (callback) => native.queueJob(runJob, callback);
 globalThis.queueMicrotask = function queueMicrotask(callback) {
   if (typeof callback !== "function") throw new TypeError("queueMicrotask needs a function");
   native.queueJob(runJob, callback);

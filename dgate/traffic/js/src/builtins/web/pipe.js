@@ -2,6 +2,7 @@
 // states from `streams.js` and `writable.js`.
 import { isSignal, onAbort } from "dgate:events";
 import { copyOf, dictionary, load } from "dgate:idl";
+import native from "dgate:native";
 import { Deferred, markHandled } from "dgate:queue";
 import { acquire, begin, cancel, fail, finish, newReadable, canEnqueue, push, read, release, stateOf } from "dgate:streams";
 import * as writable from "dgate:writable";
@@ -29,13 +30,13 @@ export function tee(source) {
   const pull = (i) => {
     if (reading) {
       again ??= i;
-      return Promise.resolve();
+      return;
     }
     reading = true;
     readFor(branches[i], reader, {
       chunk(chunk) {
         // Defer to a microtask, so that a stream error is observed before the chunk that was read with it.
-        queueMicrotask(() => {
+        native.queueMicrotask(() => {
           again = undefined;
           const second = source.bytes && !canceled[0] && !canceled[1] ? copyOf(chunk) : chunk;
           if (canEnqueue(branches[0])) push(branches[0], chunk);
@@ -53,7 +54,6 @@ export function tee(source) {
         reading = false;
       },
     });
-    return Promise.resolve();
   };
   for (const i of [0, 1]) {
     const stop = (reason) => {
@@ -62,7 +62,7 @@ export function tee(source) {
       if (canceled[1 - i]) done.resolve(cancel(source, reasons));
       return done.promise;
     };
-    branches.push(newReadable({ pull: () => pull(i), cancel: stop }, undefined, source.bytes ? 0 : 1, source.bytes));
+    branches.push(newReadable({ wake: () => pull(i), cancel: stop }, undefined, source.bytes ? 0 : 1, source.bytes));
   }
   for (const branch of branches) {
     branch.origin = source.origin;
@@ -77,7 +77,7 @@ export function tee(source) {
 
 function pipe(source, dest, { preventClose, preventAbort, preventCancel, signal }) {
   const reader = acquire(source), writer = writable.acquire(dest), result = new Deferred();
-  let ending = false, lastWrite = Promise.resolve(), unlisten = noop;
+  let ending = false, reading = false, pendingWrites = 0, allWritten = null, unlisten = noop;
   source.disturbed = true;
 
   const settle = (failed, error) => {
@@ -89,9 +89,11 @@ function pipe(source, dest, { preventClose, preventAbort, preventCancel, signal 
   };
   // Waits for all writes in progress, including those that are added in the meantime.
   const written = async () => {
-    for (let last; last !== lastWrite;) {
-      last = lastWrite;
-      await last.catch(noop);
+    // A read may have closed the source, and its chunk follows.
+    await undefined;
+    while (pendingWrites > 0) {
+      allWritten = new Deferred();
+      await allWritten.promise;
     }
   };
   const shutdown = (action, failed, error) => {
@@ -133,21 +135,28 @@ function pipe(source, dest, { preventClose, preventAbort, preventCancel, signal 
     shutdown(preventCancel ? undefined : () => cancel(source, error), true, error);
   }
 
-  const step = () => {
-    if (ending) return;
-    writer.ready.promise.then(() => {
-      if (ending) return;
-      read(reader, {
-        chunk(chunk) {
-          lastWrite = markHandled(writable.write(writer, chunk));
-          step();
-        },
-        close: noop,
-        error: noop,
-      });
-    }, noop);
+  // The errors of both streams arrive through their `closed` promises, so the requests ignore them.
+  const writeEnded = () => {
+    if (--pendingWrites === 0) allWritten?.resolve();
   };
-  step();
+  const writeRequest = { resolve: writeEnded, reject: writeEnded };
+  const readRequest = {
+    chunk(chunk) {
+      reading = false;
+      pendingWrites++;
+      writable.write(writer, chunk, writeRequest);
+      if (!dest.backpressure) native.queueMicrotask(step);
+    },
+    close: noop,
+    error: noop,
+  };
+  const step = () => {
+    if (ending || reading || dest.backpressure || dest.state !== "writable") return;
+    reading = true;
+    read(reader, readRequest);
+  };
+  writer.onWritten = step;
+  native.queueMicrotask(step);
   return result.promise;
 }
 

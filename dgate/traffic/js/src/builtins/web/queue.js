@@ -1,6 +1,7 @@
 // Building blocks shared by the web streams: deferred promises, user callbacks, queuing strategies and the chunk queue.
 
-import { dictionary } from "dgate:idl";
+import { dictionary, isObject } from "dgate:idl";
+import native from "dgate:native";
 
 const noop = () => {};
 
@@ -41,6 +42,19 @@ export function callAsPromise(callback, self, args) {
   } catch (error) {
     return Promise.reject(error);
   }
+}
+
+// Calls `action(argument)`, and then `done` or `failed` in a later microtask of the current async context. This is the
+// path of each chunk, so it creates a promise only if the action may have returned one.
+export function callThen(action, argument, done, failed) {
+  let result;
+  try {
+    result = action(argument);
+  } catch (error) {
+    return native.queueMicrotask(() => failed(error));
+  }
+  if (result === undefined || !isObject(result)) native.queueMicrotask(done);
+  else Promise.resolve(result).then(done, failed);
 }
 
 // Binds callbacks to the current async context. Set when `node/frames.ts` is loaded.

@@ -3,7 +3,7 @@
 //
 // The classes are thin wrappers. Most functions operate on the internal state that `create` returns.
 import { define, dictionary, enforceRange, isObject, load, requireArguments, tag } from "dgate:idl";
-import { Deferred, Queue, callAsPromise, markHandled, getCallback, parseStrategy } from "dgate:queue";
+import { Deferred, Queue, callAsPromise, callThen, markHandled, getCallback, parseStrategy } from "dgate:queue";
 
 const INTERNAL = {}, NATIVE = {};
 const noop = () => {};
@@ -16,12 +16,13 @@ export let stateOf, nativeBodyOf, isDisturbed, isUnusable;
 // Calls the named function in `bytes.ts` if BYOB reads are pending.
 const withPulls = (stream, name) => (stream.pulls?.length > 0 ? buffers()[name](stream, stream.pulls) : null);
 
-// The state of a stream. `source` is {pull, cancel}, which both return promises; `bytes` marks a byte stream.
+// The state of a stream. `source` is {pull, cancel}: `cancel` returns a promise, and `pull` may. A source that can be
+// notified at any time has `wake` instead of `pull`, which saves a microtask. `bytes` marks a byte stream.
 // `origin` is the native body that the stream reads, directly or through `tee` and `pipeThrough`.
 function create(self, source, size, mark, bytes = false) {
   return {
     self, source, size, mark, bytes, state: "readable", error: undefined, reader: null, disturbed: false, queue: new Queue(),
-    started: false, closing: false, pulling: false, pullAgain: false, controller: null, origin: null,
+    started: false, closing: false, pulling: false, pullAgain: false, controller: null, origin: null, pulled: null, pullFailed: null,
   };
 }
 
@@ -38,25 +39,29 @@ export function begin(stream, started) {
 export const canEnqueue = (stream) => stream.state === "readable" && !stream.closing;
 export const desiredSize = (stream) => (stream.state === "errored" ? null : stream.state === "closed" ? 0 : stream.mark - stream.queue.total);
 
-export const shouldPull = (stream) => canEnqueue(stream) && stream.started && (stream.reader?.requests.length > 0 || desiredSize(stream) > 0);
+export const shouldPull = (stream) =>
+  stream.state === "readable" && !stream.closing && stream.started && (stream.reader?.requests.length > 0 || stream.mark > stream.queue.total);
 
 export function pullIfNeeded(stream) {
   if (!shouldPull(stream)) return;
-  if (stream.pulling) {
-    stream.pullAgain = true;
-    return;
+  const { source } = stream;
+  if (source.wake !== undefined) source.wake();
+  else if (stream.pulling) stream.pullAgain = true;
+  else {
+    stream.pulling = true;
+    if (stream.pulled === null) createPullCallbacks(stream);
+    callThen(source.pull, stream.controller, stream.pulled, stream.pullFailed);
   }
-  stream.pulling = true;
-  stream.source.pull().then(
-    () => {
-      stream.pulling = false;
-      if (stream.pullAgain) {
-        stream.pullAgain = false;
-        pullIfNeeded(stream);
-      }
-    },
-    (error) => fail(stream, error),
-  );
+}
+
+function createPullCallbacks(stream) {
+  stream.pulled = () => {
+    stream.pulling = false;
+    if (!stream.pullAgain) return;
+    stream.pullAgain = false;
+    pullIfNeeded(stream);
+  };
+  stream.pullFailed = (error) => fail(stream, error);
 }
 
 export function enqueue(stream, chunk) {
@@ -249,7 +254,8 @@ export class ReadableStream {
     const { mark = bytes ? 0 : 1, size } = queuing;
     if (bytes && size !== undefined) throw new RangeError("a byte stream cannot have a size function");
     const stream = (this.#stream = create(this, {
-      pull: () => (onPull === undefined ? Promise.resolve() : callAsPromise(onPull, source, [stream.controller])),
+      wake: onPull === undefined ? noop : undefined,
+      pull: (controller) => Reflect.apply(onPull, source, [controller]),
       cancel: (reason) => (onCancel === undefined ? Promise.resolve() : callAsPromise(onCancel, source, [reason])),
     }, size, mark, bytes));
     if (bytes && chunkSize !== undefined) stream.allocate = enforceRange(chunkSize, "autoAllocateChunkSize");
@@ -335,11 +341,14 @@ class StreamIterator {
   #preventCancel;
   #last = null;
   #done = false;
+  // Whether a call has ever waited for an earlier one. Later calls must then wait too, to keep their order.
+  #hasWaited = false;
   constructor(reader, preventCancel) {
     this.#reader = reader;
     this.#preventCancel = preventCancel;
   }
   #then(step) {
+    this.#hasWaited = true;
     this.#last = this.#last === null ? step() : this.#last.then(step, step);
     return this.#last;
   }
@@ -364,7 +373,9 @@ class StreamIterator {
     });
   }
   next() {
-    return this.#then(() => this.#next());
+    if (this.#hasWaited || this.#reader.requests.length > 0) return this.#then(() => this.#next());
+    this.#last = this.#next();
+    return this.#last;
   }
   return(value = undefined) {
     return this.#then(async () => {
@@ -381,6 +392,20 @@ class StreamIterator {
 delete StreamIterator.prototype.constructor;
 Object.setPrototypeOf(StreamIterator.prototype, Object.getPrototypeOf(Object.getPrototypeOf((async function* () {}).prototype)));
 tag(StreamIterator, "ReadableStream AsyncIterator");
+
+// A request for `read` that settles a promise.
+class PromisedRead {
+  constructor(resolve, reject) {
+    this.resolve = resolve;
+    this.error = reject;
+  }
+  chunk(value) {
+    this.resolve({ value, done: false });
+  }
+  close() {
+    this.resolve({ value: undefined, done: true });
+  }
+}
 
 const released = () => Promise.reject(new TypeError("the reader was released"));
 
@@ -401,13 +426,9 @@ export class ReadableStreamDefaultReader {
   read() {
     const reader = this.#readerState;
     if (reader.stream === null) return released();
-    return new Promise((resolve, reject) => {
-      read(reader, {
-        chunk: (value) => resolve({ value, done: false }),
-        close: () => resolve({ value: undefined, done: true }),
-        error: reject,
-      });
-    });
+    const { promise, resolve, reject } = Promise.withResolvers();
+    read(reader, new PromisedRead(resolve, reject));
+    return promise;
   }
   releaseLock() {
     if (this.#readerState.stream !== null) release(this.#readerState);

@@ -2,23 +2,24 @@
 // writable side (`writable.js`) to a readable side (`streams.js`).
 
 import { isObject, tag } from "dgate:idl";
-import { Deferred, callAsPromise, getCallback, parseStrategy } from "dgate:queue";
+import { Deferred, callAsPromise, callThen, getCallback, parseStrategy } from "dgate:queue";
 import * as readable from "dgate:streams";
 import * as writable from "dgate:writable";
 
 const INTERNAL = {};
 let makeController;
 
-function setBackpressure(stream, backpressure) {
-  stream.change?.resolve();
-  stream.change = new Deferred();
-  stream.backpressure = backpressure;
+function releaseBackpressure(stream) {
+  stream.backpressure = false;
+  const { resume } = stream;
+  stream.resume = null;
+  resume?.();
 }
 
 function errorWritable(stream, error) {
   stream.transformer = null;
   writable.errorIfNeeded(stream.writable, error);
-  if (stream.backpressure) setBackpressure(stream, false);
+  releaseBackpressure(stream);
 }
 
 function fail(stream, error) {
@@ -34,20 +35,32 @@ function enqueue(stream, chunk) {
     errorWritable(stream, error);
     throw stream.readable.error;
   }
-  if (!readable.shouldPull(stream.readable) && !stream.backpressure) setBackpressure(stream, true);
+  if (!readable.shouldPull(stream.readable)) stream.backpressure = true;
 }
 
-async function transform(stream, chunk) {
-  if (stream.backpressure) {
-    await stream.change.promise;
-    if (stream.writable.state === "erroring") throw stream.writable.error;
-  }
-  try {
-    await stream.transformer.transform(chunk);
-  } catch (error) {
+// Creates the sink's `write`, which transforms a chunk as soon as the readable side has no backpressure.
+function createWrite(stream) {
+  let waitingChunk;
+  const transform = (chunk) => stream.transformer.transform(chunk);
+  const failed = (error) => {
     fail(stream, error);
-    throw error;
-  }
+    stream.writable.writeFailed(error);
+  };
+  const resumed = () => {
+    const chunk = waitingChunk, { state, error, written, writeFailed } = stream.writable;
+    waitingChunk = undefined;
+    if (state === "erroring") writeFailed(error);
+    else callThen(transform, chunk, written, failed);
+  };
+  return (chunk, done) => {
+    if (!stream.backpressure) return callThen(transform, chunk, done, failed);
+    // The reader may belong to another request. Unlike a microtask that the reader queues, a promise's reaction runs in
+    // the writer's async context.
+    const { promise, resolve } = Promise.withResolvers();
+    waitingChunk = chunk;
+    stream.resume = resolve;
+    promise.then(resumed);
+  };
 }
 
 // Ends the transform. Only the first close, abort or cancel runs; later calls share its promise.
@@ -139,21 +152,17 @@ export class TransformStream {
     }
     const read = parseStrategy(readableStrategy, 0), write = parseStrategy(writableStrategy, 1), started = Promise.withResolvers();
     const call = (callback, ...args) => (callback === undefined ? Promise.resolve() : callAsPromise(callback, transformer, args));
-    const stream = (this.#stream = { readable: null, writable: null, change: null, backpressure: undefined, ended: null, transformer: null });
+    const stream = (this.#stream = { readable: null, writable: null, backpressure: true, resume: null, ended: null, transformer: null });
     const controller = makeController(stream);
     stream.writable = writable.newWritable({
-      write: (chunk) => transform(stream, chunk), close: () => close(stream), abort: (reason) => abort(stream, reason),
+      write: createWrite(stream), close: () => close(stream), abort: (reason) => abort(stream, reason),
     }, write.size, write.mark);
     stream.readable = readable.newReadable({
-      pull() {
-        setBackpressure(stream, false);
-        return stream.change.promise;
-      },
+      wake: () => releaseBackpressure(stream),
       cancel: (reason) => cancel(stream, reason),
     }, read.size, read.mark);
-    setBackpressure(stream, true);
     stream.transformer = {
-      transform: (chunk) => (onTransform === undefined ? callAsPromise(enqueue, undefined, [stream, chunk]) : callAsPromise(onTransform, transformer, [chunk, controller])),
+      transform: (chunk) => (onTransform === undefined ? enqueue(stream, chunk) : Reflect.apply(onTransform, transformer, [chunk, controller])),
       flush: () => call(onFlush, controller), cancel: (reason) => call(onCancel, reason),
     };
     writable.begin(stream.writable, started.promise);

@@ -4,17 +4,19 @@
 
 import { isObject, tag } from "dgate:idl";
 import { abortSignal, newSignal } from "dgate:events";
-import { Deferred, Queue, callAsPromise, markHandled, getCallback, parseStrategy } from "dgate:queue";
+import { Deferred, Queue, callAsPromise, callThen, markHandled, getCallback, parseStrategy } from "dgate:queue";
 
 const INTERNAL = {}, CLOSE = {};
 
 let makeController, makeWriter, streamOf;
 
-// Creates a stream's internal state.
+// Creates a stream's internal state. `sink` is {write, close, abort}. `write(chunk, done, failed)` calls one of its
+// callbacks in a later microtask, and the other two return promises.
 function create(self, sink, size, mark) {
   const stream = {
     self, sink, size, mark, state: "writable", error: undefined, writer: null, requests: [], inFlight: null, closeRequest: null,
     inFlightClose: null, pendingAbort: null, backpressure: false, queue: new Queue(), started: false, signal: null, abortedWith: undefined, controller: null,
+    written: () => finishWrite(stream), writeFailed: (error) => failWrite(stream, error),
   };
   stream.controller = makeController(stream);
   stream.backpressure = desired(stream) <= 0;
@@ -113,7 +115,7 @@ export function errorIfNeeded(stream, error) {
 }
 
 function updateBackpressure(stream, backpressure) {
-  if (stream.writer !== null && backpressure !== stream.backpressure) {
+  if (stream.writer?.onWritten === null && backpressure !== stream.backpressure) {
     if (backpressure) stream.writer.ready = new Deferred();
     else stream.writer.ready.resolve();
   }
@@ -162,23 +164,26 @@ function processClose(stream) {
 
 function processWrite(stream, chunk) {
   stream.inFlight = stream.requests.shift();
-  stream.sink.write(chunk).then(
-    () => {
-      stream.inFlight.resolve();
-      stream.inFlight = null;
-      stream.queue.shift();
-      if (!isClosing(stream) && stream.state === "writable") updateBackpressure(stream, desired(stream) <= 0);
-      advance(stream);
-    },
-    (error) => {
-      stream.inFlight.reject(error);
-      stream.inFlight = null;
-      dealWithRejection(stream, error);
-    },
-  );
+  stream.sink.write(chunk, stream.written, stream.writeFailed);
 }
 
-export function write(writer, chunk) {
+function finishWrite(stream) {
+  stream.inFlight.resolve();
+  stream.inFlight = null;
+  stream.queue.shift();
+  if (!isClosing(stream) && stream.state === "writable") updateBackpressure(stream, desired(stream) <= 0);
+  advance(stream);
+  stream.writer?.onWritten?.();
+}
+
+function failWrite(stream, error) {
+  stream.inFlight.reject(error);
+  stream.inFlight = null;
+  dealWithRejection(stream, error);
+}
+
+// `request` is {resolve, reject}. Exactly one of them is called, once.
+export function write(writer, chunk, request) {
   const { stream } = writer;
   let size = 1;
   if (stream.size !== undefined && stream.state === "writable") {
@@ -189,27 +194,25 @@ export function write(writer, chunk) {
       errorIfNeeded(stream, error);
     }
   }
-  if (writer.stream !== stream) return Promise.reject(new TypeError("the writer was released"));
-  if (stream.state === "errored") return Promise.reject(stream.error);
-  if (isClosing(stream) || stream.state === "closed") return Promise.reject(new TypeError("the stream is closing or closed"));
-  if (stream.state === "erroring") return Promise.reject(stream.error);
-  const request = Promise.withResolvers();
+  if (writer.stream !== stream) return request.reject(new TypeError("the writer was released"));
+  if (stream.state === "errored") return request.reject(stream.error);
+  if (isClosing(stream) || stream.state === "closed") return request.reject(new TypeError("the stream is closing or closed"));
+  if (stream.state === "erroring") return request.reject(stream.error);
   stream.requests.push(request);
   try {
     stream.queue.push(chunk, size);
   } catch (error) {
-    errorIfNeeded(stream, error);
-    return request.promise;
+    return errorIfNeeded(stream, error);
   }
   if (!isClosing(stream) && stream.state === "writable") updateBackpressure(stream, desired(stream) <= 0);
   advance(stream);
-  return request.promise;
 }
 
-// Locks the stream and returns a writer's internal state. Pipes use it without a writer object.
+// Locks the stream and returns a writer's internal state. Pipes use it without a writer object, and set
+// `onWritten`, which is called after each write instead of maintaining `ready`.
 export function acquire(stream) {
   if (stream.writer !== null) throw new TypeError("the stream is locked to a writer");
-  const writer = { stream, ready: new Deferred(), closed: new Deferred() };
+  const writer = { stream, ready: new Deferred(), closed: new Deferred(), onWritten: null };
   markHandled(writer.ready.promise);
   markHandled(writer.closed.promise);
   stream.writer = writer;
@@ -281,8 +284,9 @@ export class WritableStream {
     const [onStart, onWrite, onClose, onAborted] = ["start", "write", "close", "abort"].map((name) => getCallback(sink, name, "the sink"));
     if (sink.type !== undefined) throw new RangeError("type of a sink is reserved");
     const call = (callback, ...args) => (callback === undefined ? Promise.resolve() : callAsPromise(callback, sink, args));
+    const writeChunk = (chunk) => onWrite && Reflect.apply(onWrite, sink, [chunk, stream.controller]);
     const stream = (this.#stream = create(this, {
-      write: (chunk) => call(onWrite, chunk, stream.controller), close: () => call(onClose), abort: (reason) => call(onAborted, reason),
+      write: (chunk, done, failed) => callThen(writeChunk, chunk, done, failed), close: () => call(onClose), abort: (reason) => call(onAborted, reason),
     }, size, mark));
     begin(stream, Promise.resolve(onStart && Reflect.apply(onStart, sink, [stream.controller])));
   }
@@ -338,7 +342,11 @@ export class WritableStreamDefaultWriter {
     return this.#with((stream) => (isClosing(stream) ? Promise.reject(new TypeError("the stream is closing")) : close(stream)));
   }
   write(chunk = undefined) {
-    return this.#with(() => write(this.#writer, chunk));
+    return this.#with(() => {
+      const request = Promise.withResolvers();
+      write(this.#writer, chunk, request);
+      return request.promise;
+    });
   }
   releaseLock() {
     if (this.#writer.stream !== null) release(this.#writer);

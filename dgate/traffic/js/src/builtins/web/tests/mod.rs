@@ -22,6 +22,7 @@ const TIMERS: &str = r#"
         return next++;
     };
     native.now = () => now;
+    native.queueMicrotask = queueMicrotask;
     native.timeout = (delay) => new Promise((resolve) => setTimeout(resolve, delay));
     globalThis.clearTimeout = (id) => void timers.delete(id);
     globalThis.runTimer = () => {
