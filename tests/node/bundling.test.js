@@ -157,7 +157,6 @@ test("a large file behind import() runs in order, once, and keeps its texts and 
   const imports = 'const load = async () => (await import("./lib/large.js")).result;';
   const app = project(t, { "hello.ts": responds(imports, "await load() && await load()"), "lib/large.js": large });
   assert.equal(app.run("hello.ts"), `1500,${text.length},large.js:${large.split("\n").length}`);
-  assert.match(app.dgate("module", "build", "hello.ts").stdout, /__dgate_part2/);
 });
 
 test("the tsconfig.json beside the entry sets paths and JSX", (t) => {
@@ -458,6 +457,23 @@ test("a large source map does not use the time of a request", (t) => {
   const map = btoa(JSON.stringify({ version: 3, sources: ["a.ts"], mappings: `;;AAAA${",CAAA".repeat(1_000_000)}` }));
   const source = `${responds("", 'new Error("x").stack')}//# sourceMappingURL=data:application/json;base64,${map}`;
   assert.match(project(t, { "hello.js": source }).run("hello.js"), /\(a\.ts:1:1\)/);
+});
+
+test("one CommonJS file can have several MiB of dense code", (t) => {
+  const functions = "exports.f=function(t,w){return t[w&255]<<8|t[w>>>16&255]};".repeat(40_000);
+  const app = project(t, {
+    "hello.ts": responds('import { f } from "big";', "f([0, 1], 65536)"),
+    ...pack("big", { "index.js": functions }),
+  });
+  assert.equal(app.run("hello.ts"), "1");
+});
+
+test("a CSS module is rejected, because the bundle would lack its styles", (t) => {
+  const app = project(t, {
+    "hello.ts": responds('import names from "./lib/a.module.css";', "names.a"),
+    "lib/a.module.css": ".a { color: red }",
+  });
+  assertInvalid(app.dgate("check", "hello.ts"), /cannot import the CSS module `lib\/a\.module\.css`/);
 });
 
 test("a syntax error in a large source has its position", (t) => {

@@ -1,18 +1,21 @@
 //! Locates and runs the esbuild executable, and parses its errors.
 //!
-//! A bundle takes two runs. esbuild writes a metafile only beside an output file, and paths in an
-//! output file are relative to its folder. So the first run writes the metafile to a temporary
-//! folder, and the second one prints the code.
+//! esbuild writes a metafile only together with output files, so a build writes to a temporary
+//! folder. The paths of external imports are relative to `--outdir`, which therefore remains the
+//! entry's folder, while `--entry-names` leads to the temporary folder.
 
 use super::Entry;
 use super::graph::Graph;
 use super::imports::{extension, is_node};
 use super::platform::Platform;
+use super::source_map;
 use dgate_js::ModuleFile;
 use dgate_model::input::source_map::comment;
 use dgate_model::resource::Language;
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group};
-use std::collections::BTreeSet;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -42,6 +45,9 @@ const OPTIONS: &[&str] = &[
     "--loader:.wasm=empty",
     "--external:dgate",
     "--external:cloudflare:*",
+    "--sourcemap=external",
+    "--sources-content=false",
+    "--outdir=.",
     "--log-level=error",
     "--log-limit=0",
     "--color=false",
@@ -63,6 +69,9 @@ const PROGRAM_FOLDERS: [&str; 3] = [
     "node_modules/.pnpm/node_modules/.bin",
 ];
 
+/// The version of each program. An upgrade during the process is noticed by the program's file.
+static VERSIONS: Mutex<BTreeMap<PathBuf, String>> = Mutex::new(BTreeMap::new());
+
 /// Finds esbuild in the nearest project, falling back to `PATH`.
 pub(super) fn find(root: &Path) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -78,7 +87,7 @@ pub(super) fn find(root: &Path) -> Option<PathBuf> {
 }
 
 /// An error reported by esbuild.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct EsbuildError {
     pub(super) text: String,
     /// Relative to the entry's folder. Empty without a position.
@@ -102,12 +111,15 @@ impl EsbuildError {
 /// Runs esbuild for one entry point.
 pub(super) struct Esbuild {
     pub(super) platform: Platform,
-    program: PathBuf,
+    pub(super) program: PathBuf,
     /// The canonical path of the entry's folder.
     pub(super) root: PathBuf,
     /// A temporary folder, removed on drop.
     temp_dir: PathBuf,
-    arguments: Vec<String>,
+    /// The arguments, except for `externals` and the paths in the temporary folder.
+    pub(super) options: Vec<String>,
+    /// The arguments that mark gateway modules as external.
+    externals: Vec<String>,
     /// The source of the entry, unless esbuild can read its file.
     stdin: Option<String>,
 }
@@ -128,12 +140,13 @@ impl Esbuild {
         for name in dgate_js::node_modules() {
             arguments.extend(["", "node:"].map(|prefix| format!("--external:{prefix}{name}")));
         }
+        let mut externals = Vec::new();
         for name in modules {
             // Use an absolute path, because `--external:./NAME` would also match imports of
             // `./NAME` in other folders and in packages.
             let path = root.join(name);
             let external = |end| format!("--external:{}{end}", path.display());
-            arguments.extend(["", ".ts", ".js"].map(external));
+            externals.extend(["", ".ts", ".js"].map(external));
         }
         let has_tsconfig = |dir: &Path| {
             let names = ["tsconfig.json", "jsconfig.json"];
@@ -155,10 +168,8 @@ impl Esbuild {
             arguments.push(format!("./{name}"));
         }
         let temp_dir = std::env::temp_dir().join(format!("dgate-{:016x}", fastrand::u64(..)));
-        let created = std::path::absolute(&temp_dir).and_then(|path| {
-            std::fs::DirBuilder::new().mode(0o700).create(&path)?;
-            Ok(path)
-        });
+        let created = std::fs::DirBuilder::new().mode(0o700).create(&temp_dir);
+        let created = created.and_then(|()| temp_dir.canonicalize());
         let temp_dir = created.map_err(|error| {
             format!("cannot create {}: {error}: set TMPDIR", temp_dir.display())
         })?;
@@ -167,7 +178,8 @@ impl Esbuild {
             program,
             root,
             temp_dir,
-            arguments,
+            options: arguments,
+            externals,
             stdin,
         })
     }
@@ -176,14 +188,14 @@ impl Esbuild {
     pub(super) fn configure_worker(&mut self, arguments: &[String]) {
         // wrangler sets no TypeScript defaults, and the esbuild shipped with wrangler 3 lacks this
         // option.
-        self.arguments
+        self.options
             .retain(|argument| !argument.starts_with("--tsconfig-raw="));
-        self.arguments.extend_from_slice(arguments);
+        self.options.extend_from_slice(arguments);
     }
 
     /// The file that replaces the nearest `tsconfig.json`, if a Worker has one.
     pub(super) fn explicit_tsconfig(&self) -> Option<&Path> {
-        let mut arguments = self.arguments.iter();
+        let mut arguments = self.options.iter();
         let path = arguments.find_map(|argument| argument.strip_prefix("--tsconfig="));
         path.map(Path::new)
     }
@@ -204,6 +216,14 @@ impl Esbuild {
         write_result.map_err(|error| self.run_error(error))
     }
 
+    /// Removes the stubs that [`Self::add_module`] has provided.
+    pub(super) fn remove_modules(&self) -> Result<(), Vec<EsbuildError>> {
+        match std::fs::remove_dir_all(self.temp_dir.join(REPLACEMENTS_FOLDER)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.run_error(error)),
+            _ => Ok(()),
+        }
+    }
+
     /// If `input` is inside the temporary folder, returns that folder's path as esbuild spells it.
     pub(super) fn temp_dir_prefix<'a>(&self, input: &'a str) -> Option<&'a str> {
         let name = self.temp_dir.file_name()?.to_str()?;
@@ -211,31 +231,48 @@ impl Esbuild {
         input.get(..input.find(name)? + name.len())
     }
 
-    /// Runs esbuild to obtain the import graph.
-    pub(super) fn graph(&self) -> Result<Graph, Vec<EsbuildError>> {
-        let out = self.temp_dir.join("out.js");
-        let meta = self.temp_dir.join("meta.json");
-        self.run(&[
-            &format!("--outfile={}", out.display()),
-            &format!("--metafile={}", meta.display()),
-        ])?;
-        let json = std::fs::read(meta).map_err(|error| self.run_error(error))?;
-        serde_json::from_slice(&json).map_err(|error| self.run_error(error))
+    /// Asks the program for its version, because it may be a script that selects an installation.
+    pub(super) fn version(&self) -> Option<String> {
+        let mut versions = VERSIONS.lock();
+        if !versions.contains_key(&self.program) {
+            self.run(&["--version"], None).ok()?;
+            versions.insert(self.program.clone(), self.read("stdout").ok()?);
+        }
+        versions.get(&self.program).cloned()
     }
 
-    /// Runs esbuild to obtain the bundle with an inline source map.
+    /// Bundles the entry, and returns its import graph. [`Self::code`] returns the bundle.
+    pub(super) fn build(&self) -> Result<Graph, Vec<EsbuildError>> {
+        let to_file_system_root = "../".repeat(self.root.components().count() - 1);
+        let temp_dir = self.temp_dir.to_string_lossy();
+        let outputs = [
+            format!("--entry-names={to_file_system_root}.{temp_dir}/out"),
+            format!("--metafile={temp_dir}/meta.json"),
+        ];
+        let arguments = self.options.iter().chain(&self.externals).chain(&outputs);
+        let arguments: Vec<_> = arguments.map(String::as_str).collect();
+        self.run(&arguments, self.stdin.as_deref())?;
+        serde_json::from_str(&self.read("meta.json")?).map_err(|error| self.run_error(error))
+    }
+
+    /// Returns the bundle of the last build, with an inline source map.
     pub(super) fn code(&self, graph: &Graph) -> Result<String, Vec<EsbuildError>> {
-        self.run(&["--sourcemap=inline", "--sources-content=false"])?;
-        let code = std::fs::read_to_string(self.temp_dir.join("stdout"));
-        let code = code.map_err(|error| self.run_error(error))?;
+        if let Some(file) = graph.stylesheet() {
+            return Err(vec![EsbuildError {
+                text: format!(
+                    "cannot import the CSS module `{file}`: remove `.module` from its name to import its text"
+                ),
+                ..EsbuildError::default()
+            }]);
+        }
+        let mut code = self.read("out.js")?;
         // Input paths appear in comments and function names, so replace the random path to keep the
         // output reproducible.
-        Ok(
-            match graph.inputs().find_map(|input| self.temp_dir_prefix(input)) {
-                Some(path) => code.replace(path, "dgate"),
-                None => code,
-            },
-        )
+        if let Some(path) = graph.inputs().find_map(|input| self.temp_dir_prefix(input)) {
+            code = code.replace(path, "dgate");
+        }
+        let map = source_map::inline_comment(&self.read("out.js.map")?, &self.temp_dir, &self.root);
+        Ok(code + &map.ok_or_else(|| self.run_error("its source map is invalid"))?)
     }
 
     /// Strips whitespace and comments from a finished bundle, without renaming identifiers.
@@ -247,18 +284,16 @@ impl Esbuild {
             "--color=false",
             &banner,
         ];
-        self.run_with(&arguments, Some(code))?;
-        std::fs::read_to_string(self.temp_dir.join("stdout")).map_err(|error| self.run_error(error))
+        self.run(&arguments, Some(code))?;
+        self.read("stdout")
     }
 
-    /// Bundles the entry.
-    fn run(&self, extra_arguments: &[&str]) -> Result<(), Vec<EsbuildError>> {
-        let mut arguments: Vec<_> = self.arguments.iter().map(String::as_str).collect();
-        arguments.extend(extra_arguments);
-        self.run_with(&arguments, self.stdin.as_deref())
+    /// Reads a file in the temporary folder.
+    fn read(&self, name: &str) -> Result<String, Vec<EsbuildError>> {
+        std::fs::read_to_string(self.temp_dir.join(name)).map_err(|error| self.run_error(error))
     }
 
-    fn run_with(&self, arguments: &[&str], stdin: Option<&str>) -> Result<(), Vec<EsbuildError>> {
+    fn run(&self, arguments: &[&str], stdin: Option<&str>) -> Result<(), Vec<EsbuildError>> {
         let status = self
             .spawn_and_wait(arguments, stdin)
             .map_err(|error| self.run_error(error))?;

@@ -4,7 +4,7 @@
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The metafile of a build with one output.
+/// The metafile of a build with one entry point.
 #[derive(Deserialize)]
 pub(super) struct Graph {
     inputs: BTreeMap<String, Input>,
@@ -38,6 +38,13 @@ struct Import {
     original: Option<String>,
 }
 
+pub(super) struct ResolvedImport<'a> {
+    pub(super) importer: &'a str,
+    pub(super) specifier: &'a str,
+    /// The imported file, or the specifier of an external import.
+    pub(super) target: &'a str,
+}
+
 impl Graph {
     pub(super) fn entry(&self) -> Option<&str> {
         let mut outputs = self.outputs.values();
@@ -50,12 +57,20 @@ impl Graph {
         all.filter(|input| Some(*input) != self.entry())
     }
 
-    /// The importing file and the specifier of each import, including external ones.
-    pub(super) fn imports(&self) -> impl Iterator<Item = (&str, &str)> {
+    /// A file that esbuild has written to a separate stylesheet, which the bundle lacks.
+    pub(super) fn stylesheet(&self) -> Option<&str> {
+        let mut outputs = self.outputs.iter();
+        let (_, output) = outputs.find(|(path, _)| path.ends_with("/out.css"))?;
+        output.inputs.keys().next().map(String::as_str)
+    }
+
+    /// Each import, including external ones.
+    pub(super) fn imports(&self) -> impl Iterator<Item = ResolvedImport<'_>> {
         self.inputs.iter().flat_map(|(file, input)| {
-            input.imports.iter().map(move |import| {
-                let specifier = import.original.as_deref().unwrap_or(&import.path);
-                (file.as_str(), specifier)
+            input.imports.iter().map(move |import| ResolvedImport {
+                importer: file,
+                specifier: import.original.as_deref().unwrap_or(&import.path),
+                target: &import.path,
             })
         })
     }
@@ -68,14 +83,6 @@ impl Graph {
     pub(super) fn has_import(&self, file: &str, module: &str) -> bool {
         let mut imports = self.inputs.get(file).into_iter().flat_map(|i| &i.imports);
         imports.any(|import| import.path == module)
-    }
-
-    /// Returns the largest number of bytes that any input contributes to the bundle.
-    pub(super) fn largest_input_size(&self) -> u64 {
-        self.input_sizes()
-            .map(|(_, bytes)| bytes)
-            .max()
-            .unwrap_or(0)
     }
 
     /// Returns the number of bytes each input contributes to the bundle, which is zero for unused

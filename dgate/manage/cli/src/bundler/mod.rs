@@ -5,26 +5,26 @@
 //! gateway modules, `dgate` and the built-in Node modules remain external.
 //!
 //! - `imports` decides whether a module needs bundling.
-//! - `esbuild` runs the bundler, and `graph` parses its metafile.
-//! - `cache` reuses a bundle until one of its `dependencies` changes.
+//! - `esbuild` runs the bundler, `graph` parses its metafile, and `source_map` inlines its map.
+//! - `cache` and `cache_file` reuse a bundle until one of its `dependencies` changes.
 //! - `missing` stubs unsupported imports.
-//! - `lazy_files` splits code that is too large for the compiler.
 //! - `packages` records the versions of the bundled packages.
 //! - `resources` bundles the modules in a configuration.
 //! - `worker` and `embedded` bundle Cloudflare Worker projects.
 
 mod cache;
+mod cache_file;
 mod dependencies;
 mod embedded;
 mod esbuild;
 mod graph;
 mod imports;
 pub(crate) mod jsonc;
-mod lazy_files;
 mod missing;
 mod packages;
 mod platform;
 mod resources;
+mod source_map;
 mod worker;
 
 pub(crate) use embedded::{Content, Embedded};
@@ -41,8 +41,9 @@ use dgate_model::input::source_map::{COMMENT, InlineMap};
 use dgate_model::resource::{Language, MAX_SOURCE, Module};
 use esbuild::{Esbuild, EsbuildError};
 use graph::Graph;
-use missing::{MissingImports, StubScope, unavailable};
+use missing::{MissingImports, StubScope, Stubs, unavailable};
 use platform::{NODE_HINT, Platform};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -56,7 +57,7 @@ pub struct Entry<'a> {
 }
 
 /// The result of bundling a module.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Bundled {
     /// The bundled JavaScript, which is also a valid source for a TypeScript module.
     pub source: String,
@@ -67,6 +68,13 @@ pub struct Bundled {
     /// Replaces `warnings` if only `fs` is missing. Only `dgate check` of the module's file prints
     /// these lines.
     minor_warnings: Vec<String>,
+}
+
+/// A new bundle, with what the cache records about it.
+struct Build {
+    bundled: Bundled,
+    dependencies: Dependencies,
+    stubs: Stubs,
 }
 
 /// Returns whether `./NAME` refers to a gateway module and therefore remains external.
@@ -104,17 +112,16 @@ impl<'a> Entry<'a> {
             return Err(vec![reason.without_esbuild(self)]);
         };
         let modules = reason.modules(self, &root, is_module);
+        let esbuild = Esbuild::new(program, root, self, &modules)
+            .map_err(|detail| vec![problem(self.file, None, detail)])?;
         let recipe = Recipe {
             entry: self,
-            program: &program,
-            root: &root,
-            arguments: &[],
+            esbuild: &esbuild,
+            rules: &[],
             modules: &modules,
         };
-        let bundled = recipe.reuse_or_build(|| {
-            let esbuild = Esbuild::new(program.clone(), root.clone(), self, &modules)
-                .map_err(|detail: String| vec![problem(self.file, None, detail)])?;
-            self.build(&esbuild, &modules, StubScope::InPackages, Ok)
+        let bundled = recipe.reuse_or_build(|stubs| {
+            self.build(&esbuild, &modules, StubScope::InPackages, stubs, Ok)
         })?;
         Ok(Some(bundled))
     }
@@ -125,17 +132,17 @@ impl<'a> Entry<'a> {
         esbuild: &Esbuild,
         modules: &BTreeSet<String>,
         stub_scope: StubScope,
+        previous_stubs: Option<&Stubs>,
         adapt: impl FnOnce(String) -> Result<String, String>,
-    ) -> Result<(Bundled, Dependencies), Vec<Problem>> {
+    ) -> Result<Build, Vec<Problem>> {
         let failed = |detail: String| vec![problem(self.file, None, detail)];
         let to_problems = |messages| self.problems_for(messages, esbuild.platform);
         let mut missing = MissingImports::new(stub_scope);
-        let graph = missing.resolve_graph(esbuild).map_err(to_problems)?;
+        let (graph, stubs) = missing
+            .build(esbuild, previous_stubs)
+            .map_err(to_problems)?;
         let mut code = adapt(esbuild.code(&graph).map_err(to_problems)?).map_err(failed)?;
         code = missing.replace_exports(&code, &graph);
-        if graph.largest_input_size() > lazy_files::PART_BYTES as u64 {
-            code = lazy_files::split_large_wrappers(&code);
-        }
         code = with_require(&code, &graph, modules);
         code = packages::with_versions(&code, &graph, &esbuild.root);
         let source = shrink(code, esbuild).map_err(to_problems)?;
@@ -159,7 +166,11 @@ impl<'a> Entry<'a> {
             warnings,
             minor_warnings,
         };
-        Ok((bundled, dependencies))
+        Ok(Build {
+            bundled,
+            dependencies,
+            stubs,
+        })
     }
 
     /// Returns the canonical path of the entry's folder.
@@ -274,14 +285,9 @@ fn module_path(path: &str, modules: &BTreeSet<String>) -> Option<String> {
     if path.split('/').next() == Some("dgate") || path.starts_with("cloudflare:") {
         return Some(path.to_owned());
     }
-    // The metafile spells the path relative to the temporary output file, so only its last
-    // component is meaningful.
-    if !path.starts_with('.') {
-        return None;
-    }
-    let (_, name) = path.rsplit_once('/')?;
+    let name = path.strip_prefix("./")?;
     let is_module = modules.contains(imports::stem(name));
-    is_module.then(|| format!("./{name}"))
+    is_module.then(|| path.to_owned())
 }
 
 pub(crate) fn problem(file: &Path, at: Option<(u32, u32)>, detail: String) -> Problem {

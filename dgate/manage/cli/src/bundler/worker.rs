@@ -2,13 +2,11 @@
 //! other gateway modules.
 
 use super::cache::Recipe;
-use super::dependencies::Dependencies;
 use super::esbuild::{self, Esbuild};
-use super::missing::StubScope;
-use super::{Bundled, Embedded, Entry, problem};
+use super::missing::{StubScope, Stubs};
+use super::{Build, Bundled, Embedded, Entry, problem};
 use dgate_model::config::Problem;
 use std::collections::BTreeSet;
-use std::path::Path;
 
 /// The build settings from a wrangler file.
 #[derive(Default)]
@@ -40,44 +38,45 @@ impl Entry<'_> {
             });
         };
         let arguments = [build.arguments.clone(), build.embedded.arguments()].concat();
+        let modules = BTreeSet::new();
+        let mut esbuild = Esbuild::new(program, root, self, &modules).map_err(failed)?;
+        esbuild.configure_worker(&arguments);
         let recipe = Recipe {
             entry: self,
-            program: &program,
-            root: &root,
-            arguments: &[arguments.clone(), build.embedded.rules()].concat(),
-            modules: &BTreeSet::new(),
+            esbuild: &esbuild,
+            rules: &build.embedded.rules(),
+            modules: &modules,
         };
-        recipe.reuse_or_build(|| {
-            let mut esbuild = Esbuild::new(program.clone(), root.clone(), self, recipe.modules)
-                .map_err(failed)?;
-            esbuild.configure_worker(&arguments);
-            self.build_worker(&esbuild, &build.embedded, &root)
-        })
+        recipe.reuse_or_build(|stubs| self.build_worker(&esbuild, &build.embedded, stubs))
     }
 
     fn build_worker(
         &self,
         esbuild: &Esbuild,
         embedded: &Embedded,
-        root: &Path,
-    ) -> Result<(Bundled, Dependencies), Vec<Problem>> {
+        previous_stubs: Option<&Stubs>,
+    ) -> Result<Build, Vec<Problem>> {
         let mut embedded_files = Vec::new();
         let apply_import_rules = |code: String| {
-            let embedding = embedded.embed_in(&with_array_buffers(&code), root);
+            let embedding = embedded.embed_in(&with_array_buffers(&code), &esbuild.root);
             let (code, files) = embedding
                 .map_err(|error| format!("cannot read a file matched by `rules`: {error}"))?;
             embedded_files = files;
             Ok(code)
         };
-        let (mut bundled, mut dependencies) = self.build(
+        let mut built = self.build(
             esbuild,
             &BTreeSet::new(),
             StubScope::Everywhere,
+            previous_stubs,
             apply_import_rules,
         )?;
-        dependencies.contents.extend(embedded_files.iter().cloned());
-        bundled.inputs.extend(embedded_files);
-        Ok((bundled, dependencies))
+        built
+            .dependencies
+            .contents
+            .extend(embedded_files.iter().cloned());
+        built.bundled.inputs.extend(embedded_files);
+        Ok(built)
     }
 }
 

@@ -10,6 +10,7 @@ mod exports;
 use super::esbuild::{Esbuild, EsbuildError};
 use super::graph::{Graph, package};
 use super::platform::Platform;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,21 @@ pub(super) enum StubScope {
 impl StubScope {
     fn includes(self, file: &str) -> bool {
         matches!(self, Self::Everywhere) || package(file).is_some()
+    }
+}
+
+/// Why a bundle has stubs. With this, the next build can add them before it runs esbuild.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Stubs {
+    /// esbuild's errors without the stubs.
+    errors: Vec<EsbuildError>,
+    /// The importing file and the specifier of each import of a stub.
+    imports: BTreeSet<(String, String)>,
+}
+
+impl Stubs {
+    pub(super) fn importers(&self) -> impl Iterator<Item = &str> {
+        self.imports.iter().map(|(file, _)| file.as_str())
     }
 }
 
@@ -46,17 +62,41 @@ impl MissingImports {
         }
     }
 
-    /// Builds the import graph, adding stubs for missing modules.
+    /// Runs the build, adding stubs for missing modules.
     ///
     /// esbuild produces no graph while an import is unresolved, so this stubs every missing module
-    /// and runs esbuild again. The graph then shows which imports must still fail: an `import`
-    /// statement for an uninstalled package, and a static import of an unsupported Node module
-    /// outside the stub scope.
-    pub(super) fn resolve_graph(&mut self, esbuild: &Esbuild) -> Result<Graph, Vec<EsbuildError>> {
-        let errors = match esbuild.graph() {
-            Ok(graph) => return Ok(graph),
+    /// and runs esbuild again. One run is enough if exactly the `previous` imports need stubs.
+    pub(super) fn build(
+        &mut self,
+        esbuild: &Esbuild,
+        previous: Option<&Stubs>,
+    ) -> Result<(Graph, Stubs), Vec<EsbuildError>> {
+        if let Some(previous) = previous.filter(|stubs| !stubs.errors.is_empty()) {
+            if let Ok(graph) = self.build_with_stubs(esbuild, previous.errors.clone())
+                && stub_imports(esbuild, &graph) == previous.imports
+            {
+                return Ok((graph, previous.clone()));
+            }
+            esbuild.remove_modules()?;
+            *self = Self::new(self.stub_scope);
+        }
+        let errors = match esbuild.build() {
+            Ok(graph) => return Ok((graph, Stubs::default())),
             Err(errors) => errors,
         };
+        let graph = self.build_with_stubs(esbuild, errors.clone())?;
+        let imports = stub_imports(esbuild, &graph);
+        Ok((graph, Stubs { errors, imports }))
+    }
+
+    /// Stubs the imports in `errors`, and runs the build. The graph then shows which imports must
+    /// still fail: an `import` statement for an uninstalled package, and a static import of an
+    /// unsupported Node module outside the stub scope.
+    fn build_with_stubs(
+        &mut self,
+        esbuild: &Esbuild,
+        errors: Vec<EsbuildError>,
+    ) -> Result<Graph, Vec<EsbuildError>> {
         let (mut node_errors, mut other_errors): (Vec<_>, Vec<_>) = errors
             .into_iter()
             .partition(|error| error.node_module().is_some());
@@ -70,7 +110,7 @@ impl MissingImports {
             esbuild.add_module(name, &uninstalled_package_stub(name))?;
         }
         self.replace_modules(esbuild, &node_errors)?;
-        let graph = esbuild.graph()?;
+        let graph = esbuild.build()?;
         other_errors.retain(|error| {
             graph.has_import_statement(&error.file, error.unresolved().unwrap_or_default())
         });
@@ -157,6 +197,14 @@ impl MissingImports {
         }
         warnings
     }
+}
+
+fn stub_imports(esbuild: &Esbuild, graph: &Graph) -> BTreeSet<(String, String)> {
+    graph
+        .imports()
+        .filter(|import| esbuild.temp_dir_prefix(import.target).is_some())
+        .map(|import| (import.importer.to_owned(), import.specifier.to_owned()))
+        .collect()
 }
 
 /// Whether an error is about a package that another package may load on demand, such as the driver
