@@ -172,6 +172,21 @@ async fn charges_once_with_plugin_on_both_route_and_service() {
 }
 
 #[tokio::test]
+async fn charges_an_inherited_function_that_is_last() {
+    let source = "export const position = 'last';
+        export const requestHandler = () => ({ choices: [], usage: { prompt_tokens: 60, completion_tokens: 40 } });";
+    let gateway = TestGateway::start(json!({
+        "namespaces": [{"name": "default", "plugins": ["module/model"]}],
+        "modules": [{"name": "model", "source": source}],
+        "routes": [{"name": "all", "paths": ["/**"], "plugins": [token_usage(), budget(150)]}],
+    }));
+
+    for expected in [200, 200, 429] {
+        assert_eq!(status_of_calls(&gateway, "POST", "").await, expected);
+    }
+}
+
+#[tokio::test]
 async fn charges_service_budget_only_for_that_service() {
     let provider = provider();
     let plugins_of_a = json!([token_usage(), budget(150)]);
