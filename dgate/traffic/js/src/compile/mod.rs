@@ -16,7 +16,6 @@ mod lifetimes;
 pub(crate) mod limits;
 mod links;
 mod loads;
-mod plugin_warnings;
 pub(crate) mod private;
 mod sent_request;
 mod top_level;

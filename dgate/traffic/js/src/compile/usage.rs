@@ -2,11 +2,10 @@
 //! variables have no effect.
 //!
 //! These features are enabled selectively because they would slow down other modules or change
-//! their behaviour. `plugin_warnings` and `legacy` use the same analysis.
+//! their behaviour. `legacy` uses the same analysis.
 
-use super::{Modules, PreparedModule};
+use super::PreparedModule;
 use crate::builtins;
-use crate::engine::code::Hook;
 use dgate_model::resource::ModuleApi;
 use dgate_typescript::usage::{Action, Owner, Query, Use};
 use std::sync::Arc;
@@ -17,9 +16,7 @@ pub(super) const QUERY: Query = Query {
     names: &[
         // For this file.
         "addEventListener", "cf", "Promise", "then", "waitUntil", "WebAssembly", "webSocket",
-        "fetch", "next", "passThroughOnException", "setPersonal",
-        // For `plugin_warnings`.
-        "consumer",
+        "next", "passThroughOnException", "setPersonal",
         // For `legacy`.
         "body", "namespace", "readBody", "readJson", "request", "response", "route", "service", "upstream",
         // `RegExp` and its static properties.
@@ -128,30 +125,6 @@ impl PreparedModule {
                 )
             })
             .collect()
-    }
-}
-
-impl Modules {
-    /// Returns whether a module's request handler may pass a request on to later entries. Used by
-    /// `dgate-snapshot`.
-    pub fn handler_may_forward(&self, name: &str) -> bool {
-        let Some(module) = self.0.modules.get(name) else {
-            return true;
-        };
-        // A Worker forwards with the global `fetch`, or by not responding to an event.
-        let forwards_as_worker = |code: &PreparedModule| {
-            code.adds_listeners()
-                || code.accesses("passThroughOnException")
-                || code
-                    .uses("fetch")
-                    .any(|occurrence| occurrence.action != Action::Define)
-        };
-        let is_worker = module.0.handler == Hook::Fetch;
-        module.0.is_v1
-            || module.0.assets.is_some()
-            || self.any_reachable_module(name, |code| {
-                code.accesses("next") || is_worker && forwards_as_worker(code)
-            })
     }
 }
 

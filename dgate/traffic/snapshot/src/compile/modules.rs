@@ -247,12 +247,6 @@ impl super::Snapshot {
             .flat_map(|modules| &*modules.schedule)
     }
 
-    /// Returns whether a live module's request handler may pass a request on to later entries.
-    pub fn handler_may_forward(&self, key: &Key) -> bool {
-        let modules = self.artifacts.modules.get(&key.namespace);
-        modules.is_none_or(|modules| modules.compiled.handler_may_forward(&key.name))
-    }
-
     /// Returns the live version of a module.
     pub fn module(&self, key: &Key) -> Option<Arc<dgate_js::JsModule>> {
         self.artifacts
