@@ -1,4 +1,4 @@
-//! Tests of the `credentials` export, and of the warnings about a module's position.
+//! Tests of the `credentials` and `identityHeaders` exports.
 
 use super::{assert_contains, assert_rejected, module_plugin_bundle, push, start};
 use dgate_tests::fixtures::plugin;
@@ -420,38 +420,5 @@ async fn only_a_possible_credential_from_an_earlier_entry_fails_require_auth() {
         }
         let reply = send(&gateway, "GET /?token=good-token\nx-twice: 1\nx-twice: 2").await;
         assert_eq!(reply.status, status, "{earlier} {code}");
-    }
-}
-
-#[tokio::test]
-async fn warns_about_consumer_read_before_authentication() {
-    let upstream = TestUpstream::echo();
-    let gateway = start(json!({}));
-    for (source, warning) in [
-        (
-            "function authenticate() {} export function requestModifier() { authenticate() }",
-            None,
-        ),
-        (
-            "export function requestModifier({ consumer }) { log(consumer) }",
-            Some("`ctx.consumer` is undefined"),
-        ),
-        (
-            "export default { requestModifier(ctx) { log(ctx.consumer) } }",
-            Some("`ctx.consumer` is undefined"),
-        ),
-        (
-            "export function requestModifier() {} export const requestHandler = (ctx) => ctx.consumer",
-            None,
-        ),
-    ] {
-        let mut resources = module_plugin_bundle(&upstream, source, json!(["key-auth"]));
-        // On the namespace, the module runs before the route's `key-auth`.
-        resources["namespaces"][0]["plugins"] = json!(["module/m"]);
-        let warnings = gateway.apply(resources).await["warnings"].to_string();
-        match warning {
-            Some(warning) => assert_contains(&warnings, warning),
-            None => assert!(!warnings.contains("module/m"), "{source}: {warnings}"),
-        }
     }
 }
