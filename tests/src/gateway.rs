@@ -159,7 +159,7 @@ impl TestGateway {
 
     /// Like [`Self::apply`], but as a restore, which accepts what is an error in new input.
     pub async fn restore(&self, bundle: Value) -> Value {
-        let path = "/api/v1/apply?restore=true&listed_order=true&newer=overwrite";
+        let path = "/api/v1/apply?restore=true&entry_positions=true&newer=overwrite";
         let response = self.admin("POST", path, Some(bundle)).await;
         assert_eq!(response.status, 200, "{}", response.text());
         response.json()

@@ -22,7 +22,7 @@ fn fixed_response_server(
 /// A gateway's response to the version check.
 fn status_response() -> Response<String> {
     let response = Response::builder().header("x-dgate-revision", "1");
-    response.body(r#"{"version": "3.5.0"}"#.to_owned()).unwrap()
+    response.body(r#"{"version": "4.0.0"}"#.to_owned()).unwrap()
 }
 
 /// Commands that read nothing but the version before their write.

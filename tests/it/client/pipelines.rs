@@ -70,7 +70,7 @@ const WRITES: [&str; 17] = [
 ];
 
 /// A response that satisfies every command that reads before it writes.
-const READ_RESPONSE: &str = r#"{"name": "s", "revision": 1, "plugins": [{"name": "cors"}], "version": "3.5.0",
+const READ_RESPONSE: &str = r#"{"name": "s", "revision": 1, "plugins": [{"name": "cors"}], "version": "4.0.0",
     "items": [{"name": "cors", "schema": {}}, {"name": "request-id", "schema": {}}]}"#;
 
 #[test]
@@ -179,11 +179,11 @@ fn does_not_take_option_as_message() {
     assert_exit_code(dir.run(&words("delete service s -m --dry-run")), 2);
 }
 
-/// A gateway before 3.5.0 could ignore `dry_run`, and make the change.
+/// An older gateway could ignore `dry_run`, and make the change.
 #[test]
 fn old_gateway_gets_only_reads_and_backups() {
     for (status, body, release) in [
-        (200, r#"{"version": "3.4.0"}"#, "DGate 3.4.0"),
+        (200, r#"{"version": "3.5.0"}"#, "DGate 3.5.0"),
         (404, "{}", "an older release"),
     ] {
         let (server, dir) = mock_gateway(move |_, path| match path {
@@ -206,24 +206,6 @@ fn old_gateway_gets_only_reads_and_backups() {
         dir.run(&words("backup b"));
         let last = server.requests().pop().unwrap();
         assert_eq!(last.uri.path(), "/api/v1/backup");
-    }
-}
-
-#[test]
-fn restore_without_identity_omits_its_flag_for_release_3_5() {
-    let gateway = Process::start(json!({}));
-    let passphrase = "correct horse battery staple";
-    let source = client(&gateway).env("DGATE_BACKUP_PASSPHRASE", passphrase);
-    assert_succeeds(&source, &words("backup b"));
-    let backup = source.path().join("b");
-    let restore = ["apply", "--owner", "a", "-f", backup.to_str().unwrap()];
-    for (version, has_flag) in [("3.5.0", false), ("4.0.0", true)] {
-        let response = json!({"version": version, "revision": 1, "changes": []});
-        let (server, dir) = mock_gateway(move |_, _| (200, response.to_string()));
-        assert_succeeds(&dir.env("DGATE_BACKUP_PASSPHRASE", passphrase), &restore);
-        let sent = server.requests().pop().unwrap().path().to_owned();
-        assert!(sent.contains("bypass_document_validation=true"), "{sent}");
-        assert_eq!(sent.contains("restore=true"), has_flag, "{sent}");
     }
 }
 

@@ -153,7 +153,7 @@ fn patch_aborts_its_rollout_after_concurrent_write() {
         let body = if request.path().starts_with("/api/v1/rollout") {
             rollout.clone()
         } else if request.path() == "/api/v1/status" {
-            json!({"version": "3.5.0"})
+            json!({"version": "4.0.0"})
         } else {
             json!({"namespace": "default", "name": "all", "revision": revision.fetch_add(1, Ordering::Relaxed)})
         };

@@ -16,12 +16,13 @@ use super::{Storage, change_set, expect_status, stop};
 const PROTECTED: u16 = 403;
 const OPEN: u16 = 200;
 
-/// It passes some requests on, because a check after it would otherwise be an error in new input.
-const FUNCTION: &str = "export const requestHandler = (ctx) => ctx.request.headers.has('x-live') ? ctx.next() : 'only for members';";
+pub(super) const FUNCTION: &str = "export const position = 'listed';
+    export const requestHandler = (ctx) => ctx.request.headers.has('x-live') ? ctx.next() : 'only for members';";
 const MODIFIER: &str = "export const requestModifier = () => {};";
-const CHECK: &str = "export const requestModifier = () => new Response('no', { status: 403 });";
+pub(super) const CHECK: &str =
+    "export const requestModifier = () => new Response('no', { status: 403 });";
 
-fn module(name: &str, source: &str) -> Value {
+pub(super) fn module(name: &str, source: &str) -> Value {
     json!({"name": name, "source": source})
 }
 
@@ -41,16 +42,33 @@ fn resources(function: &str) -> Value {
     }))
 }
 
+/// Stops a gateway, and leaves its storage as release 4.0 would have.
+pub(super) fn stop_as_release_4_0(gateway: TestGateway) {
+    let (store, _) = gateway.control().ledger().storage();
+    store
+        .write(older_meta(&gateway, &["entry_positions_since"]))
+        .unwrap();
+    store.sync().unwrap();
+    stop(gateway);
+}
+
+/// A batch that writes the ledger's metadata in format 3, and without these fields.
+fn older_meta(gateway: &TestGateway, fields: &[&str]) -> Batch {
+    let (store, _) = gateway.control().ledger().storage();
+    let mut meta: Value = serde_json::from_slice(&store.get(b"meta").unwrap().unwrap()).unwrap();
+    meta["format"] = 3.into();
+    for field in fields {
+        meta.as_object_mut().unwrap().remove(*field).unwrap();
+    }
+    let mut older = Batch::new();
+    older.put("meta", meta.to_string());
+    older
+}
+
 /// Stops a gateway, and leaves its storage as release 3.5 would have.
 pub(super) fn stop_as_release_3_5(gateway: TestGateway) {
     let (store, _) = gateway.control().ledger().storage();
-    let mut meta: Value = serde_json::from_slice(&store.get(b"meta").unwrap().unwrap()).unwrap();
-    meta.as_object_mut()
-        .unwrap()
-        .remove("listed_order_since")
-        .unwrap();
-    let mut batch = Batch::new();
-    batch.put("meta", meta.to_string());
+    let mut batch = older_meta(&gateway, &["listed_order_since", "entry_positions_since"]);
     store
         .scan(b"", None, &mut |key, _| {
             if String::from_utf8_lossy(key).contains("dgate.withdrawals") {
@@ -64,7 +82,7 @@ pub(super) fn stop_as_release_3_5(gateway: TestGateway) {
     stop(gateway);
 }
 
-fn empty_storage() -> Storage {
+pub(super) fn empty_storage() -> Storage {
     Storage(tempfile::tempdir().unwrap())
 }
 
@@ -74,17 +92,17 @@ async fn older_storage<const N: usize>(bundles: [Value; N]) -> (Storage, Vec<Val
     let gateway = storage.serve();
     let mut revisions = Vec::new();
     for bundle in bundles {
-        revisions.push(gateway.apply(bundle).await["revision"].take());
+        revisions.push(gateway.restore(bundle).await["revision"].take());
     }
     stop_as_release_3_5(gateway);
     (storage, revisions)
 }
 
-async fn read(gateway: &TestGateway, path: &str) -> Value {
+pub(super) async fn read(gateway: &TestGateway, path: &str) -> Value {
     expect_status(gateway.admin_addr(), "GET", path, None, 200).await
 }
 
-async fn send(gateway: &TestGateway, method: &str, path: &str, body: Value) -> Value {
+pub(super) async fn send(gateway: &TestGateway, method: &str, path: &str, body: Value) -> Value {
     expect_status(gateway.admin_addr(), method, path, Some(body), 200).await
 }
 
@@ -92,11 +110,11 @@ async fn setting(gateway: &TestGateway, resource: &str) -> Value {
     read(gateway, resource).await["request_handlers"].take()
 }
 
-async fn status(gateway: &TestGateway, path: &str) -> u16 {
+pub(super) async fn status(gateway: &TestGateway, path: &str) -> u16 {
     get(gateway.addr(), path).await.status
 }
 
-async fn notices(gateway: &TestGateway) -> String {
+pub(super) async fn notices(gateway: &TestGateway) -> String {
     read(gateway, "status").await["notices"].to_string()
 }
 
@@ -126,7 +144,7 @@ async fn first_start_changes_only_the_affected_routes_once() {
 }
 
 #[tokio::test]
-async fn migration_keeps_an_order_that_new_input_cannot_choose() {
+async fn route_gets_the_setting_for_an_inherited_handler() {
     let mut all = resources(FUNCTION);
     all["services"][0]["plugins"] = json!(["module/function"]);
     all["routes"][0]["plugins"] = json!(["module/check"]);
@@ -134,8 +152,6 @@ async fn migration_keeps_an_order_that_new_input_cannot_choose() {
     let gateway = storage.serve();
     assert_eq!(setting(&gateway, "route/default/r").await, "last");
     assert_eq!(status(&gateway, "/r").await, PROTECTED);
-    let problems = read(&gateway, "status").await["problems"].to_string();
-    assert!(problems.contains("inherited request handler"), "{problems}");
 }
 
 #[tokio::test]
@@ -157,11 +173,7 @@ async fn write_keeps_the_setting_until_it_is_switched_or_removed() {
     send(&gateway, "POST", "apply?owner=ci", route_bundle(edited)).await;
     assert_eq!(status(&gateway, "/r").await, PROTECTED);
 
-    for (value, expected) in [
-        (json!("listed"), OPEN),
-        (json!("last"), PROTECTED),
-        (Value::Null, OPEN),
-    ] {
+    for value in [Value::Null, json!("listed")] {
         send(
             &gateway,
             "PATCH",
@@ -170,12 +182,52 @@ async fn write_keeps_the_setting_until_it_is_switched_or_removed() {
         )
         .await;
         assert_eq!(setting(&gateway, "route/default/r").await, value);
-        assert_eq!(status(&gateway, "/r").await, expected, "{value}");
-        assert_eq!(
-            notices(&gateway).await.contains("handlers_last"),
-            value == "last"
-        );
+        assert_eq!(status(&gateway, "/r").await, OPEN, "{value}");
+        assert!(!notices(&gateway).await.contains("handlers_last"));
     }
+}
+
+fn resources_with_handlers_last() -> Value {
+    let mut all = resources(FUNCTION);
+    all["routes"][0]["request_handlers"] = json!("last");
+    all
+}
+
+#[tokio::test]
+async fn omitting_a_setting_that_files_declared_in_release_4_0_removes_it() {
+    let storage = empty_storage();
+    let gateway = storage.serve();
+    gateway.restore(resources_with_handlers_last()).await;
+    stop_as_release_4_0(gateway);
+    stop(storage.serve());
+
+    let gateway = storage.serve();
+    assert_eq!(status(&gateway, "/r").await, PROTECTED);
+    gateway.apply(resources(FUNCTION)).await;
+    assert_eq!(setting(&gateway, "route/default/r").await, Value::Null);
+}
+
+#[tokio::test]
+async fn migrated_setting_belongs_to_the_files_once_they_declare_it() {
+    let storage = empty_storage();
+    let gateway = storage.serve();
+    gateway.apply(resources(FUNCTION)).await;
+    stop_as_release_3_5(gateway);
+    let gateway = storage.serve();
+    // A patch repeats the stored value, which is no declaration.
+    send(
+        &gateway,
+        "PATCH",
+        "route/default/r",
+        json!({"tags": ["edited"]}),
+    )
+    .await;
+    gateway.apply(resources(FUNCTION)).await;
+    assert_eq!(setting(&gateway, "route/default/r").await, "last");
+
+    gateway.apply(resources_with_handlers_last()).await;
+    gateway.apply(resources(FUNCTION)).await;
+    assert_eq!(setting(&gateway, "route/default/r").await, Value::Null);
 }
 
 #[tokio::test]
@@ -216,11 +268,9 @@ async fn most_specific_setting_wins() {
                 all[kind][0]["request_handlers"] = value.into();
             }
         }
-        assert_eq!(
-            status(&TestGateway::start(all.clone()), "/r").await,
-            expected,
-            "{all}"
-        );
+        let gateway = TestGateway::start(json!({}));
+        gateway.restore(all.clone()).await;
+        assert_eq!(status(&gateway, "/r").await, expected, "{all}");
     }
 }
 

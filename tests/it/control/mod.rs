@@ -8,6 +8,7 @@ mod concurrent;
 mod default_namespace;
 mod disk;
 mod documents;
+mod entry_positions;
 mod folder;
 mod handler_order;
 mod incremental;

@@ -7,7 +7,7 @@
 //!
 //! Data goes to stdout, and everything else to stderr.
 //!
-//! - `commands` changes only gateways of release 3.5.0 or later, and checks the version before its
+//! - `commands` changes only gateways of release 4.0.0 or later, and checks the version before its
 //!   first write. It omits parameters that have their default value, because a gateway rejects
 //!   those that it does not know. With `-o json`, it prints the response verbatim, or the failure
 //!   as JSON.

@@ -199,8 +199,8 @@ impl SharedBuckets {
             .collect()
     }
 
-    /// Returns a message with the changed buckets, if there are any. Its second frame, which nodes
-    /// of release 3.5 neither send nor read, lists the refundable ones.
+    /// Returns a message with the changed buckets, if there are any. Its second frame lists the
+    /// refundable ones.
     fn take_changes(&self) -> Option<Bytes> {
         let mut buckets = self.0.lock();
         let changes = buckets.take_changes();
@@ -217,10 +217,7 @@ impl SharedBuckets {
     /// sender's count, and any other bucket the higher count.
     pub(super) fn merge(&self, frames: &[Bytes]) -> io::Result<()> {
         let changes: Vec<(u128, u64)> = wire::parse_head(frames)?;
-        let refundable: Vec<u128> = match frames {
-            [_, rest @ ..] if !rest.is_empty() => wire::parse_head(rest)?,
-            _ => Vec::new(),
-        };
+        let refundable: Vec<u128> = wire::parse_head(frames.get(1..).unwrap_or_default())?;
         let mut buckets = self.0.lock();
         for bucket in refundable {
             buckets.full_at.remove(&bucket);
@@ -393,15 +390,6 @@ mod tests {
             follower.merge(&changes(&leader)).unwrap();
             assert_eq!(remaining(&follower), LIMIT - 7 + returned);
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn reads_the_single_frame_of_release_3_5() {
-        let leader = SharedBuckets::new();
-        let follower = SharedBuckets::new();
-        leader.grant_as_leader(&claim(7, 0), NODES);
-        follower.merge(&changes(&leader)[..1]).unwrap();
-        assert_eq!(remaining(&follower), LIMIT - 7);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! Compatibility checks for clusters with mixed releases.
 //!
 //! `Member::commands` lists the *kinds* of commands that a node supports, one letter each. A node
-//! without all kinds of release 3.5.0 is *outdated*: it cannot join, and no change is accepted while
+//! without all kinds of release 4.0.0 is *outdated*: it cannot join, and no change is accepted while
 //! it runs. Each build also has a *vocabulary*: the plugins and configuration fields that it
 //! supports.
 
@@ -21,8 +21,8 @@ use tokio::time::{Instant, timeout_at};
 /// The release of this node.
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// The command kinds of release 3.5.0, the oldest release that can share a cluster with this one.
-const REQUIRED_KINDS: &str = "ciopuhwgfkbsatvxyzrn";
+/// The command kinds of release 4.0.0, the oldest release that can share a cluster with this one.
+const REQUIRED_KINDS: &str = "ciopuhwgfkbsatvxyzrnd";
 
 fn is_outdated(member: &Member) -> bool {
     !REQUIRED_KINDS
@@ -30,11 +30,24 @@ fn is_outdated(member: &Member) -> bool {
         .all(|kind| member.commands.contains(kind))
 }
 
-/// Checks that node `id` runs release 3.5.0 or later.
-pub(super) fn check_release(id: u64, member: &Member) -> Result<(), String> {
+/// Whether a member runs release 5.0 or later.
+fn reads_exclusive_kinds(member: &Member) -> bool {
+    member.commands.contains(Entry::EXCLUSIVE_KINDS)
+}
+
+fn outdated_message(id: u64) -> String {
+    format!("{OLDER_NODE} {id} is older than 4.0.0: upgrade that node, or stop and remove it")
+}
+
+/// Checks that node `id` runs a release that can be a member of the cluster with this `state`.
+pub(super) fn check_release(id: u64, member: &Member, state: &State) -> Result<(), String> {
     if is_outdated(member) {
+        return Err(outdated_message(id));
+    }
+    // Such a node would run the stored plugin entries in another order.
+    if state.has_entry_positions() && !reads_exclusive_kinds(member) {
         return Err(format!(
-            "{OLDER_NODE} {id} is older than 3.5.0: upgrade that node, or stop and remove it"
+            "{OLDER_NODE} {id} is older than 5.0.0, and the cluster's data is from that release or later: upgrade that node"
         ));
     }
     Ok(())
@@ -58,18 +71,6 @@ impl OtherBuilds {
     /// large entries.
     pub(super) fn check(&self, entry: &Entry, state: &State) -> Result<(), Rejection> {
         for (id, member) in &self.members {
-            if entry.prunes_too_much_on(&member.commands, state) {
-                let reason = format!(
-                    "{OLDER_NODE} {id} would also prune consumers and other owners' resources: upgrade that node first, or apply without pruning"
-                );
-                return Err(Rejection::of_kind(DiagnosticKind::OlderNode, reason));
-            }
-            if entry.is_unsupported_rollout_on(&member.commands, state) {
-                let reason = format!(
-                    "{OLDER_NODE} {id} cannot roll out secrets or the files of an owner: upgrade that node first, or apply without a rollout"
-                );
-                return Err(Rejection::of_kind(DiagnosticKind::OlderNode, reason));
-            }
             let new_specs = entry.change.ops.iter().filter_map(|op| match op {
                 Op::Put(spec, _) | Op::Restore(spec) => Some(&**spec),
                 Op::Write(_) | Op::Delete(_) => None,
@@ -83,23 +84,36 @@ impl OtherBuilds {
 }
 
 impl Cluster {
-    /// Checks that no outdated member is running. The member list alone does not show that: after an
-    /// upgrade with all nodes stopped, it has each node's former kinds until that node has rejoined.
+    /// Checks that no outdated member can apply a change, and returns whether the member list has
+    /// one. The list alone does not show what a node runs: after an upgrade with all nodes stopped,
+    /// it has each node's former kinds until that node has rejoined.
     ///
-    /// An outdated member that returns later halts on the first [entry](Entry::kind) that it has
-    /// missed, and applies it after its upgrade.
-    pub(super) async fn check_no_outdated_member_runs(&self) -> Result<(), String> {
+    /// While the list has such a member, entries get an [exclusive kind](Entry::exclusive_kind). If
+    /// the member returns, it halts on the first one, and applies it after its upgrade. A member of
+    /// release 4.0 would halt too, so no change is accepted while the list has both.
+    pub(super) async fn check_outdated_members(&self) -> Result<bool, String> {
         let members = self.members();
+        let Some((outdated, _)) = members.nodes().find(|(_, member)| is_outdated(member)) else {
+            return Ok(false);
+        };
         for (id, member) in members.nodes() {
-            if *id == self.id || !is_outdated(member) || self.statuses.is_unreachable(*id) {
+            if *id == self.id || reads_exclusive_kinds(member) {
+                continue;
+            }
+            if !is_outdated(member) {
+                return Err(outdated_message(*outdated));
+            }
+            if self.statuses.is_unreachable(*id) {
                 continue;
             }
             let to = Recipient::member(*id, member);
-            if let Ok(status) = self.peers.status(&to, self.timeouts.poll_timeout).await {
-                check_release(*id, &status.member)?;
+            if let Ok(status) = self.peers.status(&to, self.timeouts.poll_timeout).await
+                && !reads_exclusive_kinds(&status.member)
+            {
+                return Err(outdated_message(*id));
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Returns the IDs of the members, running or not, whose release applies changes differently

@@ -52,8 +52,8 @@ pub struct Member {
 /// letter if the previous release would apply it differently. No letter may be dropped, because
 /// other nodes would then apply entries by the rules of an older release.
 pub(super) fn known_command_kinds() -> String {
-    // `r` retires a node ID, and `n` renews one. No command has `d`, which tells this release from
-    // 3.5 in the member list.
+    // `r` retires a node ID, and `n` renews one. No command has `d`, which tells release 4.0 from 3.5
+    // in the member list.
     [Entry::KINDS, "rnd"].concat()
 }
 
@@ -83,7 +83,10 @@ const ID_LENGTH: usize = 32;
 
 impl Command {
     pub(super) fn change(id: &str, entry: &Entry) -> Self {
-        let kind = entry.kind();
+        Self::change_of_kind(id, entry.kind(), entry)
+    }
+
+    pub(super) fn change_of_kind(id: &str, kind: char, entry: &Entry) -> Self {
         let text = entry.to_bytes();
         Self(format!("{id}{kind}{}", String::from_utf8_lossy(&text)).into())
     }

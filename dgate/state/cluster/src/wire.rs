@@ -6,6 +6,7 @@ use super::types::{
     Ballot, ClusterOrigin, EntryHead, LogEntry, LogPosition, Member, Types, is_default,
 };
 use bytes::{BufMut, Bytes, BytesMut};
+use dgate_model::input::DiagnosticKind;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
@@ -279,6 +280,9 @@ pub(super) enum WriteOutcome {
     Refused {
         after: Option<u64>,
         reason: String,
+        /// The [code](DiagnosticKind::code) of the error's kind. Release 4.0 sends none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        code: Option<String>,
     },
     /// The recipient is not the leader. `leader` is the current leader, if known.
     NotLeader {
@@ -286,6 +290,16 @@ pub(super) enum WriteOutcome {
     },
     NoQuorum,
     Unconfirmed,
+}
+
+impl WriteOutcome {
+    pub(super) fn refused(after: Option<u64>, kind: &DiagnosticKind, reason: String) -> Self {
+        Self::Refused {
+            after,
+            reason,
+            code: kind.code().map(str::to_owned),
+        }
+    }
 }
 
 /// The leader's response with the index that must be applied before a consistent read.

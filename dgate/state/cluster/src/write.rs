@@ -143,15 +143,6 @@ impl Log for ClusterLog {
         self.0.cluster().members().get_node(&node).is_some()
     }
 
-    fn select_rules(&self, entry: &mut Entry) {
-        let members = self.0.cluster().members();
-        entry.select_rules(|kind| {
-            members
-                .nodes()
-                .all(|(_, member)| member.commands.contains(kind))
-        });
-    }
-
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection> {
         if entry.changes_only_documents() {
             return Ok(());
@@ -265,6 +256,12 @@ impl Cluster {
         command: Command,
         entry: Entry,
     ) -> Result<Applied, Rejection> {
+        // An outdated leader would accept the change.
+        if !self.is_leader()
+            && let Err(reason) = self.check_outdated_members().await
+        {
+            return Err(Rejection::of_kind(DiagnosticKind::OlderNode, reason));
+        }
         let mut result = self.machine.wait_for(id);
         let installations = self.machine.watch_installations();
         let outcome = self.submit(command.clone()).await;
@@ -284,11 +281,17 @@ impl Cluster {
                 Ok(Ok(result)) => result,
                 _ => Err(Rejection::Unconfirmed),
             },
-            WriteOutcome::Refused { after, reason } => {
-                // An outdated leader rejects every change, but cannot say why.
-                let outdated = self.check_no_outdated_member_runs().await.err();
-                let reason = outdated.unwrap_or(reason);
-                Err(self.rejection(entry, after, reason).await)
+            WriteOutcome::Refused {
+                after,
+                reason,
+                code,
+            } => {
+                let kind = match code {
+                    Some(code) => DiagnosticKind::from_code(&code),
+                    None => release_4_0::kind_of(&reason),
+                };
+                let refusal = Rejection::of_kind(kind, reason);
+                Err(self.rejection(entry, after, refusal).await)
             }
             WriteOutcome::NotLeader { .. } | WriteOutcome::NoQuorum => Err(Rejection::NoQuorum),
         }
@@ -318,12 +321,12 @@ impl Cluster {
 
     /// Recompiles a change that the leader rejected, to report the errors with their input
     /// positions.
-    async fn rejection(&self, entry: Entry, after: Option<u64>, reason: String) -> Rejection {
+    async fn rejection(&self, entry: Entry, after: Option<u64>, refusal: Rejection) -> Rejection {
         let _ = self.wait_until_applied(after).await;
         let control = self.control.clone();
         match tasks::blocking(move || control.check(entry)).await {
             Ok(Err(rejection)) => rejection,
-            _ => Rejection::of_kind(release_4_0::kind_of(&reason), reason),
+            _ => refusal,
         }
     }
 
@@ -379,22 +382,17 @@ impl Cluster {
         if !self.has_quorum() || self.membership.other_cluster().is_some() {
             return WriteOutcome::NoQuorum;
         }
-        if let Err(reason) = self.check_no_outdated_member_runs().await {
-            return WriteOutcome::Refused {
-                after: None,
-                reason,
-            };
-        }
+        let has_outdated_member = match self.check_outdated_members().await {
+            Ok(has_outdated_member) => has_outdated_member,
+            Err(reason) => return WriteOutcome::refused(None, &DiagnosticKind::OlderNode, reason),
+        };
         let bytes = command.0.len();
         let unparsed = command.clone();
         let read = move || unparsed.read().map(|(id, work)| (id.to_owned(), work));
         let read = tasks::blocking_if_large(bytes, read).await;
         let (id, work) = match read.unwrap_or_else(|error| Err(error.to_string())) {
             Ok(read) => read,
-            Err(reason) => {
-                let after = None;
-                return WriteOutcome::Refused { after, reason };
-            }
+            Err(reason) => return WriteOutcome::refused(None, &DiagnosticKind::Other, reason),
         };
         let CommandAction::Change(mut entry) = work else {
             return self.write(command).await;
@@ -404,9 +402,13 @@ impl Cluster {
         }
         entry.stamp();
         entry.make_sweep_explicit();
-        let Ok((command, entry)) =
-            tasks::blocking_if_large(bytes, move || (Command::change(&id, &entry), entry)).await
-        else {
+        let kind = if has_outdated_member {
+            entry.exclusive_kind()
+        } else {
+            entry.kind()
+        };
+        let serialize = move || (Command::change_of_kind(&id, kind, &entry), entry);
+        let Ok((command, entry)) = tasks::blocking_if_large(bytes, serialize).await else {
             return WriteOutcome::NoQuorum;
         };
         if entry.changes_only_documents() {
@@ -422,10 +424,7 @@ impl Cluster {
             return WriteOutcome::NoQuorum;
         }
         if let Err(reason) = self.check_members_can_read(&command).await {
-            return WriteOutcome::Refused {
-                after: None,
-                reason,
-            };
+            return WriteOutcome::refused(None, &DiagnosticKind::OlderNode, reason);
         }
         let other_builds = self.other_builds().await;
         // Load modules before locking, because top-level code may run for seconds. They stay loaded
@@ -439,10 +438,7 @@ impl Cluster {
             match tasks::blocking(preload).await {
                 Ok(preloaded) => preloaded,
                 Err(error) => {
-                    return WriteOutcome::Refused {
-                        after: None,
-                        reason: error.to_string(),
-                    };
+                    return WriteOutcome::refused(None, &DiagnosticKind::Other, error.to_string());
                 }
             }
         } else {
@@ -476,11 +472,22 @@ impl Cluster {
             control.check(entry)
         })
         .await;
-        let checked = checked
-            .map_err(|e| e.to_string())
-            .and_then(|result| result.map_err(|e| e.to_string()));
-        if let Err(reason) = checked {
-            return WriteOutcome::Refused { after, reason };
+        match checked {
+            Ok(Ok(_)) => {}
+            Ok(Err(rejection)) => {
+                let kind = match &rejection {
+                    Rejection::Invalid(errors) => errors.first().map(|error| error.kind.clone()),
+                    _ => None,
+                };
+                return WriteOutcome::refused(
+                    after,
+                    &kind.unwrap_or_default(),
+                    rejection.to_string(),
+                );
+            }
+            Err(error) => {
+                return WriteOutcome::refused(after, &DiagnosticKind::Other, error.to_string());
+            }
         }
         if !can_lead() || self.raft.metrics().borrow().current_term != current_term {
             return WriteOutcome::NotLeader { leader: None };

@@ -2,7 +2,7 @@
 //!
 //! A read and its result are encrypted [files](UnsavedFiles), like a
 //! [deferred write](super::deferred_writes). They need no durability, because only a running
-//! request waits for them. Release 3.5 ignores these files, so a read that it should serve times out.
+//! request waits for them.
 
 use super::pending_reply::PendingReply;
 use dgate_core::BoxError;

@@ -28,19 +28,17 @@ impl Drift {
         {
             fields.retain(|name| name != "disabled");
         }
-        if let Some(fields) = &mut fields
-            && declared.request_handlers().is_none()
-            && actual.is_some_and(Spec::has_handlers_last)
-        {
-            fields.retain(|name| name != "request_handlers");
-        }
-        // What the migration of older data has pinned is no drift either.
+        // What a migration has added is no drift.
         if let Some(fields) = fields.as_mut().filter(|fields| !fields.is_empty())
             && let Some(actual) = actual
-            && let Some(pinned) = state.with_older_defaults(declared)
         {
-            let differing = pinned.differing_fields(actual);
-            fields.retain(|name| differing.contains(name));
+            let mut migrated = declared.clone();
+            state.retain_migrated_settings(&mut migrated);
+            let pinned = state.with_older_defaults(&migrated);
+            for form in [&migrated].into_iter().chain(&pinned) {
+                let differing = form.differing_fields(actual);
+                fields.retain(|name| differing.contains(name));
+            }
         }
         if fields.as_ref().is_some_and(Vec::is_empty) {
             return None;
@@ -69,8 +67,8 @@ impl Drift {
 pub(super) struct FileComparison {
     matching: Vec<Key>,
     drifted: Vec<(Spec, Drift)>,
-    /// The declarations that match, but omit the stored `request_handlers`.
-    without_order: Vec<Spec>,
+    /// The declarations that match, but may omit what a migration has added.
+    without_migrated: Vec<Spec>,
 }
 
 impl FileComparison {
@@ -93,10 +91,8 @@ impl FileComparison {
             };
             match Drift::between(&item.spec, next, current) {
                 Some(drift) => comparison.drifted.push((item.spec, drift)),
-                None if item.spec.request_handlers().is_none()
-                    && stored.is_some_and(|stored| stored.spec.has_handlers_last()) =>
-                {
-                    comparison.without_order.push(item.spec)
+                None if stored.is_some_and(|stored| may_be_migrated(&stored.spec)) => {
+                    comparison.without_migrated.push(item.spec)
                 }
                 None => comparison.matching.push(item.key),
             }
@@ -114,6 +110,10 @@ impl FileComparison {
             ),
         })
     }
+}
+
+fn may_be_migrated(spec: &Spec) -> bool {
+    spec.has_handlers_last() || spec.marked_entries().next().is_some()
 }
 
 /// What the last applied configuration file declares.
@@ -165,7 +165,7 @@ impl Control {
         let FileComparison {
             matching,
             drifted,
-            without_order,
+            without_migrated,
         } = comparison;
         if !drifted.is_empty() {
             tracing::warn!(
@@ -183,7 +183,7 @@ impl Control {
             others: drifted
                 .into_iter()
                 .map(|(spec, _)| spec)
-                .chain(without_order)
+                .chain(without_migrated)
                 .collect(),
             cached: None,
         };

@@ -19,7 +19,7 @@ pub(super) struct FileResource {
 
 impl FileResource {
     /// Returns the resource as it would be stored, keeping the stored credentials, secret data and
-    /// `request_handlers` if the file omits them.
+    /// migrated settings if the file omits them.
     pub(super) fn with_stored_credentials(&self, current: &State) -> Spec {
         let mut spec = self.spec.clone();
         if let Some(stored) = current.get(&self.key) {

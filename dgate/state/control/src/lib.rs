@@ -52,10 +52,10 @@ mod file_resource;
 mod findings;
 mod former_file;
 mod global_secrets;
-mod handler_order;
 mod imports;
 mod log;
 mod masks;
+mod migration;
 #[cfg(feature = "js")]
 mod module_quotas;
 #[cfg(feature = "js")]
@@ -241,7 +241,7 @@ impl Control {
         // the changeset, so that all replicas get the same random salts.
         #[cfg(feature = "seal")]
         self.passwords.hash(&mut entry.change, &self.committed())?;
-        let _older_modules = self.keep_older_handler_order(&mut entry)?;
+        let _older_modules = self.migrate_older_input(&mut entry)?;
         self.record_rollout_endings(&mut entry);
         entry.stamp();
         self.enable_rollout_completion(&mut entry);
@@ -259,11 +259,6 @@ impl Control {
             if !dry_run {
                 confirm_advance()?;
                 return self.propose(log, entry, globals);
-            }
-            // `apply --rollout` deletes what its dry run prunes, so pruning keeps the current rules.
-            let keeps_rules = entry.options.prune && entry.options.plans_rollout;
-            if !keeps_rules && matches!(entry.command, dgate_ledger::Command::Change { .. }) {
-                log.select_rules(&mut entry);
             }
         }
 
@@ -353,7 +348,7 @@ impl Control {
         ledger.seal_plugin_configs(compiler.registry().clone());
         let control = Self::open_inactive(compiler, ledger);
         control.serve_stored()?;
-        control.migrate_handler_order();
+        control.migrate();
         control.record_stored_marks();
         Ok(control)
     }

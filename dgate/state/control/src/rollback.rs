@@ -6,7 +6,7 @@
 
 use super::paired_secrets::{self, PairedSecret, Restored};
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
-use dgate_ledger::Ownership;
+use dgate_ledger::{MigrationStep, Ownership};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Spec, State, Stored};
 use std::collections::BTreeSet;
@@ -24,15 +24,13 @@ enum Target {
 }
 
 impl Target {
-    /// Whether the restored versions are from a time when all request handlers ran last.
-    fn predates_listed_order(self, current: &State) -> bool {
+    /// The first step of the migration that the restored versions predate.
+    fn first_missing_step(self, current: &State) -> Option<MigrationStep> {
         let revision = match self {
             Self::To(revision) => revision,
             Self::Undo(id) => id.saturating_sub(1),
         };
-        current
-            .listed_order_since()
-            .is_none_or(|since| revision < since)
+        MigrationStep::first_missing(current, revision)
     }
 }
 
@@ -106,7 +104,7 @@ impl Control {
                     self.resources_before(&current, id)?
                 }
             };
-            options.predates_listed_order = target.predates_listed_order(&current);
+            options.first_missing_step = target.first_missing_step(&current);
             let reverted = match target {
                 Target::To(to) => self.ledger().revisions_after(to, usize::MAX)?,
                 Target::Undo(id) => Vec::from_iter(self.ledger().revision(id)?),
@@ -200,23 +198,23 @@ impl Control {
         let history = history.ok_or(Rejection::NoRevision(id))?;
         let mut restored = Restored::new();
         let has_gaps = !self.ledger().has_history_after(id);
-        let is_older = Target::Undo(id).predates_listed_order(current);
+        let missing_step = Target::Undo(id).first_missing_step(current);
         for mut changed in history.changes {
             let key = changed.change.key;
             let (owner_before, owner_after) = changed.holders;
             let stored = current.get(&key);
-            // The migration of `request_handlers` does not count as a later change.
-            if is_older
-                && stored.is_some_and(|stored| stored.spec.request_handlers().is_some())
+            // A migration does not count as a later change.
+            if let Some(step) = missing_step
+                && let Some(stored) = stored
                 && let Some(after) = &mut changed.after
             {
-                after.default_to_handlers_last();
-            }
-            if is_older
-                && !current.has_older_defaults()
-                && let Some(after) = &mut changed.after
-            {
-                current.pin_older_defaults(after);
+                if step == MigrationStep::HandlerOrder && !current.has_older_defaults() {
+                    if stored.spec.request_handlers().is_some() {
+                        after.default_to_handlers_last();
+                    }
+                    current.pin_older_defaults(after);
+                }
+                after.copy_marks_from(&stored.spec);
             }
             let has_same_owner = stored.is_none_or(|stored| stored.owner() == owner_after.name());
             let is_same =
@@ -274,8 +272,8 @@ impl Control {
             match (earlier, current.get(&key)) {
                 (Some((earlier, holder)), stored) => {
                     let owner_differs = self.restore_owner(options, current, &key, holder);
-                    // An older version may need `request_handlers`, even if it looks the same.
-                    let may_need_order = options.predates_listed_order
+                    // An older version may need a migration, even if it looks the same.
+                    let may_need_order = options.first_missing_step.is_some()
                         && matches!(key.kind, Kind::Namespace | Kind::Service | Kind::Route);
                     let differs = stored.is_none_or(|stored| stored.spec != earlier);
                     if owner_differs || differs || may_need_order {

@@ -106,18 +106,29 @@ impl Control {
                 Some(item) => {
                     // Try the digests under all known keys, because a rollout restored from a
                     // backup was digested with the backup's key.
-                    let mut spec = item.with_stored_credentials(current);
-                    // The candidate has the `request_handlers` that was stored at its time.
+                    let retained = item.with_stored_credentials(current);
+                    // The candidate has the marks and the `request_handlers` of its time.
+                    let has_marks = retained.marked_entries().next().is_some();
+                    let mut specs = vec![retained];
+                    if has_marks {
+                        let mut unmarked = item.spec.clone();
+                        if let Some(stored) = current.get(&item.key) {
+                            unmarked.retain_omitted_sensitive(&stored.spec);
+                        }
+                        specs.push(unmarked);
+                    }
                     let orders = match item.spec.request_handlers() {
                         None => &[None, Some(HandlerOrder::Last), Some(HandlerOrder::Listed)][..],
                         declared => &[declared],
                     };
-                    let found = orders.iter().find_map(|order| {
-                        spec.set_request_handlers(*order);
-                        let pinned = current.with_older_defaults(&spec);
-                        let forms = [&spec].into_iter().chain(&pinned);
-                        let mut digests = forms.flat_map(|form| current.keys().versions(form));
-                        digests.find_map(|version| versions.get(&version))
+                    let found = specs.into_iter().find_map(|mut spec| {
+                        orders.iter().find_map(|order| {
+                            spec.set_request_handlers(*order);
+                            let pinned = current.with_older_defaults(&spec);
+                            let forms = [&spec].into_iter().chain(&pinned);
+                            let mut digests = forms.flat_map(|form| current.keys().versions(form));
+                            digests.find_map(|version| versions.get(&version))
+                        })
                     });
                     matching_writes.extend(found.map(|rollout| (*item, *rollout)));
                 }

@@ -20,7 +20,7 @@ impl Entry {
     pub fn is_urgent(&self) -> bool {
         match &self.command {
             Command::Change { .. } => self.change.ops.iter().all(|op| matches!(op, Op::Delete(_))),
-            Command::Increment(_) | Command::Assemble(_) | Command::MigrateHandlerOrder(_) => false,
+            Command::Increment(_) | Command::Assemble(_) | Command::Migrate(_) => false,
             Command::Rollout(command) => matches!(
                 **command,
                 RolloutCommand::Settle(_)

@@ -179,14 +179,10 @@ pub struct Options {
     /// Makes a restore keep newer documents in collections with `on_restore: keep_newer`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_rules: Option<Arc<RestoreRules>>,
-    /// Whether the resources come from a backup or a revision in which all request handlers ran
-    /// last. Only the proposing node reads this.
+    /// The first step that the resources lack, if they come from an older backup or revision. Only
+    /// the proposing node reads this.
     #[serde(skip)]
-    pub predates_listed_order: bool,
-    /// Whether this dry run computes the changes of `apply --rollout`. That command deletes the pruned
-    /// resources by name, so the pruning of an older cluster member does not apply.
-    #[serde(skip)]
-    pub plans_rollout: bool,
+    pub first_missing_step: Option<super::MigrationStep>,
     /// Makes a write without `request_handlers` remove the stored value instead of keeping it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub removes_handler_order: bool,

@@ -2,8 +2,9 @@
 //! are applied.
 
 use super::file::FileDeclarations;
+use super::migration::{Migration, MigrationStep};
 use dgate_model::resource::rollout::Settings;
-use dgate_model::resource::{Increment, Key, State};
+use dgate_model::resource::{Increment, Key};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::sync::Arc;
@@ -25,17 +26,8 @@ pub enum Command {
     /// Represents the large entry that is assembled from the [pieces](super::pieces) with these
     /// IDs.
     Assemble(Vec<String>),
-    /// Ends the period in which `request_handlers` defaults to `last`.
-    MigrateHandlerOrder(Arc<HandlerOrderMigration>),
-}
-
-/// The resources of older data that get `request_handlers: last`.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct HandlerOrderMigration {
-    /// The keys, in the store's encoding.
-    pub(super) keys: Vec<String>,
-    /// The active rollouts whose candidates were examined.
-    pub(super) rollouts: Vec<u64>,
+    /// Migrates the resources of an older release.
+    Migrate(Arc<Migration>),
 }
 
 impl Command {
@@ -45,26 +37,19 @@ impl Command {
         completes_rollouts: false,
     };
 
-    /// The migration of `state`, in which the resources with these keys need the older order.
-    pub fn migrate_handler_order(state: &State, keys: impl Iterator<Item = Key>) -> Self {
-        Self::MigrateHandlerOrder(Arc::new(HandlerOrderMigration {
-            keys: keys.map(|key| super::layout::encode_key(&key)).collect(),
-            rollouts: state.active_rollouts().map(|rollout| rollout.id).collect(),
-        }))
+    pub(super) fn is_migration(&self) -> bool {
+        matches!(self, Self::Migrate(_))
     }
 
-    pub(super) fn is_migration(&self) -> bool {
-        matches!(self, Self::MigrateHandlerOrder(_))
+    pub(super) fn is_migration_step(&self, step: MigrationStep) -> bool {
+        matches!(self, Self::Migrate(migration) if migration.step == step)
     }
 
     /// The declarations of the configuration file, if the command comes from one.
     pub fn file(&self) -> Option<&FileDeclarations> {
         match self {
             Self::Change { file, .. } => file.as_ref(),
-            Self::Increment(_)
-            | Self::Rollout(_)
-            | Self::Assemble(_)
-            | Self::MigrateHandlerOrder(_) => None,
+            Self::Increment(_) | Self::Rollout(_) | Self::Assemble(_) | Self::Migrate(_) => None,
         }
     }
 }

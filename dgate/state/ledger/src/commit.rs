@@ -104,6 +104,8 @@ impl Ledger {
         let mut meta = inner.meta.clone();
         meta.applied = index;
         meta.listed_order_since = after.listed_order_since();
+        meta.entry_positions_since = after.entry_positions_since();
+        meta.update_format();
         if after.keys() != before.keys() {
             meta.digest_key = self.seal_keys(after.keys().clone());
         }

@@ -5,9 +5,10 @@
 
 use super::change::{ChangeSet, Op, Options};
 use super::clock::now;
-use super::command::{Command, HandlerOrderMigration, RolloutCommand};
+use super::command::{Command, RolloutCommand};
 use super::file::FileDeclarations;
 use super::layout::encode_key;
+use super::migration::{Migration, MigrationStep};
 use super::{Unreadable, layout};
 use dgate_model::config::Node;
 use dgate_model::resource::{FileDigest, Increment, Key, Kind, Ownership, Spec};
@@ -61,7 +62,8 @@ struct SerializedEntry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sweep_until: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    handler_order: Option<Arc<HandlerOrderMigration>>,
+    #[serde(rename = "handler_order")]
+    migration: Option<Arc<Migration>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -100,17 +102,27 @@ struct SerializedFile {
 impl Entry {
     /// The one-letter tags of all entry kinds, including those that only stored logs contain. The
     /// cluster itself uses `r`, `n` and `d`.
-    pub const KINDS: &str = "ciopuhwgfkbsatvxyz";
+    pub const KINDS: &str = "ciopuhwgfkbsatvxyzej";
 
-    /// The tag of an ordinary entry. A node before release 3.5 halts on it, instead of applying the
-    /// entry differently.
+    /// The tag of an ordinary entry.
     const CHANGE: char = 'y';
 
     /// The tag of a restore or of an entry in pieces.
     const RESTORE: char = 'z';
 
-    /// The tags that give an entry the longer timeout of a restore. Release 3.5 also writes `a`.
-    pub const RESTORE_KINDS: [char; 2] = [Self::RESTORE, 'a'];
+    /// Like `CHANGE`, but a node before release 5.0 halts on it, instead of applying the entry
+    /// differently.
+    const EXCLUSIVE_CHANGE: char = 'e';
+
+    /// The same for `RESTORE`.
+    const EXCLUSIVE_RESTORE: char = 'j';
+
+    /// The tags that no node before release 5.0 applies, so that no [older rules](Self::select_rules)
+    /// are needed.
+    pub const EXCLUSIVE_KINDS: [char; 2] = [Self::EXCLUSIVE_CHANGE, Self::EXCLUSIVE_RESTORE];
+
+    /// The tags that give an entry the longer timeout of a restore.
+    pub const RESTORE_KINDS: [char; 2] = [Self::RESTORE, Self::EXCLUSIVE_RESTORE];
 
     /// Returns whether the entry restores a backup, or a part of one.
     pub fn is_restore(&self) -> bool {
@@ -141,7 +153,7 @@ impl Entry {
                 **command,
                 RolloutCommand::Start(_) | RolloutCommand::Replace { .. }
             ),
-            Command::MigrateHandlerOrder(_) => false,
+            Command::Migrate(_) => false,
             _ => self.options.strict || self.options.scope.is_some(),
         }
     }
@@ -163,8 +175,22 @@ impl Entry {
     pub fn kind(&self) -> char {
         if self.is_restore() || matches!(self.command, Command::Assemble(_)) {
             Self::RESTORE
+        } else if self
+            .command
+            .is_migration_step(MigrationStep::EntryPositions)
+        {
+            Self::EXCLUSIVE_CHANGE
         } else {
             Self::CHANGE
+        }
+    }
+
+    /// Returns the entry's tag among the [`Self::EXCLUSIVE_KINDS`].
+    pub fn exclusive_kind(&self) -> char {
+        if self.kind() == Self::RESTORE {
+            Self::EXCLUSIVE_RESTORE
+        } else {
+            Self::EXCLUSIVE_CHANGE
         }
     }
 
@@ -243,7 +269,7 @@ impl Entry {
             Command::Change { .. }
             | Command::Rollout(_)
             | Command::Assemble(_)
-            | Command::MigrateHandlerOrder(_) => None,
+            | Command::Migrate(_) => None,
         };
         let options = self.options.clone();
         super::to_bytes(&SerializedEntry {
@@ -260,8 +286,8 @@ impl Entry {
                 _ => Vec::new(),
             },
             sweep_until: self.sweep_until,
-            handler_order: match &self.command {
-                Command::MigrateHandlerOrder(migration) => Some(migration.clone()),
+            migration: match &self.command {
+                Command::Migrate(migration) => Some(migration.clone()),
                 _ => None,
             },
         })
@@ -294,9 +320,7 @@ impl Entry {
         Ok(Self {
             index: None,
             at: serialized.at,
-            command: serialized
-                .handler_order
-                .map_or(command, Command::MigrateHandlerOrder),
+            command: serialized.migration.map_or(command, Command::Migrate),
             change: ChangeSet {
                 ops: serialized
                     .ops
@@ -429,11 +453,11 @@ mod tests {
     }
 
     #[test]
-    fn migration_is_an_empty_change_while_a_member_cannot_read_it() {
-        let keys = [Key::namespace("default")].into_iter();
-        let command = Command::migrate_handler_order(&Default::default(), keys);
-        let bytes =
-            Entry::with_command(command, ChangeSet::default(), Options::default()).to_bytes();
+    fn migration_of_release_4_0_is_an_empty_change_while_a_member_cannot_read_it() {
+        let change = Entry::now(ChangeSet::default(), Options::default());
+        let mut json: Json = serde_json::from_slice(&change.to_bytes()).unwrap();
+        json["handler_order"] = json!({"keys": [], "rollouts": []});
+        let bytes = json.to_string().into_bytes();
         for (kinds, is_migration) in [("xyzd", true), ("xyz", false)] {
             let mut entry = Entry::from_bytes(&bytes).unwrap();
             entry.select_rules(|kind| kinds.contains(kind));

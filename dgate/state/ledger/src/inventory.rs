@@ -72,6 +72,7 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
     (Keys("raft/"), NODE),
     (MetaField("digest_key"), BackedUp),
     (MetaField("listed_order_since"), BackedUp),
+    (MetaField("entry_positions_since"), BackedUp),
     (MetaField("format"), NODE),
     (MetaField("migrating"), NODE),
     (MetaField("has_sealed_plugins"), NODE),

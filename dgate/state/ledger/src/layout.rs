@@ -6,8 +6,12 @@
 
 use dgate_model::resource::{Key, Kind};
 
-/// The format version of the types in `record`. `migrate` converts older formats.
-pub const FORMAT: u32 = 3;
+/// The format version of a store whose plugin entries have their positions. Release 4.0 would run
+/// them in another order, and rejects this number.
+pub const FORMAT: u32 = 4;
+
+/// The format version until then. It has the same records, and `migrate` converts older formats.
+pub(super) const FORMAT_WITHOUT_POSITIONS: u32 = 3;
 
 /// The ledger's metadata, including the format version and sequence numbers.
 pub(super) const META: &[u8] = b"meta";

@@ -51,10 +51,10 @@ mod dry_run;
 mod entry;
 mod error;
 mod file;
-mod handler_order;
 pub mod inventory;
 mod layout;
 mod migrate;
+mod migration;
 mod newer_documents;
 mod newer_resources;
 mod notifications;
@@ -90,6 +90,7 @@ pub use entry::Entry;
 pub use error::{BackupError, LedgerError, Unreadable};
 pub use file::{DeclarationHistory, FileDeclarations, FormerFile, LastFileChange};
 pub use layout::FORMAT;
+pub use migration::{Amendments, Migration, MigrationStep};
 pub use newer_documents::{NewerByCollection, NewerChanges, OnNewer, RestoreRules};
 pub use newer_resources::ComparedResources;
 pub use plan::{PlannedChange, is_in_use, is_reference};
@@ -224,9 +225,6 @@ pub trait Log: Send + Sync {
     /// Whether a node is a voter or a learner of the cluster.
     fn is_member(&self, node: u64) -> bool;
 
-    /// Gives a dry run the [rules](Entry::select_rules) by which the current members would apply it.
-    fn select_rules(&self, entry: &mut Entry);
-
     /// Checks that all members support the plugins and fields that an entry uses. This call blocks.
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection>;
 
@@ -276,6 +274,7 @@ impl Ledger {
                 Meta {
                     format: FORMAT,
                     listed_order_since: Some(0),
+                    entry_positions_since: Some(0),
                     digest_key: codec.seal("meta/digest_key", &text),
                     ..Meta::default()
                 }
@@ -356,6 +355,7 @@ impl Ledger {
         self.load_rollouts(&mut state)?;
         state.set_revision(meta.revision);
         state.set_listed_order_since(meta.listed_order_since);
+        state.set_entry_positions_since(meta.entry_positions_since);
         Ok(state)
     }
 
@@ -713,9 +713,9 @@ impl Ledger {
         };
         let is_urgent = entry.is_urgent();
         let mut planned = match &entry.command {
-            Command::MigrateHandlerOrder(migration) => {
+            Command::Migrate(migration) => {
                 let migration = migration.clone();
-                handler_order::plan(current, entry, &migration, &has_documents)?
+                migration::plan(current, entry, &migration, &has_documents)?
             }
             _ => rollouts::plan(current, entry, &has_documents)?,
         };

@@ -6,7 +6,7 @@
 //! page, each in one batch with its reference counts. An interrupted migration resumes at the next
 //! startup, and records that it has not reached remain readable.
 
-use super::layout::FORMAT;
+use super::layout::{FORMAT, FORMAT_WITHOUT_POSITIONS};
 use super::pages::Records;
 use super::record::Record;
 use super::revisions::ChangeRecord;
@@ -25,7 +25,7 @@ type Convert<'a> = &'a dyn Fn(&Key, &mut Record, &mut Sources<'_>) -> bool;
 impl Ledger {
     pub(super) fn migrate(&self) -> Result<(), LedgerError> {
         let meta = self.inner.lock().meta.clone();
-        if meta.format == FORMAT && !meta.migrating {
+        if meta.format >= FORMAT_WITHOUT_POSITIONS && !meta.migrating {
             return Ok(());
         }
         // Verify the encryption key first. After migrating with the wrong key, neither this nor an
@@ -54,7 +54,7 @@ impl Ledger {
 
     fn convert_store(&self) -> Result<(), LedgerError> {
         let mut inner = self.inner.lock();
-        inner.meta.format = FORMAT;
+        inner.meta.update_format();
         inner.meta.migrating = true;
         let mut batch = Batch::new();
         batch.put(layout::META, to_bytes(&inner.meta));

@@ -79,10 +79,7 @@ impl Ledger {
                 }
                 continue;
             };
-            // A replica with release 3.5 checks the revisions of consumers only.
-            if key.kind == Kind::Consumer || state.listed_order_since().is_some() {
-                compared.revisions.insert(key.to_string(), live.revision);
-            }
+            compared.revisions.insert(key.to_string(), live.revision);
             if !is_withdrawn && !is_written_after(live, backed_up) {
                 continue;
             }

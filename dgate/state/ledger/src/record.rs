@@ -57,9 +57,22 @@ pub(super) struct Meta {
     /// See [`State::listed_order_since`](dgate_model::resource::State::listed_order_since).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) listed_order_since: Option<u64>,
+    /// See [`State::entry_positions_since`](dgate_model::resource::State::entry_positions_since).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) entry_positions_since: Option<u64>,
     /// Legacy data from format 1, which is removed when the configuration file is first applied.
     #[serde(rename = "declared", skip_serializing_if = "Option::is_none")]
     pub(super) former_file: Option<FormerFile>,
+}
+
+impl Meta {
+    /// Sets the number of the format that this release writes for the stored data.
+    pub(super) fn update_format(&mut self) {
+        self.format = match self.entry_positions_since {
+            Some(_) => layout::FORMAT,
+            None => layout::FORMAT_WITHOUT_POSITIONS,
+        };
+    }
 }
 
 /// A clock reading that is too far ahead for the expiry sweep to trust it yet.

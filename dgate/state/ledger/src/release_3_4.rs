@@ -1,10 +1,10 @@
-//! The rules for log entries from the time when a cluster had a member of release 3.4 or earlier.
+//! The rules for log entries from the time when a cluster had a member of release 3.5 or earlier.
 //!
 //! Such entries are stored data. When a cluster is stopped for an upgrade, the node that stops first
 //! has not applied the last entries. It applies them after the upgrade, and must reach the same
 //! state as the nodes that applied them before.
 //!
-//! | While the member list has such a node | Used in |
+//! | While the member list has a node of 3.4 or earlier | Used in |
 //! | --- | --- |
 //! | every entry deletes the documents that expired before its own time | [`sweep`](super::sweep) |
 //! | a document is valid if it matches its schema without a limit on work | `writes/mod.rs` |
@@ -14,10 +14,9 @@
 //! For the same reason, every tag in [`Entry::KINDS`] and both snapshot versions stay readable.
 
 use super::record::millis;
-use super::{Command, Entry, Op};
+use super::{Command, Entry};
 use dgate_core::json_schema::GuardedValidator;
-use dgate_model::resource::{Collection, Document, Key, Kind, State};
-use std::collections::BTreeSet;
+use dgate_model::resource::{Collection, Document};
 
 /// The tag that a member advertises if it reads [`Entry::sweep_until`].
 const READS_SWEEP_CUTOFF: char = 'x';
@@ -43,38 +42,6 @@ impl Entry {
         self.has_3_5_replicas = !all_members_support(KNOWS_HANDLER_ORDER);
     }
 
-    /// Returns whether a member with these tags would prune a consumer or another owner's resource,
-    /// which this release may spare.
-    pub fn prunes_too_much_on(&self, member_kinds: &str, state: &State) -> bool {
-        let prunes = self.options.prune && !self.options.plans_rollout && !self.is_restore();
-        if !prunes || member_kinds.contains(KNOWS_HANDLER_ORDER) {
-            return false;
-        }
-        let declared: BTreeSet<Key> = self.change.ops.iter().map(Op::key).collect();
-        let namespaces: BTreeSet<&String> = declared.iter().map(|key| &key.namespace).collect();
-        state.all().any(|(key, stored)| {
-            let may_be_spared = key.kind == Kind::Consumer || stored.owner.is_some();
-            may_be_spared && namespaces.contains(&key.namespace) && !declared.contains(key)
-        })
-    }
-
-    /// Returns whether the entry belongs to a rollout with an owner or a changed secret, and a member
-    /// with these tags supports neither.
-    pub fn is_unsupported_rollout_on(&self, member_kinds: &str, state: &State) -> bool {
-        if !matches!(self.command, Command::Rollout(_))
-            || member_kinds.contains(KNOWS_HANDLER_ORDER)
-        {
-            return false;
-        }
-        let changes_secret = |op: &Op| {
-            let Op::Put(spec, _) = op else { return false };
-            let key = spec.key();
-            let stored = state.get(&key).and_then(|stored| stored.spec.sensitive());
-            key.kind == Kind::Secret && spec.sensitive().is_some_and(|new| Some(new) != stored)
-        };
-        self.options.owner.is_some() || self.change.ops.iter().any(changes_secret)
-    }
-
     /// Returns the cutoff of an entry without [`Self::sweep_until`], as a Unix timestamp in
     /// milliseconds.
     pub(super) fn implicit_sweep_cutoff(&self) -> Option<u64> {
@@ -98,41 +65,5 @@ impl Entry {
         GuardedValidator::new(schema, false).is_ok_and(|validator| {
             validator.run(&document.data, |library| library.is_valid(&document.data))
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::{ChangeSet, Options};
-    use super::*;
-    use dgate_model::config::Node;
-    use dgate_model::resource::Spec;
-    use serde_json::json;
-    use time::OffsetDateTime;
-
-    fn consumer(name: &str) -> Spec {
-        let fields = Node::from_json(&json!({"namespace": "shop", "name": name}));
-        Spec::stored(Kind::Consumer, &fields).unwrap()
-    }
-
-    #[test]
-    fn dry_run_prunes_too_much_like_the_change_itself() {
-        let mut state = State::default();
-        state.put(consumer("ann"), OffsetDateTime::UNIX_EPOCH);
-        for (dry_run, plans_rollout, is_rejected) in [
-            (false, false, true),
-            (true, false, true),
-            (true, true, false),
-        ] {
-            let options = Options {
-                dry_run,
-                prune: true,
-                plans_rollout,
-                ..Options::default()
-            };
-            let entry = Entry::now(ChangeSet::put(consumer("bob")), options);
-            assert_eq!(entry.prunes_too_much_on("xyz", &state), is_rejected);
-            assert!(!entry.prunes_too_much_on("xyzd", &state));
-        }
     }
 }

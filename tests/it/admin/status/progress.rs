@@ -207,7 +207,7 @@ async fn large_apply_shows_document_count() {
         async move {
             let response = Response::builder().header("x-dgate-revision", "1");
             if request.method == "GET" {
-                return response.body(r#"{"version": "3.5.0"}"#.to_owned()).unwrap();
+                return response.body(r#"{"version": "4.0.0"}"#.to_owned()).unwrap();
             }
             let bundle: serde_json::Value = serde_json::from_slice(&request.body).unwrap();
             let count = bundle["documents"].as_array().unwrap().len();
@@ -254,7 +254,7 @@ async fn cluster_add_shows_replication_lag() {
                 released.notified().await;
             }
             let body =
-                json!({"version": "3.5.0", "nodes": [{"id": 1, "lag": 0}, {"id": 2, "lag": 250}]});
+                json!({"version": "4.0.0", "nodes": [{"id": 1, "lag": 0}, {"id": 2, "lag": 250}]});
             let response = Response::builder().header("x-dgate-revision", "1");
             response.body(body.to_string()).unwrap()
         }

@@ -251,7 +251,7 @@ fn retries_batch_only_after_transient_failure() {
         )
     };
     let (server, dir) = scripted_gateway(vec![
-        (200, br#"{"version": "3.5.0"}"#.to_vec()),
+        (200, br#"{"version": "4.0.0"}"#.to_vec()),
         // The whole backup is too large, so the client sends it in parts.
         failure(413, "body_too_large"),
         // The dry run of the resources, and the creation of the collection.

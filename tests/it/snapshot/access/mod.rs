@@ -72,7 +72,7 @@ impl AccessFixture {
             return reply;
         }
         assert_eq!(reply.status, 422, "{}", reply.text());
-        let path = format!("{path}&restore=true&listed_order=true");
+        let path = format!("{path}&restore=true&entry_positions=true");
         let restored = self.gateway.admin("POST", &path, bundle).await;
         assert!(restored.text().contains("side_door"), "{}", restored.text());
         restored

@@ -9,10 +9,7 @@ use crate::start::replace::ReplaceOutcome;
 use crate::start::successor_report::{ReportChannel, ReportListener};
 use dgate_cli::INVALID;
 use dgate_cli::commands::sanitize;
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -28,14 +25,13 @@ pub(super) fn run(pid: u32, limit: Duration) -> ExitCode {
     let result = runtime.and_then(|runtime| runtime.block_on(replace(pid, limit)));
     result.unwrap_or_else(|error| {
         let what = format!(
-            "no result from process {pid}, which must be a gateway of release 3.5 or later: {error}"
+            "no result from process {pid}, which must be a gateway of release 4.0 or later: {error}"
         );
         fail(&what, RESTART_HINT, ExitCode::FAILURE)
     })
 }
 
 async fn replace(pid: u32, limit: Duration) -> io::Result<ExitCode> {
-    let installed = installed_binary(pid);
     // If another command has the socket, the cause of a failure is only in the log.
     let reports = ReportListener::open(pid).ok();
     let request = Request::send(Action::Replace, pid)?;
@@ -45,7 +41,7 @@ async fn replace(pid: u32, limit: Duration) -> io::Result<ExitCode> {
     let successor = reports.and_then(|reports| reports.accept(user));
     let cause = match outcome {
         Ok(ReplaceOutcome::Started(new_pid)) => {
-            return Ok(wait_for_takeover(new_pid, limit, successor, installed).await);
+            return Ok(wait_for_takeover(new_pid, limit, successor).await);
         }
         Ok(ReplaceOutcome::Exited) => {
             print_cause(successor);
@@ -69,7 +65,6 @@ async fn wait_for_takeover(
     new_pid: u32,
     limit: Duration,
     successor: Option<ReportChannel>,
-    installed: Option<PathBuf>,
 ) -> ExitCode {
     let serving = timeout(limit, wait_until_serving(new_pid)).await;
     match serving.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -84,28 +79,7 @@ async fn wait_for_takeover(
             "dgate: warning: process {new_pid} has taken over, but may still be starting: {error}"
         ),
     }
-    // Release 3.5 sends no report, and starts the file that its symbolic link used to name.
-    if successor.is_none()
-        && let Some(installed) = installed
-        && let Ok(running) = std::fs::read_link(format!("/proc/{new_pid}/exe"))
-        && running != installed
-    {
-        let what = format!(
-            "the old process has started {} again, and not {}",
-            running.display(),
-            installed.display()
-        );
-        return fail(&what, RESTART_HINT, ExitCode::FAILURE);
-    }
     ExitCode::SUCCESS
-}
-
-/// The file to which the absolute path in the command line of process `pid` now leads.
-fn installed_binary(pid: u32) -> Option<PathBuf> {
-    let command_line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let program = command_line.split(|byte| *byte == 0).next()?;
-    let program = Some(Path::new(OsStr::from_bytes(program))).filter(|path| path.is_absolute())?;
-    program.canonicalize().ok()
 }
 
 fn print_cause(successor: Option<ReportChannel>) {

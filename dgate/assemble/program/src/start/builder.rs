@@ -720,7 +720,7 @@ impl Builder {
             route_stacks,
         } = self.open_control(&config, ledger)?;
         if config.cluster.is_none() {
-            control.migrate_handler_order();
+            control.migrate();
             control.record_stored_marks();
             control.submit_unsaved();
         }

@@ -125,13 +125,13 @@ fn apply_when_ready(
     Ok(())
 }
 
-/// Migrates the order of request handlers once all members can read the result. Every node tries,
+/// Migrates the stored resources once all members can read the result. Every node tries,
 /// because the leader may change. Blocks until that is done, or the node has left this cluster.
 fn migrate_when_upgraded(gateway: &Gateway, cluster: &Cluster) {
     let control = gateway.control();
     let mut delay = Duration::from_secs(1);
-    while !cluster.is_stopped() && control.state().listed_order_since().is_none() {
-        if cluster.members_of_other_releases().is_empty() && !control.migrate_handler_order() {
+    while !cluster.is_stopped() && !control.is_migrated() {
+        if cluster.members_of_other_releases().is_empty() && !control.migrate() {
             delay = MAX_MIGRATION_DELAY.min(delay * 2);
         }
         std::thread::sleep(delay);

@@ -114,6 +114,7 @@ fn check_resources(components: &Components, caller: &Caller) -> Vec<Condition> {
     found.extend(notices::check_drained(components, caller));
     found.extend(notices::check_outdated_copies(components, caller));
     found.extend(notices::check_handlers_last(components, caller));
+    found.extend(notices::check_migrated_entries(components, caller));
     found
 }
 

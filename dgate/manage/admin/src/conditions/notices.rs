@@ -132,10 +132,44 @@ pub(super) fn check_handlers_last(node: &Components, caller: &Caller) -> Option<
     if resources.len() > MAX_LISTED {
         detail += &format!("and {} more\n", resources.len() - MAX_LISTED);
     }
-    detail += "to switch one, list each handler after the entries that must protect it, and set `request_handlers: listed`";
+    detail += "to switch one, give each of its request handlers a `position`, and set `request_handlers: listed`";
     Some(notice(
         "handlers_last",
         format!("{count} request handlers last, as before release 4.0"),
+        detail,
+    ))
+}
+
+/// Lists the plugin entries with `position: migrated`.
+pub(super) fn check_migrated_entries(node: &Components, caller: &Caller) -> Option<Condition> {
+    let state = node.gateway.control().state();
+    let mut entries = Vec::new();
+    for kind in [Kind::Namespace, Kind::Service, Kind::Route] {
+        for (key, stored) in state.of_kind(kind) {
+            let marked = stored.spec.marked_entries();
+            entries.extend(
+                marked
+                    .filter(|_| caller.can_read(key))
+                    .map(|entry| (key, entry)),
+            );
+        }
+    }
+    let count = format_count(
+        entries.len(),
+        "plugin entry keeps its",
+        "plugin entries keep their",
+    )?;
+    let mut detail = String::new();
+    for (key, entry) in entries.iter().take(MAX_LISTED) {
+        detail += &format!("{key}: `{}`\n", entry.name);
+    }
+    if entries.len() > MAX_LISTED {
+        detail += &format!("and {} more\n", entries.len() - MAX_LISTED);
+    }
+    detail += "set `position: before-auth` to keep one there, or `position: after-auth` to run the access control first";
+    Some(notice(
+        "migrated_entries",
+        format!("{count} place in front of access control, as before release 5.0"),
         detail,
     ))
 }

@@ -14,7 +14,7 @@ use crate::call::{ApiResult, Call, raw_json};
 use crate::problem::ApiError;
 use dgate_api::messages::{ApplyQuery, ChangeWarning, Deletion, NewerData, Part};
 use dgate_control::{Applied, ChangeSet, Options};
-use dgate_ledger::{self as ledger, Ledger, OnNewer};
+use dgate_ledger::{self as ledger, MigrationStep, OnNewer};
 use dgate_model::config::Format;
 use dgate_model::resource::{Bundle, Identity, Key, read_bundle, read_json_bundle};
 use std::sync::Arc;
@@ -36,8 +36,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     };
     let identity = read_identity(&call)?;
     drop(call);
-    let has_listed_order =
-        query.listed_order || identity.as_ref().is_some_and(|it| it.has_listed_order);
+    let first_missing_step = first_missing_step(&query, identity.as_ref());
     let mut restore = Restore::default();
     if is_backup {
         // This node may have missed a certificate renewal or a newer document during the upload.
@@ -48,12 +47,23 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
                 caught_up?;
             }
         }
+        // The entries would be taken for older ones, and could move in front of access control.
+        if first_missing_step.is_none() && !ledger.committed().has_entry_positions() {
+            return Err(ApiError::precondition(
+                "a backup of release 5.0 or later cannot be restored until the stored resources are migrated: finish the \
+                 upgrade of all nodes, or restore into an empty storage",
+            ));
+        }
         let caller = caller();
         let overwrite = query.overwrite.clone();
         if let Some(path) = &overwrite {
             newer_documents::check_overwrite(&ledger.committed(), &bundle, path, &caller)?;
         }
-        let on_newer = on_newer(&query, &ledger)?;
+        let on_newer = match query.newer {
+            Some(NewerData::Overwrite) => OnNewer::Overwrite,
+            Some(NewerData::Keep) => OnNewer::Keep,
+            None => OnNewer::Refuse,
+        };
         let prunes = query.prune;
         if prunes && on_newer != OnNewer::Overwrite && !query.dry_run {
             // A consumer that signs up after the comparison must not be pruned either.
@@ -82,7 +92,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
         take: query.take,
         identity: restore.identity.map(Arc::new),
         restore_rules: restore.rules.map(Arc::new),
-        predates_listed_order: is_backup && !has_listed_order,
+        first_missing_step: first_missing_step.filter(|_| is_backup),
         part: query.part.map(|part| match part {
             Part::Resources => ledger::Part::Resources,
             Part::Documents => ledger::Part::Documents,
@@ -110,19 +120,14 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     respond(applied, warnings).await
 }
 
-/// Returns what a restore does with data that is newer than its backup.
-fn on_newer(query: &ApplyQuery, ledger: &Ledger) -> ApiResult<OnNewer> {
-    // A replica with release 3.5 would overwrite the documents that the others keep.
-    let may_have_older_replicas =
-        ledger.log().is_some() && ledger.committed().listed_order_since().is_none();
-    match query.newer {
-        Some(NewerData::Overwrite) => Ok(OnNewer::Overwrite),
-        _ if may_have_older_replicas => Err(ApiError::precondition(
-            "a restore cannot protect newer data until all nodes are upgraded: finish the upgrade, or discard newer data \
-             with `dgate restore --overwrite` (`newer=overwrite`)",
-        )),
-        Some(NewerData::Keep) => Ok(OnNewer::Keep),
-        None => Ok(OnNewer::Refuse),
+/// Returns the first step of the migration that a backup lacks.
+fn first_missing_step(query: &ApplyQuery, identity: Option<&Identity>) -> Option<MigrationStep> {
+    if query.entry_positions || identity.is_some_and(|identity| identity.has_entry_positions) {
+        None
+    } else if query.listed_order || identity.is_some_and(|identity| identity.has_listed_order) {
+        Some(MigrationStep::EntryPositions)
+    } else {
+        Some(MigrationStep::HandlerOrder)
     }
 }
 

@@ -138,10 +138,11 @@ pub(super) fn send(
         if merged.identity.is_some() && restore::identity_to_send(merged, query).is_none() {
             note("warning: with --owner, the key and the owners in the backup are not restored");
         }
+        let identity = merged.identity.as_ref();
         let query = &ApplyQuery {
-            restore: restore::sends_flag(api, merged, query)?,
-            listed_order: restore::sends_listed_order(api, merged)?,
-            newer: restore::newer_to_send(api, query)?,
+            restore: merged.is_restore(),
+            listed_order: identity.is_some_and(|identity| identity.has_listed_order),
+            entry_positions: identity.is_some_and(|identity| identity.has_entry_positions),
             ..query.clone()
         };
         if !parts::must_split(merged, query) {

@@ -5,10 +5,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::bundle::MergedBundle;
-use super::failure::Failure;
-use super::http::Api;
 use super::table::array_items;
-use dgate_api::messages::{ApplyQuery, NewerData};
+use dgate_api::messages::ApplyQuery;
 use dgate_model::resource::{
     Authorship, Identity, Key, Kind, Ownership, PLUGIN_RECORDS, RestoreStage, SENSITIVE_SETTINGS,
 };
@@ -21,32 +19,6 @@ struct DocumentMetadata {
     id: String,
     /// Only in a streamed backup.
     owner: Option<Ownership>,
-}
-
-/// Whether the requests have `restore=true`. Release 3.5 rejects that flag without an identity, and
-/// recognizes such a restore by `bypass_document_validation`.
-pub(super) fn sends_flag(
-    api: &Api,
-    merged: &MergedBundle,
-    query: &ApplyQuery,
-) -> Result<bool, Failure> {
-    if !merged.is_restore() {
-        return Ok(false);
-    }
-    Ok(identity_to_send(merged, query).is_some() || api.major_version()? != Some(3))
-}
-
-/// Whether the requests have `listed_order=true`, which release 3.5 rejects.
-pub(super) fn sends_listed_order(api: &Api, merged: &MergedBundle) -> Result<bool, Failure> {
-    let identity = merged.identity.as_ref();
-    Ok(identity.is_some_and(|identity| identity.has_listed_order)
-        && api.major_version()? != Some(3))
-}
-
-/// The `newer` parameter of the requests. Release 3.5 rejects it, and always overwrites.
-pub(super) fn newer_to_send(api: &Api, query: &ApplyQuery) -> Result<Option<NewerData>, Failure> {
-    let is_implied = query.newer == Some(NewerData::Overwrite) && api.major_version()? == Some(3);
-    Ok(query.newer.filter(|_| !is_implied))
 }
 
 /// The identity that the requests include. With `--owner` there is none, because that owner takes

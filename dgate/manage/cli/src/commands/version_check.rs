@@ -1,6 +1,6 @@
-//! Rejects changes and dry runs for a gateway before release 3.5.0.
+//! Rejects changes and dry runs for a gateway before release 4.0.0.
 //!
-//! Such a gateway may ignore a parameter, and would then execute a dry run. Reads and backups are
+//! Such a gateway may ignore a parameter, or apply files by other rules. Reads and backups are
 //! not checked, because an upgrade starts with a backup.
 
 use serde_json::Value;
@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::failure::Failure;
 
 /// The oldest release that accepts changes from this client, as major and minor version.
-const OLDEST_RELEASE: (u32, u32) = (3, 5);
+const OLDEST_RELEASE: (u32, u32) = (4, 0);
 
 /// Checks the `version` in a gateway's status, and returns its major version. `base` is the
 /// gateway's URL.
@@ -41,10 +41,10 @@ mod tests {
     #[test]
     fn compares_versions_as_numbers() {
         let is_supported = |version: &str| check(&json!({"version": version}), "url").is_ok();
-        for version in ["3.5.0", "3.10.0", "4.0.0-rc.1", "10.0.0"] {
+        for version in ["4.0.0-rc.1", "5.0.0", "10.0.0"] {
             assert!(is_supported(version), "{version}");
         }
-        for version in ["3.4.9", "2.9.0", "0.1.0", "4", "latest", ""] {
+        for version in ["3.5.0", "3.10.0", "2.9.0", "0.1.0", "4", "latest", ""] {
             assert!(!is_supported(version), "{version}");
         }
     }

@@ -311,16 +311,16 @@ mod tests {
 
     /// An error, unlike a rejection, makes the controller retry instead of closing routes.
     #[tokio::test]
-    async fn a_gateway_before_3_5_gets_neither_changes_nor_dry_runs() {
+    async fn a_gateway_before_4_0_gets_neither_changes_nor_dry_runs() {
         let gateway = TestUpstream::with(async |_| {
             let response = http::Response::builder().header("x-dgate-revision", "1");
-            response.body(r#"{"version": "3.4.0"}"#).unwrap()
+            response.body(r#"{"version": "3.5.0"}"#).unwrap()
         });
         let admin = admin_at(gateway.addr(), "kubernetes");
         let bundle = || "{}".to_owned();
         for result in [admin.apply(bundle()).await, admin.dry_run(bundle()).await] {
             let error = result.err().unwrap();
-            assert!(error.contains("runs DGate 3.4.0"), "{error}");
+            assert!(error.contains("runs DGate 3.5.0"), "{error}");
         }
         let requests = gateway.requests();
         assert!(requests.iter().all(|request| request.method == "GET"));

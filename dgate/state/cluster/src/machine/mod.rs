@@ -233,7 +233,12 @@ impl StateMachine {
                             if entry.changes_only_documents() {
                                 document_entries += 1;
                             }
-                            entry.select_rules(|kind| applied_state.roster.all_support(kind));
+                            if !command
+                                .kind()
+                                .starts_with(dgate_ledger::Entry::EXCLUSIVE_KINDS)
+                            {
+                                entry.select_rules(|kind| applied_state.roster.all_support(kind));
+                            }
                             applied_state.changesets += 1;
                             // `unwritten` stays set while all changes come from configuration
                             // files.

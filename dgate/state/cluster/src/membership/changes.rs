@@ -228,7 +228,8 @@ impl Cluster {
     /// address or new release.
     async fn accept_join(&self, id: u64, member: Member) -> Result<(), MembershipOutcome> {
         self.check_not_retired(id)?;
-        releases::check_release(id, &member).map_err(MembershipOutcome::Refused)?;
+        releases::check_release(id, &member, &self.control.state())
+            .map_err(MembershipOutcome::Refused)?;
         let Some(existing) = self.members().get_node(&id).cloned() else {
             let after = self.check_new_member(id, &member.address).await?;
             return self
@@ -440,7 +441,8 @@ impl Cluster {
             address: address.to_owned(),
             ..self.verify_address(id, address).await?.member
         };
-        releases::check_release(id, &member).map_err(MembershipOutcome::Refused)?;
+        releases::check_release(id, &member, &self.control.state())
+            .map_err(MembershipOutcome::Refused)?;
         self.check_supports_state(id, &member)
             .await
             .map_err(MembershipOutcome::Refused)?;

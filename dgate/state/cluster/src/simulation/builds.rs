@@ -4,9 +4,8 @@ use super::world::{self, SimulatedCluster, until};
 use super::{network, scheduler};
 use crate::types::Member;
 use crate::wire::MembershipChange;
-use crate::write::ClusterLog;
 use dgate_core::Registry;
-use dgate_ledger::{ChangeSet, Entry, Log, Options};
+use dgate_ledger::{ChangeSet, Entry, Options};
 use dgate_model::config::Node;
 use dgate_model::resource::{Kind, Spec};
 use dgate_plugin_rate_limit::RateLimitLayer;
@@ -71,11 +70,11 @@ fn a_custom_plugin_is_rejected_until_every_node_supports_it() {
     });
 }
 
-/// Gives node `id` the command kinds of release 3.4 in the member list.
-async fn record_as_outdated(id: u64) {
+/// Gives node `id` the command kinds of another release in the member list.
+async fn record_kinds(id: u64, kinds: &str) {
     let leader = network::node(world::leader().unwrap()).unwrap();
     let member = Member {
-        commands: network::KINDS_OF_3_4.to_owned(),
+        commands: kinds.to_owned(),
         ..leader.members().get_node(&id).unwrap().clone()
     };
     let change = ChangeMembers::SetNodes([(id, member)].into());
@@ -86,20 +85,21 @@ async fn record_as_outdated(id: u64) {
 }
 
 #[test]
-fn a_dry_run_has_the_rules_of_the_oldest_member() {
+fn changes_are_rejected_beside_both_an_outdated_member_and_one_of_release_4_0() {
     scheduler::run(0, async {
-        let _world = SimulatedCluster::new(3).await;
+        let world = SimulatedCluster::new(3).await;
         sleep(Duration::from_secs(10)).await;
         let leader = world::leader().unwrap();
-        let has_older_rules = || {
-            let log = ClusterLog(network::with(|network| network.nodes[&leader].clone()));
-            let mut entry = Entry::now(ChangeSet::default(), Options::default());
-            log.select_rules(&mut entry);
-            entry.has_3_5_replicas
-        };
-        assert!(!has_older_rules());
-        record_as_outdated(leader % 3 + 1).await;
-        until("the older rules", async || has_older_rules()).await;
+        let follower = leader % 3 + 1;
+        let outdated = follower % 3 + 1;
+        world.crash(outdated);
+        record_kinds(outdated, network::KINDS_OF_3_5).await;
+        record_kinds(follower, &format!("{}d", network::KINDS_OF_3_5)).await;
+        let rejection = put_namespace(leader, json!({"name": "a"}))
+            .await
+            .unwrap_err();
+        let expected = format!("node {outdated} is older than 4.0.0");
+        assert!(rejection.contains(&expected), "{rejection}");
     });
 }
 
@@ -111,14 +111,14 @@ fn changes_are_rejected_only_while_an_outdated_member_runs() {
         let leader = world::leader().unwrap();
         let follower = leader % 3 + 1;
         let outdated = follower % 3 + 1;
-        record_as_outdated(outdated).await;
+        record_kinds(outdated, network::KINDS_OF_3_5).await;
         // The node has been upgraded, and only the member list is stale.
         assert_eq!(put_namespace(follower, json!({"name": "a"})).await, Ok(()));
 
         network::with(|network| network.outdated_node = Some(outdated));
         for id in [leader, follower] {
             let rejection = put_namespace(id, json!({"name": "b"})).await.unwrap_err();
-            let expected = format!("node {outdated} is older than 3.5.0: upgrade that node");
+            let expected = format!("node {outdated} is older than 4.0.0: upgrade that node");
             assert!(rejection.contains(&expected), "{rejection}");
         }
 
@@ -142,7 +142,7 @@ fn an_outdated_node_neither_joins_nor_is_added() {
         world.start(4);
         until("the rejection", async || {
             let problem = network::node(4).and_then(|node| node.problem());
-            problem.is_some_and(|problem| problem.contains("node 4 is older than 3.5.0"))
+            problem.is_some_and(|problem| problem.contains("node 4 is older than 4.0.0"))
         })
         .await;
 
@@ -154,7 +154,7 @@ fn an_outdated_node_neither_joins_nor_is_added() {
         let added = scheduler::spawn_on(1, async move { node.change_members(add).await });
         let rejection = added.await.unwrap().unwrap_err().to_string();
         assert!(
-            rejection.contains("node 4 is older than 3.5.0"),
+            rejection.contains("node 4 is older than 4.0.0"),
             "{rejection}"
         );
         assert!(network::node(1).unwrap().members().get_node(&4).is_none());

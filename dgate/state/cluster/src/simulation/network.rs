@@ -23,7 +23,7 @@ pub(super) struct Network {
     pub(super) hides_stopped: bool,
     /// A node that refuses all inbound connections.
     pub(super) rejects_inbound: Option<u64>,
-    /// A node whose status reports the command kinds of release 3.4.
+    /// A node whose status reports the command kinds of release 3.5.
     pub(super) outdated_node: Option<u64>,
     /// One-way partitions, as (sender, receiver) pairs.
     pub(super) cut: BTreeSet<(u64, u64)>,
@@ -133,7 +133,7 @@ fn deliver(to: u64, request: Request<Bytes>) -> Option<PendingResponse> {
         let is_outdated_status = request.uri().path().ends_with("/status")
             && with(|network| network.outdated_node == Some(to));
         let response = match listen::handle_message(&receiver, request.map(wire::full_body)).await {
-            Ok(body) if is_outdated_status => (StatusCode::OK, as_release_3_4(body)),
+            Ok(body) if is_outdated_status => (StatusCode::OK, as_release_3_5(body)),
             Ok(body) => (StatusCode::OK, body),
             Err((status, text)) => (status, Bytes::from(text)),
         };
@@ -142,11 +142,11 @@ fn deliver(to: u64, request: Request<Bytes>) -> Option<PendingResponse> {
     }))
 }
 
-/// The command kinds of release 3.4.
-pub(super) const KINDS_OF_3_4: &str = "ciopuhwgfkbsatvrn";
+/// The command kinds of release 3.5.
+pub(super) const KINDS_OF_3_5: &str = "ciopuhwgfkbsatvxyzrn";
 
-fn as_release_3_4(status: Bytes) -> Bytes {
+fn as_release_3_5(status: Bytes) -> Bytes {
     let mut status: wire::NodeStatus = wire::parse_head(&wire::frames(status).unwrap()).unwrap();
-    status.member.commands = KINDS_OF_3_4.to_owned();
+    status.member.commands = KINDS_OF_3_5.to_owned();
     wire::message(&status)
 }

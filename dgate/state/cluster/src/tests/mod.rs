@@ -66,18 +66,24 @@ fn a_write_waits_while_the_disk_is_full() {
 }
 
 #[test]
-fn a_member_needs_every_command_kind_of_release_3_5() {
-    let is_accepted = |commands: &str| {
+fn a_member_needs_release_4_0_and_after_the_migration_5_0() {
+    for (commands, expected) in [
+        (known_command_kinds().as_str(), [true, true]),
+        ("ciopuhwgfkbsatvxyzrnd-1", [true, false]),
+        ("ciopuhwgfkbsatvxyzrn-1", [false, false]),
+        ("cr", [false, false]),
+    ] {
         let member = Member {
             commands: commands.to_owned(),
             ..Member::default()
         };
-        releases::check_release(2, &member).is_ok()
-    };
-    assert!(is_accepted(&known_command_kinds()));
-    assert!(is_accepted("ciopuhwgfkbsatvxyzrn-1"));
-    assert!(!is_accepted("ciopuhwgfkbsatvrn-1"));
-    assert!(!is_accepted("cr"));
+        let is_accepted = [None, Some(7)].map(|migrated_since| {
+            let mut state = dgate_model::resource::State::default();
+            state.set_entry_positions_since(migrated_since);
+            releases::check_release(2, &member, &state).is_ok()
+        });
+        assert_eq!(is_accepted, expected, "{commands}");
+    }
 }
 
 #[test]

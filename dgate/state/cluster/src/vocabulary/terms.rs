@@ -13,37 +13,20 @@ use std::collections::{BTreeMap, BTreeSet};
 /// otherwise cause exponential work.
 const MAX_STEPS: usize = 10_000;
 
-/// Terms that no schema yields. Nodes of release 3.5 look for them before they accept these features.
-const TERMS_OF_3_5: [&str; 4] = [
-    "collection.schema=JavaScript patterns",
-    "plugin:concurrency-limit.by=metadata:NAME",
-    "plugin:module/NAME",
-    "plugin:rate-limit.by=metadata:NAME",
-];
-
-/// The lists in which `*` is a wildcard. Nodes of release 3.5 read it as part of a name.
-const WILDCARD_TERMS: [&str; 5] = [
+/// Terms that no schema yields. Nodes of release 4.0 look for them before they accept these values.
+const TERMS_OF_4_0: [&str; 12] = [
+    "plugin:dgate/challenge.exempt[]=::ffff:",
+    "plugin:dgate/challenge.exempt_paths[]={",
+    "plugin:dgate/crowdsec.exempt[]=::ffff:",
+    "plugin:dgate/ip-ban.exempt[]=::ffff:",
+    "plugin:jwt.audiences[]=*",
+    "plugin:jwt.issuer=*",
+    "plugin:oidc.emails[]=*",
     "plugin:request-transform.remove.headers[]=*",
     "plugin:request-transform.remove.json[]=*",
     "plugin:request-transform.remove.query[]=*",
     "plugin:response-transform.remove.headers[]=*",
     "plugin:response-transform.remove.json[]=*",
-];
-
-/// Values that disable a check since release 4.0. Older nodes take them literally, or reject them.
-const OPT_OUTS: [&str; 3] = [
-    "plugin:jwt.audiences[]=*",
-    "plugin:jwt.issuer=*",
-    "plugin:oidc.emails[]=*",
-];
-
-/// Lists, and text in their items that nodes of release 3.5 reject: a path parameter, or an
-/// IPv4-mapped address.
-const NEW_SYNTAX: [(&str, &str); 4] = [
-    ("plugin:dgate/challenge.exempt[]", "::ffff:"),
-    ("plugin:dgate/challenge.exempt_paths[]", "{"),
-    ("plugin:dgate/crowdsec.exempt[]", "::ffff:"),
-    ("plugin:dgate/ip-ban.exempt[]", "::ffff:"),
 ];
 
 /// The plugins, fields and enum values that a node supports. Each is a *term*:
@@ -74,12 +57,7 @@ impl Vocabulary {
             all.0.insert(format!("module.package={package}"));
             all.add_plugin(&package, plugin.schema());
         }
-        all.0.extend(TERMS_OF_3_5.map(str::to_owned));
-        all.0.extend(OPT_OUTS.map(str::to_owned));
-        all.0.extend(WILDCARD_TERMS.map(str::to_owned));
-        for (list, syntax) in NEW_SYNTAX {
-            all.0.insert(format!("{list}={syntax}"));
-        }
+        all.0.extend(TERMS_OF_4_0.map(str::to_owned));
         all
     }
 
@@ -147,16 +125,6 @@ impl Vocabulary {
                 }
             }
             Value::String(text) => {
-                for (list, syntax) in NEW_SYNTAX {
-                    if list == term.as_str() && text.to_ascii_lowercase().contains(syntax) {
-                        used.extend(self.0.get(&format!("{list}={syntax}")).map(String::as_str));
-                    }
-                }
-                let text = if text.contains('*') {
-                    "*"
-                } else {
-                    text.as_str()
-                };
                 used.extend(self.0.get(&format!("{term}={text}")).map(String::as_str));
             }
             _ => {}

@@ -33,12 +33,11 @@ fn rejection(own: &Vocabularies, commands: &str, mut service: Value) -> Option<S
 }
 
 #[test]
-fn advertises_the_terms_that_release_3_5_looks_for() {
+fn advertises_the_terms_that_release_4_0_looks_for() {
     let own = Vocabulary::new(&with_custom_plugin());
     for term in [
-        "collection.schema=JavaScript patterns",
-        "plugin:module/NAME",
-        "plugin:rate-limit.by=metadata:NAME",
+        "plugin:dgate/ip-ban.exempt[]=::ffff:",
+        "plugin:jwt.issuer=*",
     ] {
         assert!(own.0.contains(term), "{term}");
     }
@@ -61,7 +60,7 @@ fn a_custom_plugin_is_checked_against_reported_vocabularies() {
         let unasked = rejection(&own, &commands, service.clone()).unwrap();
         assert!(unasked.contains("does not respond"), "{unasked}");
         // The controller retries such a change instead of closing the route.
-        // A 3.5.0 controller matches these words.
+        // A node of release 4.0 matches these words.
         assert!(unasked.starts_with("the release of node "), "{unasked}");
         own.remember(theirs);
         let found = rejection(&own, &commands, service.clone());
@@ -75,18 +74,16 @@ fn a_custom_plugin_is_checked_against_reported_vocabularies() {
 }
 
 #[test]
-fn a_condition_is_rejected_beside_a_member_that_would_ignore_it() {
+fn a_position_is_rejected_beside_a_member_that_would_ignore_it() {
     let own = Vocabularies::new(&with_custom_plugin());
-    for field in ["when", "unless"] {
-        let mut service = limit(json!({}));
-        service["plugins"][0][field] = json!({"paths": ["/a"]});
-        let mut theirs = own.own().clone();
-        assert!(theirs.0.remove(&format!("service.plugins[].{field}")));
-        let commands = format!("c-{}", theirs.digest());
-        own.remember(theirs);
-        let found = rejection(&own, &commands, service).unwrap();
-        assert!(found.contains(field), "{found}");
-    }
+    let mut service = limit(json!({}));
+    service["plugins"][0]["position"] = json!("before-auth");
+    let mut theirs = own.own().clone();
+    assert!(theirs.0.remove("service.plugins[].position"));
+    let commands = format!("c-{}", theirs.digest());
+    own.remember(theirs);
+    let found = rejection(&own, &commands, service).unwrap();
+    assert!(found.contains("position"), "{found}");
 }
 
 #[test]
@@ -94,7 +91,7 @@ fn a_shipped_plugin_and_its_settings_are_checked_like_a_native_plugin() {
     let own = Vocabularies::new(&Registry::default());
     let module = json!({"name": "bans", "package": "dgate/ip-ban"});
     let module = Spec::read(Kind::Module, &Node::from_json(&module), "").unwrap();
-    let config = json!({"max_failures": 3, "exempt": ["::FFFF:10.0.0.1"]});
+    let config = json!({"max_failures": 3});
     let entry = json!({"name": "module/bans", "config": config});
     let namespace = json!({"name": "default", "plugins": [entry]});
     let namespace = Spec::stored(Kind::Namespace, &Node::from_json(&namespace)).unwrap();
@@ -102,7 +99,6 @@ fn a_shipped_plugin_and_its_settings_are_checked_like_a_native_plugin() {
         ("module.package", Some("`package`")),
         ("module.package=dgate/ip-ban", Some("dgate/ip-ban")),
         ("plugin:dgate/ip-ban.max_failures", Some("`max_failures`")),
-        ("plugin:dgate/ip-ban.exempt[]=::ffff:", Some("::ffff:")),
         ("plugin:dgate/ip-ban.group", None),
     ] {
         let mut theirs = own.own().clone();
@@ -155,9 +151,9 @@ fn other_command_kinds_mean_another_release_but_other_plugins_do_not() {
     };
     let custom_build = Vocabularies::new(&with_custom_plugin()).own_commands();
     assert!(has_same_kinds(&custom_build));
-    let release_3_5 = "ciopuhwgfkbsatvxyzrn-1";
+    let release_4_0 = "ciopuhwgfkbsatvxyzrnd-1";
     let newer = format!("A{custom_build}");
-    for commands in [release_3_5, &newer] {
+    for commands in [release_4_0, &newer] {
         assert!(!has_same_kinds(commands), "{commands}");
     }
 }

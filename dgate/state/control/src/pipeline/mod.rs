@@ -150,7 +150,6 @@ impl Attempt<'_> {
         let files = self.files;
         let options = Options {
             dry_run: true,
-            plans_rollout: true,
             unchanged_since: files.unchanged_since,
             prune: files.prune,
             owner: files.owner.clone(),

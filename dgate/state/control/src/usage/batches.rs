@@ -1,6 +1,6 @@
 //! Splits operations on usage records into ledger entries of bounded size.
 
-use super::segment::{MAX_ROWS, Position, SEGMENT_OVERHEAD, Series, remove_plans};
+use super::segment::{MAX_ROWS, Position, SEGMENT_OVERHEAD, Series};
 use crate::write_documents;
 use dgate_core::internal::quota::UsageRow;
 use dgate_ledger::{ChangeSet, Entry, Ledger, Op, Options, Rejection};
@@ -10,12 +10,7 @@ use std::collections::VecDeque;
 const BATCH_SIZE: usize = 4096;
 
 /// Commits operations atomically.
-pub(super) fn commit(ledger: &Ledger, mut ops: Vec<Op>) -> Result<(), Rejection> {
-    // Until the state is migrated, a member may run release 3.5. The cluster then rejects `plans` in
-    // resources, but it does not see a node's `proxy.plugins`.
-    if ledger.log().is_some() && ledger.committed().listed_order_since().is_none() {
-        ops.iter_mut().for_each(remove_plans);
-    }
+pub(super) fn commit(ledger: &Ledger, ops: Vec<Op>) -> Result<(), Rejection> {
     let change = ChangeSet {
         ops,
         ..ChangeSet::default()

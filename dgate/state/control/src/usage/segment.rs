@@ -177,19 +177,6 @@ impl fmt::Display for SegmentId {
     }
 }
 
-/// Removes the plans from a segment's rows, because release 3.5 would skip the whole segment.
-pub(super) fn remove_plans(op: &mut Op) {
-    const ITEMS_BEFORE_PLAN: usize = 5;
-    if let Op::Write(document) = op
-        && document.collection == USAGE_RECORDS
-        && let Some(rows) = document.data.as_array_mut()
-    {
-        for row in rows.iter_mut().filter_map(Value::as_array_mut) {
-            row.truncate(ITEMS_BEFORE_PLAN);
-        }
-    }
-}
-
 /// Writes a record that expires with the usage of `period`.
 pub(super) fn write_for_period(
     collection: &str,

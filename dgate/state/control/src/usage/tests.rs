@@ -430,21 +430,3 @@ fn usage_that_fits_in_no_file_marks_the_usage_incomplete() {
     gateway.serve_with_restarts(6);
     assert!(gateway.is_incomplete());
 }
-
-#[test]
-fn a_segment_without_plans_has_the_rows_of_release_3_5() {
-    let row = UsageRow {
-        key: 10,
-        used: 7.0,
-        limit: 100.0,
-        plan: Some("pro".into()),
-        at: 1,
-        owner: AccountOwner::Shared,
-    };
-    let mut op = segment::write_for_period(USAGE_RECORDS, "id".to_owned(), json!([row]), month());
-    segment::remove_plans(&mut op);
-    let Op::Write(document) = op else {
-        panic!("a segment is a document");
-    };
-    assert_eq!(document.data, json!([["a", 7.0, 100.0, 1, "shared"]]));
-}

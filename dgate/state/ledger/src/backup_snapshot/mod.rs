@@ -94,6 +94,7 @@ impl BackupSnapshot {
     pub fn identity(&self) -> Identity {
         let mut identity = Identity::new(self.state.keys().clone());
         identity.has_listed_order = self.state.listed_order_since().is_some();
+        identity.has_entry_positions = self.state.has_entry_positions();
         for (key, stored) in self.state.all() {
             identity.set_ownership(key, stored.ownership());
             identity.record_creation_times(&stored.spec);

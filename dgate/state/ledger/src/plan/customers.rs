@@ -107,23 +107,6 @@ impl Plan<'_> {
         }
     }
 
-    /// Names the suspensions that files end. By the rules of release 3.5, omitting `disabled` is
-    /// enough for that.
-    pub(super) fn ended_suspension_warnings(&self) -> Vec<Warning> {
-        let declared = &self.options.findings.declarations;
-        let keys = self.changes.iter().map(|change| &change.key);
-        keys.filter(|key| self.is_resumed(key) && declared.contains_key(&key.to_string()))
-            .map(|key| Warning {
-                key: key.clone(),
-                detail: format!(
-                    "this change re-enables the disabled consumer: to suspend it again, run `dgate patch \
-                     consumer {}/{} disabled=true`",
-                    key.namespace, key.name
-                ),
-            })
-            .collect()
-    }
-
     fn is_resumed(&self, key: &Key) -> bool {
         consumer(self.current, key).is_some_and(|old| old.disabled)
             && consumer(&self.next, key).is_some_and(|new| !new.disabled)

@@ -254,9 +254,6 @@ pub(super) fn plan(
     let mut warnings = plan.credential_warnings();
     warnings.append(&mut plan.withdrawal_warnings);
     warnings.extend(plan.consumer_route_warnings());
-    if entry.has_3_5_replicas {
-        warnings.extend(plan.ended_suspension_warnings());
-    }
     if let Some(identity) = identity {
         plan.restore_authors(identity, entry.has_3_5_replicas);
         warnings.extend(plan.restore_rollouts(identity));
@@ -352,10 +349,20 @@ impl Plan<'_> {
             spec.retain_omitted_sensitive(&stored.spec);
         }
         let is_restore = self.options.restore_rules.is_some() || self.options.identity.is_some();
-        if !is_restore && !self.options.removes_handler_order {
+        // Only an item of a file has a pointer. A member of release 4.0 keeps no such record.
+        let declares_order = spec.has_handlers_last()
+            && !is_restore
+            && !pointer.is_empty()
+            && self.current.has_entry_positions();
+        if self.options.removes_handler_order {
+            self.current.retain_marks(&mut spec);
+        } else if !is_restore {
             self.current.retain_migrated_settings(&mut spec);
         }
         self.put_resource(spec, pointer, ownership)?;
+        if declares_order && self.next.record_declared_handler_order(&key) {
+            self.redeclared.push(key.clone());
+        }
         let Some(declarations) = declarations else {
             return self.record_replaced_values(&key);
         };

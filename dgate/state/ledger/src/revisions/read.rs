@@ -286,6 +286,28 @@ impl Ledger {
         revoked
     }
 
+    /// Returns the resources whose `request_handlers: last` a user has written, as far as the history
+    /// knows it. A migration keeps the time of a resource's last edit, and so does a restore.
+    pub fn declared_handler_orders(&self, state: &State) -> BTreeSet<Key> {
+        let is_last = |record: &Record| record.spec["request_handlers"] == "last";
+        let mut written_in = BTreeMap::new();
+        // An unreadable history must not prevent a migration.
+        let start = layout::change(0, 0);
+        let _ = self.visit_changes(&start, &layout::changes_end(), &mut |id, record| {
+            if let Some(after) = record.after.filter(is_last)
+                && !record.before.as_ref().is_some_and(is_last)
+            {
+                written_in.insert(record.change.key, (id, after.revision, after.updated_at));
+            }
+        });
+        written_in.retain(|key, (id, revision, updated_at)| {
+            let created_at = self.revision(*id).ok().flatten().map(|it| it.created_at);
+            let has_setting = state.get(key).is_some_and(|it| it.spec.has_handlers_last());
+            has_setting && revision == id && created_at == Some(*updated_at)
+        });
+        written_in.into_keys().collect()
+    }
+
     /// Returns the data needed to undo revision `id`, or `None` if that revision is not stored.
     pub fn undo_history(&self, id: u64) -> Result<Option<UndoHistory>, LedgerError> {
         let _no_commit = self.inner.lock();

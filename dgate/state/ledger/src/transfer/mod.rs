@@ -52,6 +52,8 @@ enum Line {
         swept_until: Option<u64>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         listed_order_since: Option<u64>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        entry_positions_since: Option<u64>,
     },
     Resource {
         kind: String,
@@ -170,6 +172,7 @@ impl Ledger {
             digest_key,
             swept_until: meta.swept_until,
             listed_order_since: meta.listed_order_since,
+            entry_positions_since: meta.entry_positions_since,
         });
         for (key, stored) in state.all() {
             proceed = proceed

@@ -44,24 +44,27 @@ impl Ledger {
             digest_key,
             swept_until,
             listed_order_since,
+            entry_positions_since,
             ..
         }) = lines.next().transpose()?
         else {
             return Err(unreadable("it is empty").into());
         };
-        let meta = Meta {
+        let mut meta = Meta {
             revision,
             applied,
             oldest,
             digest_key: self.codec.seal("meta/digest_key", &digest_key),
             swept_until,
             listed_order_since,
+            entry_positions_since,
             unconfirmed_time: None,
             former_file: None,
             // The large settings in an older sender's history are sealed at the next startup.
             has_sealed_plugins: false,
             ..inner.meta.clone()
         };
+        meta.update_format();
         let mut state = State::with_keys(self.keys(&meta)?);
         let mut merge = Merge::new(&self.store);
         for prefix in layout::replicated() {
@@ -81,6 +84,7 @@ impl Ledger {
         let mut batch = merge.finish()?;
         state.set_revision(revision);
         state.set_listed_order_since(listed_order_since);
+        state.set_entry_positions_since(entry_positions_since);
         self.write_rollouts(&mut batch, &State::default(), &state);
         batch.put(layout::META, to_bytes(&meta));
         batch.put(layout::POSITION, position);

@@ -10,7 +10,6 @@ use crate::commands::output::{OutputFormat, print};
 use crate::commands::{Client, progress};
 use dgate_api::endpoints::EXPORT;
 use dgate_api::messages::ExportQuery;
-use http::StatusCode;
 
 /// Arguments of `dgate export`.
 #[derive(clap::Args)]
@@ -43,23 +42,13 @@ impl Export {
             );
         }
         let api = self.client.connection.open()?;
-        let request = |without_documents: bool| {
-            let line = EXPORT.line_with_query(&ExportQuery {
-                namespace: self.namespace.clone(),
-                format: None,
-                without_documents,
-            });
-            api.call(&line, None)
-        };
+        let line = EXPORT.line_with_query(&ExportQuery {
+            namespace: self.namespace.clone(),
+            format: None,
+            without_documents: !self.with_documents,
+        });
         let waiting = format!("waiting for {}", api.base_url());
-        let response = progress::during("export", &waiting, || {
-            let response = request(!self.with_documents)?;
-            // Release 3.5 rejects the parameter, and always sends everything.
-            if response.status == StatusCode::BAD_REQUEST {
-                return request(false);
-            }
-            Ok(response)
-        })?;
+        let response = progress::during("export", &waiting, || api.call(&line, None))?;
         let hint = match self.namespace {
             Some(_) => "`dgate list ns` lists all of them",
             None => "`dgate healthcheck` checks the gateway",

@@ -201,7 +201,7 @@ async fn a_consumer_that_cannot_be_deleted_loses_its_credentials() {
 /// An Admin API that refuses to delete or write a consumer.
 fn refusing_admin_api() -> TestUpstream {
     TestUpstream::with(|request| {
-        let body = json!({"items": [], "revision": 1000, "version": "3.5.0"});
+        let body = json!({"items": [], "revision": 1000, "version": "4.0.0"});
         let mut response = http::Response::new(body.to_string());
         let headers = response.headers_mut();
         headers.insert("x-dgate-revision", 1000.into());
