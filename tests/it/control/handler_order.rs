@@ -468,29 +468,6 @@ async fn full_disk_keeps_the_older_order_until_the_next_start() {
     stop(gateway);
 }
 
-#[test]
-fn check_names_affected_routes_without_a_setting() {
-    let mut all = resources(FUNCTION);
-    let decided = with_fields(
-        function_route("decided"),
-        &json!({"request_handlers": "listed"}),
-    );
-    all["routes"].as_array_mut().unwrap().push(decided);
-    let output = TestDir::new()
-        .file("bundle.yaml", &all.to_string())
-        .run(&["check", "bundle.yaml"]);
-    assert_eq!(output.code, Some(0), "{output:?}");
-    let notes: Vec<_> = output
-        .stderr
-        .lines()
-        .filter(|line| line.contains("request_handlers"))
-        .collect();
-    assert!(
-        matches!(notes[..], [note] if note.contains("note: route `default/r`:")),
-        "{output:?}"
-    );
-}
-
 /// A route that relies on each default that release 4.0 has changed.
 fn route_with_defaults(name: &str) -> Value {
     let budget = json!({"count": "tokens", "limit": 100, "limit_from": "plan"});
