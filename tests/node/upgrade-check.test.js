@@ -29,6 +29,7 @@ const UNCHANGED = [
   { plugins: [LIMIT, "module/modifier", "key-auth", "module/function"] },
   { plugins: ["module/last", LIMIT, "key-auth"] },
   { plugins: ["module/guard", TRANSFORM, "key-auth"] },
+  { plugins: ["module/guard", "compress", "key-auth"] },
   { plugins: [ACL, QUOTA, "key-auth"] },
   { plugins: ["module/guard", { ...LIMIT, position: "before-auth" }, "key-auth"] },
   { plugins: ["module/guard", { ...LIMIT, position: "after-auth" }, "key-auth"] },

@@ -31,6 +31,10 @@ fn new_passes(items: &[Item]) -> Vec<Pass> {
     let marked = marks(items, ROUTE_LIST);
     let mut found = Vec::new();
     for (at, item) in items.iter().enumerate() {
+        // Plugins such as `compress` and `cache` have their effect wherever they are listed.
+        if item.kind.is_passive() {
+            continue;
+        }
         let Some(control) = arrangement.passed_by(items, at).pop() else {
             continue;
         };
