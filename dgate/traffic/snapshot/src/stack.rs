@@ -173,6 +173,7 @@ pub fn without_plugins(
     let describe = |hooks: &Arc<dyn Hooks>| RouteModule {
         hooks: hooks.clone(),
         exported: hooks.points(),
+        exported_position: None,
         position: None,
     };
     let modules: Vec<_> = modules.iter().map(describe).collect();

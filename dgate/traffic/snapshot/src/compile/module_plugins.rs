@@ -88,6 +88,7 @@ impl Compilation<'_> {
         use crate::order::ConfigSummary;
         use dgate_core::internal::plugin::DeclaredCredential;
         use dgate_core::plugin::{Behavior, Fact, Login, PluginInstance, Setup};
+        use dgate_model::config::EntryPosition;
         use dgate_model::resource::ModuleUsage;
         use dgate_model::resource::masks::{is_mask, marked_fields};
 
@@ -153,6 +154,7 @@ impl Compilation<'_> {
         }
         let module_key = Key::new(Kind::Module, &*owner.namespace, usage.module()?);
         let mut token_header = None;
+        let mut default_position = None;
         if let Some(stored) = self.state.get(&module_key)
             && let Spec::Module(spec) = &stored.spec
             && let Some(plugin) = spec.package.as_deref().and_then(shipped::find)
@@ -161,6 +163,7 @@ impl Compilation<'_> {
                 setup.owns_cookies(&cookie);
             }
             token_header = plugin.token_header(&config);
+            default_position = plugin.entry_position();
             let module_usage = ModuleUsage {
                 module: spec,
                 config: &config,
@@ -190,6 +193,7 @@ impl Compilation<'_> {
             module.javascript_hooks(),
         );
         settings.exported_position = module.exported_position();
+        settings.is_placed_before_auth = default_position == Some(EntryPosition::BeforeAuth);
         settings.issues_tokens = token_header.is_some();
         settings.shipped_name = self.shipped_name(owner, usage);
         Some(PluginArtifact {

@@ -769,7 +769,8 @@ impl Compilation<'_> {
         let describe = |(hooks, name): (Arc<dyn Hooks>, &String)| RouteModule {
             hooks,
             exported: self.artifacts.javascript_hooks(&spec.namespace, name),
-            position: self.artifacts.exported_position(&spec.namespace, name),
+            exported_position: self.artifacts.exported_position(&spec.namespace, name),
+            position: spec.module_positions.get(name).copied(),
         };
         let hooks = self.module_hooks(spec, order).into_iter();
         hooks.zip(&spec.modules).map(describe).collect()

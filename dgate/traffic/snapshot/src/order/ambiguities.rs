@@ -49,11 +49,9 @@ fn advice(
              or `export const position = \"{second}\";` {second_case}"
         );
     }
-    let place = match entry.member {
-        Some(_) => format!("in the entry of `{name}`,"),
-        None => format!("list it as `module/{name}` in `plugins`, and"),
-    };
-    format!("{place} add `position: {first}` {first_case}, or `position: {second}` {second_case}")
+    format!(
+        "in the entry of `{name}`, add `position: {first}` {first_case}, or `position: {second}` {second_case}"
+    )
 }
 
 fn describe(listed: &Listed<'_>, ambiguity: &Ambiguity) -> PluginProblem {
@@ -158,7 +156,7 @@ fn describe_unseen_rejections(entry: &Entry<'_>, authentication: &Entry<'_>) -> 
         None => format!("move `{name}` from `proxy.plugins` to the namespace, after this plugin"),
     };
     let detail = format!(
-        "it never sees the requests that `{name}` rejects: {advice}, or add `position: listed` to its entry in `plugins` if that is intended"
+        "it never sees the requests that `{name}` rejects: {advice}, or add `position: listed` to its entry if that is intended"
     );
     let may_reject = match entry.member {
         Some(member) => member.protects(),

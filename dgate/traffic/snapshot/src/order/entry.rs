@@ -21,6 +21,8 @@ pub(crate) struct RouteModule {
     /// The hooks that the module's code exports.
     pub(crate) exported: HookSet,
     /// The module's `position` export.
+    pub(crate) exported_position: Option<EntryPosition>,
+    /// The item's `position` field.
     pub(crate) position: Option<EntryPosition>,
 }
 
@@ -60,8 +62,8 @@ impl<'a> Entry<'a> {
                 index,
             },
             exported: module.exported,
-            exported_position: module.position,
-            position: None,
+            exported_position: module.exported_position,
+            position: module.position,
         }
     }
 
@@ -193,6 +195,8 @@ impl<'a> Entry<'a> {
             return Place::First;
         }
         match (self.position, self.exported_position) {
+            // Nobody has chosen `migrated`, so it yields to what the module declares.
+            (Some(EntryPosition::Migrated), Some(EntryPosition::AfterAuth)) => Place::AfterAuth,
             (Some(EntryPosition::BeforeAuth | EntryPosition::Migrated), _) => Place::BeforeAuth,
             (Some(EntryPosition::AfterAuth), _) => Place::AfterAuth,
             (Some(EntryPosition::Listed), _) => Place::Listed,

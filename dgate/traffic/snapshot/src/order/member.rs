@@ -59,6 +59,8 @@ pub(crate) struct ConfigSummary {
     pub(crate) module_hooks: Option<HookSet>,
     /// A module's `position` export.
     pub(crate) exported_position: Option<EntryPosition>,
+    /// Whether a shipped plugin's entries are `before-auth` by default.
+    pub(crate) is_placed_before_auth: bool,
     /// Whether a module's request handler replaces a header with a token for `ctx.service`.
     pub(crate) issues_tokens: bool,
     /// `NAME`, if the entry is the stored form of `dgate/NAME`.
@@ -184,7 +186,8 @@ impl<'a> ChainMember<'a> {
             settings,
             condition: None,
             position: None,
-            is_placed_before_auth: entry.is_some_and(|it| it.placement() == Placement::BeforeAuth),
+            is_placed_before_auth: settings.is_placed_before_auth
+                || entry.is_some_and(|it| it.placement() == Placement::BeforeAuth),
             role,
             consumers,
             auth: role
