@@ -6,6 +6,7 @@ const worker = (body: string, before = "") => ({
   source: `${before}\nexport default { async fetch(request, env, ctx) { ${body} } };`,
   limits,
 });
+const LISTED = 'export const position = "listed";';
 const echo = () =>
   upstream(async (request) => {
     const { pathname, search } = new URL(request.url);
@@ -171,7 +172,7 @@ describe("passThroughOnException", () => {
 
   test("holds for each module by itself", async () => {
     const modules = ["await ctx.next(); throw 1;", "return ctx.next();"].map((rest) =>
-      worker(`ctx.passThroughOnException(); ${rest}`),
+      worker(`ctx.passThroughOnException(); ${rest}`, LISTED),
     );
     expect((await gateway({ modules, service: [echo()] }).fetch("/")).status).toBe(200);
   });
@@ -188,7 +189,7 @@ describe("passThroughOnException", () => {
 
   test("does not let the request skip a later handler that fails", async () => {
     const up = echo();
-    const first = worker("ctx.passThroughOnException(); return ctx.next();");
+    const first = worker("ctx.passThroughOnException(); return ctx.next();", LISTED);
     const gw = gateway({ modules: [first, worker("throw new Error('no entry');")], service: [up] });
     expect((await gw.fetch("/")).status).toBe(500);
     expect(up.requests.length).toBe(0);

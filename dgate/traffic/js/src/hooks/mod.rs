@@ -333,6 +333,8 @@ impl Hooks for JsModule {
         match self.exported_position() {
             Some(EntryPosition::Last) => Position::Last,
             Some(EntryPosition::Listed) => Position::Listed,
+            // A legacy handler takes the place of a missing service, and cannot pass a request on.
+            _ if self.0.is_v1 => Position::Last,
             _ => Position::Undeclared,
         }
     }
