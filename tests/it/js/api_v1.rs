@@ -423,6 +423,14 @@ async fn reports_source_positions_in_errors() {
 }
 
 #[tokio::test]
+async fn handler_runs_after_the_modifiers_of_later_modules() {
+    let handler = "function requestHandler(ctx) { ctx.response().send('own'); }";
+    let check = "function requestModifier(ctx) { ctx.response().status(403).send('no'); }";
+    let gateway = v1_gateway(&[handler, check], None);
+    assert_eq!(get(gateway.addr(), "/").await.status, 403);
+}
+
+#[tokio::test]
 async fn skips_hooks_of_module_that_another_listed_module_imports() {
     let upstream = TestUpstream::echo();
     let marking_module = |mark: &str, import: &str| {
