@@ -11,7 +11,8 @@ const MESSAGE = "\0\0\0\0\x03abc";
 const PIPE = "new Response(response.body?.pipeThrough(new TransformStream()), response)";
 const BUFFER = "new Response(await response.bytes(), response)";
 const modifier = (code) => `export const responseModifier = async ({ response }) => ${code};`;
-const handler = (code) => `export async function requestHandler(ctx) {
+const handler = (code) => `export const position = "listed";
+export async function requestHandler(ctx) {
   const body = ctx.request.body.pipeThrough(new TransformStream());
   const response = await ctx.next(new Request(ctx.request, { body }));
   return ${code};

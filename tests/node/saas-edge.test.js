@@ -32,11 +32,10 @@ function repository(t) {
   };
 }
 
-test("the example's tests pass, and notice a misplaced plugin", async (t) => {
+test("the example's tests pass, and notice a missing plugin", async (t) => {
   const app = repository(t);
   await app.ci("test");
   app.edit("gateway/api.yaml", "      - module/tenant\n", "");
-  app.edit("gateway/api.yaml", "      - key-auth\n", "      - module/tenant\n      - key-auth\n");
   await assert.rejects(app.ci("test"), { stdout: /FAIL +the API needs a key/ });
 });
 
