@@ -126,9 +126,14 @@ pub(crate) enum Recipient {
     All,
 }
 
+/// Identity headers, each with one of its recipients.
+pub(crate) type GivenHeaders = Arc<[(Recipient, HeaderPattern)]>;
+
 /// What one route adds to the index, and what it reads from it.
 pub(crate) struct RouteIdentity {
     pub(crate) given: Box<[(Recipient, HeaderPattern)]>,
+    /// What the plugins of the services that a module can select give. Routes share this list.
+    pub(crate) given_by_services: Option<GivenHeaders>,
     /// The recipients whose headers the route removes.
     pub(crate) recipients: Box<[Recipient]>,
     /// The headers that the route's plugins [need](needed_by).
@@ -145,23 +150,49 @@ fn has_match(counts: &Counts, name: &HeaderName) -> bool {
 /// The identity headers of one namespace. An updated index shares its unchanged parts with the
 /// previous one.
 #[derive(Clone, Default)]
-pub(crate) struct IdentityHeaders(SharedMap<Recipient, Counts>);
+pub(crate) struct IdentityHeaders {
+    by_recipient: SharedMap<Recipient, Counts>,
+    /// The lists that routes share, each with the number of its routes. A list is counted once.
+    shared: Vec<(GivenHeaders, usize)>,
+}
 
 impl IdentityHeaders {
     /// Replaces a version of a route.
     pub(crate) fn update(&mut self, old: Option<&RouteIdentity>, new: Option<&RouteIdentity>) {
         for (route, change) in [(old, -1), (new, 1)] {
             let Some(route) = route else { continue };
-            for (recipient, pattern) in &route.given {
-                self.count(*recipient, pattern, change);
-                self.count(Recipient::All, pattern, change);
+            self.count_all(&route.given, change);
+            if let Some(given) = &route.given_by_services {
+                self.count_shared(given, change);
             }
+        }
+    }
+
+    fn count_shared(&mut self, given: &GivenHeaders, change: isize) {
+        let mut lists = self.shared.iter();
+        let Some(index) = lists.position(|(known, _)| Arc::ptr_eq(known, given)) else {
+            self.shared.push((given.clone(), 1));
+            self.count_all(given, 1);
+            return;
+        };
+        let (_, routes) = &mut self.shared[index];
+        *routes = routes.saturating_add_signed(change);
+        if *routes == 0 {
+            self.shared.swap_remove(index);
+            self.count_all(given, -1);
+        }
+    }
+
+    fn count_all(&mut self, given: &[(Recipient, HeaderPattern)], change: isize) {
+        for (recipient, pattern) in given {
+            self.count(*recipient, pattern, change);
+            self.count(Recipient::All, pattern, change);
         }
     }
 
     fn count(&mut self, recipient: Recipient, pattern: &HeaderPattern, change: isize) {
         let mut is_empty = false;
-        self.0.update(&recipient, |counts| {
+        self.by_recipient.update(&recipient, |counts| {
             let counts = Arc::make_mut(counts);
             let count = counts.entry(pattern.clone()).or_default();
             *count = count.saturating_add_signed(change);
@@ -171,13 +202,13 @@ impl IdentityHeaders {
             is_empty = counts.is_empty();
         });
         if is_empty {
-            self.0.remove(&recipient);
+            self.by_recipient.remove(&recipient);
         }
     }
 
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_recipient.is_empty()
     }
 
     /// Removes the identity headers of the route's upstreams from a request, and from its trailers,
@@ -186,7 +217,7 @@ impl IdentityHeaders {
     pub(crate) fn remove(&self, route: &RouteIdentity, req: &mut Request) {
         let mut found: SmallVec<&Counts, 4> = SmallVec::new();
         for recipient in &route.recipients {
-            if let Some(counts) = self.0.get(recipient)
+            if let Some(counts) = self.by_recipient.get(recipient)
                 && !found.iter().any(|known| known.keys().eq(counts.keys()))
             {
                 found.push(counts);

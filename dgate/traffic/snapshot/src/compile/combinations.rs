@@ -112,9 +112,11 @@ impl Compilation<'_> {
         let route = &artifact.route;
         let service = route.info.service.clone();
         let mut of_other_services = Vec::new();
-        let choosable = artifact.targets.compiled.iter();
-        for (name, other) in choosable.flat_map(|all| all.choosable.iter()) {
-            if service.as_ref() != Some(name) {
+        let choosable = artifact.targets.compiled.as_deref();
+        for name in choosable.iter().flat_map(|all| &all.summary.with_problems) {
+            if service.as_ref() != Some(name)
+                && let Some(other) = choosable.and_then(|all| all.choosable.get(name))
+            {
                 let problems = other.order.plan().problems.iter();
                 let errors = problems.filter(|problem| problem.defeats_protection);
                 of_other_services.extend(errors.map(|problem| (name.clone(), problem.clone())));

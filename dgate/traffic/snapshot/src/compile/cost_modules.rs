@@ -4,6 +4,7 @@
 
 use super::Compilation;
 use super::plugins::ListedPlugin;
+use super::references::NamespaceServices;
 use dgate_core::Hooks;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::internal::plugin::{CostModule, CostModules};
@@ -17,28 +18,37 @@ pub(super) type CostModuleVersions = BTreeMap<String, Arc<dyn Hooks>>;
 
 impl Compilation<'_> {
     /// Stores the cost modules in `info`. `owners` list the route's plugins, and `services` are the
-    /// services that its modules can select. Returns `None` if a module is missing or invalid, which
-    /// is reported elsewhere.
-    pub(super) fn add_cost_modules<'s>(
+    /// services that its modules can select. Returns `None` if the module of one of the route's own
+    /// plugins is missing or invalid, which is reported elsewhere.
+    pub(super) fn add_cost_modules(
         &self,
         info: &mut RouteInfo,
         owners: impl Iterator<Item = Key>,
-        services: impl Iterator<Item = &'s Arc<str>>,
+        services: Option<&NamespaceServices>,
     ) -> Option<CostModuleVersions> {
         let on_route = self.artifacts.plugins_for(owners);
+        let mut versions = CostModuleVersions::new();
+        for reference in on_route
+            .iter()
+            .flat_map(|plugin| &plugin.declared.cost_modules)
+        {
+            let module = self.artifacts.module(&info.namespace, &reference.name)?;
+            versions.insert(reference.name.clone(), module.clone());
+        }
+        if versions.is_empty() && !services.is_some_and(|all| all.summary.has_cost_modules) {
+            return Some(versions);
+        }
         let mut on_services = Vec::new();
-        for service in services {
+        for service in services.iter().flat_map(|all| all.choosable.keys()) {
             let key = Key::new(Kind::Service, &*info.namespace, &**service);
             on_services.push((service, self.artifacts.plugins_for([key].into_iter())));
         }
+        // A broken module fails only the calls to its service, which the route may never make.
         let plugins = on_services.iter().flat_map(|(_, plugins)| plugins);
-        let references = plugins
-            .chain(&on_route)
-            .flat_map(|plugin| &plugin.declared.cost_modules);
-        let mut versions = CostModuleVersions::new();
-        for reference in references {
-            let module = self.artifacts.module(&info.namespace, &reference.name)?;
-            versions.insert(reference.name.clone(), module.clone());
+        for reference in plugins.flat_map(|plugin| &plugin.declared.cost_modules) {
+            if let Some(module) = self.artifacts.module(&info.namespace, &reference.name) {
+                versions.insert(reference.name.clone(), module.clone());
+            }
         }
         let mut modules = CostModules::new();
         for (name, version) in &versions {

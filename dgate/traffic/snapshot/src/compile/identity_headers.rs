@@ -2,16 +2,56 @@
 //! it gives them.
 
 use super::super::destination::hash;
-use super::super::identity_headers::{Recipient, RouteIdentity, given_by, needed_by};
+use super::super::identity_headers::{GivenHeaders, Recipient, RouteIdentity, given_by, needed_by};
 use super::Compilation;
 use super::routes::RouteArtifact;
+use crate::choice::ChoosableServices;
 use dgate_core::internal::plugin::{Declarations, HeaderPattern, Role};
 use dgate_core::plugin::Behavior;
 use dgate_model::resource::{Key, Kind, Spec};
 use http::HeaderName;
 use std::collections::BTreeSet;
 
+/// What the plugins of a set of services do with identity headers, on whichever route.
+#[derive(Default)]
+pub(super) struct ServiceIdentity {
+    given: GivenHeaders,
+    needed: Vec<HeaderName>,
+    /// The names of the services whose plugins could copy one of a route's identity headers.
+    copying: Vec<String>,
+}
+
 impl Compilation<'_> {
+    pub(super) fn service_identity(
+        &self,
+        namespace: &str,
+        services: &ChoosableServices,
+    ) -> ServiceIdentity {
+        let mut identity = ServiceIdentity::default();
+        let mut given: Vec<(Recipient, HeaderPattern)> = Vec::new();
+        for name in services.keys() {
+            let declarations = self.service_declarations(namespace, name);
+            let chain: Vec<&Role> = declarations.iter().map(|own| &own.role).collect();
+            identity
+                .needed
+                .extend(chain.iter().flat_map(|role| needed_by(role)));
+            for header in given_by(&chain) {
+                let recipients = self.recipients_for(namespace, name).into_iter();
+                given.extend(recipients.map(|recipient| (recipient, header.clone())));
+            }
+            let mut behaviors = chain.iter().flat_map(|role| &role.behaviors);
+            if behaviors.any(|(_, behavior)| matches!(behavior, Behavior::CopiesHeader { .. })) {
+                identity.copying.push(name.to_string());
+            }
+        }
+        identity
+            .needed
+            .sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
+        identity.needed.dedup();
+        identity.given = given.into();
+        identity
+    }
+
     /// Works from the listed plugins, so that a route that is out of service still protects its
     /// upstream on the other routes.
     pub(super) fn route_identity(&self, key: &Key, artifact: &RouteArtifact) -> RouteIdentity {
@@ -29,18 +69,18 @@ impl Compilation<'_> {
 
         let mut services: Vec<String> = Vec::new();
         let mut recipients: BTreeSet<Recipient> = BTreeSet::new();
-        let may_choose = artifact.namespace_services().is_some();
+        let headers = given_by(&chain);
+        let choosable = artifact
+            .namespace_services()
+            .map(|all| &all.summary.identity);
         // The stack of a route defined in code may reach any upstream.
-        let reaches_any = may_choose || artifact.route.resources.is_none();
+        let reaches_any = choosable.is_some() || artifact.route.resources.is_none();
         if reaches_any {
             recipients.insert(Recipient::Chosen);
         }
-        if may_choose {
-            if let Some(all) = self.artifacts.services.get(namespace) {
-                let with_plugins = all
-                    .iter()
-                    .filter(|(_, service)| !service.stored.spec.plugins().is_empty());
-                services.extend(with_plugins.map(|(name, _)| name.to_string()));
+        if let Some(all) = choosable {
+            if !headers.is_empty() {
+                services.clone_from(&all.copying);
             }
         } else {
             let references = listed.iter().flat_map(|plugin| &plugin.declared.services);
@@ -55,12 +95,12 @@ impl Compilation<'_> {
             }
         }
 
-        let headers = given_by(&chain);
         let mut given: Vec<(Recipient, HeaderPattern)> = Vec::new();
         for recipient in &recipients {
             given.extend(headers.iter().map(|header| (*recipient, header.clone())));
         }
         let mut needed: Vec<HeaderName> = chain.iter().flat_map(|role| needed_by(role)).collect();
+        needed.extend(choosable.iter().flat_map(|all| &all.needed).cloned());
         // The plugins of the other services run after the route's.
         for name in &services {
             if own_service == Some(name.as_str()) {
@@ -86,6 +126,7 @@ impl Compilation<'_> {
         }
         RouteIdentity {
             given: given.into(),
+            given_by_services: choosable.map(|all| all.given.clone()),
             recipients: recipients.into_iter().collect(),
             needed: needed.into(),
         }

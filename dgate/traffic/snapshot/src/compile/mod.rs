@@ -55,6 +55,7 @@ mod rollouts;
 mod route_info;
 mod routes;
 mod secrets;
+mod service_summary;
 mod services;
 mod shared_plugins;
 mod streams;
@@ -388,6 +389,7 @@ impl Compiler {
             problems: Vec::new(),
             failed: HashSet::new(),
             prepared: HashSet::new(),
+            complete_services: HashMap::new(),
             inherited_secrets: HashMap::new(),
         })
     }
@@ -438,6 +440,8 @@ struct Compilation<'a> {
     /// The inherited plugins that are known to be up to date. A configuration can be too large to
     /// compare again for each route.
     prepared: HashSet<(Option<Key>, usize)>,
+    /// All services of a namespace, once a route or a job has needed them.
+    complete_services: HashMap<String, Arc<references::NamespaceServices>>,
     /// The secrets that the plugins of a namespace or service reference. `None` is the key for
     /// global plugins.
     inherited_secrets: HashMap<Option<Key>, Vec<Arc<Stored>>>,

@@ -9,6 +9,7 @@ use super::super::order::{
 };
 use super::destinations::is_handler;
 use super::plugins::PluginArtifact;
+use super::service_summary::ServiceSummary;
 use super::services::{ServiceArtifact, service_details};
 use super::{Compilation, Problem, ProblemKind};
 use dgate_core::Upstream;
@@ -35,6 +36,7 @@ pub(super) struct NamespaceServices {
     pub(super) referenced: ReferencedServices,
     /// Whether any of these services' plugins needs the consumers.
     pub(super) needs_consumers: bool,
+    pub(super) summary: ServiceSummary,
 }
 
 /// The services to which plugins or circuit breakers can forward a route's requests, directly or
@@ -52,10 +54,8 @@ impl ForwardingTargets {
         self.compiled.as_ref().map(Arc::as_ptr) == other.compiled.as_ref().map(Arc::as_ptr)
     }
 
-    /// Whether a service's plugins need the client's original headers.
-    pub(super) fn compares_credentials(&self) -> bool {
-        let mut services = self.compiled.iter().flat_map(|all| all.choosable.values());
-        services.any(|service| service.compares_credentials)
+    pub(super) fn summary(&self) -> Option<&ServiceSummary> {
+        Some(&self.compiled.as_ref()?.summary)
     }
 }
 
@@ -115,13 +115,21 @@ impl Compilation<'_> {
     /// Compiles a namespace's services with their plugins, reusing the previous result if nothing
     /// changed.
     pub(super) fn namespace_services(&mut self, namespace: &str) -> Arc<NamespaceServices> {
-        if let Some(current) = self.artifacts.namespace_services(namespace) {
-            return current.clone();
+        if let Some(known) = self.complete_services.get(namespace) {
+            return known.clone();
         }
-        let previous = self.old.and_then(|old| old.namespace_services(namespace));
-        let all = self.state.of_kind_in_namespace(Kind::Service, namespace);
-        let names: BTreeSet<_> = all.map(|(key, _)| key.name.clone()).collect();
-        self.compile_services(namespace, &names, true, previous)
+        let services = match self.artifacts.namespace_services(namespace).cloned() {
+            Some(current) => current,
+            None => {
+                let previous = self.old.and_then(|old| old.namespace_services(namespace));
+                let all = self.state.of_kind_in_namespace(Kind::Service, namespace);
+                let names: BTreeSet<_> = all.map(|(key, _)| key.name.clone()).collect();
+                self.compile_services(namespace, &names, true, previous)
+            }
+        };
+        self.complete_services
+            .insert(namespace.to_owned(), services.clone());
+        services
     }
 
     /// Finds and compiles the services in `pending`, and those to which they forward requests.
@@ -243,6 +251,7 @@ impl Compilation<'_> {
         {
             return previous;
         }
+        all.summary = self.summarize_services(namespace, &choosable);
         all.choosable = Arc::new(choosable);
         Arc::new(all)
     }

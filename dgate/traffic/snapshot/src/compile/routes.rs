@@ -164,20 +164,18 @@ impl RouteInputs {
         self.service.iter().chain(&self.fallback)
     }
 
-    /// Returns every service that can receive the route's requests, possibly with duplicates.
+    /// Returns the services that the route and its plugins name, and the choosable ones that set
+    /// `timeouts.ping`, possibly with duplicates.
     fn reachable_services<'a>(
         &'a self,
         referenced: &'a ReferencedServices,
         targets: &'a ForwardingTargets,
     ) -> Vec<&'a resource::Service> {
-        let choosable = targets
-            .compiled
-            .iter()
-            .flat_map(|all| all.choosable.values());
+        let with_ping = targets.summary().into_iter().flat_map(|all| &all.with_ping);
         let all = self
             .services()
             .chain(referenced.values().map(|service| &service.stored))
-            .chain(choosable.map(|service| &service.stored));
+            .chain(with_ping);
         let specs = all.filter_map(|stored| match &stored.spec {
             Spec::Service(service) => Some(&**service),
             _ => None,
@@ -623,11 +621,15 @@ impl Compilation<'_> {
         let own = spec.service.as_deref();
         self.add_forwarding_targets(&mut referenced, &key.namespace, own, &targets);
         let reachable = inputs.reachable_services(&referenced, &targets);
-        let may_hide_client = reachable.iter().any(|service| service.hide_client);
+        let summary = targets.summary();
+        let may_hide_client = reachable.iter().any(|service| service.hide_client)
+            || summary.is_some_and(|all| all.hides_client);
         let may_require_auth = reachable
             .iter()
-            .any(|service| service.require_auth.is_enabled());
-        let mut compares_credentials = may_require_auth && targets.compares_credentials();
+            .any(|service| service.require_auth.is_enabled())
+            || summary.is_some_and(|all| all.requires_auth);
+        let mut compares_credentials =
+            may_require_auth && summary.is_some_and(|all| all.compares_credentials);
         // Order the plugins, and add the layers that `require_auth` and `hide_client` need.
         let mut order = PluginOrder::new(&self.compiler.registry, &lists, plugins, &spec.modules);
         let mut listed = Vec::new();
@@ -706,7 +708,7 @@ impl Compilation<'_> {
         let cost_modules = self.add_cost_modules(
             &mut info,
             inputs.plugin_owners().map(|owner| owner.spec.key()),
-            choosable.iter().flat_map(|all| all.services.keys()),
+            targets.compiled.as_deref(),
         )?;
 
         // Assemble the stack from the inside out.
