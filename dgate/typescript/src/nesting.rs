@@ -187,3 +187,56 @@ impl Visit for DepthChecker {
         self.visit_nested(node);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swc_core::ecma::parser::TsSyntax;
+
+    /// Returns the limit that stops the parser, with a maximum height of 100.
+    fn exceeded(source: &str, tsx: bool) -> Option<Exceeded> {
+        let limits = Limits {
+            stack: PARSER_STACK,
+            height: 100,
+            tokens: usize::MAX,
+        };
+        let syntax = Syntax::Typescript(TsSyntax {
+            tsx,
+            ..TsSyntax::default()
+        });
+        let read = |parser: &mut Parser<'_>| Ok(parser.parse_module().unwrap());
+        let parse = || parse_within(source, syntax, limits, &read).err();
+        run_with_stack_size(STACK, parse).unwrap().unwrap()
+    }
+
+    /// Most links contain something that resembles the end of an expression.
+    #[test]
+    fn bounds_the_height_of_chains() {
+        for (link, tsx) in [
+            ("!", false),
+            ("(b, c)", false),
+            ("<b, c>()", false),
+            ("<<b>() => c, d>()", false),
+            ("<b<c>>()", false),
+            (" + /,;[)]/", false),
+            ("`${b};${c}`", false),
+            (" + class implements b, c {}", false),
+            (" + <b>;</b>", true),
+        ] {
+            let chain = format!("x = a{}", link.repeat(101));
+            assert_eq!(exceeded(&chain, tsx), Some(Exceeded::Height), "{link}");
+            let statements = format!("x = a{link};").repeat(300);
+            assert_eq!(exceeded(&statements, tsx), None, "{link}");
+        }
+    }
+
+    #[test]
+    fn adds_the_heights_of_branches_and_inner_chains() {
+        let branches = "if (a) b; else ".repeat(102) + ";";
+        assert_eq!(exceeded(&branches, false), Some(Exceeded::Height));
+        let links = "!".repeat(60);
+        let nested = format!("[a{links}, b]{links}");
+        assert_eq!(exceeded(&nested, false), Some(Exceeded::Height));
+        assert_eq!(exceeded(&format!("[a{links}, b{links}]"), false), None);
+    }
+}

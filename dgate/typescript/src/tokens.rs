@@ -24,12 +24,16 @@ use swc_core::ecma::parser::{Context, Lexer, SyntaxFlags};
 /// deeper.
 const MAX_BRACKETS: usize = 256;
 
+/// Maximum nesting of labels and of type assertions without brackets. swc's work for each of them
+/// grows with their number.
+const MAX_PREFIXES: usize = 256;
+
 /// The budget for repeated work, in bytes that are read again: a base, and an amount for each byte
 /// of the source.
 const BASE_BUDGET: usize = 256 << 10;
 const BUDGET_PER_BYTE: usize = 16;
 /// The cost of an error. swc reports one for each pair of equal labels.
-const ERROR_COST: usize = 16;
+const ERROR_COST: usize = 64;
 /// For each `else if`, swc walks through the earlier branches. This many cost as much as one byte.
 const BRANCHES_PER_BYTE: usize = 16;
 
@@ -94,13 +98,28 @@ pub(crate) struct Progress {
     /// The latest token. It counts only when the next one is read, because the parser may still
     /// replace it, such as a `}` that continues a template.
     latest: TokenAndSpan,
+    /// The two tokens before the latest one.
+    earlier: [Token; 2],
     token_count: usize,
     group: Group,
     outer_groups: Vec<Group>,
 }
 
 impl Progress {
+    /// Whether the latest token may belong to a label that is the body of another statement, or to
+    /// a type assertion that follows another.
+    fn is_at_inner_prefix(&self) -> bool {
+        match (self.earlier, self.latest.token) {
+            ([Token::Colon | Token::RParen | Token::Else | Token::Do, name], Token::Colon) => {
+                name.is_word()
+            }
+            ([_, Token::Gt], Token::Lt) => true,
+            _ => false,
+        }
+    }
+
     fn count_latest(&mut self) {
+        self.earlier = [self.earlier[1], self.latest.token];
         self.token_count += 1;
         let group = &mut self.group;
         match self.latest.token {
@@ -135,6 +154,8 @@ pub(crate) struct LimitedLexer<'a> {
     budget: usize,
     /// The position of the stack when parsing began.
     stack_start: usize,
+    /// The stack use at each prefix that may enclose the latest token, in ascending order.
+    prefixes: Vec<usize>,
 }
 
 fn stack_position() -> usize {
@@ -156,12 +177,14 @@ impl<'a> LimitedLexer<'a> {
             limits,
             progress: Progress {
                 latest: TokenAndSpan::new(Token::Semi, Span::new(start, start), false),
+                earlier: [Token::Semi; 2],
                 token_count: 0,
                 group: Group::default(),
                 outer_groups: Vec::new(),
             },
             budget: BASE_BUDGET.saturating_add(length.saturating_mul(BUDGET_PER_BYTE)),
             stack_start: stack_position(),
+            prefixes: Vec::new(),
         }
     }
 
@@ -177,9 +200,15 @@ impl<'a> LimitedLexer<'a> {
             self.progress.group.branches += 1;
             self.spend(self.progress.group.branches / BRANCHES_PER_BYTE, next.span);
         }
+        let stack_use = stack_position().abs_diff(self.stack_start);
+        if self.progress.is_at_inner_prefix() {
+            self.prefixes.retain(|outer| *outer < stack_use);
+            self.prefixes.push(stack_use);
+        }
         self.progress.count_latest();
         if self.progress.outer_groups.len() > MAX_BRACKETS
-            || stack_position().abs_diff(self.stack_start) > self.limits.stack
+            || self.prefixes.len() > MAX_PREFIXES
+            || stack_use > self.limits.stack
         {
             stop(Exceeded::Nesting(latest.span));
         }

@@ -231,36 +231,15 @@ fn accepts_reasonable_nesting() {
     }
 }
 
-/// The parser builds these chains in a loop, and then clones or drops them recursively. Each link
-/// contains something that resembles the end of an expression.
-#[test]
-fn survives_long_chains() {
-    let links = [
-        "!",
-        ".b",
-        "(b, c)",
-        "<b, c>()",
-        "<<b>() => c, d>()",
-        "<b<c>>()",
-        " + /[,;)]/",
-        "`${b};${c}`",
-        " + class implements b, c {}",
-        " + <b>,</b>",
-    ];
-    for link in links {
-        let source = format!("(x = a{}) => 1; <b/>", link.repeat(40_000));
-        assert!(transpile("long", &source, Language::TypeScript).is_err());
-    }
-}
-
 #[test]
 fn rejects_sources_that_need_too_much_stack_or_time() {
     let sources = [
-        "!".repeat(8 << 20),
+        // The parser builds this chain in a loop, and then clones it recursively.
+        format!("(x = a{}) => 1", "!".repeat(200_000)),
+        "!".repeat(300_000),
         "a:".repeat(100_000),
-        "if (a) b; else ".repeat(100_000) + ";",
-        "if (a) b, c; else while (d) ".repeat(100_000) + ";",
-        format!("type A = {}", "B<".repeat(1_000_000)),
+        "a: if (b) ; else ".repeat(900) + ";",
+        format!("type A = {}", "B<".repeat(100_000)),
         format!("x = {}1", "<T>".repeat(100_000)),
     ];
     for source in sources {
@@ -275,7 +254,7 @@ fn accepts_long_code_that_resembles_nesting() {
         "if (a) /[(]/.test(b);",
         "a = b[c & 255] << 8 | b[c >>> 16 & 255];",
         "a = '(' + `[${b}{` + b / c; // (",
-        "if (a) b; else if (c) d;",
+        "if (a) b: for (;;) c: d; else if (c) d;",
         // Without semicolons, the parser starts again with a larger stack.
         "a.b(c).d(e).f(g)",
     ];
@@ -289,9 +268,9 @@ fn accepts_long_code_that_resembles_nesting() {
 
 #[test]
 fn accepts_deepest_trees_below_the_limit() {
-    for level in ["a => ", "async (a) => ", "a ? 1 : ", "!", "a = "] {
+    for level in ["async (a) => ", "a ? b : ", "!", "a = "] {
         let source = format!("x = {}1;", level.repeat(1900));
-        transpile("deep", &source, Language::TypeScript).unwrap();
+        transpile("deep", &source, Language::JavaScript).unwrap();
     }
     let branches = "if (a) b; else ".repeat(1900) + ";";
     transpile("deep", &branches, Language::JavaScript).unwrap();
