@@ -191,7 +191,8 @@ async fn a_random_list_runs_as_the_manual_says_or_is_refused_with_the_line_to_ad
         if reply.status != 200 {
             let is_undeclared = |it: &Entry| it.position.is_none() && !it.is_access_control();
             assert!(listed.iter().any(is_undeclared), "{}, {case}", reply.text());
-            assert!(reply.text().contains("export const position"), "{case}");
+            let lines = ["add `export const position", "add `position: "];
+            assert!(lines.iter().any(|it| reply.text().contains(it)), "{case}");
             continue;
         }
         accepted += 1;
@@ -266,15 +267,31 @@ async fn a_mock_that_moves_along_serves_nothing_in_front_of_a_guard() {
     let when = json!({"paths": ["/page"]});
     let mock = json!({"name": "mock", "position": "before-auth", "when": when});
     let guard = json!([module("middleware", "listed")]);
-    site.serve([guard.clone(), json!([]), json!([mock, "key-auth"])])
-        .await;
-    assert_eq!(site.get("/page", &[]).await.status, 500);
+    let lists = [guard.clone(), json!([]), json!([mock, "key-auth"])];
+    let refusal = site.write(lists).await.text();
+    assert!(refusal.contains("it would respond before"), "{refusal}");
 
     // A mock that is listed before the guard needs no admission, whatever else moves along.
     let mock = json!([{"name": "mock", "when": when}]);
     let route = json!([module("modifier", "before-auth"), "key-auth"]);
     site.serve([mock, guard, route]).await;
     assert_eq!(site.get("/page", &[ANN]).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_rejecting_fallback_does_not_silently_replace_the_mocks_before_it() {
+    let site = Site::start().await;
+    let mut health = json!({"name": "mock", "when": {"paths": ["/health"]}});
+    let fallback = json!({"name": "mock", "config": {"status": 404}});
+    let lists = [json!([]), json!([]), json!([health, fallback])];
+    let refusal = site.write(lists).await.text();
+    assert!(refusal.contains("position: before-auth"), "{refusal}");
+
+    health["position"] = "before-auth".into();
+    site.serve([json!([]), json!([]), json!([health, fallback])])
+        .await;
+    assert_eq!(site.get("/health", &[]).await.status, 200);
+    assert_eq!(site.get("/other", &[]).await.status, 404);
 }
 
 #[tokio::test]

@@ -235,13 +235,18 @@ impl Compilation<'_> {
                 };
                 instances.entry(instance).or_default().push((key, route));
             }
+        }
+        // A service that no route names is reported once, with a route that can choose it.
+        for (key, route) in self.artifacts.plugin_problems.iter() {
             for (owner, problem) in &route.of_other_services {
                 let instance = InstanceProblem {
-                    namespace,
+                    namespace: key.namespace.as_str(),
                     owner,
                     problem,
                 };
-                instances.entry(instance).or_default().push((key, route));
+                instances
+                    .entry(instance)
+                    .or_insert_with(|| vec![(key, route)]);
             }
         }
         let all_routes = &self.artifacts.routes;

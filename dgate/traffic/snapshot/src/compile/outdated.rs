@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const HANDLERS_LAST: &str = "`request_handlers: last` also moves guards behind the entries that they protect: \
-    remove it, and add `export const position = \"last\";` to each module whose handler always responds by itself, \
-    or `export const position = \"listed\";` if it passes requests on";
+    remove it, and add `export const position = \"last\";` to each module whose handler serves content, \
+    or `export const position = \"listed\";` if it only guards or prepares the later entries";
 
 impl Compilation<'_> {
     /// Reports an outdated value, also as a warning. Every compilation in which the resource counts

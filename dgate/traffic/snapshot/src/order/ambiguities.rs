@@ -2,7 +2,7 @@
 
 use super::entry::{Entry, Listed};
 use super::plugin_problems::{ListField, PluginProblem};
-use super::rule::{Ambiguity, AmbiguityReason, Arrangement, Kind, ambiguities};
+use super::rule::{Ambiguity, AmbiguityReason, Arrangement, Kind, ambiguities, waits};
 use dgate_core::HookSet;
 use dgate_model::config::EntryPosition;
 
@@ -17,6 +17,7 @@ pub(super) fn position_problems(
     found.dedup_by_key(|it| (it.undeclared, listed.entry_of[it.other], it.reason));
     let mut problems: Vec<_> = found.iter().map(|it| describe(listed, it)).collect();
     problems.extend(listed.entries.iter().filter_map(check_position_field));
+    problems.extend(check_overtaking_mocks(listed, arrangement));
     problems.extend(check_unseen_rejections(listed, arrangement));
     problems
 }
@@ -30,20 +31,15 @@ fn problem(entry: &Entry<'_>, detail: &str) -> PluginProblem {
     PluginProblem::at(entry.listing, field, detail)
 }
 
-/// Says how to declare the first or the second position, each with the case that it is for.
-fn advice(
-    entry: &Entry<'_>,
-    [(first, first_case), (second, second_case)]: [(&str, &str); 2],
-) -> String {
+/// Says how to declare the first or the second position, each with the case that it is for. An
+/// export is preferred, because it applies wherever the module is listed.
+fn advice(entry: &Entry<'_>, choices: [(&str, &str); 2], may_export: bool) -> String {
+    let [(first, first_case), (second, second_case)] = choices;
     let name = entry.name();
-    let is_shipped = entry
-        .member
-        .is_some_and(|it| it.settings.shipped_name.is_some());
-    if entry.is_module() && !is_shipped && entry.exported_position.is_none() {
-        let module = entry
-            .member
-            .and_then(|it| it.module_name())
-            .unwrap_or(&name);
+    let member = entry.member;
+    let is_shipped = member.is_some_and(|it| it.settings.shipped_name.is_some());
+    if may_export && entry.is_module() && !is_shipped && entry.exported_position.is_none() {
+        let module = member.and_then(|it| it.module_name()).unwrap_or(&name);
         return format!(
             "in module `{module}`, add `export const position = \"{first}\";` {first_case}, \
              or `export const position = \"{second}\";` {second_case}"
@@ -60,16 +56,18 @@ fn describe(listed: &Listed<'_>, ambiguity: &Ambiguity) -> PluginProblem {
     let name = undeclared.name();
     let other_name = other.name();
     let for_handler = || {
-        let last = ("last", "if the handler always responds by itself");
-        advice(undeclared, [last, ("listed", "if it passes requests on")])
+        let last = "if it serves content that the other entries must protect";
+        let listed = "if it only guards or prepares them";
+        advice(undeclared, [("last", last), ("listed", listed)], true)
     };
     let for_hooks = || {
-        let before = format!("if it must see each request before `{other_name}` checks it");
+        let before = format!("if it must get each request before `{other_name}` checks it");
         let after = "if it should only get the requests that are admitted";
-        advice(
-            undeclared,
-            [("before-auth", &before), ("after-auth", after)],
-        )
+        // The export `before-auth` would be an error after authentication.
+        let mut earlier = listed.items[..ambiguity.undeclared].iter();
+        let may_export = !earlier.any(|item| item.kind == Kind::Authentication);
+        let choices = [("before-auth", before.as_str()), ("after-auth", after)];
+        advice(undeclared, choices, may_export)
     };
     let found = match ambiguity.reason {
         // This belongs to the later entry, so that one more entry on a stored route is a new error.
@@ -88,8 +86,13 @@ fn describe(listed: &Listed<'_>, ambiguity: &Ambiguity) -> PluginProblem {
             problem(undeclared, &detail)
         }
         AmbiguityReason::PassesEntry => {
+            let mut earlier = 0..ambiguity.undeclared;
+            let waiting = earlier.find(|at| waits(&listed.items, *at, ambiguity.other));
+            let cause = waiting.map_or_else(String::new, |at| {
+                format!(", to precede `{}`", listed.entry(at).name())
+            });
             let detail = format!(
-                "it declares no position, and `{other_name}` would move in front of it, because an earlier entry depends on `{other_name}`: {}",
+                "it declares no position, and `{other_name}` would move in front of it{cause}: {}",
                 for_hooks()
             );
             problem(undeclared, &detail)
@@ -103,6 +106,27 @@ fn describe(listed: &Listed<'_>, ambiguity: &Ambiguity) -> PluginProblem {
         }
     };
     found.defeating_protection(true)
+}
+
+/// Detects the mocks that move in front of a guard, where each of their responses would fail.
+fn check_overtaking_mocks(listed: &Listed<'_>, arrangement: &Arrangement) -> Vec<PluginProblem> {
+    let mut problems = Vec::new();
+    let mut running: Vec<_> = arrangement.running().collect();
+    running.retain(|at| listed.items[*at].kind == Kind::Mock || listed.items[*at].may_guard());
+    for (rank, &at) in running.iter().enumerate() {
+        let mut later = running[rank..].iter();
+        if listed.items[at].kind == Kind::Mock
+            && let Some(&guard) = later.find(|it| **it < at && listed.items[**it].may_guard())
+        {
+            let detail = format!(
+                "with its `position`, it would respond before the request handler of `{}` has admitted the request: \
+                 remove the `position`, and exempt its requests with `unless` on the access control",
+                listed.entry(guard).name()
+            );
+            problems.push(problem(listed.entry(at), &detail).defeating_protection(true));
+        }
+    }
+    problems
 }
 
 /// Detects a `position` field that the entry cannot have.

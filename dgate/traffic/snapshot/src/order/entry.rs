@@ -314,7 +314,14 @@ impl<'a> Listed<'a> {
                 .filter(interacts)
                 .map(|it| first_items[it])
                 .collect();
-            let prepared = later.filter(|other| prepares(members, at, *other));
+            // In one list, a rejection of all requests may be the fallback for a mock.
+            let is_fallback = |other: &ChainMember<'_>| {
+                item.kind == Kind::Mock
+                    && other.role.always_rejects
+                    && other.listing.owner == member.listing.owner
+            };
+            let prepared = later
+                .filter(|other| prepares(members, at, *other) || is_fallback(&members[*other]));
             item.prepares = prepared.map(|other| first_items[other]).collect();
             self.reasons[first_items[at]] = needed.pop().map(|it| it.reason);
         }

@@ -154,30 +154,37 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// Plans the `members`, which are in the listed order, and then the `modules`.
-    pub(super) fn new(
-        members: &[ChainMember<'_>],
-        modules: &[RouteModule],
+    pub(super) fn new<'a>(
+        members: &[ChainMember<'a>],
+        modules: &'a [RouteModule],
         route: RouteShape,
     ) -> Self {
-        let mut members = members.to_vec();
-        let mut listed = Listed::new(&members, modules, HandlerOrder::Listed);
-        let marked = marks(&listed.items, ROUTE_LIST).into_iter();
-        let marked = marked.map(|item| listed.entry(item));
-        let marks: Box<[_]> = marked
-            .filter(|entry| entry.position.is_none())
-            .map(|entry| entry.listing)
-            .collect();
-        let reordered = find_reordered(&listed);
-        if route.lacks_marks && !marks.is_empty() {
-            for member in members.iter_mut().filter(|it| marks.contains(&it.listing)) {
-                member.position = Some(EntryPosition::Migrated);
+        let chain_for = |order| {
+            let mut listed = Listed::new(members, modules, order);
+            let marked = marks(&listed.items, ROUTE_LIST).into_iter();
+            let marks: Box<[_]> = marked
+                .map(|item| listed.entry(item))
+                .filter(|entry| entry.position.is_none())
+                .map(|entry| entry.listing)
+                .collect();
+            if route.lacks_marks && !marks.is_empty() {
+                let mut members = members.to_vec();
+                for member in members.iter_mut().filter(|it| marks.contains(&it.listing)) {
+                    member.position = Some(EntryPosition::Migrated);
+                }
+                listed = Listed::new(&members, modules, order);
             }
-            listed = Listed::new(&members, modules, HandlerOrder::Listed);
-        }
-        let mut chain = Chain::new(listed, route);
+            (Chain::new(listed, route), marks)
+        };
+        let (mut chain, mut marks) = chain_for(HandlerOrder::Listed);
         let order_dependent = chain.order_dependent();
         if route.handler_order == HandlerOrder::Last {
-            chain = Chain::new(Listed::new(&members, modules, HandlerOrder::Last), route);
+            let (last_chain, last_marks) = chain_for(HandlerOrder::Last);
+            chain = last_chain;
+            // Older data keeps the setting only where it makes a difference.
+            if !order_dependent.is_empty() {
+                marks = last_marks;
+            }
         }
         let (stages, last_start) = chain.stages();
         Self {

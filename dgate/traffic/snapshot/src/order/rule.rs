@@ -98,9 +98,16 @@ impl Item {
         self.kind == Kind::Handler && self.place != Place::Last
     }
 
-    /// Whether the item follows all access control, in whichever list that is.
+    /// Whether this is a last handler that may respond by itself, such as `files`.
+    fn serves_last(&self) -> bool {
+        self.place == Place::Last && !self.wraps
+    }
+
+    /// Whether all later access control moves in front of the item.
     pub(super) fn follows_access_control(&self) -> bool {
         match self.place {
+            // It runs after everything else anyway.
+            _ if self.is_deferred => false,
             Place::First | Place::BeforeAuth | Place::Last => false,
             Place::AfterAuth => true,
             Place::Undeclared | Place::Listed => matches!(self.kind, Kind::Handler | Kind::Mock),
@@ -191,7 +198,10 @@ impl Arrangement {
         controls.retain(|&control| {
             let is_due = at.is_some_and(|at| at < control && waits(items, at, control))
                 || has_reached_listing(control);
-            items[control].is_conditional && items[control].kind.is_access_control() && is_due
+            // A mock changes no request, and the control was tried directly before it.
+            let is_tried = items[previous].kind == Kind::Mock && waits(items, previous, control);
+            let moved = &items[control];
+            moved.is_conditional && moved.kind.is_access_control() && is_due && !is_tried
         });
         controls
     }
@@ -220,16 +230,22 @@ fn move_access_control(items: &[Item], mut chain: Vec<usize>) -> Vec<usize> {
     chain
 }
 
-/// The undeclared handler that takes the place of the service on a route without one.
+/// The handler that takes the place of the service on a route without one, unless it declares
+/// `last`. A `listed` one does so only if nothing else can respond.
 fn function_of(items: &[Item]) -> Option<usize> {
     let always_responds = |item: &Item| item.kind.is_responder() && !item.is_conditional;
     if items.iter().any(always_responds) {
         return None;
     }
-    let may_respond =
-        |item: &Item| item.kind == Kind::Handler && item.place != Place::Listed && !item.wraps;
-    let at = items.iter().rposition(may_respond)?;
-    (items[at].place == Place::Undeclared).then_some(at)
+    let at = items
+        .iter()
+        .rposition(|item| item.kind == Kind::Handler && !item.wraps)?;
+    let is_function = match items[at].place {
+        Place::Undeclared => true,
+        Place::Listed => !items.iter().any(Item::serves_last),
+        _ => false,
+    };
+    is_function.then_some(at)
 }
 
 /// A handler that runs last without declaring so may be a guard, so it takes along the later items
@@ -295,9 +311,8 @@ pub(super) fn ambiguities(items: &[Item], has_service: bool) -> Vec<Ambiguity> {
                     report(other, AmbiguityReason::RunsAfterHandler);
                 }
             }
-            let serves = |other: &Item| other.place == Place::Last && !other.wraps;
             if function == Some(at)
-                && let Some(other) = items[..at].iter().position(serves)
+                && let Some(other) = items[..at].iter().position(Item::serves_last)
             {
                 report(other, AmbiguityReason::FollowsLastHandler);
             }
@@ -343,14 +358,16 @@ pub(super) fn marks(items: &[Item], route_list: u8) -> Vec<usize> {
         if item.place != Place::Undeclared || item.kind.is_access_control() || has_no_place {
             continue;
         }
-        if item.kind == Kind::Modifier && item.list < route_list {
+        let follows_handler = items[..at].iter().any(Item::may_guard);
+        // After a handler, a needless mark would let later access control take it past that guard.
+        if item.kind == Kind::Modifier && item.list < route_list && !follows_handler {
             found.push(at);
             continue;
         }
         let Some(last_control) = arrangement.passed_by(items, at).pop() else {
+            found.extend(access_control_of_later_list(items, at).map(|_| at));
             continue;
         };
-        let follows_handler = items[..at].iter().any(Item::may_guard);
         let is_read = item.prepares.iter().any(|other| *other <= last_control)
             || (at + 1..=last_control).any(|other| items[other].reads_any_field);
         let moves_with_handler =
@@ -453,8 +470,9 @@ mod tests {
             ("namespace: handler; route: modifier (before-auth), jwt", "modifier, jwt, handler"),
             ("route: handler (last), challenge; no service", "challenge, handler"),
             ("namespace: challenge; route: rate-limit, files; no service", "challenge, rate-limit, files"),
+            ("route: challenge, csrf; no service", "csrf, challenge"),
             ("route: handler, compress, cache", "handler, compress, cache"),
-            ("route: assets, rate-limit, key-auth", "key-auth, rate-limit, assets"),
+            ("route: assets, rate-limit, key-auth", "rate-limit, key-auth, assets"),
         ];
         for (lists, expected) in cases {
             assert_eq!(running(lists), expected, "{lists}");
@@ -483,6 +501,8 @@ mod tests {
     fn a_handler_that_runs_last_without_declaring_so_still_guards() {
         let lists = "route: handler, mock, rate-limit; no service";
         assert_eq!(running(lists), "rate-limit, handler, mock");
+        let lists = "namespace: handler; route: challenge; no service";
+        assert_eq!(running(lists), "handler, challenge");
         let lists = "route: assets, challenge, mock, rate-limit";
         assert_eq!(running(lists), "rate-limit, assets, challenge, mock");
     }
@@ -497,6 +517,9 @@ mod tests {
             ("service: modifier, acl; route: key-auth", "modifier"),
             ("service: modifier (after-auth); route: key-auth", ""),
             ("namespace: mock; route: key-auth", "mock"),
+            ("namespace: challenge; service: modifier", ""),
+            ("namespace: challenge, modifier; route: jwt", "modifier"),
+            ("namespace: assets, modifier; route: jwt", "modifier"),
         ] {
             let (names, items, _) = parse(lists);
             let marked = marks(&items, ROUTE).into_iter().map(|at| names[at]);

@@ -125,9 +125,18 @@ impl<'a> MissingProof<'a> {
             return is_idle && step.has_clients && step.has_waited_long();
         }
         self.open.iter().all(|(proof, resource)| match proof {
+            Proof::Unused if self.may_await_own_traffic(resource) => step.has_waited_long(),
             Proof::Unused => resource.key.kind == UseKind::Job || step.has_waited_briefly(),
             _ => step.has_waited_long(),
         })
+    }
+
+    /// Whether the requests so far may all be those of modules that only could call this service.
+    fn may_await_own_traffic(&self, resource: &ChangedResource) -> bool {
+        let is_module = |key: &UseKey| matches!(key.kind, UseKind::Module | UseKind::Function);
+        matches!(resource.key.kind, UseKind::Service | UseKind::Endpoint)
+            && !self.has_success()
+            && self.stats.use_totals.keys().any(is_module)
     }
 
     /// Whether the rollout's settings accept all open resources. They never accept a failing one.
