@@ -212,6 +212,7 @@ async fn hides_key_of_chosen_service_from_later_module() {
     let source = r#"export const requestHandler = (ctx: Context) =>
       ctx.next(ctx.request, { headers: { "x-seen": String(ctx.request.headers.get("authorization")) } });"#;
     let modules = bundle["modules"].as_array_mut().unwrap();
+    modules[0]["source"] = json!(format!("export const position = 'listed'; {FALLBACK}"));
     modules.push(json!({"name": "later", "source": source}));
     bundle["routes"][0]["modules"] = json!(["choose", "later"]);
     send(&TestGateway::start(bundle), "GET /?to=b").await;

@@ -127,6 +127,7 @@ async fn runs_nested_hooks_of_one_busy_engine() {
     let compute =
         "export function compute() { const begun = Date.now(); while (Date.now() - begun < 20); }";
     let outer = "import { sleep } from 'dgate'; import { compute } from './compute';
+        export const position = 'listed';
         export const requestHandler = async (ctx) => {
             compute();
             const [response] = await Promise.all([ctx.next(), sleep(1)]);

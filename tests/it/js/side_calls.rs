@@ -175,8 +175,9 @@ async fn authentication_in_side_call_does_not_count_for_client() {
 
 #[tokio::test]
 async fn passes_plugins_of_route_service_that_have_not_run_yet() {
+    let entry = json!({"name": "module/m", "position": "before-auth"});
     let mut site = Site::new(REPORT_STATUS);
-    site.bundle["namespaces"] = json!([{"name": "default", "plugins": ["module/m"]}]);
+    site.bundle["namespaces"] = json!([{"name": "default", "plugins": [entry]}]);
     site.route()["plugins"] = json!([]);
     site.route()["service"] = "side".into();
     site.side_service()["plugins"] = json!([key_auth()]);
@@ -189,7 +190,7 @@ async fn plugin_of_service_calls_that_service_once() {
     for source in [
         REPORT_STATUS,
         "export async function fetchUpstream(ctx) { await ask(ctx); }",
-        "export async function requestHandler(ctx) { await ask(ctx); return ctx.next(); }",
+        "export const position = 'listed'; export async function requestHandler(ctx) { await ask(ctx); return ctx.next(); }",
         "export async function responseModifier(ctx) { await ask(ctx); }",
     ] {
         // The route reaches the service directly, or through another module.

@@ -171,7 +171,11 @@ async fn invalid_name_or_entry_prevents_startup() {
             orders(json!({"name": "mock", "config": {"body": "${secret:absent}"}})),
             "absent",
         ),
-        (orders(json!("mock")).plugin("key-auth"), "it never runs"),
+        (
+            orders(json!("mock"))
+                .plugin(json!({"name": "rate-limit", "config": {"limit": 1, "window": "1h"}})),
+            "it never runs",
+        ),
     ] {
         // Declared resources are compiled on another path than stored ones.
         for builder in [DGate::builder(), with_plugins(json!([]))] {
@@ -199,20 +203,19 @@ async fn module_entry_selects_a_service() {
 }
 
 #[tokio::test]
-async fn own_entry_cannot_overtake_an_inherited_guard() {
+async fn own_modifier_between_an_inherited_guard_and_authentication_needs_a_position() {
     let bundle = json!({
         "namespaces": [{"name": "default", "plugins": ["module/guard"]}],
         "modules": [
-            {"name": "guard", "source": "export const requestHandler = (ctx) => ctx.next();"},
+            {"name": "guard", "source": "export const position = 'listed'; export const requestHandler = (ctx) => ctx.next();"},
             {"name": "change", "source": "export const requestModifier = () => {};"},
         ],
     });
-    let allowlist = json!({"name": "ip-restriction", "config": {"allow": ["10.0.0.0/8"]}});
-    let route = orders(json!("module/change")).plugin(allowlist);
+    let route = orders(json!("module/change")).plugin("key-auth");
     let builder = DGate::builder().loaded(loaded(bundle, json!({})));
     let error = builder.route_matching(route, end()).build().await;
     let error = error.unwrap_err().to_string();
-    assert!(error.contains("inherited request handler"), "{error}");
+    assert!(error.contains("would move in front of it"), "{error}");
 }
 
 #[tokio::test]

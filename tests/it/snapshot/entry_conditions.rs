@@ -106,7 +106,8 @@ async fn groups_move_an_entry_after_authentication() {
 async fn a_later_entry_cannot_exempt_a_request_from_a_moved_entry() {
     let unless = json!({"paths": ["/health"]});
     let acl = json!({"name": "acl", "config": {"allow": ["staff"]}, "unless": unless});
-    let route = json!({"plugins": ["module/rewrite", "key-auth"]});
+    let rewrite = json!({"name": "module/rewrite", "position": "before-auth"});
+    let route = json!({"plugins": [rewrite, "key-auth"]});
     let site = Site::with_lists(json!([acl]), route).await;
     assert_eq!(site.get("/data", &[VISITOR]).await.status, 403);
     assert_eq!(site.get("/data", &[STAFF]).await.status, 200);
@@ -221,20 +222,24 @@ async fn the_cache_separates_the_responses_that_an_entry_may_have_changed() {
 
 #[tokio::test]
 async fn a_cached_response_does_not_pass_a_guard_after_a_skipped_handler() {
-    let skipped = json!({"name": "module/guard", "when": {"paths": ["/other"]}});
-    let site = Site::with(json!(["cache", skipped, "module/guard", "module/tier"])).await;
+    let skipped =
+        json!({"name": "module/guard", "position": "listed", "when": {"paths": ["/other"]}});
+    let guard = json!({"name": "module/guard", "position": "listed"});
+    let site = Site::with(json!(["cache", skipped, guard, "module/tier"])).await;
     assert_eq!(site.get("/", &[("x-token", "1")]).await.status, 200);
     assert_eq!(site.get("/", &[]).await.status, 403);
 }
 
 #[tokio::test]
-async fn a_moved_guard_decides_who_gets_a_conditional_response() {
+async fn a_conditional_response_follows_the_guard_and_the_later_authentication() {
+    let guard = json!({"name": "module/guard", "position": "listed"});
     let mock = json!({"name": "mock", "when": {"paths": ["/health"]}});
-    let site = Site::with(json!(["module/guard", mock, "key-auth"])).await;
-    let token = [("x-token", "1")];
-    assert_eq!(site.get("/health", &[]).await.status, 403);
-    assert_eq!(site.get("/health", &token).await.status, 200);
-    assert_eq!(site.get("/", &token).await.status, 401);
+    let site = Site::with(json!([guard, mock, "key-auth"])).await;
+    let token = ("x-token", "1");
+    assert_eq!(site.get("/health", &[token]).await.status, 401);
+    assert_eq!(site.get("/health", &[STAFF]).await.status, 403);
+    assert_eq!(site.get("/health", &[STAFF, token]).await.status, 200);
+    assert!(site.upstream.requests().is_empty());
 }
 
 #[tokio::test]

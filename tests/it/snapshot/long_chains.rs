@@ -100,8 +100,7 @@ async fn serves_a_longer_stored_list() {
 
 #[tokio::test]
 async fn handlers_that_each_repeat_the_request_share_a_total() {
-    let source =
-        "export async function requestHandler(ctx) { await ctx.next(); return ctx.next(); }";
+    let source = "export const position = 'listed'; export async function requestHandler(ctx) { await ctx.next(); return ctx.next(); }";
     let mut plugins = vec!["module/twice"; 25];
     plugins.push("module/end");
     let end = "let count = 0; export const requestHandler = () => String(++count);";
@@ -125,7 +124,8 @@ async fn handlers_that_each_repeat_the_request_share_a_total() {
 async fn serves_a_long_chain_of_module_handlers_behind_a_cache() {
     let upstream = TestUpstream::echo();
     let mut resources = proxy_to(upstream.url());
-    let source = "export const requestHandler = (ctx) => ctx.next();";
+    let source =
+        "export const position = 'listed'; export const requestHandler = (ctx) => ctx.next();";
     resources["modules"] = json!([{"name": "pass", "source": source}]);
     resources["services"][0]["plugins"] = json!(["cache"]);
     resources["routes"][0]["plugins"] = repeated(&json!("module/pass"), 150);

@@ -214,7 +214,7 @@ async fn moves_only_misordered_plugins_without_warning() {
         ("limit | key-auth", "key-auth rate-limit*"),
         (
             "| acl limit limit-ip jwt",
-            "rate-limit jwt acl* rate-limit*",
+            "jwt acl* rate-limit* rate-limit*",
         ),
         ("inflight | basic-auth", "basic-auth concurrency-limit*"),
         // After optional authentication, a later plugin may still identify the consumer.
@@ -255,6 +255,7 @@ async fn moves_only_misordered_plugins_without_warning() {
             "sticky-split | split key-auth",
             "key-auth traffic-split* traffic-split*",
         ),
+        ("mock | key-auth", "key-auth mock*"),
         ("| acl mock-name key-auth", "key-auth acl* mock*"),
         // Nothing moves: the order is already right, or the plugin needs nothing from the later
         // one.
@@ -297,7 +298,6 @@ async fn warns_when_no_move_fixes_order() {
         ("swap-auth | forward", "replaces the credential"),
         ("replace-auth | bearer", "`replace` never finds"),
         ("cache-shared | key-auth", "per_consumer"),
-        ("mock | key-auth", "responds before `key-auth`"),
     ] {
         assert_warning(&gateway, layout_bundle(&upstream, layout), expected).await;
     }
@@ -316,14 +316,20 @@ async fn assert_outdated(gateway: &TestGateway, change: Value, expected: &str) {
     }
 }
 
+/// Checks that a change is rejected, because access control would pass an entry without a position.
+async fn assert_needs_position(gateway: &TestGateway, change: Value) {
+    let reply = gateway.admin("POST", "/api/v1/apply", Some(change)).await;
+    assert_eq!(reply.status, 422, "{}", reply.text());
+    let asks = reply.text().contains("would move in front of it");
+    assert!(asks, "{}", reply.text());
+}
+
 /// If `acl` ran after `mock`, it would allow every request.
 #[tokio::test]
 async fn does_not_move_access_check_behind_responder() {
     let upstream = empty_upstream();
-    let gateway = TestGateway::start(json!({}));
-    let change = layout_bundle(&upstream, "| acl mock key-auth");
-    assert_outdated(&gateway, change, "it never runs").await;
-    assert_responses(&gateway, json!([["GET /", 403]])).await;
+    let gateway = TestGateway::start(layout_bundle(&upstream, "| acl mock key-auth"));
+    assert_responses(&gateway, json!([["GET /", 401], [BOB, 403], [ANN, 200]])).await;
 }
 
 /// A mocked error blocks the route, like a maintenance page, so it is meant to skip later plugins.
@@ -380,7 +386,6 @@ async fn warns_instead_of_moving_transform_that_affects_auth() {
         ("keep-accept | key? jwt? acl", "removes the credential"),
         ("swap-auth | key? basic?", "removes the credential"),
         // The plan needs a move, but the removal would then have a different effect.
-        ("plan keep-accept | key?", "needs the consumer"),
         ("no-query-key+plan | key-auth", "needs the consumer"),
         ("no-name+plan | key-auth", "needs the consumer"),
     ] {
@@ -391,6 +396,11 @@ async fn warns_instead_of_moving_transform_that_affects_auth() {
             "a plugin moved in `{layout}`: {order}"
         );
     }
+    assert_needs_position(
+        &gateway,
+        layout_bundle(&upstream, "plan keep-accept | key?"),
+    )
+    .await;
 }
 
 /// The service supplies a valid credential, although the route looks protected.
@@ -640,15 +650,15 @@ async fn orders_application_plugins_by_declarations() {
         ("billing | jwt", "jwt billing*", NO_WARNING),
         // `silent` might identify the consumer, or rely on the transform before it.
         ("| silent acl", "silent acl", NO_WARNING),
-        (
-            "keep-accept | silent jwt",
-            "request-transform silent jwt",
-            "too early",
-        ),
     ] {
         assert_warning(&gateway, layout_bundle(&upstream, layout), warning).await;
         assert_eq!(execution_order(&gateway).await, expected, "{layout}");
     }
+    assert_needs_position(
+        &gateway,
+        layout_bundle(&upstream, "keep-accept | silent jwt"),
+    )
+    .await;
 }
 
 #[tokio::test]

@@ -242,7 +242,8 @@ async fn warns_about_bypass_despite_module_on_both_routes() {
     let upstream = TestUpstream::echo();
     let modifier = "export function requestModifier() {}";
     let mut resources = module_plugin_bundle(&upstream, modifier, json!(["key-auth"]));
-    resources["namespaces"][0]["plugins"] = json!(["module/m"]);
+    resources["namespaces"][0]["plugins"] =
+        json!([{"name": "module/m", "position": "before-auth"}]);
     let gateway = start(resources);
 
     // This route reaches the same service without `key-auth`. `side_door` is the code for a bypass.
@@ -288,12 +289,12 @@ async fn includes_challenge_in_rejection() {
     .await;
 }
 
-/// A service's plugins run before the route's, so the modifier sees unauthenticated requests.
+/// A service's plugins run before the route's, so the modifier would see unauthenticated requests.
 #[tokio::test]
-async fn warns_about_service_modifier_before_route_auth() {
+async fn service_modifier_before_route_auth_needs_a_position() {
     let upstream = TestUpstream::echo();
     let gateway = start(json!({}));
-    for (hook, service_plugins, route_plugins, expects_warning) in [
+    for (hook, service_plugins, route_plugins, needs_position) in [
         (
             "requestModifier",
             json!(["module/m"]),
@@ -324,8 +325,9 @@ async fn warns_about_service_modifier_before_route_auth() {
         let reply = gateway
             .admin("POST", "/api/v1/apply", Some(resources))
             .await;
-        assert_eq!(reply.status, 200);
-        let has_warning = reply.text().contains("before the route's `key-auth`");
-        assert_eq!(has_warning, expects_warning, "{}", reply.text());
+        let status = if needs_position { 422 } else { 200 };
+        assert_eq!(reply.status, status, "{}", reply.text());
+        let asks = reply.text().contains("declares no position");
+        assert_eq!(asks, needs_position, "{}", reply.text());
     }
 }

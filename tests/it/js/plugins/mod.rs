@@ -72,6 +72,7 @@ async fn assert_rejected(gateway: &TestGateway, bundle: Value, message: &str) {
 async fn runs_modifier_at_its_position_but_handler_after_authentication() {
     let upstream = TestUpstream::echo();
     let source = "export function requestModifier(ctx) { ctx.request.headers.set('x-tenant', ctx.url.pathname) }
+        export const position = 'last';
         export const requestHandler = (ctx) => ctx.consumer.name;
         export const errorHandler = (ctx, { status }) => new Response('own page', { status });";
     let limit = plugin(
@@ -279,15 +280,15 @@ async fn does_not_repeat_range_request_that_rate_limit_rejected() {
 /// `app` and `other` add their name as `x-token`, `loop` chooses itself, and `ping` and `pong`
 /// choose each other. `owner_kind` is `routes` or `namespaces`.
 fn start_service_chooser(upstream: &TestUpstream, owner_kind: &str) -> TestGateway {
-    let adds_token = "export function requestHandler(ctx) { ctx.request.headers.append('x-token', ctx.config.text); return ctx.next() }";
-    let chooses_service = "export const requestHandler = (ctx) => ctx.next(ctx.request, { service: ctx.url.pathname.slice(1) });";
+    let adds_token = "export const position = 'listed'; export function requestHandler(ctx) { ctx.request.headers.append('x-token', ctx.config.text); return ctx.next() }";
+    let chooses_service = "export const position = 'listed'; export const requestHandler = (ctx) => ctx.next(ctx.request, { service: ctx.url.pathname.slice(1) });";
     let mut resources = module_plugin_bundle(upstream, adds_token, json!([]));
     resources[owner_kind][0]["plugins"] = json!(["module/choose"]);
     push(
         &mut resources["modules"],
         json!({"name": "choose", "source": chooses_service}),
     );
-    let calls_next = "export const requestHandler = (ctx) => ctx.next(ctx.request, ctx.config);";
+    let calls_next = "export const position = 'listed'; export const requestHandler = (ctx) => ctx.next(ctx.request, ctx.config);";
     push(
         &mut resources["modules"],
         json!({"name": "pass", "source": calls_next}),

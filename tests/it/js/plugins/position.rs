@@ -17,11 +17,14 @@ async fn warnings(gateway: &TestGateway, resources: Value) -> String {
 async fn last_handler_follows_later_entries() {
     let upstream = TestUpstream::echo();
     for (export, status) in [
-        ("", 403),
+        ("export const position = 'listed';", 403),
         ("export const position = 'last';", 200),
         ("export const position = ['la', 'st'].join('');", 200),
         ("export default { position: 'last' };", 200),
-        ("// export const position = 'last';\n", 403),
+        (
+            "// export const position = 'last';\nexport const position = 'listed';",
+            403,
+        ),
     ] {
         let source = format!("{export}{SIGNER}");
         let plugins = json!(["module/m", "module/check"]);
@@ -100,18 +103,6 @@ async fn warns_if_authentication_hides_rejections() {
             Some(advice) => assert_contains(&warnings, advice),
             None => assert!(!warnings.contains("module/m"), "{warnings}"),
         }
-    }
-}
-
-#[tokio::test]
-async fn warns_about_modifier_of_service_only_without_position() {
-    let upstream = TestUpstream::echo();
-    for (export, warns) in [("", true), ("export const position = 'last';", false)] {
-        let source = format!("{export}{SIGNER} export function requestModifier() {{}}");
-        let mut resources = module_plugin_bundle(&upstream, &source, json!(["key-auth"]));
-        resources["services"][0]["plugins"] = json!(["module/m"]);
-        let warnings = warnings(&start(json!({})), resources).await;
-        assert_eq!(warnings.contains("runs before"), warns, "{warnings}");
     }
 }
 

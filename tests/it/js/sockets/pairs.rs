@@ -54,6 +54,7 @@ async fn keeps_socket_through_response_copies_and_plugins() {
     );
     let outer =
         "export const responseModifier = (ctx) => new Response(ctx.response.body, ctx.response);
+        export const position = 'listed';
         export const requestHandler = (ctx) => ctx.next();";
     let modules = [
         ("app", &*worker(&code), json!({})),

@@ -15,7 +15,8 @@ const RELAY: &str = "function relay(response) {
     return new Response(null, { status: 101, webSocket: client, headers: response.headers });
 }";
 
-const HANDLER: &str = "export const requestHandler = async (ctx) => relay(await ctx.next());";
+const HANDLER: &str = "export const position = 'listed';
+    export const requestHandler = async (ctx) => relay(await ctx.next());";
 
 /// Ends a handshake response that chooses a subprotocol and compression.
 const NEGOTIATED: &[u8] =

@@ -48,11 +48,11 @@ const ACTIVE: [Module; 6] = [
     ),
     (
         "twice",
-        "export async function requestHandler(ctx) { await (await ctx.next()).text(); return ctx.next(); }",
+        "export const position = 'listed'; export async function requestHandler(ctx) { await (await ctx.next()).text(); return ctx.next(); }",
     ),
     (
         "fresh",
-        "export async function requestHandler(ctx) {
+        "export const position = 'listed'; export async function requestHandler(ctx) {
         const response = await ctx.next();
         await (await ctx.next(new Request(new URL('/fresh', ctx.url)))).text();
         return response;
@@ -60,7 +60,7 @@ const ACTIVE: [Module; 6] = [
     ),
     (
         "parallel",
-        "export async function requestHandler(ctx) {
+        "export const position = 'listed'; export async function requestHandler(ctx) {
         const side = new Request(new URL('/side', ctx.url), ctx.request);
         const [main, extra] = await Promise.all([ctx.next(), ctx.next(side)]);
         await extra.text();
@@ -83,15 +83,19 @@ const IDLE: [Module; 4] = [
         "copy",
         "export const responseModifier = ({ response }) => new Response(response.body, response);",
     ),
-    ("next", "export const requestHandler = (ctx) => ctx.next();"),
+    (
+        "next",
+        "export const position = 'listed'; export const requestHandler = (ctx) => ctx.next();",
+    ),
 ];
 
 /// Modules whose result depends on what precedes them.
 const DECIDING: [Module; 5] = [
     ("guard", "import { HttpError } from 'dgate';
+        export const position = 'listed';
         export function requestHandler(ctx) { if (!ctx.request.headers.has('x-token')) throw new HttpError(403); return ctx.next(); }"),
     ("token", "export function requestModifier(ctx) { ctx.request.headers.set('x-token', 'set'); }"),
-    ("strip", "export const requestHandler = (ctx) => ctx.next(ctx.request, { headers: { 'x-path': ctx.url.pathname } });"),
+    ("strip", "export const position = 'listed'; export const requestHandler = (ctx) => ctx.next(ctx.request, { headers: { 'x-path': ctx.url.pathname } });"),
     ("fallback", "export const errorHandler = () => Response.json({ fallback: true });"),
     ("early", "export const requestModifier = (ctx) => ctx.request.headers.has('x-path') ? Response.json({ password: 'early' }) : undefined;"),
 ];
@@ -138,7 +142,10 @@ fn variants(seed: u64) -> [Chain; 3] {
     let mut with_idle = chain.clone();
     with_idle.insert(rng.usize(..=chain.len()), rng.choice(IDLE).unwrap().0);
 
-    if overtakes_handler(&with_idle) {
+    // Even an idle handler moves the authentication up, past hooks that would see its rejections.
+    let mut before_auth = with_idle.iter().take_while(|name| **name != NATIVE_AUTH);
+    let idle_moves_auth = before_auth.any(|name| *name == "next");
+    if idle_moves_auth || overtakes_handler(&with_idle) {
         chain.sort_by_key(|name| *name != NATIVE_AUTH);
         with_idle.sort_by_key(|name| *name != NATIVE_AUTH);
     }
@@ -423,7 +430,7 @@ const LEVELS: usize = 4;
 /// Sends the request to the service at the next level.
 const NEXT_LEVEL: Module = (
     "next-level",
-    "export const requestHandler = (ctx) => ctx.next(ctx.request, { service: ctx.service.name + 'x' });",
+    "export const position = 'listed'; export const requestHandler = (ctx) => ctx.next(ctx.request, { service: ctx.service.name + 'x' });",
 );
 
 /// A module that adds the secret of a level in its handler, as `upstream-jwt` does.
@@ -491,7 +498,7 @@ async fn no_service_receives_the_secret_of_another() {
     let chains = Vec::from_iter(seeds.map(|seed| (seed, linked_services(seed, &backends, &down))));
     let routes = chains.iter().map(|(seed, services)| {
         let [_, mut chain, _] = variants(*seed);
-        // A modifier before authentication would overtake the service's handler, which is rejected.
+        // Authentication moves in front of the service's handler, and must not pass a modifier.
         chain.sort_by_key(|name| *name != NATIVE_AUTH);
         let plugins = Vec::from_iter(chain.into_iter().map(entry));
         let host = host(*seed, 0);

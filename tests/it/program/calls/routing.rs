@@ -34,7 +34,7 @@ async fn gateway_that_routes_twice(app: &Backend, tenant: &Backend) -> DGate {
     let mut resources = json!({
         "consumers": [{"name": "ann", "routes": ["orders", "invoices"], "credentials": [{"key": ANN.1}]}],
         "modules": [
-            {"name": "deny", "source": "export default { fetch: (request, _, ctx) => request.headers.has('x-member') ? ctx.next() : new Response('', { status: 401 }) }"},
+            {"name": "deny", "source": "export const position = 'listed'; export default { fetch: (request, _, ctx) => request.headers.has('x-member') ? ctx.next() : new Response('', { status: 401 }) }"},
             {"name": "pass", "source": "export default { fetch: (request, _, ctx) => ctx.next() }"},
             {"name": "pause", "source": "export async function requestModifier() { await scheduler.wait(1); }"},
             {"name": "tenant", "source": format!("export const fetchUpstream = () => '{}';", tenant.url)},
