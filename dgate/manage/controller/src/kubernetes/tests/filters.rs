@@ -82,7 +82,7 @@ async fn a_shipped_plugin_runs_as_a_module_of_its_filter() {
 #[tokio::test]
 async fn an_unnamed_module_runs_before_the_next_filter() {
     let mut fixture = Fixture::new().await;
-    let source = "export function requestModifier(ctx) { if (!ctx.request.headers.has(`x-token`)) return new Response(null, {status: 401}); } export const requestHandler = () => `admitted`;";
+    let source = "export function requestModifier(ctx) { if (!ctx.request.headers.has(`x-token`)) return new Response(null, {status: 401}); } export const position = `last`, requestHandler = () => `admitted`;";
     fixture.put(
         "Filter mine",
         &format!("{{modules: [{{source: '{source}'}}]}}"),
