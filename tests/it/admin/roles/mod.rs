@@ -51,7 +51,7 @@ fn keys() -> Value {
 /// A module that logs its namespace and responds with `text`.
 fn module(namespace: &str, text: &str) -> Value {
     let source = format!(
-        "export function requestHandler() {{ console.log('in {namespace}'); return '{text}' }}"
+        "export const position = 'last'; export function requestHandler() {{ console.log('in {namespace}'); return '{text}' }}"
     );
     json!({"namespace": namespace, "name": "app", "source": source})
 }
