@@ -178,6 +178,7 @@ impl Plan {
         };
         let (mut chain, mut marks) = chain_for(HandlerOrder::Listed);
         let order_dependent = chain.order_dependent();
+        let reordered = find_reordered(&chain.listed);
         if route.handler_order == HandlerOrder::Last {
             let (last_chain, last_marks) = chain_for(HandlerOrder::Last);
             chain = last_chain;
