@@ -9,7 +9,7 @@ use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitMut, VisitMutWith, VisitWith};
 
 use crate::diagnostic::SpannedError;
-use crate::parse::error_at;
+use crate::span::error_at;
 
 /// Compiles all accessors of a module. Returns whether there were any, or the errors.
 pub(crate) fn lower(module: &mut Module) -> Result<bool, Vec<SpannedError>> {

@@ -13,8 +13,8 @@ use crate::module::{
     ImportedName, Property, Transpiled,
 };
 use crate::namespaces::declaration;
-use crate::parse::{error_at, range};
 use crate::position::{LineIndex, Position};
+use crate::span::{error_at, range};
 
 /// Collects a module's imports and exports. Fails on duplicate exports and exports of undeclared
 /// names.

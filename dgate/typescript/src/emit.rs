@@ -8,8 +8,8 @@ use swc_core::ecma::codegen::text_writer::WriteJs;
 use swc_core::ecma::codegen::{Config, Emitter};
 
 use crate::SourceMap;
-use crate::parse::BASE;
 use crate::position::LineIndex;
+use crate::span::BASE;
 
 /// Generates the module's code and source map. Fails if swc cannot emit the syntax tree.
 pub(crate) fn emit(module: &Module, lines: &LineIndex<'_>) -> std::io::Result<(String, SourceMap)> {

@@ -11,7 +11,7 @@ use swc_core::common::Spanned;
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
-use crate::parse::range;
+use crate::span::range;
 
 /// The source ranges of functions and classes, used by `dgate-js`. Constructors have no entry,
 /// because they use their class's source text.

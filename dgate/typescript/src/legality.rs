@@ -5,7 +5,7 @@ use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::diagnostic::SpannedError;
-use crate::parse::error_at;
+use crate::span::error_at;
 
 /// Returns an error for each use of unsupported syntax.
 pub(crate) fn check(module: &Module) -> Vec<SpannedError> {

@@ -50,6 +50,7 @@ pub mod probes;
 mod scope;
 mod script;
 mod source_map;
+mod span;
 mod tokens;
 pub mod usage;
 

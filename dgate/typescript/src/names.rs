@@ -8,7 +8,7 @@ use swc_core::common::{BytePos, Spanned};
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
-use crate::parse::BASE;
+use crate::span::BASE;
 
 /// Returns the source with redundant `__name` calls blanked out.
 pub(crate) fn remove_name_calls(source: &str, module: &Module) -> String {

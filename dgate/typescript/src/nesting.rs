@@ -13,7 +13,7 @@ use swc_core::ecma::parser::{Lexer, StringInput, Syntax};
 use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::diagnostic::SpannedError;
-use crate::parse::{BASE, error_at};
+use crate::span::{BASE, error_at};
 use crate::tokens::{Exceeded, LimitedLexer, Limits};
 
 /// Maximum nesting of statements, expressions and types in the syntax tree.

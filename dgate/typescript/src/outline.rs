@@ -8,8 +8,8 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::argument::used_properties;
 use crate::namespaces::declaration;
-use crate::parse::range;
 use crate::position::{LineIndex, Position};
+use crate::span::range;
 
 /// A summary of a top-level function. Used by `dgate-js`.
 #[derive(Clone, Debug)]

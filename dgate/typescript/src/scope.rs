@@ -12,7 +12,7 @@ use swc_core::ecma::utils::for_each_binding_ident;
 use swc_core::ecma::visit::{Visit, VisitWith, noop_visit_type};
 
 use crate::diagnostic::SpannedError;
-use crate::parse::error_at;
+use crate::span::error_at;
 
 /// Returns all redeclarations in a module.
 pub(crate) fn check(module: &Module) -> Vec<SpannedError> {

@@ -70,7 +70,7 @@ const WRITES: [&str; 17] = [
 ];
 
 /// A response that satisfies every command that reads before it writes.
-const READ_RESPONSE: &str = r#"{"name": "s", "revision": 1, "plugins": [{"name": "cors"}], "version": "4.0.0",
+const READ_RESPONSE: &str = r#"{"name": "s", "revision": 1, "index": 1, "plugins": [{"name": "cors"}], "version": "4.0.0",
     "items": [{"name": "cors", "schema": {}}, {"name": "request-id", "schema": {}}]}"#;
 
 #[test]

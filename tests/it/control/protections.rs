@@ -130,7 +130,7 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
             "accept every value",
             alone("openapi", json!({"document": document})),
         ),
-        ("it never runs", with_plugins(json!(["mock", allowlist()]))),
+        ("it never runs", with_plugins(json!(["mock", "csrf"]))),
         ("it never runs", with_plugins(json!([redirect, limit]))),
         (
             "it never runs",
@@ -142,7 +142,7 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
         ),
         (
             "it never runs",
-            with_service("plugins", json!(["mock", "key-auth"]), json!({})),
+            with_service("plugins", json!(["mock", "csrf"]), json!({})),
         ),
         ("`{id}`", protected("paths", json!(["/users/:id"]))),
         ("`{id}`", protected("paths", json!(["/users/:id.json"]))),
@@ -411,6 +411,7 @@ async fn similar_values_that_work_are_accepted() {
         with_inherited(FUNCTION, json!({"plugins": [before_auth, allowlist()]})),
         with_cost_hook(json!({"*": {"input": 5, "output": 25}})),
         with_plugins(json!([allowlist(), "mock"])),
+        with_plugins(json!(["mock", allowlist()])),
         with_plugins(json!([maintenance, allowlist()])),
         with_function_and(GUARD, json!(["module/other", "module/m"])),
         with_function_and(GUARD, json!([last("module/m"), "module/other"])),
@@ -460,9 +461,10 @@ async fn change_of_another_resource_cannot_defeat_a_protection() {
 
 #[tokio::test]
 async fn stored_mistake_admits_no_further_guard() {
-    let storage = Storage::with(with_plugins(json!(["mock", allowlist()])));
+    let storage = Storage::with(with_plugins(json!(["mock", "csrf"])));
     let gateway = storage.serve();
-    let change = with_plugins(json!(["mock", allowlist(), "key-auth"]));
+    let limit = plugin("rate-limit", json!({"limit": 1}));
+    let change = with_plugins(json!(["mock", "csrf", limit]));
     expect_status(gateway.admin_addr(), "POST", "apply", Some(change), 422).await;
 }
 

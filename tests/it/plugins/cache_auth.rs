@@ -66,7 +66,10 @@ fn bundle_with_modules(upstream: &TestUpstream, plugins: Value, sources: &[&str]
         .zip(sources)
         .map(|(name, source)| json!({"name": name, "source": source}))
         .collect();
-    bundle["routes"][0]["modules"] = json!(names);
+    let listed = names
+        .iter()
+        .map(|name| json!({"name": name, "position": "listed"}));
+    bundle["routes"][0]["modules"] = listed.collect();
     bundle
 }
 

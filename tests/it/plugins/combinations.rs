@@ -191,7 +191,10 @@ fn random_bundle(rng: &mut Rng, placement: AuthPlacement, url: &str) -> Value {
         .as_array_mut()
         .unwrap()
         .push(json!({"name": "other", "urls": [url]}));
-    bundle["routes"][0]["modules"] = json!(modules);
+    let listed = modules
+        .iter()
+        .map(|name| json!({"name": name, "position": "listed"}));
+    bundle["routes"][0]["modules"] = listed.collect();
     bundle["modules"] = modules
         .iter()
         .map(|name| json!({"name": name, "source": module_source(name)}))

@@ -55,6 +55,7 @@ pub mod inventory;
 mod layout;
 mod migrate;
 mod migration;
+mod migration_plan;
 mod newer_documents;
 mod newer_resources;
 mod notifications;
@@ -715,7 +716,7 @@ impl Ledger {
         let mut planned = match &entry.command {
             Command::Migrate(migration) => {
                 let migration = migration.clone();
-                migration::plan(current, entry, &migration, &has_documents)?
+                migration_plan::plan(current, entry, &migration, &has_documents)?
             }
             _ => rollouts::plan(current, entry, &has_documents)?,
         };

@@ -14,8 +14,8 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 
 use super::{ENTER, Location, OriginalFiles, Probes, Scope, Site, Variable, bindings};
 use crate::extents::Insertion;
-use crate::parse::range;
 use crate::position::LineIndex;
+use crate::span::range;
 use crate::{Position, SourceMap};
 
 const FRAME: &str = "$dgate_frame";

@@ -540,7 +540,8 @@ async fn recompiles_route_when_dependency_changes() {
         (domain("two.test"), &[]),
         (secret("two"), &["secret"]),
         (module(2), &["module"]),
-        (service("spare", 2, Value::Null), &["fallback"]),
+        // A module can call any service.
+        (service("spare", 2, Value::Null), &["module", "fallback"]),
         (tag_namespace, &names),
     ];
     let compiled_routes = |build: &IncrementalBuild| {

@@ -482,7 +482,9 @@ async fn reported_failures_count_against_the_route_that_configures_the_module() 
 async fn each_handler_call_counts_once_and_more_errors_are_no_success() {
     let site = Site::new().await;
     let bundle = |code: &str| {
-        let source = format!("export function requestHandler(ctx) {{ {code} return 'ok'; }}");
+        let source = format!(
+            "export const position = 'listed'; export function requestHandler(ctx) {{ {code} return 'ok'; }}"
+        );
         module_bundle(&source, json!({}))
     };
     site.apply(bundle("")).await;

@@ -5,27 +5,19 @@
 use super::cache_file::CacheFile;
 use super::dependencies::{is_in_package, join};
 use super::esbuild::Esbuild;
+use super::fingerprint::{FileVersion, digest};
 use super::missing::Stubs;
 use super::{Build, Bundled, Entry};
-use data_encoding::HEXLOWER;
 use dgate_model::config::Problem;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 /// The cache in memory is emptied when it contains this many bundles.
 const MAX_BUNDLES: usize = 1024;
-
-/// How far a file's timestamp may lag behind the clock: one timer tick of the kernel.
-const TIMESTAMP_LAG: Duration = Duration::from_millis(10);
-
-/// The same, for a file system that stores whole seconds.
-const COARSE_TIMESTAMP_LAG: Duration = Duration::from_secs(2);
 
 /// The bundles, keyed by the entry's path as the user wrote it, which appears in warnings.
 static BUNDLES: Mutex<BTreeMap<PathBuf, Arc<CachedBundle>>> = Mutex::new(BTreeMap::new());
@@ -53,38 +45,6 @@ struct CachedBundle {
     candidates: Vec<(PathBuf, Option<PathBuf>)>,
     stubs: Stubs,
     bundled: Bundled,
-}
-
-/// Identifies a file's contents, or a folder's list of files, without reading them.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct FileVersion {
-    inode: u64,
-    size: u64,
-    modified_at: (i64, i64),
-    /// Unlike the modification time, this is not restored by tools such as `npm` and `cp -p`.
-    changed_at: Duration,
-}
-
-impl FileVersion {
-    pub(super) fn read(path: &Path) -> Option<Self> {
-        let metadata = path.metadata().ok()?;
-        let seconds = metadata.ctime().try_into().unwrap_or_default();
-        let nanoseconds = metadata.ctime_nsec().try_into().unwrap_or_default();
-        Some(Self {
-            inode: metadata.ino(),
-            size: metadata.size(),
-            modified_at: (metadata.mtime(), metadata.mtime_nsec()),
-            changed_at: Duration::new(seconds, nanoseconds),
-        })
-    }
-
-    fn may_be_newer_than(&self, time: SystemTime) -> bool {
-        let lag = match self.changed_at.subsec_nanos() {
-            0 => COARSE_TIMESTAMP_LAG,
-            _ => TIMESTAMP_LAG,
-        };
-        SystemTime::UNIX_EPOCH + self.changed_at + lag > time
-    }
 }
 
 impl Recipe<'_> {
@@ -226,14 +186,4 @@ impl Recipe<'_> {
 /// Returns the canonical path. Most candidates do not exist, which takes one system call to learn.
 fn resolve(path: &Path) -> Option<PathBuf> {
     path.metadata().and_then(|_| path.canonicalize()).ok()
-}
-
-/// Returns the SHA-256 digest of a list of byte strings, in hexadecimal.
-pub(super) fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> String {
-    let mut hasher = Sha256::new();
-    for part in parts {
-        hasher.update(part.len().to_le_bytes());
-        hasher.update(part);
-    }
-    HEXLOWER.encode(&hasher.finalize())
 }

@@ -3,8 +3,8 @@
 //! A file starts with a checksum of its content, its name and this executable. A file that is
 //! damaged or foreign therefore counts as missing, and so does one that cannot be read.
 
-use super::cache::{FileVersion, digest};
 use super::dependencies::is_in_package;
+use super::fingerprint::{FileVersion, digest};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};

@@ -17,6 +17,7 @@ mod cache_file;
 mod dependencies;
 mod embedded;
 mod esbuild;
+mod fingerprint;
 mod graph;
 mod imports;
 pub(crate) mod jsonc;

@@ -355,6 +355,8 @@ fn ask_placement(
     list: &[Value],
     operation: &str,
 ) -> Result<PluginPlacement, Failure> {
+    // An older gateway lacks this endpoint, and the version check says so more clearly.
+    api.major_version()?;
     let joined = |field: &str| {
         let values = list
             .iter()

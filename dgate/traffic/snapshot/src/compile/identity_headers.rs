@@ -2,56 +2,16 @@
 //! it gives them.
 
 use super::super::destination::hash;
-use super::super::identity_headers::{GivenHeaders, Recipient, RouteIdentity, given_by, needed_by};
+use super::super::identity_headers::{Recipient, RouteIdentity, given_by, needed_by};
 use super::Compilation;
 use super::routes::RouteArtifact;
-use crate::choice::ChoosableServices;
 use dgate_core::internal::plugin::{Declarations, HeaderPattern, Role};
 use dgate_core::plugin::Behavior;
 use dgate_model::resource::{Key, Kind, Spec};
 use http::HeaderName;
 use std::collections::BTreeSet;
 
-/// What the plugins of a set of services do with identity headers, on whichever route.
-#[derive(Default)]
-pub(super) struct ServiceIdentity {
-    given: GivenHeaders,
-    needed: Vec<HeaderName>,
-    /// The names of the services whose plugins could copy one of a route's identity headers.
-    copying: Vec<String>,
-}
-
 impl Compilation<'_> {
-    pub(super) fn service_identity(
-        &self,
-        namespace: &str,
-        services: &ChoosableServices,
-    ) -> ServiceIdentity {
-        let mut identity = ServiceIdentity::default();
-        let mut given: Vec<(Recipient, HeaderPattern)> = Vec::new();
-        for name in services.keys() {
-            let declarations = self.service_declarations(namespace, name);
-            let chain: Vec<&Role> = declarations.iter().map(|own| &own.role).collect();
-            identity
-                .needed
-                .extend(chain.iter().flat_map(|role| needed_by(role)));
-            for header in given_by(&chain) {
-                let recipients = self.recipients_for(namespace, name).into_iter();
-                given.extend(recipients.map(|recipient| (recipient, header.clone())));
-            }
-            let mut behaviors = chain.iter().flat_map(|role| &role.behaviors);
-            if behaviors.any(|(_, behavior)| matches!(behavior, Behavior::CopiesHeader { .. })) {
-                identity.copying.push(name.to_string());
-            }
-        }
-        identity
-            .needed
-            .sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
-        identity.needed.dedup();
-        identity.given = given.into();
-        identity
-    }
-
     /// Works from the listed plugins, so that a route that is out of service still protects its
     /// upstream on the other routes.
     pub(super) fn route_identity(&self, key: &Key, artifact: &RouteArtifact) -> RouteIdentity {
@@ -170,14 +130,18 @@ impl Compilation<'_> {
     }
 
     /// The declarations of a service's own plugins.
-    fn service_declarations(&self, namespace: &str, service: &str) -> Vec<&Declarations> {
+    pub(super) fn service_declarations(
+        &self,
+        namespace: &str,
+        service: &str,
+    ) -> Vec<&Declarations> {
         let key = Key::new(Kind::Service, namespace, service);
         let listed = self.artifacts.plugins_for([key].into_iter());
         let own = listed.into_iter().filter(|plugin| plugin.owner.is_some());
         own.map(|plugin| &**plugin.declared).collect()
     }
 
-    fn recipients_for(&self, namespace: &str, service: &str) -> Vec<Recipient> {
+    pub(super) fn recipients_for(&self, namespace: &str, service: &str) -> Vec<Recipient> {
         let key = Key::new(Kind::Service, namespace, service);
         let destination = self.artifacts.destination_of(&key);
         let mut keys = destination.map(|found| found.keys()).unwrap_or_default();

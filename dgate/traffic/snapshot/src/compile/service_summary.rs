@@ -2,9 +2,12 @@
 //! its namespace, so examining them for each route would take quadratic time.
 
 use super::Compilation;
-use super::identity_headers::ServiceIdentity;
 use crate::choice::ChoosableServices;
+use crate::identity_headers::{GivenHeaders, Recipient, given_by, needed_by};
+use dgate_core::internal::plugin::{HeaderPattern, Role};
+use dgate_core::plugin::Behavior;
 use dgate_model::resource::Stored;
+use http::HeaderName;
 use std::sync::Arc;
 
 /// What a route needs to know about a set of services.
@@ -23,6 +26,15 @@ pub(super) struct ServiceSummary {
     /// The names of the services whose order of plugins has problems.
     pub(super) with_problems: Vec<Arc<str>>,
     pub(super) identity: ServiceIdentity,
+}
+
+/// What the plugins of a set of services do with identity headers, on whichever route.
+#[derive(Default)]
+pub(super) struct ServiceIdentity {
+    pub(super) given: GivenHeaders,
+    pub(super) needed: Vec<HeaderName>,
+    /// The names of the services whose plugins could copy one of a route's identity headers.
+    pub(super) copying: Vec<String>,
 }
 
 impl Compilation<'_> {
@@ -52,5 +64,31 @@ impl Compilation<'_> {
             }
         }
         summary
+    }
+
+    fn service_identity(&self, namespace: &str, services: &ChoosableServices) -> ServiceIdentity {
+        let mut identity = ServiceIdentity::default();
+        let mut given: Vec<(Recipient, HeaderPattern)> = Vec::new();
+        for name in services.keys() {
+            let declarations = self.service_declarations(namespace, name);
+            let chain: Vec<&Role> = declarations.iter().map(|own| &own.role).collect();
+            identity
+                .needed
+                .extend(chain.iter().flat_map(|role| needed_by(role)));
+            for header in given_by(&chain) {
+                let recipients = self.recipients_for(namespace, name).into_iter();
+                given.extend(recipients.map(|recipient| (recipient, header.clone())));
+            }
+            let mut behaviors = chain.iter().flat_map(|role| &role.behaviors);
+            if behaviors.any(|(_, behavior)| matches!(behavior, Behavior::CopiesHeader { .. })) {
+                identity.copying.push(name.to_string());
+            }
+        }
+        identity
+            .needed
+            .sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
+        identity.needed.dedup();
+        identity.given = given.into();
+        identity
     }
 }

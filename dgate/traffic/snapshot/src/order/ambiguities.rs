@@ -1,7 +1,7 @@
 //! Words the errors for an order that the entries must declare. Each shows the line to add.
 
 use super::entry::{Entry, Listed};
-use super::plugin_problems::{ListField, PluginProblem};
+use super::problem::{ListField, PluginProblem};
 use super::rule::{Ambiguity, AmbiguityReason, Arrangement, Kind, ambiguities, waits};
 use dgate_core::HookSet;
 use dgate_model::config::EntryPosition;

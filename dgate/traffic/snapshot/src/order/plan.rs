@@ -6,7 +6,7 @@
 use super::ambiguities::position_problems;
 use super::entry::{Entry, Listed, ROUTE_LIST, RouteModule};
 use super::member::{ChainMember, ListPosition};
-use super::plugin_problems::PluginProblem;
+use super::problem::PluginProblem;
 use super::reordered::{Reordered, find_reordered};
 use super::rule::{Arrangement, Kind, Place, marks, waits};
 use dgate_core::hook::HookSet;

@@ -12,7 +12,7 @@
 //! credential, such as `X-Token`, or if a transform fills it with a default or a secret. Other fields,
 //! such as a constant `X-Environment`, only describe the request.
 
-use super::plugin_problems::PluginProblem;
+use super::problem::PluginProblem;
 use super::{ChainMember, PluginOrder};
 use crate::on_request::on_request;
 use dgate_core::authenticate::{claims_identity, original_header_values, original_uri};
