@@ -257,10 +257,10 @@ test("a new plugin goes where it works, and the user can move it", async (t) => 
   assert.equal(await status("wrong"), 429);
 });
 
-test("a form warns that `ip-ban` cannot see the rejections of inherited authentication", async (t) => {
+test("a form says that `ip-ban` cannot see the rejections of inherited authentication", async (t) => {
   const { page } = await editRoute(t, {}, { resources: { services: [{ ...SERVICE, plugins: ["key-auth"] }] } });
   await addPlugin(page, "dgate/ip-ban");
-  await see(page.locator(".verdict"), "1 warning");
+  await see(page.locator(".verdict"), "1 error");
   await see(page, "list it before key-auth in the service's plugins");
 });
 
