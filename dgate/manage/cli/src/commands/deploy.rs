@@ -90,8 +90,9 @@ impl Deploy {
             .map(|limit| Wait::for_gateway(&client.connection, limit))
             .transpose()?;
         let gateway = GatewayLookup::new(program, &client.connection, OPERATION);
-        // Release 4 rejects an entry's `position`.
-        let major_version = client.connection.open()?.major_version()?;
+        // Release 4 rejects an entry's `position`. A gateway that cannot be reached is reported
+        // later, after the project's own errors.
+        let major_version = client.connection.open()?.major_version().ok().flatten();
         let supports_position = may_write_position && major_version != Some(4);
         let deployment = self.deployment(worker, &gateway, supports_position)?;
         self.show(worker, &deployment);
