@@ -133,11 +133,11 @@ fn ineffective_protections() -> Vec<(&'static str, Value)> {
         ("it never runs", with_plugins(json!(["mock", "csrf"]))),
         ("it never runs", with_plugins(json!([redirect, limit]))),
         (
-            "it never runs",
+            "it may never run",
             with_module(FUNCTION, json!({"plugins": ["module/m", limit]})),
         ),
         (
-            "it never runs",
+            "it may never run",
             with_module(FUNCTION, json!({"plugins": ["module/m", "csrf"]})),
         ),
         (
