@@ -29,6 +29,7 @@ pub(crate) fn collect(
         transpiled: Transpiled {
             code: String::new(),
             map: None,
+            blanks: Vec::new(),
             imports: Vec::new(),
             exports: Vec::new(),
             default_export: None,

@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
 use swc_core::common::Spanned;
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
@@ -15,7 +16,7 @@ use crate::span::range;
 
 /// The source ranges of functions and classes, used by `dgate-js`. Constructors have no entry,
 /// because they use their class's source text.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Extents {
     /// Ranges of bytes, sorted by their start.
     ranges: Vec<Range<u32>>,
@@ -31,7 +32,7 @@ pub(crate) struct Insertion {
     pub(crate) text: String,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Gap {
     /// The byte offset in the original code.
     offset: u32,

@@ -156,9 +156,13 @@ pub fn declarations(source: &str) -> Declarations {
     found.ok().flatten().unwrap_or_default()
 }
 
+fn without_byte_order_mark(source: &str) -> &str {
+    source.strip_prefix('\u{feff}').unwrap_or(source)
+}
+
 /// Removes a byte order mark, and selects JavaScript for a bundle.
 fn normalize(source: &str, language: Language) -> (&str, Language) {
-    let source = source.strip_prefix('\u{feff}').unwrap_or(source);
+    let source = without_byte_order_mark(source);
     if is_bundle(source) {
         return (source, Language::JavaScript);
     }

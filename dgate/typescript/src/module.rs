@@ -1,15 +1,21 @@
 //! The result of a compilation: the code with its imports and exports.
 
-use crate::{Position, SourceMap};
+use crate::{Position, SourceMap, names, without_byte_order_mark};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// A module compiled to JavaScript.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Transpiled {
-    /// The JavaScript code. Equals the source without its byte order mark if `map` is `None`.
+    /// The JavaScript code. Without a `map`, [`transpile_for_engine`](crate::transpile_for_engine)
+    /// leaves it empty, so that the gateway holds no second copy of a bundle: use
+    /// [`code_in`](Self::code_in).
     pub code: String,
-    /// Maps positions back to the source. `None` if the code equals the source.
+    /// Maps positions back to the source. `None` if the code has the positions of the source.
     pub map: Option<SourceMap>,
+    /// The sorted byte ranges of the source that are spaces in the code.
+    pub(crate) blanks: Vec<Range<u32>>,
     /// All static imports in the order of the source: `import`, `export … from` and `export *`.
     /// Type-only and unused TypeScript imports are omitted.
     pub imports: Vec<Import>,
@@ -35,10 +41,32 @@ impl Transpiled {
     pub fn export(&self, name: &str) -> Option<&Export> {
         self.exports.iter().find(|export| export.name == name)
     }
+
+    /// Returns the text that the positions of the code refer to, without copying it.
+    #[must_use]
+    pub fn text<'a>(&'a self, source: &'a str) -> &'a str {
+        match self.map {
+            Some(_) => &self.code,
+            None => without_byte_order_mark(source),
+        }
+    }
+
+    /// Returns the code in a byte range of the [`text`](Self::text).
+    #[must_use]
+    pub fn code_in(&self, source: &str, range: Range<usize>) -> Option<String> {
+        names::with_blanks(self.text(source), range, &self.blanks)
+    }
+
+    /// Returns all of the code.
+    #[must_use]
+    pub fn whole_code(&self, source: &str) -> String {
+        let range = 0..self.text(source).len();
+        self.code_in(source, range).unwrap_or_default()
+    }
 }
 
 /// A static import.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Import {
     /// The module specifier, without its quotes.
@@ -52,7 +80,7 @@ pub struct Import {
 }
 
 /// The kind of statement that produced an [`Import`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ImportKind {
     /// An `import …` statement.
@@ -64,7 +92,7 @@ pub enum ImportKind {
 }
 
 /// An imported name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ImportedName {
     /// The export that is requested from the imported module.
@@ -76,7 +104,7 @@ pub struct ImportedName {
 }
 
 /// The export that an [`ImportedName`] refers to.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Imported {
     /// An export by name. The default export is `default`.
@@ -86,7 +114,7 @@ pub enum Imported {
 }
 
 /// An exported name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Export {
     /// The exported name, which may be `default`.
@@ -98,7 +126,7 @@ pub struct Export {
 }
 
 /// The origin of an [`Export`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ExportFrom {
     /// A binding or an expression of this module.
@@ -113,7 +141,7 @@ pub enum ExportFrom {
 }
 
 /// The value of a default export, as far as it can be determined from the source.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum DefaultExport {
     /// An object literal, or a top-level `const` initialized with one.
@@ -132,7 +160,7 @@ pub enum DefaultExport {
 }
 
 /// A property of a [`DefaultExport::Object`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Property {
     /// The property's name.
@@ -142,7 +170,7 @@ pub struct Property {
 }
 
 /// An `import(…)` expression.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DynamicImport {
     /// The module specifier, if it is a string literal or a template literal without substitutions.

@@ -4,26 +4,50 @@
 //! call runs whenever the function is created, which accounts for a quarter of a Hono request's
 //! work. The calls are replaced with spaces, so the source map stays valid.
 
+use std::ops::Range;
+
 use swc_core::common::{BytePos, Spanned};
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::span::BASE;
 
-/// Returns the source with redundant `__name` calls blanked out.
-pub(crate) fn remove_name_calls(source: &str, module: &Module) -> String {
+/// Returns the sorted byte ranges that remove the redundant `__name` calls.
+pub(crate) fn find_name_calls(source: &str, module: &Module) -> Vec<Range<u32>> {
     let mut remover = NameCallRemover {
-        code: source.to_owned(),
+        source,
+        blanks: Vec::new(),
     };
     module.visit_with(&mut remover);
-    remover.code
+    remover.blanks.sort_unstable_by_key(|blank| blank.start);
+    remover.blanks
 }
 
-struct NameCallRemover {
-    code: String,
+/// Returns a range of `text`, with spaces in place of the `blanks` within it.
+pub(crate) fn with_blanks(
+    text: &str,
+    range: Range<usize>,
+    blanks: &[Range<u32>],
+) -> Option<String> {
+    let mut code = String::with_capacity(range.len());
+    let mut copied = range.start;
+    let first = blanks.partition_point(|blank| (blank.start as usize) < range.start);
+    let within = blanks[first..].iter();
+    for blank in within.take_while(|blank| blank.end as usize <= range.end) {
+        code.push_str(text.get(copied..blank.start as usize)?);
+        code.extend(std::iter::repeat_n(' ', blank.len()));
+        copied = blank.end as usize;
+    }
+    code.push_str(text.get(copied..range.end)?);
+    Some(code)
 }
 
-impl NameCallRemover {
+struct NameCallRemover<'a> {
+    source: &'a str,
+    blanks: Vec<Range<u32>>,
+}
+
+impl NameCallRemover<'_> {
     /// Leaves only the parentheses and the first argument of `__name(…, "name")`, if `has_name`
     /// accepts that argument.
     fn remove_call(&mut self, name: &str, value: &Expr, has_name: impl Fn(&Expr) -> bool) {
@@ -39,20 +63,17 @@ impl NameCallRemover {
         if !(callee.is_ident_ref_to("__name") && has_same_name && has_name(&function.expr)) {
             return;
         }
-        let range =
-            |start: BytePos, end: BytePos| (start.0 - BASE) as usize..(end.0 - BASE) as usize;
+        let range = |start: BytePos, end: BytePos| start.0 - BASE..end.0 - BASE;
         let second_argument = range(function.expr.span_hi(), name_argument.expr.span_hi());
         // Positions are preserved only if the text contains no line breaks or multi-byte
         // characters.
         if self
-            .code
-            .get(second_argument.clone())
+            .source
+            .get(second_argument.start as usize..second_argument.end as usize)
             .is_some_and(|text| text.is_ascii() && !text.contains(['\n', '\r']))
         {
-            for part in [range(callee.span_lo(), callee.span_hi()), second_argument] {
-                self.code
-                    .replace_range(part.clone(), &" ".repeat(part.len()));
-            }
+            self.blanks
+                .extend([range(callee.span_lo(), callee.span_hi()), second_argument]);
         }
     }
 
@@ -71,7 +92,7 @@ impl NameCallRemover {
     }
 }
 
-impl Visit for NameCallRemover {
+impl Visit for NameCallRemover<'_> {
     fn visit_var_declarator(&mut self, variable: &VarDeclarator) {
         if let Pat::Ident(name) = &variable.name {
             self.remove_from_assignment(&name.sym, variable.init.as_deref());

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use serde::{Deserialize, Serialize};
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
@@ -12,7 +13,7 @@ use crate::position::{LineIndex, Position};
 use crate::span::range;
 
 /// A summary of a top-level function. Used by `dgate-js`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Outline {
     pub name: String,
     pub position: Position,

@@ -100,13 +100,13 @@ fn compile(input: &Input<'_>, lines: &LineIndex<'_>) -> Result<Transpiled, Vec<S
     }
 
     if !is_typescript && !has_accessors {
-        transpiled.code = if is_bundle(source) {
-            names::remove_name_calls(source, expect_module(&program)?)
-        } else {
-            source.to_owned()
-        };
+        if is_bundle(source) {
+            transpiled.blanks = names::find_name_calls(source, expect_module(&program)?);
+        }
         if is_for_engine {
             transpiled.extents = Extents::new(source, expect_module(&program)?);
+        } else {
+            transpiled.code = transpiled.whole_code(source);
         }
         return Ok(transpiled);
     }

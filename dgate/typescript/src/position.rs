@@ -1,9 +1,12 @@
 //! Converts byte offsets of a source to lines and columns.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A position in the original source.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct Position {
     /// Line, starting at 1. Only line feeds end a line.
     pub line: u32,

@@ -1,12 +1,13 @@
 //! A compact source map. Every active module keeps one, but only exceptions use it.
 
 use crate::position::Position;
+use serde::{Deserialize, Serialize};
 
 /// Maps positions in the generated code to the source.
 ///
 /// Needs about four bytes per entry. A lookup decodes one line. The map is `Send + Sync` and
 /// immutable.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceMap {
     /// The start of each generated line in `data`, and the end of the last one.
     lines: Box<[u32]>,

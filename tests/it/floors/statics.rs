@@ -48,7 +48,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "write_yaml.rs NON_STRING_SCALAR", "input/address.rs PATHS", "validate/keywords.rs PATTERNS",
         "validate/mod.rs SCHEMAS", "tls/served.rs PROVIDER", "basic-auth/src/lib.rs CLIENTS",
         "files/src/conditions.rs CONDITIONAL_HEADERS", "downloads.rs ACCEL_REDIRECT SELECTING_HEADERS",
-        "shape.rs UNTYPED", "shipped/mod.rs INTERFACES", "schema/formats.rs PATTERN",
+        "compile/cache.rs IN_USE", "shape.rs UNTYPED", "shipped/mod.rs INTERFACES", "schema/formats.rs PATTERN",
     ]),
     ("Interns strings that are never freed, so that their number stays bounded.", &[
         "custom_conditions.rs CODES",
@@ -63,7 +63,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
     ("A fact about the machine or the process: its name, time, resolver, limits and children.", &[
         "placeholder/values.rs HOSTNAME", "tally.rs SINCE", "clock/steady.rs CLOCK CLUSTER_BOOT_TIME",
         "dns/mod.rs SHARED", "intl/zones.rs SYSTEM_ZONE", "descriptors.rs MANAGED", "children.rs HOOK",
-        "otlp/settings.rs INSTANCE", "engine/offload.rs CPU_LIMIT",
+        "file_version.rs BUILD_ID", "otlp/settings.rs INSTANCE", "engine/offload.rs CPU_LIMIT",
     ]),
     ("Part of the log, or of the redaction for it. `tracing` has one subscriber per process.", &[
         "trace/access/mod.rs SINK", "trace/failure.rs LIMITERS", "trace/policy.rs SAMPLE_RATE IP_LOGGING_MODE",

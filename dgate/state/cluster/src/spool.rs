@@ -42,11 +42,8 @@ fn free_space(folder: &Path) -> io::Result<u64> {
 /// Fails with [`StoreError::Full`] if `folder` has fewer than `needed` bytes free.
 pub(super) fn check_free_space(folder: &Path, needed: u64) -> Result<(), StoreError> {
     let path = folder.to_owned();
-    match free_space(folder) {
-        Ok(free) if free >= needed => Ok(()),
-        Ok(free) => Err(StoreError::Full { path, free, needed }),
-        Err(source) => Err(StoreError::Io { path, source }),
-    }
+    let free = free_space(folder).map_err(|source| StoreError::Io { path, source })?;
+    dgate_store::require_free_bytes(folder, free, needed)
 }
 
 /// Extracts a [`StoreError::Full`] from the result of a [`SpoolWriter`] operation.

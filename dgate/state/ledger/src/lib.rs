@@ -108,6 +108,7 @@ pub use unsaved::UnsavedFiles;
 use arc_swap::ArcSwap;
 use collection_schema::SchemaCache;
 use dgate_core::BoxFuture;
+use dgate_model::code_store::CodeStore;
 use dgate_model::resource::{FileDigest, Key, KeyRing, Kind, State};
 use dgate_model::rollout_stats::RolloutStats;
 use dgate_store::{Batch, MemoryStore, Store, StoreError};
@@ -153,6 +154,7 @@ pub struct Ledger {
     is_in_memory: bool,
     has_given_key: bool,
     unsaved_files: Option<Arc<UnsavedFiles>>,
+    code_store: Option<Arc<dyn CodeStore>>,
     inner: Mutex<Inner>,
     removal: Removal,
     watchers: plugin_records::Watchers,
@@ -303,6 +305,7 @@ impl Ledger {
             is_in_memory: false,
             has_given_key: false,
             unsaved_files: None,
+            code_store: None,
             inner: Mutex::new(Inner {
                 meta,
                 file: Arc::default(),
@@ -588,6 +591,16 @@ impl Ledger {
 
     pub fn unsaved_files(&self) -> Option<&Arc<UnsavedFiles>> {
         self.unsaved_files.as_ref()
+    }
+
+    /// Sets the node's cache of compiled code, which is no part of the state.
+    pub fn with_code_store(mut self, store: Arc<dyn CodeStore>) -> Self {
+        self.code_store = Some(store);
+        self
+    }
+
+    pub fn code_store(&self) -> Option<Arc<dyn CodeStore>> {
+        self.code_store.clone()
     }
 
     /// Whether this is a cluster node's storage that was opened without the cluster, and has not

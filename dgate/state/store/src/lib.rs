@@ -37,7 +37,7 @@ pub use seal::{SealError, Sealer};
 #[cfg(feature = "sled")]
 pub use sled::SledStore;
 #[cfg(feature = "sled")]
-pub use sled::{open_or_defer, open_scratch};
+pub use sled::{open_or_defer, open_scratch, require_free_bytes};
 
 use std::collections::BTreeMap;
 use std::io;

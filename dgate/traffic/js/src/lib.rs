@@ -104,7 +104,7 @@ pub use compile::files::{
 pub use compile::limits::size_problem;
 pub use compile::private::{PrivateBinding, private_bindings};
 pub use compile::siblings;
-pub use compile::{Engine, Fault, Modules, NamespaceContext, Preloaded, Source};
+pub use compile::{Engine, Fault, Modules, NamespaceContext, Preloaded, RetainedCode, Source};
 pub use engine::config_schema::ConfigSchema;
 pub use engine::custom_metrics::{CustomSeries, Measurement};
 pub use engine::database::{DatabaseUrl, DatabaseUrlError};

@@ -15,8 +15,8 @@
 //!   variables. Lines are numbered across all files, so a position also identifies the file.
 //!   Documents remain JSON strings to save memory.
 //! - `shipped` contains the TypeScript plugins that are part of the binary.
-//! - `problem`, `rollout_stats` and `tls` are types that crates exchange without depending on each
-//!   other.
+//! - `code_store`, `problem`, `rollout_stats` and `tls` are types that crates exchange without
+//!   depending on each other.
 //! - `worker` paces a worker's expensive work, and measures the work that it offloads.
 
 #![allow(
@@ -25,7 +25,9 @@
 )]
 
 pub mod blocking;
+pub mod code_store;
 pub mod config;
+pub mod file_version;
 pub mod input;
 pub mod problem;
 pub mod resource;

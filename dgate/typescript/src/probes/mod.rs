@@ -92,10 +92,11 @@ pub struct Variable {
 /// Returns `None` if the code is too large or too deeply nested.
 pub fn add(
     transpiled: &mut Transpiled,
+    source: &str,
     index: usize,
     files: &mut dyn OriginalFiles,
 ) -> Option<Probes> {
-    let code = &transpiled.code;
+    let code = &transpiled.whole_code(source);
     let map = transpiled.map.as_ref();
     let visit = || {
         let module = parse::output(code).or_else(|| parse::script(code))?;

@@ -7,6 +7,7 @@
 mod syntax;
 mod visitor;
 
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 pub(crate) use visitor::collect;
@@ -16,20 +17,19 @@ pub(crate) use visitor::collect;
 pub struct Query {
     /// The names of properties and variables to report.
     pub names: &'static [&'static str],
-    /// A filter that is called for global variables, property names and string literals. Each value
-    /// that it returns is added to [`Usage::mentions`].
-    pub mention: fn(&str) -> Option<&'static str>,
+    /// Selects the global variables, property names and string literals for [`Usage::mentions`].
+    pub is_mention: fn(&str) -> bool,
 }
 
 /// The result of a [`Query`].
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Usage {
     /// The distinct uses of the requested names.
     pub uses: BTreeSet<Use>,
     /// The string literals in the arguments of `Symbol.for`.
     pub symbols: BTreeSet<String>,
-    /// The results of [`Query::mention`].
-    pub mentions: BTreeSet<&'static str>,
+    /// The names that [`Query::is_mention`] has selected.
+    pub mentions: BTreeSet<String>,
     /// The patterns of the regular expression literals.
     pub patterns: BTreeSet<String>,
     /// The exports that the module reads through `import * as`.
@@ -37,7 +37,7 @@ pub struct Usage {
 }
 
 /// `alias.name` after `import * as alias from "specifier"`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NamespaceMember {
     /// The imported module.
     pub specifier: String,
@@ -46,10 +46,10 @@ pub struct NamespaceMember {
 }
 
 /// One use of a name. An expression can have several: `a.name ??= 1` is a test and an assignment.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Use {
     /// One of [`Query::names`].
-    pub name: &'static str,
+    pub name: String,
     /// The object or scope that the name belongs to.
     pub owner: Owner,
     /// For a property, the name of its object: `b` in `a.b.name`. Empty if the object has none.
@@ -59,7 +59,7 @@ pub struct Use {
 }
 
 /// The object or scope that a name belongs to.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Owner {
     /// Any object.
     Object,
@@ -72,7 +72,7 @@ pub enum Owner {
 }
 
 /// An operation on a property or variable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Action {
     /// Checks whether there is a value, as in `if (a.name)`, `a.name ?? b` or `"name" in a`.
     Test,

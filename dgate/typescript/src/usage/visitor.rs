@@ -81,11 +81,10 @@ impl Collector {
         name.ctxt.outer() == self.unresolved
     }
 
-    /// Records that `name` occurs in the code, if the query's `mention` filter selects it.
+    /// Records that `name` occurs in the code, if the query selects it.
     fn record_mention(&mut self, name: Option<&str>) {
-        self.usage
-            .mentions
-            .extend(name.and_then(self.query.mention));
+        let mention = name.filter(|name| (self.query.is_mention)(name));
+        self.usage.mentions.extend(mention.map(str::to_owned));
     }
 
     /// Records a property that the code reads, whether or not it is among the requested names.
@@ -107,7 +106,7 @@ impl Collector {
         self.record_mention(name);
         if let Some(name) = self.queried_name(name) {
             self.usage.uses.insert(Use {
-                name,
+                name: name.to_owned(),
                 owner,
                 object: String::new(),
                 action,
@@ -120,7 +119,7 @@ impl Collector {
             return;
         };
         let mut name_use = Use {
-            name,
+            name: name.to_owned(),
             owner: Owner::Object,
             object: String::new(),
             action,

@@ -778,7 +778,8 @@ impl Builder {
         let stores = Arc::new(dgate_control::ModuleStores::new(ledger.clone()));
         #[cfg(feature = "js")]
         {
-            compiler = compiler.with_engine(self.take_engine(stores.clone()));
+            let engine = self.take_engine(stores.clone());
+            compiler = compiler.with_engine(engine.with_code_store(ledger.code_store()));
             compiler
                 .engine()
                 .set_fetch_proxy(config.proxy.build_fetch_proxy());

@@ -114,7 +114,7 @@ fn load_ledger(
     env_key: Option<String>,
 ) -> Result<Ledger, StartError> {
     use dgate_control::Codec;
-    use dgate_store::seal::KEY_FILE;
+    use dgate_store::seal::{CompiledFiles, KEY_FILE};
     use dgate_store::{Sealer, StoreError};
 
     let path = base_dir.join(&config.path);
@@ -143,8 +143,15 @@ fn load_ledger(
         dgate_core::content::keep_private(new_key_file);
         tracing::info!(target: LOG_TARGET, path = %new_key_file.display(), "created an encryption key for sensitive fields: keep a copy of it elsewhere");
     }
-    Ledger::open(store, Codec::sealed(sealer), config.history)
-        .map_err(|e| storage_error(format!("storage {}: {e}", path.display())))
+    let compiled = CompiledFiles::new(&path, &sealer);
+    let ledger = Ledger::open(store, Codec::sealed(sealer), config.history)
+        .map_err(|e| storage_error(format!("storage {}: {e}", path.display())))?;
+    let Some(compiled) = compiled else {
+        return Ok(ledger);
+    };
+    // Only now is the key known to be the right one.
+    compiled.remove_foreign_files();
+    Ok(ledger.with_code_store(Arc::new(compiled)))
 }
 
 #[cfg(not(feature = "sled"))]

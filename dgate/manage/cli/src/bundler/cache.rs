@@ -5,10 +5,11 @@
 use super::cache_file::CacheFile;
 use super::dependencies::{is_in_package, join};
 use super::esbuild::Esbuild;
-use super::fingerprint::{FileVersion, digest};
+use super::fingerprint::digest;
 use super::missing::Stubs;
 use super::{Build, Bundled, Entry};
 use dgate_model::config::Problem;
+use dgate_model::file_version::FileVersion;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

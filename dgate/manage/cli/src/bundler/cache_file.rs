@@ -4,31 +4,28 @@
 //! damaged or foreign therefore counts as missing, and so does one that cannot be read.
 
 use super::dependencies::is_in_package;
-use super::fingerprint::{FileVersion, digest};
+use super::fingerprint::digest;
+use dgate_model::file_version::build_id;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Files of this age are deleted, because their entry points may no longer exist.
 const MAX_AGE: Duration = Duration::from_hours(30 * 24);
 
-/// Identifies this build of DGate, which has its own stubs and changes to esbuild's output.
-static EXECUTABLE: LazyLock<Option<FileVersion>> =
-    LazyLock::new(|| FileVersion::read(&std::env::current_exe().ok()?));
-
 /// The file for one entry point. It need not exist.
 pub(super) struct CacheFile {
     folder: PathBuf,
     name: String,
+    /// Each build of DGate has its own stubs and changes to esbuild's output.
+    build: &'static str,
 }
 
 impl CacheFile {
     /// Returns `None` if the entry's folder `root` is not in a project with `node_modules`.
     pub(super) fn for_entry(root: &Path, entry: &Path) -> Option<Self> {
-        EXECUTABLE.as_ref()?;
         let packages = root
             .ancestors()
             .filter(|folder| !is_in_package(folder))
@@ -38,6 +35,7 @@ impl CacheFile {
         Some(Self {
             folder: packages.join(".cache/dgate"),
             name: digest(paths),
+            build: build_id()?,
         })
     }
 
@@ -78,8 +76,7 @@ impl CacheFile {
     }
 
     fn checksum_line(&self, content: &[u8]) -> String {
-        let build = format!("{} {:?}", env!("CARGO_PKG_VERSION"), *EXECUTABLE);
-        digest([build.as_bytes(), self.name.as_bytes(), content]) + "\n"
+        digest([self.build.as_bytes(), self.name.as_bytes(), content]) + "\n"
     }
 
     fn remove_old_files(&self) -> io::Result<()> {

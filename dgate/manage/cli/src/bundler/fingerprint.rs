@@ -1,49 +1,7 @@
-//! Identifies the versions of files and of other inputs, for the bundle `cache`.
+//! Identifies the inputs that are not files, for the bundle `cache`.
 
 use data_encoding::HEXLOWER;
-use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
-use std::time::{Duration, SystemTime};
-
-/// How far a file's timestamp may lag behind the clock: one timer tick of the kernel.
-const TIMESTAMP_LAG: Duration = Duration::from_millis(10);
-
-/// The same, for a file system that stores whole seconds.
-const COARSE_TIMESTAMP_LAG: Duration = Duration::from_secs(2);
-
-/// Identifies a file's contents, or a folder's list of files, without reading them.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct FileVersion {
-    inode: u64,
-    size: u64,
-    modified_at: (i64, i64),
-    /// Unlike the modification time, this is not restored by tools such as `npm` and `cp -p`.
-    changed_at: Duration,
-}
-
-impl FileVersion {
-    pub(super) fn read(path: &Path) -> Option<Self> {
-        let metadata = path.metadata().ok()?;
-        let seconds = metadata.ctime().try_into().unwrap_or_default();
-        let nanoseconds = metadata.ctime_nsec().try_into().unwrap_or_default();
-        Some(Self {
-            inode: metadata.ino(),
-            size: metadata.size(),
-            modified_at: (metadata.mtime(), metadata.mtime_nsec()),
-            changed_at: Duration::new(seconds, nanoseconds),
-        })
-    }
-
-    pub(super) fn may_be_newer_than(&self, time: SystemTime) -> bool {
-        let lag = match self.changed_at.subsec_nanos() {
-            0 => COARSE_TIMESTAMP_LAG,
-            _ => TIMESTAMP_LAG,
-        };
-        SystemTime::UNIX_EPOCH + self.changed_at + lag > time
-    }
-}
 
 /// Returns the SHA-256 digest of a list of byte strings, in hexadecimal.
 pub(super) fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> String {

@@ -375,7 +375,7 @@ pub fn bundle_module(file: &Path, module: &mut Module) -> Result<Vec<String>, Mo
     let Some(bundled) = bundled.map_err(ModuleFilesError::Bundle)? else {
         return Ok(Vec::new());
     };
-    module.source = bundled.source;
+    module.source = bundled.source.into();
     Ok([bundled.warnings, bundled.minor_warnings].concat())
 }
 

@@ -7,12 +7,18 @@
 //! the key, prepend a new one ([`Sealer::rotate_file`]), restart, rewrite all values for which
 //! [`Sealer::needs_reseal`] is true, and remove the old key ([`Sealer::retire_file`]).
 
+#[cfg(feature = "sled")]
+mod compiled;
 mod keys;
 mod passphrase;
 pub mod stream;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "sled")]
+pub use compiled::CompiledFiles;
+#[cfg(feature = "sled")]
+pub(crate) use compiled::remove_compiled_files;
 pub use passphrase::{is_backup, open_with_passphrase, seal_with_passphrase};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -32,6 +38,9 @@ pub const KEY_FILE: &str = "secret.key";
 pub struct Sealer {
     /// The first key encrypts, and all keys decrypt.
     keys: Vec<CipherKey>,
+    /// Derived from the first key, for [`CompiledFiles`].
+    #[cfg(feature = "sled")]
+    code_key: MasterKey,
     created_file: Option<PathBuf>,
 }
 
@@ -104,7 +113,7 @@ impl Sealer {
     }
 
     fn from_keys(keys: &[MasterKey], created_file: Option<PathBuf>) -> Self {
-        let keys = keys.iter().map(|master| {
+        let cipher_keys = keys.iter().map(|master| {
             // Derive a separate encryption key, so that other uses of the master key cannot weaken
             // it.
             let key = Zeroizing::new(derive(master, "dgate seal v1"));
@@ -114,7 +123,9 @@ impl Sealer {
             }
         });
         Self {
-            keys: keys.collect(),
+            keys: cipher_keys.collect(),
+            #[cfg(feature = "sled")]
+            code_key: Zeroizing::new(derive(&keys[0], "dgate compiled code v1")),
             created_file,
         }
     }

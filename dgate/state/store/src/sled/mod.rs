@@ -5,6 +5,7 @@
 //! <storage.path>/        mode 0700, or the existing mode without permissions for other users
 //!   lock                 locked by the process that uses the storage
 //!   next                 locked by waiting processes
+//!   compiled/            a cache of compiled modules, which is emptied when space runs out
 //!   state/               sled's files, `synced` with the number of acknowledged batches, and `clean` after a close
 //!   state.created        prevents an empty start after `state` was lost
 //!   state.damaged-<time> damaged data that was moved aside. The file DAMAGED then prevents a start without data
@@ -53,6 +54,7 @@ mod tests;
 
 pub use deferred::open_or_defer;
 pub use scratch::open_scratch;
+pub use space::require_free_bytes;
 
 use super::folder::set_owner_and_gitignore;
 use super::{Batch, DiskStatus, Priority, Store, StoreError, Visit};

@@ -5,6 +5,7 @@
 //! that free space. Only that last group may use the [`reserve`](super::reserve).
 
 use super::record::CHUNK;
+use crate::seal::remove_compiled_files;
 use crate::{Priority, StoreError};
 use rustix::fs::StatVfsMountFlags;
 use std::io;
@@ -125,14 +126,15 @@ impl SpaceProbe {
     }
 }
 
-pub(super) fn require_free_bytes(path: &Path, free: u64, needed: u64) -> Result<(), StoreError> {
-    if free < needed {
-        Err(StoreError::Full {
-            path: path.into(),
-            free,
-            needed,
-        })
-    } else {
-        Ok(())
+/// Fails unless the storage directory `path` has `needed` bytes. Compiled code gives way first.
+pub fn require_free_bytes(path: &Path, free: u64, needed: u64) -> Result<(), StoreError> {
+    if free >= needed {
+        return Ok(());
     }
+    let free = free + remove_compiled_files(path);
+    if free >= needed {
+        return Ok(());
+    }
+    let path = path.into();
+    Err(StoreError::Full { path, free, needed })
 }

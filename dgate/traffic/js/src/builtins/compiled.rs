@@ -6,7 +6,7 @@ use super::table::{all, find};
 use crate::engine::imports;
 use crate::engine::raw::{self, Bytecode};
 use dgate_typescript::{ImportKind, Language, Transpiled, transpile};
-use rquickjs::{CaughtError, Context, Module, Runtime};
+use rquickjs::{CaughtError, Context, Runtime};
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{LazyLock, OnceLock};
@@ -113,13 +113,7 @@ fn is_typescript(module: &Builtin) -> bool {
 fn compile(modules: &[&'static Builtin]) -> Vec<Bytecode> {
     let compile = || {
         let runtime = Runtime::new().map_err(|e| e.to_string())?;
-        // Empty stubs are enough for imports, because the engine only checks imported names when it
-        // links a module.
-        imports::set(
-            &runtime,
-            |_, name| Some(name.to_owned()),
-            |ctx, name| Some(Module::declare(ctx.clone(), name, "")),
-        );
+        imports::set_stubs(&runtime);
         let context = Context::full(&runtime).map_err(|e| e.to_string())?;
         context.with(|ctx| {
             let compile_one = |module: &&'static Builtin| {
@@ -129,7 +123,7 @@ fn compile(modules: &[&'static Builtin]) -> Vec<Bytecode> {
                     Cow::Borrowed(module.source)
                 };
                 match raw::compile(&ctx, module.name, &text, false) {
-                    Ok((_, code)) => Ok(code),
+                    Ok(code) => Ok(code),
                     Err(e) => Err(format!(
                         "{}: {}",
                         module.file,

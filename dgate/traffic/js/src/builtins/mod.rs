@@ -104,14 +104,11 @@ pub(super) fn v1_exports(name: &str) -> Option<&'static BTreeSet<String>> {
     find(v1::import(name)?).map(compiled::exports)
 }
 
-/// Whether there is a built-in module with this name.
-pub(super) fn exists(name: &str) -> bool {
-    find(name).is_some()
-}
-
-/// Returns a built-in module's bytecode.
-pub(super) fn code(name: &str) -> Option<&'static Bytecode> {
-    find(name).map(compiled::code)
+/// Precompiles the built-in module with this name, if there is one.
+pub(super) fn prepare(name: &str) {
+    if let Some(module) = find(name) {
+        compiled::prepare(module);
+    }
 }
 
 /// The sources of all built-in modules.
@@ -121,25 +118,24 @@ fn sources() -> impl Iterator<Item = &'static str> {
 
 /// Returns the bytecode of `dgate:runtime`, which every engine loads first.
 pub(super) fn runtime() -> &'static Bytecode {
-    code(RUNTIME).expect("the runtime module is in the table")
+    compiled::code(find(RUNTIME).expect("the runtime module is in the table"))
 }
 
-/// Returns the interned `name` if its occurrence in user code suggests that an optional module is
-/// needed.
-pub(super) fn find_hint(name: &str) -> Option<&'static str> {
+/// Whether an occurrence of `name` in user code suggests that an optional module is needed.
+pub(super) fn is_hint(name: &str) -> bool {
     static HINTS: LazyLock<HashSet<&'static str>> = LazyLock::new(|| {
         let names = all().flat_map(|module| module.globals.iter().chain(module.hints));
         names.copied().collect()
     });
-    HINTS.get(name).copied()
+    HINTS.contains(name)
 }
 
-/// Precompiles the optional modules that match the results of [`find_hint`], so that the first
-/// request is not delayed.
-pub(super) fn prepare_for(hints: &BTreeSet<&'static str>) {
+/// Precompiles the optional modules that the [hints](is_hint) suggest, so that the first request is
+/// not delayed.
+pub(super) fn prepare_for(hints: &BTreeSet<String>) {
     for module in all() {
         let mut names = module.globals.iter().chain(module.hints);
-        if names.any(|name| hints.contains(name)) {
+        if names.any(|name| hints.contains(*name)) {
             compiled::prepare(module);
         }
     }

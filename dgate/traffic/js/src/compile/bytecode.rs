@@ -1,19 +1,20 @@
 //! Compiles transpiled modules to QuickJS bytecode in a temporary runtime, and converts engine
 //! errors to diagnostics with source positions.
 
+use super::cache::{self, CodeCache};
 use super::imports::specifiers;
-use super::{Fault, PreparedModule, engine_name, top_level};
-use crate::builtins;
+use super::{Fault, PreparedModule, engine_name, legacy, top_level};
 use crate::engine::code::sibling;
 use crate::engine::exception::thrown;
 use crate::engine::failure::{Failure, Limit, Thrown};
 use crate::engine::imports;
 use crate::engine::raw::{self, Bytecode, Script, fiber};
 use crate::engine::source_maps::{File, SourceMaps};
-use parking_lot::Mutex;
 use rquickjs::{CaughtError, Context, Runtime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+const OUT_OF_MEMORY: &str = "the gateway is out of memory";
 
 /// The maximum number of modules in a group that both import and are imported. QuickJS follows
 /// imports recursively without checking its stack, and this bounds the depth even with cycles.
@@ -23,7 +24,8 @@ const MAX_INTERMEDIATE_MODULES: usize = 2000;
 pub(super) fn bytecode(
     members: &[Arc<PreparedModule>],
     maps: &SourceMaps,
-) -> Result<BTreeMap<String, Bytecode>, Vec<Fault>> {
+    cache: &CodeCache,
+) -> Result<BTreeMap<String, Arc<Bytecode>>, Vec<Fault>> {
     let count = count_intermediate_modules(members);
     if count > MAX_INTERMEDIATE_MODULES {
         let detail = format!(
@@ -31,10 +33,31 @@ pub(super) fn bytecode(
         );
         return Err(vec![fault_in_first(members, detail)]);
     }
-    fiber::on_large_stack(|| compile_group(members, maps)).unwrap_or_else(|| {
-        let detail = "the gateway is out of memory".to_owned();
-        Err(vec![fault_in_first(members, detail)])
-    })
+    let compile = || compile_group(members, Compiler::new(members, maps, cache));
+    fiber::on_large_stack(compile)
+        .unwrap_or_else(|| Err(vec![fault_in_first(members, OUT_OF_MEMORY.to_owned())]))
+}
+
+fn compile_group(
+    members: &[Arc<PreparedModule>],
+    mut compiler: Compiler<'_>,
+) -> Result<BTreeMap<String, Arc<Bytecode>>, Vec<Fault>> {
+    let has_markers = top_level::needs_markers(members);
+    let mut modules = BTreeMap::new();
+    for (index, member) in members.iter().enumerate() {
+        let mut code = engine_code(member);
+        if has_markers {
+            let (name, marker) = top_level::marker(index);
+            code += &format!("\n;import \"{name}\";");
+            modules.insert(
+                name.clone(),
+                compiler.compile(Goal::Module, &name, &marker)?,
+            );
+        }
+        let name = engine_name(&member.module.name);
+        modules.insert(name.clone(), compiler.compile(Goal::Module, &name, &code)?);
+    }
+    Ok(modules)
 }
 
 fn count_intermediate_modules(members: &[Arc<PreparedModule>]) -> usize {
@@ -51,77 +74,6 @@ fn count_intermediate_modules(members: &[Arc<PreparedModule>]) -> usize {
     intermediate.len()
 }
 
-fn compile_group(
-    members: &[Arc<PreparedModule>],
-    maps: &SourceMaps,
-) -> Result<BTreeMap<String, Bytecode>, Vec<Fault>> {
-    let internal_fault = |detail: String| vec![fault_in_first(members, detail)];
-    let runtime = temporary_runtime().map_err(internal_fault)?;
-    let bytecodes = Arc::new(Mutex::new(BTreeMap::new()));
-    let has_markers = top_level::needs_markers(members);
-    let sources: BTreeMap<String, (usize, Arc<PreparedModule>)> = members
-        .iter()
-        .enumerate()
-        .map(|(index, m)| (engine_name(&m.module.name), (index, m.clone())))
-        .collect();
-    let sources = Arc::new(sources);
-    let resolver_sources = sources.clone();
-    let loader_sources = sources.clone();
-    let compiled = bytecodes.clone();
-    let resolve = move |base: &str, name: &str| {
-        let is_v1 = resolver_sources
-            .get(base)
-            .is_some_and(|(_, member)| member.is_v1());
-        let lowercase = builtins::v1::lowercase_sibling(name);
-        let name = if is_v1 {
-            lowercase
-                .as_deref()
-                .or(builtins::v1::import(name))
-                .unwrap_or(name)
-        } else {
-            name
-        };
-        if builtins::exists(name) || top_level::marker(name).is_some() {
-            Some(name.to_owned())
-        } else {
-            sibling(name, |name| resolver_sources.contains_key(name))
-        }
-    };
-    imports::set(&runtime, resolve, move |ctx, name| {
-        if let Some(builtin) = builtins::code(name) {
-            return Some(raw::load(ctx, builtin));
-        }
-        let source = match loader_sources.get(name) {
-            Some((index, member)) if has_markers => {
-                top_level::with_marker(&engine_code(member), *index)
-            }
-            Some((_, member)) => engine_code(member),
-            None => top_level::marker(name)?,
-        };
-        let result = raw::compile(ctx, name, &source, true);
-        Some(result.map(|(module, code)| {
-            compiled.lock().insert(name.to_owned(), code);
-            module
-        }))
-    });
-    let context = Context::full(&runtime).map_err(|e| internal_fault(e.to_string()))?;
-    context.with(|ctx| {
-        for name in sources.keys() {
-            if bytecodes.lock().contains_key(name) {
-                continue;
-            }
-            let import = format!("import {name:?};");
-            if let Err(error) = rquickjs::Module::declare(ctx.clone(), "dgate:all", import) {
-                let thrown = thrown(&ctx, CaughtError::from_error(&ctx, error));
-                return Err(vec![fault_from_exception(members, maps, &thrown)]);
-            }
-        }
-        Ok(())
-    })?;
-    drop(context);
-    Ok(std::mem::take(&mut *bytecodes.lock()))
-}
-
 /// Returns whether a group is a single non-strict script. An imported source is always compiled as
 /// a module.
 pub(super) fn is_script(members: &[Arc<PreparedModule>]) -> bool {
@@ -132,36 +84,88 @@ pub(super) fn is_script(members: &[Arc<PreparedModule>]) -> bool {
 pub(super) fn script(
     members: &[Arc<PreparedModule>],
     maps: &SourceMaps,
+    cache: &CodeCache,
 ) -> Result<Option<Script>, Vec<Fault>> {
     if !is_script(members) {
         return Ok(None);
     }
-    let internal_fault = |detail: String| vec![fault_in_first(members, detail)];
-    let runtime = temporary_runtime().map_err(internal_fault)?;
-    let context = Context::full(&runtime).map_err(|e| internal_fault(e.to_string()))?;
     let name = engine_name(&members[0].module.name);
-    context.with(|ctx| {
-        let compiled = Script::compile(&ctx, &name, &engine_code(&members[0]));
-        compiled.map(Some).map_err(|error| {
-            let thrown = thrown(&ctx, CaughtError::from_error(&ctx, error));
-            vec![fault_from_exception(members, maps, &thrown)]
-        })
-    })
+    let mut compiler = Compiler::new(members, maps, cache);
+    let code = compiler.compile(Goal::Script, &name, &engine_code(&members[0]))?;
+    Ok(Some(Script(code)))
 }
 
 /// Returns a module's code with spaces inserted so that QuickJS assigns each function a unique
 /// position.
 fn engine_code(member: &PreparedModule) -> String {
-    member.transpiled.extents.with_gaps(&member.transpiled.code)
+    let transpiled = &member.transpiled;
+    let code = transpiled.whole_code(member.module.code());
+    let mut code = transpiled.extents.with_gaps(&code);
+    if member.is_v1() {
+        code += &legacy::export_of_hooks(transpiled);
+    }
+    code
 }
 
-fn temporary_runtime() -> Result<Runtime, String> {
+/// How code is parsed.
+#[derive(Clone, Copy)]
+enum Goal {
+    Module,
+    Script,
+}
+
+/// Compiles the members of a group. Bytecode contains its imports as written, so a member's bytecode
+/// does not depend on the others.
+struct Compiler<'a> {
+    members: &'a [Arc<PreparedModule>],
+    maps: &'a SourceMaps,
+    cache: &'a CodeCache,
+    /// Created for the first code that is not cached.
+    context: Option<Context>,
+}
+
+impl<'a> Compiler<'a> {
+    fn new(members: &'a [Arc<PreparedModule>], maps: &'a SourceMaps, cache: &'a CodeCache) -> Self {
+        Self {
+            members,
+            maps,
+            cache,
+            context: None,
+        }
+    }
+
+    fn compile(&mut self, goal: Goal, name: &str, code: &str) -> Result<Arc<Bytecode>, Vec<Fault>> {
+        let key = cache::key(&[b"bytecode", &[goal as u8], name.as_bytes(), code.as_bytes()]);
+        let result = self
+            .cache
+            .get_or_compile(key, || self.run_engine(goal, name, code));
+        result.map_err(|fault| vec![fault])
+    }
+
+    fn run_engine(&mut self, goal: Goal, name: &str, code: &str) -> Result<Bytecode, Fault> {
+        let context = self.context.take().map_or_else(temporary_context, Ok);
+        let context = context.map_err(|detail| fault_in_first(self.members, detail))?;
+        self.context.insert(context).with(|ctx| {
+            let result = match goal {
+                Goal::Module => raw::compile(&ctx, name, code, true),
+                Goal::Script => Script::compile(&ctx, name, code),
+            };
+            result.map_err(|error| {
+                let thrown = thrown(&ctx, CaughtError::from_error(&ctx, error));
+                fault_from_exception(self.members, self.maps, &thrown)
+            })
+        })
+    }
+}
+
+fn temporary_context() -> Result<Context, String> {
     if !raw::process_has_room(0) {
-        return Err("the gateway is out of memory".to_owned());
+        return Err(OUT_OF_MEMORY.to_owned());
     }
     let runtime = Runtime::new().map_err(|e| e.to_string())?;
     runtime.set_max_stack_size(1024 * 1024);
-    Ok(runtime)
+    imports::set_stubs(&runtime);
+    Context::full(&runtime).map_err(|e| e.to_string())
 }
 
 /// Converts an exception to a diagnostic for the module that threw it.

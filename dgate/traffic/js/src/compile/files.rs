@@ -164,11 +164,12 @@ impl ModuleFile {
     pub fn faults(&self) -> Vec<Fault> {
         let module = &self.module;
         let revision = 0;
-        let prepared =
-            match super::prepare(&super::Source { module, revision }, None, &[], &|_| None, 0) {
-                Ok(prepared) => prepared,
-                Err(faults) => return faults,
-            };
+        let source = super::Source { module, revision };
+        let cache = super::CodeCache::default();
+        let prepared = match super::prepare(&source, &cache, None, &[], &|_| None, 0) {
+            Ok(prepared) => prepared,
+            Err(faults) => return faults,
+        };
         let mut faults = Vec::new();
         super::check_imports(
             &prepared,

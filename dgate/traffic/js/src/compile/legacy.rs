@@ -33,23 +33,26 @@ impl PreparedModule {
     }
 }
 
-/// Exports hooks that are declared without `export`, and lowercases relative imports. Source
-/// positions are preserved.
-pub(super) fn rewrite(transpiled: &mut Transpiled) {
+pub(super) fn with_lowercase_imports(mut transpiled: Transpiled) -> Transpiled {
     for import in &mut transpiled.imports {
         if let Some(lower) = lowercase_sibling(&import.specifier) {
             import.specifier = lower;
         }
     }
+    transpiled
+}
+
+/// Returns the code to append that exports the hooks which are declared without `export`.
+pub(super) fn export_of_hooks(transpiled: &Transpiled) -> String {
     let imported = || transpiled.imports.iter().flat_map(|import| &import.names);
     let hooks: Vec<_> = hook_names()
         .filter(|hook| imported().all(|name| name.local != *hook))
         .map(|hook| format!("{hook}: typeof {hook} === 'function' && {hook}"))
         .collect();
-    transpiled.code += &format!(
+    format!(
         "\n;export const {DECLARED_HOOKS_EXPORT} = {{ {} }};",
         hooks.join(", ")
-    );
+    )
 }
 
 /// Detects which legacy features a module uses. The whole group is inspected, because a hook can

@@ -1,6 +1,7 @@
 //! Derives the time and memory limits for compiling and loading a module from its `limits` setting.
 
-use dgate_model::resource::{Language, Module};
+use super::transpile::language;
+use dgate_model::resource::Module;
 use std::time::Duration;
 
 /// Loading may take this many times the `cpu` limit, within [`MIN_LOAD_TIME`] and
@@ -27,11 +28,7 @@ pub(super) fn load_time(cpu: Duration) -> Duration {
 pub fn size_problem(module: &Module) -> Option<String> {
     let scaled = module.limits.memory().saturating_mul(COMPILE_MEMORY_FACTOR);
     let allowed = scaled.max(MIN_COMPILE_BYTES);
-    let language = match module.language {
-        Language::JavaScript => dgate_typescript::Language::JavaScript,
-        _ => dgate_typescript::Language::TypeScript,
-    };
-    if !dgate_typescript::needs_more_memory(&module.source, language, allowed) {
+    if !dgate_typescript::needs_more_memory(&module.source, language(module), allowed) {
         return None;
     }
     Some(format!(

@@ -161,6 +161,7 @@ impl Engine {
         Self {
             services: Services::with_threads(Some(state), Some(secrets), None, threads),
             loads: self.loads.clone(),
+            cache: self.cache.clone(),
             preloaded: None,
         }
     }

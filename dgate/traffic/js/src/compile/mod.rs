@@ -6,6 +6,7 @@
 
 mod assets;
 mod bytecode;
+mod cache;
 mod debugging;
 mod dependents;
 pub(super) mod files;
@@ -19,6 +20,7 @@ mod loads;
 pub(crate) mod private;
 mod sent_request;
 mod top_level;
+mod transpile;
 mod usable;
 mod usage;
 
@@ -30,6 +32,7 @@ use crate::engine::inspector;
 use crate::engine::links::ServiceBindings;
 use crate::engine::metrics::ModuleMetrics;
 use crate::engine::module_info::{Limits, ModuleInfo, Permissions};
+use crate::engine::raw::Script;
 use crate::engine::services::{ProxiedClient, Services};
 use crate::engine::source_maps::{SourceFile, SourceMaps};
 use crate::engine::store::{DocumentStore, SecretStore};
@@ -37,13 +40,16 @@ use crate::engine::websockets::{Lease, ModuleSockets};
 use crate::hooks::{Inner, JsModule};
 use crate::invocation::group::Group;
 use bytecode::{bytecode, is_script, loading_failed, script};
+use cache::CodeCache;
+pub use cache::RetainedCode;
 use dgate_core::internal::gateway::Owner;
 use dgate_core::internal::upstream::HttpsProxy;
+use dgate_model::code_store::{CodeKey, CodeStore};
 use dgate_model::input::DiagnosticKind;
+use dgate_model::input::source_map::InlineMap;
 use dgate_model::problem::CompileReason;
-use dgate_model::resource::{Isolation, Language, Module, ModuleApi};
-use dgate_model::shipped;
-use dgate_typescript::{Diagnostic, Position, Transpiled, transpile_for_engine};
+use dgate_model::resource::{Isolation, Language, Module};
+use dgate_typescript::{Position, Transpiled};
 use futures_util::FutureExt;
 use imports::{check_imports, groups, specifiers, warn_about_misspelt_hooks};
 pub use loads::Preloaded;
@@ -53,6 +59,7 @@ use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use time::OffsetDateTime;
+pub use transpile::siblings;
 use usable::{UsableModules, find_failing_member};
 
 /// The JavaScript engine state shared by a gateway's modules: the `fetch` client, caches and
@@ -61,6 +68,7 @@ use usable::{UsableModules, find_failing_member};
 pub struct Engine {
     services: Arc<Services>,
     loads: Arc<LoadCache>,
+    cache: CodeCache,
     /// Set when this engine preloads modules for a pending change.
     preloaded: Option<Preloaded>,
 }
@@ -164,7 +172,9 @@ impl From<Vec<Fault>> for Failed {
 struct PreparedModule {
     module: Module,
     revision: u64,
+    source_key: CodeKey,
     transpiled: Arc<Transpiled>,
+    inline_map: Option<Arc<InlineMap>>,
     env: Arc<Env>,
     /// The values of `permissions.secrets`. Other values need other engines, because a global may
     /// hold a secret that does not belong to the services of the new version.
@@ -206,8 +216,16 @@ impl Engine {
         Self {
             services,
             loads: Arc::default(),
+            cache: CodeCache::default(),
             preloaded: None,
         }
+    }
+
+    /// Keeps compiled code in `store`, so that the next start does not compile it again.
+    #[must_use]
+    pub fn with_code_store(mut self, store: Option<Arc<dyn CodeStore>>) -> Self {
+        self.cache = CodeCache { store };
+        self
     }
 
     /// Compiles all modules in a namespace, reusing unchanged modules from `previous`.
@@ -346,10 +364,10 @@ impl Engine {
         let (probed, debuggee) = probed.unzip();
         let members = probed.as_deref().unwrap_or(members);
         let maps = maps(members);
-        let script = script(members, &maps)?;
+        let script = script(members, &maps, &self.cache)?;
         let code = match script {
             Some(_) => BTreeMap::new(),
-            None => bytecode(members, &maps)?,
+            None => bytecode(members, &maps, &self.cache)?,
         };
         let cpu = members.iter().map(|m| m.module.limits.cpu()).max();
         let cpu = debuggee.as_ref().map(|_| inspector::CPU_LIMIT).or(cpu);
@@ -527,6 +545,7 @@ impl Engine {
             .map(|_| self.loads.transpiling.lock());
         let (prepared, mut usable) = prepare_all(
             sources,
+            &self.cache,
             previous,
             &loads,
             None,
@@ -675,14 +694,20 @@ fn maps(members: &[Arc<PreparedModule>]) -> Arc<SourceMaps> {
             Language::JavaScript => ".js",
             _ => ".ts",
         };
-        let file = SourceFile::new(
+        let file = SourceFile {
             extension,
-            member.transpiled.clone(),
-            member.module.code(),
-            is_script(members),
-            member.reads_last_match(),
-            member.missing_members(),
-        );
+            text: member.module.shared_code(),
+            key: member.source_key,
+            transpiled: member.transpiled.clone(),
+            added_lines: if is_script(members) {
+                Script::ADDED_LINES
+            } else {
+                0
+            },
+            inline: member.inline_map.clone(),
+            reads_last_match: member.reads_last_match(),
+            missing_members: member.missing_members(),
+        };
         (member.module.name.clone(), file)
     });
     Arc::new(SourceMaps(files.collect()))
@@ -710,7 +735,16 @@ pub fn compile_alone<'a>(
 pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>> {
     let test = modules.first().map(|module| &*module.name);
     let sources = sources_without_revision(modules);
-    let (prepared, usable) = prepare_all(&sources, None, &[], test, &|_| None, &BTreeMap::new());
+    let cache = CodeCache::default();
+    let (prepared, usable) = prepare_all(
+        &sources,
+        &cache,
+        None,
+        &[],
+        test,
+        &|_| None,
+        &BTreeMap::new(),
+    );
     if !usable.faults.is_empty() {
         return Err(usable.faults);
     }
@@ -724,7 +758,7 @@ pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>
     Ok(Code {
         owner: Owner::current(),
         namespace: "test".into(),
-        modules: bytecode(&members, &maps)?,
+        modules: bytecode(&members, &maps, &cache)?,
         script: None,
         socket_lifetime: lifetimes::socket_lifetime(&members),
         background_identities: Arc::default(),
@@ -760,21 +794,11 @@ fn strictness(isolation: Isolation) -> u8 {
     }
 }
 
-fn language(module: &Module) -> dgate_typescript::Language {
-    match module.language {
-        Language::JavaScript => dgate_typescript::Language::JavaScript,
-        _ => dgate_typescript::Language::TypeScript,
-    }
-}
-
-fn transpile(module: &Module) -> Result<Transpiled, Vec<Diagnostic>> {
-    transpile_for_engine(&module.name, module.code(), language(module), usage::QUERY)
-}
-
 /// Transpiles all sources and checks their imports. Returns the transpiled modules, and the subset
 /// that can be loaded. Only the module `test` may import `dgate/test`.
 fn prepare_all(
     sources: &[Source<'_>],
+    cache: &CodeCache,
     previous: Option<&Modules>,
     loads: &[Arc<LoadResult>],
     test: Option<&str>,
@@ -785,7 +809,7 @@ fn prepare_all(
     let mut prepared = BTreeMap::new();
     for source in sources {
         let generation = generations.get(&source.module.name).copied().unwrap_or(0);
-        match prepare(source, previous, loads, secrets, generation) {
+        match prepare(source, cache, previous, loads, secrets, generation) {
             Ok(member) => drop(prepared.insert(source.module.name.clone(), member)),
             Err(found) => faults.extend(found),
         }
@@ -800,9 +824,10 @@ fn prepare_all(
     (prepared, usable)
 }
 
-/// Transpiles a source unless `previous` or one of the `loads` contains it.
+/// Analyzes a source and resolves its settings, unless `previous` or one of the `loads` contains it.
 fn prepare(
     source: &Source<'_>,
+    cache: &CodeCache,
     previous: Option<&Modules>,
     loads: &[Arc<LoadResult>],
     secrets: Secrets<'_>,
@@ -833,86 +858,24 @@ fn prepare(
         return Ok(Arc::new(PreparedModule {
             module: module.clone(),
             revision: source.revision,
-            transpiled: loaded.transpiled.clone(),
-            env: loaded.env.clone(),
             readable_secrets,
             generation,
             site,
+            ..PreparedModule::clone(loaded)
         }));
     }
-    // A new secret, permission or limit does not change the code.
-    let with_same_code = cached.filter(|cached| {
-        let old = &cached.module;
-        old.package == module.package
-            && old.source == module.source
-            && old.language == module.language
-            && old.api == module.api
-    });
-    let transpiled = match with_same_code {
-        Some(cached) => cached.transpiled.clone(),
-        None => Arc::new(prepare_code(module)?),
-    };
+    let analysis = transpile::analyze(module, cache)?;
     Ok(Arc::new(PreparedModule {
         module: module.clone(),
         revision: source.revision,
-        transpiled,
+        source_key: analysis.key,
+        transpiled: analysis.transpiled,
+        inline_map: analysis.inline_map,
         env: Env::from_declared(&module.namespace, &module.env, values),
         readable_secrets,
         generation,
         site,
     }))
-}
-
-/// Transpiles a source to the code that the engine runs.
-fn prepare_code(module: &Module) -> Result<Transpiled, Vec<Fault>> {
-    if let Some(package) = &module.package
-        && module.is_shipped()
-        && shipped::find(package).is_none()
-    {
-        let detail = shipped::unknown_plugin_error(package);
-        return Err(vec![Fault::new(&module.name, None, detail)]);
-    }
-    let mut transpiled = transpile(module).map_err(|found| {
-        found
-            .into_iter()
-            .map(|d| Fault::new(&module.name, Some((d.line, d.column)), d.message))
-            .collect::<Vec<_>>()
-    })?;
-    crate::builtins::prepare_for(&transpiled.usage.mentions);
-    // QuickJS receives the source as a C string, which cannot contain NUL.
-    if transpiled.code.contains('\0')
-        && let Some((before, _)) = module.source.split_once('\0')
-    {
-        let column = before.chars().rev().take_while(|c| *c != '\n').count();
-        let position = (before.matches('\n').count() as u32 + 1, column as u32 + 1);
-        let detail = "the source contains a NUL character: remove it, or write `\\0` in a string";
-        return Err(vec![Fault::new(&module.name, Some(position), detail)]);
-    }
-    if module.api == ModuleApi::V1 {
-        legacy::rewrite(&mut transpiled);
-    }
-    Ok(transpiled)
-}
-
-/// Returns a module's relative import specifiers without their `./` prefix. The list is empty if
-/// the module has syntax errors.
-pub fn siblings(module: &Module) -> Vec<String> {
-    if !may_import_modules(&module.source) {
-        return Vec::new();
-    }
-    let Ok(transpiled) = transpile(module) else {
-        return Vec::new();
-    };
-    specifiers(&transpiled)
-        .filter_map(|s| s.strip_prefix("./"))
-        .map(str::to_owned)
-        .collect()
-}
-
-/// Whether a source may import another module. Most bundles do not, and parsing them is slow.
-fn may_import_modules(source: &str) -> bool {
-    let starts = ["\"./", "'./", "`./"];
-    !dgate_typescript::is_bundle(source) || starts.iter().any(|start| source.contains(start))
 }
 
 /// The modules of a group from `previous`, if the group is unchanged.

@@ -14,9 +14,6 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The prefix of a marker's name, which is followed by the module's index.
-const MARKER: &str = "dgate:begin/";
-
 /// Returns the environment for each module's top-level code.
 pub(super) fn collect(members: &[Arc<PreparedModule>]) -> Vec<TopLevel> {
     let key = |member: &Arc<PreparedModule>| super::engine_name(&member.module.name);
@@ -75,15 +72,8 @@ pub(super) fn needs_markers(members: &[Arc<PreparedModule>]) -> bool {
     members.len() > 1 && members.iter().any(needs_marker)
 }
 
-/// Appends the marker import for the module at `index`.
-pub(super) fn with_marker(code: &str, index: usize) -> String {
-    format!("{code}\n;import \"{MARKER}{index}\";")
-}
-
-/// Generates a marker's source, or returns `None` if `name` is not a marker.
-pub(super) fn marker(name: &str) -> Option<String> {
-    let index: usize = name.strip_prefix(MARKER)?.parse().ok()?;
-    Some(format!(
-        "import {{ begin }} from \"dgate:workers/env\"; begin({index});"
-    ))
+/// Returns the name and the source of the marker for the module at `index`.
+pub(super) fn marker(index: usize) -> (String, String) {
+    let source = format!("import {{ begin }} from \"dgate:workers/env\"; begin({index});");
+    (format!("dgate:begin/{index}"), source)
 }

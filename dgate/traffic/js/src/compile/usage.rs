@@ -23,7 +23,7 @@ pub(super) const QUERY: Query = Query {
         "RegExp", "$1", "$2", "$3", "$4", "$5", "$6", "$7", "$8", "$9", "$_",
         "input", "lastMatch", "lastParen", "leftContext", "rightContext",
     ],
-    mention: builtins::find_hint,
+    is_mention: builtins::is_hint,
 };
 
 /// `@opentelemetry/api` registers itself under a symbol with this prefix, which survives minifying.
@@ -130,7 +130,7 @@ impl PreparedModule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{PreparedModule, Source, prepare};
+    use super::super::{CodeCache, PreparedModule, Source, prepare};
     use dgate_model::resource::{Language, Module};
 
     /// Checks that a feature is on for `with`, and off for `without` and for comments that quote
@@ -142,7 +142,7 @@ mod tests {
                 module,
                 revision: 0,
             };
-            feature(&prepare(&source, None, &[], &|_| None, 0).unwrap())
+            feature(&prepare(&source, &CodeCache::default(), None, &[], &|_| None, 0).unwrap())
         };
         for code in with {
             assert!(is_on(code), "{code}");

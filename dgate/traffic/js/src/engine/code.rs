@@ -23,7 +23,7 @@ pub(crate) struct Code {
     /// The gateway that has compiled the code.
     pub(crate) owner: Owner,
     /// Bytecode by module name, with a leading `./`.
-    pub(crate) modules: BTreeMap<String, Bytecode>,
+    pub(crate) modules: BTreeMap<String, Arc<Bytecode>>,
     /// Used instead of `modules` if the group is a single classic script that calls
     /// `addEventListener`.
     pub(crate) script: Option<Script>,

@@ -4,18 +4,19 @@ use rquickjs::loader::{ImportAttributes, Loader, Resolver};
 use rquickjs::module::Declared;
 use rquickjs::{Ctx, Error, Module, Result, Runtime};
 
+/// Resolves every import to an empty module. That is enough for compiling, because the engine checks
+/// imported names only when it links a module.
+pub(crate) fn set_stubs(runtime: &Runtime) {
+    set(
+        runtime,
+        |_, _, _| Some("dgate:stub".to_owned()),
+        |ctx, name| Some(Module::declare(ctx.clone(), name, "")),
+    );
+}
+
 /// Installs a module loader. `resolve` maps the importing module and a specifier to a module name,
 /// and `load` loads that module. Both return `None` if the module does not exist.
 pub(crate) fn set<R, L>(runtime: &Runtime, resolve: R, load: L)
-where
-    R: Fn(&str, &str) -> Option<String> + Send + 'static,
-    L: for<'js> Fn(&Ctx<'js>, &str) -> Option<LoadedModule<'js>> + Send + 'static,
-{
-    set_in_context(runtime, move |_, base, name| resolve(base, name), load);
-}
-
-/// Like [`set`], but also passes the context to `resolve`.
-pub(crate) fn set_in_context<R, L>(runtime: &Runtime, resolve: R, load: L)
 where
     R: Fn(&Ctx<'_>, &str, &str) -> Option<String> + Send + 'static,
     L: for<'js> Fn(&Ctx<'js>, &str) -> Option<LoadedModule<'js>> + Send + 'static,

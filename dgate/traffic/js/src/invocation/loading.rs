@@ -38,7 +38,7 @@ pub(super) fn set_imports(runtime: &Runtime, code: &Arc<Code>) {
         let builtin = builtins::resolve(ctx, base, name, is_test).map(str::to_owned);
         builtin.or_else(|| sibling(name, |name| resolver_code.modules.contains_key(name)))
     };
-    imports::set_in_context(runtime, resolve, move |ctx, name| {
+    imports::set(runtime, resolve, move |ctx, name| {
         match code.modules.get(name) {
             Some(found) => Some(raw::load(ctx, found)),
             None => builtins::import(ctx, name),

@@ -5,7 +5,7 @@
 //! ignored, and time and memory use are linear in the map's size.
 
 use data_encoding::BASE64_NOPAD;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use swc_sourcemap::vlq::{generate_vlq_segment, parse_vlq_segment};
 use swc_sourcemap::{RawToken, SourceMap};
 
@@ -23,7 +23,7 @@ const MAX_FILES: usize = 50_000;
 const ENTRIES_PER_BLOCK: usize = 32;
 
 /// Maps positions in a bundle to the files that it was made from.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct InlineMap {
     /// The source file names. A name is empty for generated code.
     files: Vec<Box<str>>,
@@ -35,7 +35,7 @@ pub struct InlineMap {
 }
 
 /// Up to [`ENTRIES_PER_BLOCK`] entries.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Block {
     /// The position of the first entry in the bundle.
     start: (u32, u32),

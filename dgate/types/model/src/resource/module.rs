@@ -8,6 +8,7 @@ use dgate_core::units::{Duration, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The maximum size of a module's source code. Larger sources usually contain generated data, which
 /// belongs in a collection.
@@ -31,7 +32,7 @@ pub struct Module {
     pub language: Language,
     /// Source code, at most 8MiB. In configuration files, `source_file` can name a file instead,
     /// relative to the configuration file.
-    pub source: String,
+    pub source: Arc<str>,
     /// Where the source comes from, instead of `source`: `dgate/NAME` for a plugin that is shipped
     /// with DGate, or the name of an installed npm package.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -242,7 +243,7 @@ impl Module {
         namespace: impl Into<String>,
         name: impl Into<String>,
         language: Language,
-        source: impl Into<String>,
+        source: impl Into<Arc<str>>,
     ) -> Self {
         Self {
             namespace: namespace.into(),
@@ -377,6 +378,12 @@ impl Module {
     pub fn code(&self) -> &str {
         let plugin = self.package.as_deref().and_then(shipped::find);
         plugin.map_or(&self.source, |plugin| plugin.source)
+    }
+
+    /// Like [`Self::code`], but shares the source instead of borrowing it.
+    pub fn shared_code(&self) -> Arc<str> {
+        let plugin = self.package.as_deref().and_then(shipped::find);
+        plugin.map_or_else(|| self.source.clone(), |plugin| plugin.source.into())
     }
 
     /// The collections without which a shipped plugin cannot run.

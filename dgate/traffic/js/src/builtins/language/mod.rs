@@ -58,6 +58,5 @@ fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 
 fn text_at(ctx: Ctx<'_>, Text(file): Text, row: u32, column: u32) -> Result<Option<String>> {
     let vm = vm(&ctx)?;
-    let text = vm.maps.function_text(&file, row, column);
-    Ok(text.map(str::to_owned))
+    Ok(vm.maps.function_text(&file, row, column))
 }

@@ -46,7 +46,12 @@ impl Debuggee {
     /// Adds probes to a module's code, and announces its files to the client.
     pub(crate) fn add(&mut self, module: &Module, transpiled: &mut Transpiled) {
         let mut originals = Originals::new(module, self.inspector.file_of(module).as_deref());
-        let probes = probes::add(transpiled, self.modules.len(), &mut originals);
+        let probes = probes::add(
+            transpiled,
+            module.code(),
+            self.modules.len(),
+            &mut originals,
+        );
         let probes = probes.unwrap_or_else(|| {
             tracing::warn!(target: LOG_TARGET, module = module.name, "the module is too large to debug");
             Probes::default()

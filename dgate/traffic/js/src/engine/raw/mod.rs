@@ -5,10 +5,11 @@
 //! (`interrupts`), sample call stacks (`frames`, `sampler`), speed up frequent calls (`light`,
 //! `data`, `native`) and replace the regular expression matcher (`regexp`).
 //!
-//! Loading untrusted bytecode is equivalent to running native code. [`Bytecode`] can therefore only
-//! be created by [`compile`] in this process, and is never persisted or transmitted, so [`load`]
-//! always reads valid code. Buffer contents are copied before any other code can run, so no slice
-//! into the JavaScript heap can dangle.
+//! Loading untrusted bytecode is equivalent to running native code. [`Bytecode`] therefore comes only
+//! from the compiler, or from the node's [`CodeStore`], which authenticates it. Buffer contents are
+//! copied before any other code can run, so no slice into the JavaScript heap can dangle.
+//!
+//! [`CodeStore`]: dgate_model::code_store::CodeStore
 
 #![allow(unsafe_code)]
 
@@ -38,29 +39,40 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicUsize, Ordering::Relaxed};
 
-/// The compiled code of a module, created in this process.
+/// The code of a module or a script, compiled by this build.
 pub(crate) struct Bytecode(Box<[u8]>);
+
+impl Bytecode {
+    /// `bytes` must come from the node's `CodeStore`.
+    pub(crate) fn from_store(bytes: Vec<u8>) -> Self {
+        Self(bytes.into())
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
 
 /// Compiles a module. Syntax errors and unresolved imports are exceptions. `with_positions` keeps
 /// lines and columns for stack traces.
-pub(crate) fn compile<'js>(
-    ctx: &Ctx<'js>,
+pub(crate) fn compile(
+    ctx: &Ctx<'_>,
     name: &str,
     source: &str,
     with_positions: bool,
-) -> Result<(Module<'js, Declared>, Bytecode)> {
+) -> Result<Bytecode> {
     let module = Module::declare(ctx.clone(), name, source)?;
     let code = module.write(WriteOptions {
         strip_source: true,
         strip_debug: !with_positions,
         ..WriteOptions::default()
     })?;
-    Ok((module, Bytecode(code.into())))
+    Ok(Bytecode(code.into()))
 }
 
 /// Loads a compiled module without evaluating it.
 pub(crate) fn load<'js>(ctx: &Ctx<'js>, code: &Bytecode) -> Result<Module<'js, Declared>> {
-    // SAFETY: only `compile` creates `Bytecode`, with the engine that is linked into this process.
+    // SAFETY: the engine of this build has written all `Bytecode`.
     without_memory_limit(|| unsafe { Module::load(ctx.clone(), &code.0) })
 }
 

@@ -5,19 +5,20 @@
 //! therefore cannot replace globals that built-in modules use, and it evaluates to a promise, like
 //! a module.
 
-use super::without_memory_limit;
+use super::{Bytecode, without_memory_limit};
 use rquickjs::{Ctx, Error, Promise, Result, Value, qjs};
 use std::ffi::CString;
+use std::sync::Arc;
 
-/// The compiled code of a script, created in this process.
-pub(crate) struct Script(Box<[u8]>);
+/// A result of [`Script::compile`].
+pub(crate) struct Script(pub(crate) Arc<Bytecode>);
 
 impl Script {
     /// Number of wrapper lines inserted before the source.
     pub(crate) const ADDED_LINES: u32 = 1;
 
     /// Compiles a script. Syntax errors are exceptions.
-    pub(crate) fn compile(ctx: &Ctx<'_>, name: &str, source: &str) -> Result<Self> {
+    pub(crate) fn compile(ctx: &Ctx<'_>, name: &str, source: &str) -> Result<Bytecode> {
         let (comment, rest) = match source.strip_prefix("#!") {
             Some(rest) => ("//", rest),
             None => ("", source),
@@ -53,7 +54,7 @@ impl Script {
                 size as usize,
             ));
             qjs::js_free(context, bytes.cast());
-            Ok(Self(code))
+            Ok(Bytecode(code))
         }
     }
 
@@ -61,11 +62,12 @@ impl Script {
     pub(crate) fn run<'js>(&self, ctx: &Ctx<'js>) -> Result<Promise<'js>> {
         let context = ctx.as_raw().as_ptr();
         let flags = qjs::JS_READ_OBJ_BYTECODE as i32;
-        // SAFETY: only `compile` creates the bytes. `JS_EvalFunction` frees the function, and
-        // returns a value that we own.
+        let bytes = self.0.as_bytes();
+        // SAFETY: the engine of this build has written the bytes. `JS_EvalFunction` frees the
+        // function, and returns a value that we own.
         let value = unsafe {
             let function = without_memory_limit(|| {
-                qjs::JS_ReadObject(context, self.0.as_ptr(), self.0.len() as _, flags)
+                qjs::JS_ReadObject(context, bytes.as_ptr(), bytes.len() as _, flags)
             });
             if qjs::JS_IsException(function) {
                 return Err(Error::Exception);

@@ -12,7 +12,7 @@ use dgate_cli::bundler::{ModuleFilesError, module_with_imports};
 use dgate_js::testing::{
     GatewayPlan, MakeGateway, Mode, Test, TestFailure, TestFile, TestLoadError,
 };
-use dgate_js::{Fault, LogRecord, ModuleFile};
+use dgate_js::{Fault, LogRecord, ModuleFile, RetainedCode};
 use dgate_model::config::ConfigError;
 use dgate_model::resource::NetPermission;
 use std::io::{Result, Write};
@@ -25,6 +25,8 @@ use time::OffsetDateTime;
 pub(super) struct RunSettings {
     pub(super) builder: Builder,
     pub(super) projects: Arc<Projects>,
+    /// The code of earlier gateways, so that each source is compiled once.
+    pub(super) code: Arc<RetainedCode>,
     pub(super) secrets: Secrets,
     pub(super) permit_net: Vec<NetPermission>,
     /// In lower case.
@@ -94,12 +96,15 @@ impl FileRun<'_> {
         let builder = settings.builder.clone();
         let projects = settings.projects.clone();
         let loaded = self.modules.clone();
+        let code = settings.code.clone();
         let make_gateway: MakeGateway = Arc::new(move |plan: GatewayPlan| {
-            if plan.options.get("project").is_some() {
+            let gateway = if plan.options.get("project").is_some() {
                 build_project_gateway(builder.clone(), plan, &projects, &loaded)
             } else {
                 build_gateway(builder.clone(), plan, &projects, &loaded)
-            }
+            };
+            code.add_code_in_use();
+            gateway
         });
         let secrets = settings.secrets.clone();
         let permit_net = settings.permit_net.clone();

@@ -155,6 +155,7 @@ impl Test {
         let settings = RunSettings {
             builder: builder.clone(),
             projects: Arc::new(Projects::new(self.project.clone())),
+            code: Arc::default(),
             secrets,
             permit_net: self.permit_net.clone(),
             filter: self.filter.as_deref().map(str::to_lowercase),
