@@ -30,7 +30,6 @@ const BASE: &[Builtin] = &[
     module!("dgate:url", "web/url.js"),
     module!("dgate:encoding", "web/encoding.js").optional().hints(&["TextDecoder", "TextEncoder"]),
     module!("dgate:events", "web/events.js"),
-    module!("dgate:clone", "web/clone.js").optional().hints(&["structuredClone"]),
     module!("dgate:queue", "web/queue.js"),
     module!("dgate:strategies", "web/strategies.js").optional().hints(&["ByteLengthQueuingStrategy", "CountQueuingStrategy"]),
     module!("dgate:writable", "web/writable.js").optional().hints(&["WritableStream"]),

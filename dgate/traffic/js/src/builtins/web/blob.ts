@@ -150,9 +150,3 @@ export const createBlob = (bytes: Bytes, type: string): Blob => setContents(new 
 /** Creates a file that takes ownership of `bytes`. */
 export const createFile = (bytes: Bytes, name: string, type: string, lastModified?: number): File =>
   setContents(new File([], name, { lastModified }), bytes, normalizeType(type));
-
-/** Clones a blob or file for `structuredClone`. */
-export const copyOf = (blob: Blob): Blob =>
-  isFile(blob)
-    ? createFile(bytesIn(blob), blob.name, blob.type, blob.lastModified)
-    : createBlob(bytesIn(blob), blob.type);

@@ -2,8 +2,8 @@
 //
 // Messages are delivered in a microtask. A timer would be cancelled when its request ends, and a scheduler shared by
 // all requests would then wait for that message forever.
-import { structuredClone } from "dgate:clone";
 import { requireArguments, tag } from "dgate:idl";
+import { structuredClone } from "dgate:web/clone";
 import { MessageEvent } from "dgate:socket/events";
 
 type Handler = ((event: Event) => unknown) | null;

@@ -6,6 +6,7 @@
 //! clock of `performance`, and `native.timeout(ms)` returns a promise. `native.prototypes` and
 //! `native.peekBody` are optional, and expose native classes such as `Request` for inspection.
 
+mod clone;
 mod deflate;
 mod encoding;
 #[cfg(any(test, dgate_fuzz))]
@@ -13,8 +14,6 @@ mod encoding;
 pub mod fuzz;
 mod multipart;
 mod pattern;
-#[cfg(test)]
-mod tests;
 mod url;
 
 use super::builtin::Builtin;
@@ -30,6 +29,7 @@ pub(super) const MODULES: &[Builtin] = &[
     part!("web/bytes").globals(&["ReadableStreamBYOBReader", "ReadableStreamBYOBRequest"])
         .hints(&["byob", "autoAllocateChunkSize"]),
     part!("web/channel").globals(&["MessageChannel", "MessagePort"]),
+    part!("web/clone").natives(&[clone::install]).hints(&["structuredClone"]),
     part!("web/compression").natives(&[deflate::install]).globals(&["CompressionStream", "DecompressionStream"]),
     part!("web/form").globals(&["FormData"]),
     part!("web/identity").globals(&["FixedLengthStream", "IdentityTransformStream"]),

@@ -14,7 +14,7 @@ defineLazyGlobals("dgate:console", ["reportError"], true);
 
 defineLazyGlobals("dgate:encoding", ["TextDecoder", "TextEncoder"], false);
 defineLazyGlobals("dgate:strategies", ["ByteLengthQueuingStrategy", "CountQueuingStrategy"], false);
-defineLazyGlobals("dgate:clone", ["structuredClone"], true);
+defineLazyGlobals("dgate:web/clone", ["structuredClone"], true);
 defineLazyGlobals("dgate:transform", ["TransformStream", "TransformStreamDefaultController"], false);
 defineLazyGlobals("dgate:writable", ["WritableStream", "WritableStreamDefaultController", "WritableStreamDefaultWriter"], false);
 defineLazyGlobals("dgate:finalization", ["FinalizationRegistry"], false);

@@ -84,7 +84,12 @@ impl<'c, 'js> OwnedJsValue<'c, 'js> {
     /// Creates a new reference to an rquickjs value.
     #[inline]
     pub(crate) fn from_value(value: &'c Value<'js>) -> Self {
-        let ctx = value.ctx();
+        Self::shared(value.ctx(), value)
+    }
+
+    /// Like [`Self::from_value`], but the result may outlive `value`.
+    #[inline]
+    pub(crate) fn shared(ctx: &'c Ctx<'js>, value: &Value<'js>) -> Self {
         // SAFETY: the value is alive.
         let raw = unsafe { qjs::JS_DupValue(pointer(ctx), value.as_raw()) };
         Self { ctx, raw }
@@ -112,11 +117,7 @@ impl<'c, 'js> OwnedJsValue<'c, 'js> {
     }
 
     pub(crate) fn to_value(&self) -> Value<'js> {
-        // SAFETY: the new value gets a reference of its own.
-        unsafe {
-            let raw = qjs::JS_DupValue(pointer(self.ctx), self.raw);
-            Value::from_raw(self.ctx.clone(), raw)
-        }
+        self.clone().into_value()
     }
 
     #[inline]
@@ -270,6 +271,15 @@ impl<'c, 'js> OwnedJsValue<'c, 'js> {
     }
 }
 
+impl Clone for OwnedJsValue<'_, '_> {
+    #[inline]
+    fn clone(&self) -> Self {
+        // SAFETY: the value is alive.
+        let raw = unsafe { qjs::JS_DupValue(pointer(self.ctx), self.raw) };
+        Self { ctx: self.ctx, raw }
+    }
+}
+
 impl Drop for OwnedJsValue<'_, '_> {
     #[inline]
     fn drop(&mut self) {
@@ -286,12 +296,19 @@ pub(crate) struct OwnKeys<'c, 'js> {
 }
 
 impl<'js> OwnKeys<'_, 'js> {
+    pub(crate) fn count(&self) -> u32 {
+        self.count
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, index: u32) -> Option<AtomRef<'_, 'js>> {
+        // SAFETY: the table has `count` entries, and keeps their atoms alive.
+        (index < self.count)
+            .then(|| AtomRef::new(unsafe { (*self.table.add(index as usize)).atom }))
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = AtomRef<'_, 'js>> {
-        (0..self.count as usize).map(|index| {
-            // SAFETY: the table has `count` entries, and keeps their atoms alive.
-            let raw = unsafe { (*self.table.add(index)).atom };
-            AtomRef::new(raw)
-        })
+        (0..self.count).map_while(|index| self.get(index))
     }
 }
 

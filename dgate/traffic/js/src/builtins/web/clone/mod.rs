@@ -1,0 +1,54 @@
+//! The structured clone algorithm (WHATWG HTML), for `clone.ts`.
+//!
+//! `walker` turns a value into [`Token`]s, and `builder` creates a value from them. Neither recurses,
+//! so any depth is safe. They handle primitives, plain objects and arrays, and leave the other
+//! classes to the functions of `clone.ts`.
+
+mod builder;
+mod walker;
+
+use crate::engine::raw::light::{AtomRef, OwnedJsValue};
+use builder::Builder;
+use rquickjs::function::Func;
+use rquickjs::{Ctx, Function, Object, Result, Value};
+
+pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("clone", Func::from(clone))
+}
+
+/// A step through a value, in depth-first order.
+enum Token<'k, 'c, 'js> {
+    Primitive(OwnedJsValue<'c, 'js>),
+    /// An object that has occurred before. Each `Bytes` and `Begin` takes the next number.
+    Reference(u32),
+    /// An `ArrayBuffer` that cannot be resized.
+    Bytes(&'k [u8]),
+    /// The contents and an `End` follow.
+    Begin(Container),
+    Key(AtomRef<'k, 'js>),
+    End,
+}
+
+#[derive(Clone, Copy)]
+enum Container {
+    /// Contains keys, each followed by its value.
+    Object,
+    /// Contains values.
+    Array,
+    /// An array with holes or named properties. Contains keys and values, like an object.
+    SparseArray { length: u32 },
+    /// An instance of another class. Contains the items of its `Description` in `clone.ts`.
+    Instance,
+}
+
+fn clone<'js>(
+    ctx: Ctx<'js>,
+    value: Value<'js>,
+    describe: Function<'js>,
+    create: Function<'js>,
+    fill: Function<'js>,
+) -> Result<Value<'js>> {
+    let mut builder = Builder::new(&ctx, create, fill)?;
+    walker::walk(&ctx, &value, &describe, |token| builder.push(token))?;
+    builder.finish()
+}
